@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::{Ballot, Slot};
 
-/// The ballot of each slot. Ballots change rarely, so this keeps only the first slot of each.
+/// The ballot of each slot. Ballots change rarely, so only the first slot of each ballot is stored.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ballots(Vec<(Slot, Ballot)>);
 
@@ -16,7 +16,7 @@ impl Ballots {
         }
     }
 
-    /// Returns `None` for slots below the first one that was added.
+    /// Returns the ballot of `slot`, or `None` for a slot below the first one that was added.
     pub(crate) fn of(&self, slot: Slot) -> Option<Ballot> {
         let begun = self.0.partition_point(|(first, _)| *first <= slot);
         self.0[..begun].last().map(|(_, ballot)| *ballot)

@@ -1,10 +1,13 @@
-//! Summary of the log in memory: the promise, the decided slot, and the position of each slot's
+//! A summary of the log in memory: the promise, the decided slot, and the position of each slot's
 //! value.
 //!
-//! The writer and recovery update it through the same functions, so the recovered state equals the
-//! written one. Only recovery meets damaged records (W2). It then stores the position of the damage
-//! for the slot, with a flag. The log from there on stays until the server has a new vote for the
-//! slot.
+//! The writer and recovery update the summary through the same functions, so the recovered state
+//! equals the written one. Only recovery encounters damaged records (W2). For each affected slot it
+//! stores the position of the damage, with a flag. The log from that position on is retained until
+//! the server has a new vote for the slot.
+//!
+//! A *jump* is the point at which the server skipped slots by continuing from a snapshot that
+//! another server sent.
 
 use std::collections::VecDeque;
 
@@ -12,18 +15,19 @@ use super::format::{Kind, Position};
 use super::sync_point::Jump;
 use crate::base::types::{Ballot, Slot};
 
-/// Maximum distance of a value above the others. It only limits memory: by P2, the protocol leaves
-/// no gaps.
+/// The maximum distance by which the slot of a value may exceed all earlier slots. This only limits
+/// memory: by P2, the protocol leaves no gaps.
 const MAX_GAP: u64 = 1 << 16;
-/// Maximum number of slots in doubt at once. They take memory, and servers exchange them as votes.
+/// The maximum number of slots whose votes are unknown because of damage. Each takes memory, and
+/// servers exchange them like votes.
 const MAX_DOUBTS: u64 = 1 << 22;
-/// Flag in a packed position: the record's header is intact and identifies the vote, but its value
-/// is lost. Offsets are multiples of 8, so the lowest bits are free.
+/// Flag in a packed position: the record's header is intact and identifies the vote, but the value
+/// is lost. Offsets are multiples of 8, so the lowest bits are free for flags.
 const BODILESS: u64 = 1;
-/// Flag in a packed position: there may have been an unknown vote.
+/// Flag in a packed position: a lost record may have held a vote for this slot.
 const HIDDEN: u64 = 2;
 
-/// Why a log cannot be summarized.
+/// The reason why a log cannot be summarized.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Impossible {
     #[error("{kind} record of slot {slot} while the log holds 1 to {present}")]
@@ -35,52 +39,54 @@ pub(super) enum Impossible {
 #[derive(Default, Debug)]
 pub(super) struct Contents {
     pub promised: Ballot,
-    /// Every slot up to this one is decided. Never above `present`.
+    /// Every slot up to this one is decided, and its value is available. Never above
+    /// `values_present_to`.
     pub decided: Slot,
     /// Every slot up to this one is decided, but its value may be missing here (W2).
     pub known: Slot,
-    /// The log or a snapshot says which transactions committed up to this slot.
+    /// The committed transactions up to this slot are listed in the log, or covered by a snapshot.
     pub noted: Slot,
     /// Every slot up to this one has a value in the log.
     pub present: Slot,
     /// A snapshot replaces the log up to this slot, so records of these slots do not matter.
     base: Slot,
-    /// The packed positions of the latest values on disk, from slot `base` + 1 on.
+    /// The packed position of the latest value on disk for each slot, from slot `base` + 1 on.
     index: VecDeque<u64>,
-    /// Values of the group that is being written. They cannot be read yet.
+    /// The slots and packed positions of the values in the group that is being written. These
+    /// values cannot be read yet.
     staged: Vec<(Slot, u64)>,
     /// The highest slot in `staged`.
     staged_top: Slot,
-    /// Records were lost, perhaps including lists of committed transactions.
+    /// Whether records were lost, which may include lists of committed transactions.
     lossy: bool,
     /// The slot from which recovery starts.
     origin: Slot,
-    /// See [`Jump::slot`]. It is 0 if the log continues from a snapshot that is at least as new.
+    /// The slot of the jump; see [`Jump::slot`]. It is 0 if the log continues from a snapshot that
+    /// is at least as new.
     jumped: Slot,
-    /// See [`Jump::missed`].
+    /// See [`Jump::lost_at_group`].
     missed: u64,
-    /// Whether the log was read beyond the jump.
+    /// Whether recovery has read the log beyond the jump, which means that the jump's snapshot is
+    /// missing.
     crossed: bool,
     /// The slot of the last snapshot that another server sent, whether or not the snapshot still
     /// exists.
     foreign: Slot,
-    /// The highest slot that the server had reached at this place of the log. Its next vote is for
-    /// the slot behind it or for a lower one. The position advances by one with each vote, or with
-    /// what becomes known as decided. It does not go back if a later record concerns a lower slot.
+    /// The highest slot that the server had reached at this point of the log. Its next vote is for
+    /// the following slot or a lower one. This slot advances by one with each vote for a new slot,
+    /// and to each slot that becomes known as decided. It does not go back if a later record
+    /// concerns a lower slot.
     pub stood: Slot,
 }
 
 impl Contents {
-    /// Creates the summary of a log that continues behind a snapshot. `stood` is the value of
-    /// [`Contents::stood`] at that place.
+    /// Creates the summary of a log that continues after the snapshot of `slot`. `high_water` is
+    /// the value of [`LogContents::high_water`] at that point of the log.
     pub(crate) fn behind(slot: Slot, stood: Slot) -> Contents {
-        let decided = slot;
-        let known = slot;
-        let noted = slot;
         Contents {
-            decided,
-            known,
-            noted,
+            decided: slot,
+            known: slot,
+            noted: slot,
             present: slot,
             base: slot,
             origin: slot,
@@ -89,23 +95,23 @@ impl Contents {
         }
     }
 
-    /// Adds a jump to a snapshot that another server sent. Returns `None` if it is too far to fill
-    /// in the slots between.
-    pub(crate) fn jumped(self, jump: Jump) -> Option<Contents> {
+    /// Adds a jump to a snapshot that another server sent. Returns `None` if the jump is too far to
+    /// track the slots in between.
+    pub(crate) fn with_jump(self, jump: Jump) -> Option<Contents> {
         let Jump { slot: foreign, missed } = jump;
         let jumped = if foreign > self.base { foreign } else { Slot::ZERO };
         (jumped.0 <= self.base.0 + MAX_DOUBTS).then_some(Contents { jumped, missed, foreign, ..self })
     }
 
-    /// Records that the log was read up to the end of this group.
+    /// Records that the log has been read up to the end of `group`.
     pub(crate) fn reach(&mut self, group: u64) {
         if self.missed > 0 && group >= self.missed && self.jumped > self.known {
             self.cross_jump();
         }
     }
 
-    /// W2: handles the loss of the snapshot from which the server had continued at `jumped`.
-    /// Earlier values of the slots up to it may not be the decided ones.
+    /// W2: handles the loss of the snapshot from which the server had continued at `jump_slot`. The
+    /// log's earlier values for the slots up to the jump may not be the decided ones.
     fn cross_jump(&mut self) {
         self.settle();
         let jumped = std::mem::take(&mut self.jumped);
@@ -144,14 +150,14 @@ impl Contents {
         self.extend();
     }
 
-    /// Forgets the positions of the values up to `slot`, which are not read any more.
+    /// Forgets the positions of the values up to `slot`, which will not be read again.
     pub(crate) fn forget(&mut self, slot: Slot) {
         let gone = slot.0.saturating_sub(self.base.0).min(self.index.len() as u64);
         self.index.drain(..gone as usize);
         self.base = Slot(self.base.0 + gone);
     }
 
-    /// Returns the position of the first value, existing or lost, that belongs to a slot above
+    /// Returns the position of the first value, intact or lost, that belongs to a slot above
     /// `slot`.
     pub(crate) fn lowest_above(&self, slot: Slot) -> Option<Position> {
         let from = slot.0.saturating_sub(self.base.0) as usize;
@@ -162,7 +168,7 @@ impl Contents {
             .min()
     }
 
-    /// Adds a record at position `at`. An error describes an impossible record.
+    /// Adds a record at position `at`. Fails if a correct log cannot contain such a record.
     pub(crate) fn note(
         &mut self,
         kind: Kind,
@@ -212,14 +218,14 @@ impl Contents {
     }
 
     /// Returns the highest slot that the server had reached, even if its vote is not in this part
-    /// of the log. After a loss, a server votes again for earlier slots, and these votes stand
-    /// farther on. Recovery does not read the log before them, so a record may concern a slot whose
-    /// votes are still to come.
+    /// of the log. After a loss, a server votes again for earlier slots, and these votes appear
+    /// later in the log. Recovery does not read the log before its snapshot, so a record may
+    /// concern a slot whose votes it has not read yet.
     fn reached(&self) -> Slot {
         self.top().max(self.stood.min(Slot(self.base.0 + MAX_DOUBTS)))
     }
 
-    /// Checks that a record of this kind can concern this slot.
+    /// Checks that a record of `kind` can concern `slot` at this point of the log.
     fn check_slot(&self, kind: Kind, slot: Slot) -> Result<(), Impossible> {
         let fits = match kind {
             Kind::Accept | Kind::Learn => (1..=self.reached().0 + MAX_GAP).contains(&slot.0),
@@ -229,8 +235,8 @@ impl Contents {
         if fits { Ok(()) } else { Err(Impossible::Record { kind, slot, present: self.present }) }
     }
 
-    /// W2: adds a record of which only the header is intact. An error describes an impossible
-    /// record.
+    /// W2: adds a record of which only the header is intact. Fails if a correct log cannot contain
+    /// such a record.
     pub(crate) fn note_bodiless(
         &mut self,
         kind: Kind,
@@ -263,15 +269,17 @@ impl Contents {
         Ok(())
     }
 
-    /// W2: records the loss of at most `records` records at `at`. Each of them may have been a vote
-    /// for any slot that was undecided at the time. A server votes in order, so it reached at most
-    /// as many new slots as there were records. Returns an error if too many slots are in doubt.
+    /// W2: records the loss of at most `records` records at position `at`. Each of them may have
+    /// been a vote for any slot that was undecided at the time. A server votes in order, so it
+    /// reached at most as many new slots as there were records. Fails if the votes of too many
+    /// slots are unknown.
     pub(crate) fn lose(&mut self, records: u64, at: Position) -> Result<(), Impossible> {
         self.settle();
         self.lossy = true;
-        // A snapshot from another server advances this server without a record, so it counts. The
-        // server took its own snapshot, from which this log is read, only later. If that counted,
-        // old damage would raise new doubts at every start.
+        // A snapshot from another server advances this server without a record, so its slot is
+        // included. The slot of the server's own snapshot, from which this log is read, is not,
+        // because the server took that snapshot only later. If it were included, old damage would
+        // make new votes unknown at every start.
         let to = Slot(self.stood.max(self.foreign).0 + records);
         self.stood = to;
         self.check_doubts(to.0.saturating_sub(self.known.0))?;
@@ -284,14 +292,15 @@ impl Contents {
         if slots > MAX_DOUBTS { Err(Impossible::Doubts(slots)) } else { Ok(()) }
     }
 
+    /// Marks the votes for the slots `from..=to` as unknown because of the damage at `at`.
     fn hide(&mut self, from: Slot, to: Slot, at: Position) {
         for slot in (from.0.max(self.base.0 + 1)..=to.0).map(Slot) {
             self.put(slot, at.pack() | HIDDEN);
         }
     }
 
-    /// W2: records that earlier votes for slots above this one do not matter. The values up to the
-    /// first doubtful one stay (P2).
+    /// W2: records that earlier votes for slots above `slot` do not matter. The values before the
+    /// first lost or unknown vote are retained (P2).
     fn vouch(&mut self, slot: Slot) {
         self.settle();
         let above = (slot.0.saturating_sub(self.base.0) as usize).min(self.index.len());
@@ -315,7 +324,7 @@ impl Contents {
         self.decided = self.decided.max(self.known.min(self.present));
     }
 
-    /// Records that the group is on disk, which makes its values readable.
+    /// Records that the current group is on disk, which makes its values readable.
     pub(crate) fn settle(&mut self) {
         let mut staged = std::mem::take(&mut self.staged);
         for (slot, packed) in staged.drain(..) {
@@ -335,6 +344,7 @@ impl Contents {
         self.index[place] = packed;
     }
 
+    /// Advances `values_present_to` over all following slots that have a value.
     fn extend(&mut self) {
         while self.position(self.present.next()).is_some() {
             self.present = self.present.next();
@@ -348,23 +358,24 @@ impl Contents {
 
     /// Returns the position of a slot's latest value on disk.
     pub(crate) fn position(&self, slot: Slot) -> Option<Position> {
-        Some(self.packed(slot)).filter(|packed| packed & (BODILESS | HIDDEN) == 0).and_then(Position::unpack)
+        let packed = self.packed(slot);
+        if packed & (BODILESS | HIDDEN) == 0 { Position::unpack(packed) } else { None }
     }
 
     /// W2: returns the position of the latest vote for a slot if its header is intact and its value
     /// is lost.
     pub(crate) fn bodiless(&self, slot: Slot) -> Option<Position> {
-        Some(self.packed(slot))
-            .filter(|packed| packed & BODILESS != 0)
-            .and_then(|p| Position::unpack(p & !BODILESS))
+        let packed = self.packed(slot);
+        if packed & BODILESS != 0 { Position::unpack(packed & !BODILESS) } else { None }
     }
 
-    /// W2: whether the server may have cast an unknown vote for a slot.
+    /// W2: whether the server may have cast a vote for `slot` of which nothing is left.
     pub(crate) fn is_hidden(&self, slot: Slot) -> bool {
         self.packed(slot) & HIDDEN != 0
     }
 
-    /// W2: returns the runs of decided slots whose values are lost.
+    /// W2: returns the ranges of decided slots whose values are lost, each as its first and last
+    /// slot.
     pub(crate) fn gaps(&self) -> Vec<(Slot, Slot)> {
         let mut gaps: Vec<(Slot, Slot)> = Vec::new();
         let missing = |slot: &Slot| self.position(*slot).is_none();
@@ -442,8 +453,8 @@ mod tests {
         assert_eq!(contents.gaps(), [(Slot(2), Slot(3))], "P2: an old vote is not the decided value");
     }
 
-    /// The server's own snapshot is newer than the damage, which therefore raises no doubts about
-    /// later slots.
+    /// The server's own snapshot is newer than the damage, so the damage does not make the votes
+    /// for later slots unknown.
     #[test]
     fn what_is_lost_in_front_of_a_snapshot_raises_no_doubts_behind_it() {
         let at = Position::start_of(1);
@@ -461,7 +472,7 @@ mod tests {
         assert!(contents.is_hidden(Slot(63)));
     }
 
-    /// The server had lost its snapshot, voted again for the slots behind it, and took the snapshot
+    /// The server had lost its snapshot, voted again for the slots after it, and took the snapshot
     /// again. Recovery starts between the first and the second votes, where the log has the
     /// outcomes of the first ones.
     #[test]
@@ -491,7 +502,7 @@ mod tests {
         contents.note_bodiless(Kind::Learn, Slot(1), Ballot::ZERO, later).expect("in order");
         assert_eq!((contents.decided, contents.known, contents.position(Slot(1))), (Slot(0), Slot(1), None));
         assert_eq!(contents.gaps(), [(Slot(1), Slot(1))]);
-        // Damage to a repetition loses nothing if the value is known and intact.
+        // Damage to a duplicate record loses nothing if the value is known and intact.
         contents.note(Kind::Learn, Slot(1), Ballot::ZERO, at).expect("in order");
         contents.note_bodiless(Kind::Accept, Slot(1), Ballot::ZERO, later).expect("in order");
         contents.settle();

@@ -1,7 +1,10 @@
-//! Reads a log as the audit log: the decided values and their outcomes, from the oldest segment on.
+//! Reads a log as an audit log: the decided values and their outcomes, from the oldest segment on.
+//! The outcomes are in *history* records, which list the transactions that a range of slots
+//! committed.
 //!
-//! Reading changes nothing and verifies every checksum again. It proceeds by segments, so a server
-//! can do it between its turns. Memory holds only decided values whose outcomes are still to come.
+//! Reading changes nothing, and verifies every checksum again. It proceeds one segment at a time,
+//! so a server can do it between its turns. Memory holds only the values whose history record has
+//! not been read yet.
 
 use std::collections::BTreeMap;
 
@@ -14,33 +17,33 @@ use super::writer::{Wal, io_error};
 use super::{Identity, StorageError};
 use crate::base::types::{Ballot, Slot, Value};
 
-/// Content of the log for a run of slots.
+/// The content of the log for a range of slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Entry {
     /// The decided values of the slots from `from` on, and a list of their committed transactions
     /// in the form of [`crate::base::types::Record::History`].
     History { from: Slot, values: Vec<Value>, bytes: Vec<u8> },
-    /// Nothing is known, because old log was removed or this server continued from another one's
-    /// snapshot.
+    /// Nothing is known about these slots, because old segments were removed, or because this
+    /// server continued from another server's snapshot.
     Gap { from: Slot, to: Slot },
 }
 
-/// The state of a reader.
+/// A cursor that reads the decided slots of a log in order.
 #[derive(Debug)]
 pub struct DecidedReader {
     segment_bytes: u64,
     at: Position,
-    /// The latest value of each slot whose history is still to come.
+    /// The latest value of each slot whose history record has not been read yet.
     values: BTreeMap<Slot, (Ballot, Value)>,
     /// The ballots of the values that were returned.
     ballots: Ballots,
     /// The last slot that was returned. All lower slots were returned, too.
     covered: Slot,
-    /// Parts of a history that continues in the next record.
+    /// The parts read so far of a history that continues in the next record.
     parts: Vec<u8>,
-    /// Records of a group that is not complete yet.
+    /// The records of a group that is not complete yet.
     open: Vec<Pending>,
-    /// The first damage behind which the reading continued.
+    /// A description of the first damage that the reader has skipped.
     damage: Option<String>,
 }
 
@@ -49,8 +52,8 @@ pub struct DecidedReader {
 struct Pending {
     kind: Kind,
     slot: Slot,
-    /// A history has its first slot in place of the round, and the number of records with which it
-    /// continues in place of the server.
+    /// A history record stores its first slot in `round`, and the number of records that continue
+    /// it in `server`.
     ballot: Ballot,
     payload: Value,
 }
@@ -73,7 +76,7 @@ impl DecidedReader {
     ///
     /// # Errors
     ///
-    /// The directory does not belong to a server, or cannot be read.
+    /// Fails if the directory does not belong to a server, or cannot be read.
     pub fn open<D: Disk>(disk: &D) -> Result<(DecidedReader, Identity), StorageError> {
         let (identity, segment_bytes) = read_identity(disk)?;
         let names = disk.list().map_err(io_error(".", "list the directory"))?;
@@ -84,7 +87,7 @@ impl DecidedReader {
         Ok((DecidedReader::new(segment_bytes, *run.start()), identity))
     }
 
-    /// Returns the last slot of those that were returned.
+    /// The last slot that has been returned.
     pub fn covered(&self) -> Slot {
         self.covered
     }
@@ -93,7 +96,7 @@ impl DecidedReader {
         &self.ballots
     }
 
-    /// Describes the first damage that the reading has passed over (W2).
+    /// A description of the first damage that the reader has skipped (W2).
     pub(crate) fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
     }
@@ -102,9 +105,10 @@ impl DecidedReader {
     ///
     /// # Errors
     ///
-    /// The disk cannot be read, or the log is not intact from here on: either a crash interrupted a
-    /// write, which the next start will discard, or there is damage. (A server knows where its log
-    /// ends, so it continues behind damage.)
+    /// Fails if the disk cannot be read, or if the log is not intact from the current position on:
+    /// either a crash interrupted a write, which the next start will discard, or there is damage.
+    /// (A running server knows where its log ends, so [`Wal::advance_audit`] continues after
+    /// damage.)
     pub fn advance<D: Disk>(&mut self, disk: &D) -> Result<Option<Vec<Entry>>, StorageError> {
         self.read(disk, None)
     }
@@ -164,7 +168,7 @@ impl DecidedReader {
         Ok(Some(entries))
     }
 
-    /// Returns a whole segment, and the first part of it that cannot be read.
+    /// Returns the content of the segment `name`, and its first unreadable range, if any.
     fn image<D: Disk>(&self, disk: &D, name: &str) -> Result<(Vec<u8>, Option<Unreadable>), StorageError> {
         let file = match disk.open(name) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
@@ -182,8 +186,8 @@ impl DecidedReader {
         Ok((image, unreadable))
     }
 
-    /// W2: continues at the next intact record. The lost records may have been later votes for the
-    /// slots whose history is still to come, so the values of these slots are unknown now.
+    /// W2: skips to the next intact record. The lost records may have been later votes for the
+    /// slots whose history has not been read yet, so the values of these slots become unknown.
     fn skip(&mut self, image: &[u8]) {
         self.open.clear();
         self.parts.clear();
@@ -217,8 +221,7 @@ impl DecidedReader {
             }
             let gap = self.covered.next();
             let values = self.take_values(Slot(first), slot);
-            let whole = values.is_some();
-            let missing = if whole { Slot(first - 1) } else { slot };
+            let missing = if values.is_some() { Slot(first - 1) } else { slot };
             if gap <= missing {
                 entries.push(Entry::Gap { from: gap, to: missing });
             }
@@ -227,7 +230,8 @@ impl DecidedReader {
         Ok(())
     }
 
-    /// Returns the values of these slots if all are present, and forgets those of lower slots.
+    /// Returns the values of the slots `from..=to` if all are present, and forgets the values of
+    /// lower slots.
     pub(crate) fn take_values(&mut self, from: Slot, to: Slot) -> Option<Vec<Value>> {
         let later = self.values.split_off(&to.next());
         let mut values = std::mem::replace(&mut self.values, later);
@@ -241,8 +245,8 @@ impl DecidedReader {
     }
 }
 
-/// The log of a server at one moment, for another thread. Meanwhile, the server may remove old
-/// segments.
+/// A view of a server's log at one point in time, for another thread. The server may remove old
+/// segments while the view is in use.
 #[derive(Debug)]
 pub(crate) struct LogReader<D> {
     disk: D,
@@ -252,17 +256,17 @@ pub(crate) struct LogReader<D> {
 }
 
 impl<D: Disk> LogReader<D> {
-    /// The oldest and the newest segment.
+    /// The numbers of the oldest and the newest segment.
     pub(crate) fn segments(&self) -> (u32, u32) {
         (self.oldest, self.end.segment)
     }
 
-    /// Reads from the beginning of a segment until the outcomes of this slot are known, or the log
-    /// ends.
+    /// Reads from the beginning of `segment` until the outcomes of the slot `to` are known, or the
+    /// log ends.
     ///
     /// # Errors
     ///
-    /// The disk cannot be read.
+    /// Fails if the disk cannot be read.
     pub(crate) fn read_from(
         &self,
         segment: u32,
@@ -293,11 +297,12 @@ impl<D: Disk> Wal<D> {
         DecidedReader::new(self.segment_bytes, self.oldest)
     }
 
-    /// Reads up to the end of the segment, or of the committed log. Returns `None` at that end.
+    /// Advances `audit` to the end of its segment, or of the committed log. Returns `None` at the
+    /// end of the committed log.
     ///
     /// # Errors
     ///
-    /// Those of [`DecidedReader::advance`].
+    /// See [`DecidedReader::advance`].
     pub fn audit_on(&self, audit: &mut DecidedReader) -> Result<Option<Vec<Entry>>, StorageError> {
         audit.read(&self.disk, Some(self.end))
     }

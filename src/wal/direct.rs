@@ -1,11 +1,11 @@
 //! Appends to a file without the page cache.
 //!
-//! New log data is hardly ever read. The page cache costs a copy into memory outside of the
-//! processor's caches, and page management: a seventh of all processor time for a transfer in a
-//! large batch. Direct writes (`O_DIRECT`) must be aligned to blocks, both in the file and in
-//! memory. Each write therefore repeats the bytes that precede the new ones in their block, and
-//! fills the last block with zeros. The page cache would write the same blocks. As always, only a
-//! sync makes the data durable.
+//! New log data is hardly ever read. The page cache costs a copy into memory outside of the CPU's
+//! caches, and page management: a seventh of all CPU time for a transfer in a large batch. Direct
+//! writes (`O_DIRECT`) must be aligned to blocks, both in the file and in memory. Each write
+//! therefore rewrites the bytes that precede the new ones in their block, and pads the last block
+//! with zeros. The page cache would write the same blocks. As always, only a sync makes the data
+//! durable.
 
 use std::fs::File;
 use std::io;
@@ -21,13 +21,13 @@ pub(crate) const BLOCK: u64 = 4096;
 const ALIGN: usize = BLOCK as usize;
 /// Maximum size of one write.
 const BUFFER: usize = 1 << 20;
-/// Size of the buffer for a server with little work. One machine may run many of them.
+/// Size of the buffer for a lightly loaded server. One machine may run many such servers.
 const SMALL: usize = 64 << 10;
 const HUGE_PAGE: usize = 2 << 20;
 
-/// Memory for direct writes, in one physical piece if the system allows it. A disk receives one
+/// Memory for direct writes, physically contiguous if the system allows it. A disk receives one
 /// piece per contiguous range, and takes twice as long for 256 KiB in 64 pieces. All files of a
-/// directory share the buffer and write one after the other.
+/// directory share the buffer, and write one after the other.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Buffer(Arc<Mutex<Vec<u8>>>);
 
@@ -62,7 +62,7 @@ pub(super) struct Direct {
 struct Tail {
     at: u64,
     block: Vec<u8>,
-    /// Length of the file, which must not grow when a block is filled up.
+    /// The length of the file, which must not grow when the last block is padded.
     len: u64,
 }
 
@@ -88,7 +88,7 @@ impl Direct {
         let Some(tail) = &mut self.tail else { return Ok(false) };
         let fits = (offset + buf.len() as u64).next_multiple_of(BLOCK) <= tail.len;
         let written = if fits { tail.append(file, &mut self.buffer.0.lock(), buf) } else { Ok(()) };
-        // Some disks have larger blocks and report that only now.
+        // Some disks have larger blocks, and report that only when a write fails.
         let no = |e: &io::Error| matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported);
         self.refused = written.as_ref().is_err_and(no);
         if self.refused || !fits {
@@ -103,8 +103,8 @@ impl Direct {
         if self.tail.take().is_some() { os::set_direct_writes(file, false) } else { Ok(()) }
     }
 
-    /// Reads from the file, whether or not direct writes are on. Nobody else may use the file at
-    /// the same time; its writer owns it.
+    /// Reads from the file, whether or not direct writes are on. No other thread may use the file
+    /// at the same time; its writer owns it.
     pub(crate) fn read(&self, file: &File, buf: &mut [u8], offset: u64) -> io::Result<()> {
         if self.tail.is_none() {
             return file.read_exact_at(buf, offset);

@@ -35,7 +35,8 @@ pub trait Disk {
     /// Makes the directory's entries durable, but not the contents of files.
     fn sync_dir(&self) -> io::Result<()>;
 
-    /// Frees some space of large removed files, where that takes long. Call this from time to time.
+    /// Frees a part of the space of large removed files, on disks where freeing all at once would
+    /// take long. Call this periodically.
     fn reclaim(&self) {}
 
     /// Returns the time since the last write to a file, or zero if it is unknown.
@@ -49,13 +50,14 @@ pub trait Disk {
         0
     }
 
-    /// Returns the space on the file system, if there is a real one.
+    /// Returns the free space of the file system, or `None` if the disk is not on a real one.
     fn space(&self) -> Option<DiskSpace> {
         None
     }
 }
 
-/// The free bytes of a file system, and a number that tells it from the others of its machine.
+/// The free bytes of a file system, and a number that distinguishes it from the other file systems
+/// of its machine.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub struct DiskSpace {
     pub volume: u64,
@@ -76,15 +78,15 @@ pub trait DiskFile {
     fn len(&self) -> io::Result<u64>;
     fn sync_data(&mut self) -> io::Result<()>;
 
-    /// Writes the whole buffer at `offset`, where the file already has space. The bytes behind it,
-    /// up to the next multiple of 4 KiB, may become zeros. The bytes before it in its block may be
-    /// written again unchanged.
+    /// Writes the whole buffer at `offset`, where the file already has space. The bytes after the
+    /// buffer, up to the next multiple of 4 KiB, may become zeros. The bytes before it in its block
+    /// may be written again unchanged.
     fn append_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.write_at(buf, offset)
     }
 
-    /// Gives an empty file space for so many bytes, which read as zeros, without writing them.
-    /// Returns whether that has worked. If not, the file may have any part of the space.
+    /// Allocates `len` bytes for an empty file without writing them. They read as zeros. Returns
+    /// whether the allocation succeeded; if not, the file may have any part of the space.
     fn allocate(&mut self, _len: u64) -> bool {
         false
     }
@@ -97,17 +99,18 @@ pub trait DiskFile {
     }
 }
 
-/// Bytes that a file system frees in one or two milliseconds.
+/// The number of bytes that a file system frees in one or two milliseconds.
 const RECLAIMED_AT_ONCE: u64 = 8 * 1024 * 1024;
 
 /// A directory of the file system. It stays locked while a clone of this handle exists.
 #[derive(Clone, Debug)]
 pub struct FileDisk {
     dir: PathBuf,
-    /// Holds the lock, which ends with the last handle or with the process. `None` for read-only
-    /// access.
+    /// The directory's lock, which is released with the last handle or when the process ends.
+    /// `None` for read-only access.
     lock: Option<Arc<Lock>>,
-    /// The open directory. Syncs must work even if the process has run out of file descriptors.
+    /// The directory, kept open because syncs must work even if the process has run out of file
+    /// descriptors.
     open: Option<Arc<File>>,
     syncs: Arc<AtomicU64>,
     buffer: direct::Buffer,
@@ -133,15 +136,15 @@ const LOCK: &str = "lock";
 struct Lock(File);
 
 impl Drop for Lock {
-    /// Frees the directory at once. A child that this process is starting shares the lock until it
-    /// executes its program, so closing the file is not enough.
+    /// Unlocks the directory at once. Closing the file is not enough, because a child process that
+    /// is just being started shares the lock until it executes its program.
     fn drop(&mut self) {
         let _ = self.0.unlock();
     }
 }
 
 impl FileDisk {
-    /// The file that [`FileDisk::open`] leaves in the directory.
+    /// The name of the lock file that [`FileDisk::open`] leaves in the directory.
     pub(crate) const LOCK: &str = LOCK;
 
     /// Opens a data directory and locks it, because two servers on one log would destroy it.
@@ -191,8 +194,10 @@ impl FileDisk {
     }
 
     fn may_change(&self) -> io::Result<()> {
-        let refused = || io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "opened to be looked at only");
-        self.lock.is_some().then_some(()).ok_or_else(refused)
+        if self.lock.is_none() {
+            return Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "opened to be looked at only"));
+        }
+        Ok(())
     }
 
     pub fn dir(&self) -> &Path {
@@ -210,8 +215,8 @@ fn at(path: &Path, e: io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("{}: {e}", path.display()))
 }
 
-/// Reports a lack of file descriptors like a lack of space: nothing is broken, and there may be
-/// some again soon.
+/// Converts the error for running out of file descriptors into one that is handled like a full
+/// disk: nothing is broken, and descriptors may be available again soon.
 fn short(e: io::Error) -> io::Error {
     match e.raw_os_error() {
         Some(libc::EMFILE | libc::ENFILE) => io::Error::new(io::ErrorKind::QuotaExceeded, e),

@@ -34,7 +34,8 @@ fn is_readable(version: u32) -> bool {
     (OLDEST_VERSION..=VERSION).contains(&version)
 }
 
-/// Returns the readable version that differs from `found` in the fewest bits, and their number.
+/// Returns the readable version that differs from `found` in the fewest bits, and the number of
+/// these bits.
 pub(super) fn nearest_version(found: u32) -> (u32, u32) {
     let versions = (OLDEST_VERSION..=VERSION).map(|version| ((found ^ version).count_ones(), version));
     let (wrong_bits, version) = versions.min().expect("there is at least one");
@@ -46,7 +47,8 @@ pub(super) const BLOCK: u64 = 4096;
 /// Size of a record's header.
 pub(super) const HEADER: u64 = size_of::<RecordHeader>() as u64;
 pub(super) const IDENTITY: &str = "identity";
-/// Exists while a directory is being formatted. The last step renames it to [`IDENTITY`].
+/// The file that exists while a directory is being formatted. The last step renames it to
+/// [`IDENTITY`].
 pub(super) const IDENTITY_NEW: &str = "identity.new";
 
 const MAGIC: [u8; 8] = *b"SPBwal\r\n";
@@ -103,12 +105,12 @@ struct BlockHeader {
     clusters: U16,
     servers_per_cluster: U16,
     server: U16,
-    /// An [`Origin`]: 0 for a founder, 1 for a replacement, 2 for a provisional one.
+    /// An [`Origin`]: 0 for a founder, 1 for a replacement, 2 for a provisional disk.
     origin: U16,
 }
 
-/// Offset of the checksummed part of a block. It follows magic, version and checksum, and includes
-/// the zeros behind the header.
+/// Offset of the checksummed part of a block. That part follows the magic number, version and
+/// checksum, and includes the zeros after the header.
 const BLOCK_CHECKED: usize = 16;
 
 /// The reflected polynomial of CRC-32C.
@@ -125,7 +127,7 @@ pub(super) fn mend_bit(checked: &mut [u8], stored: u32) -> bool {
         // The flipped bit is in the checksum itself.
         return true;
     }
-    // The effect of a flipped bit on the checksum depends only on its place. This array has the
+    // The effect of a flipped bit on the checksum depends only on its position. `effects` has the
     // effects for the eight bits of one byte, beginning with the last byte.
     let through_a_byte =
         |effect: u32| (0..8).fold(effect, |crc, _| crc >> 1 ^ if crc & 1 == 1 { POLYNOMIAL } else { 0 });
@@ -140,7 +142,7 @@ pub(super) fn mend_bit(checked: &mut [u8], stored: u32) -> bool {
     false
 }
 
-/// Content of a block.
+/// The content of the block that makes up the identity file and begins each segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Block {
     pub identity: Identity,
@@ -148,7 +150,7 @@ pub(super) struct Block {
     pub segment_bytes: u64,
 }
 
-/// Why a file does not begin with a valid block.
+/// The reason why a file does not begin with a valid block.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BlockError {
     #[error("no such file of this program: wrong first bytes")]
@@ -159,7 +161,7 @@ pub(super) enum BlockError {
     Checksum,
 }
 
-/// Returns a block with these first bytes, the present version, a checksum, and `header`.
+/// Returns a block that consists of `magic`, the current version, a checksum, and `header`.
 pub(super) fn seal_block(magic: [u8; 8], header: &[u8]) -> Vec<u8> {
     let mut checked = header.to_vec();
     checked.resize(BLOCK as usize - BLOCK_CHECKED, 0);
@@ -167,7 +169,7 @@ pub(super) fn seal_block(magic: [u8; 8], header: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies a block that [`seal_block`] made, and returns its header. The version is checked before
-/// the checksum, because other versions may store that elsewhere.
+/// the checksum, because other versions may store the checksum elsewhere.
 pub(super) fn open_block<H: FromBytes>(magic: [u8; 8], block: &[u8]) -> Result<H, BlockError> {
     let rest = block.strip_prefix(&magic).ok_or(BlockError::Magic)?;
     let ([version, crc], checked) = <[U32; 2]>::read_from_prefix(rest).map_err(|_| BlockError::Magic)?;
@@ -248,7 +250,7 @@ impl Block {
 }
 
 named_enum! {
-    /// Kind of a record: those of [`crate::base::types::Record`], and *End*.
+    /// The kind of a record: one of the kinds of [`crate::base::types::Record`], or *End*.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[repr(u8)]
     pub(super) enum Kind {
@@ -256,10 +258,11 @@ named_enum! {
         Accept = 2 => "accept",
         Learn = 3 => "learn",
         Decided = 4 => "decided",
-        /// The last record of a segment. The group continues at the start of the next one.
+        /// The last record of a segment. The group continues at the start of the next segment.
         End = 5 => "end",
-        /// A list of committed transactions. Its slot is the last of the run. The fields of the
-        /// ballot hold the first slot and the number of parts that follow.
+        /// A list of the transactions that a range of slots committed. The record's slot is the
+        /// last of the range. The fields of its ballot hold the first slot, and the number of parts
+        /// that follow.
         History = 6 => "history",
         /// Earlier votes for slots above this record's slot no longer matter, including lost ones.
         Vouch = 7 => "vouch",
@@ -279,7 +282,7 @@ impl Kind {
 
 /// Flag of the last record of a group.
 pub(super) const LAST: u8 = 1;
-/// Value of `decided_lag` that says nothing about decided slots.
+/// The value of `decided_lag` in a record that does not state the decided slot.
 const LAG_UNSAID: u16 = u16::MAX;
 
 /// Header of a record. Its checksum covers the other 52 bytes. Zeros are not a valid header.
@@ -298,7 +301,8 @@ pub(super) struct RecordHeader {
     /// The promise in force after this record (W2).
     pub promise_round: U64,
     pub promise_server: U16,
-    /// Distance of the decided slot below this record's slot. It tells recovery what was decided.
+    /// The distance of the decided slot below this record's slot. Recovery derives the decided slot
+    /// from it.
     pub decided_lag: U16,
     pub payload_crc: U32,
 }
@@ -341,15 +345,15 @@ impl RecordHeader {
         record_bytes(self.payload_len.get() as usize)
     }
 
-    /// Decodes a header with a valid checksum and a known kind. The error says why there is none.
+    /// Decodes a header, which must have a valid checksum and a known kind.
     pub(crate) fn decode(bytes: &[u8]) -> Result<(RecordHeader, Kind), Bad> {
         let (header, _) = RecordHeader::read_from_prefix(bytes).map_err(|_| Bad::Header)?;
         if header.as_bytes().iter().all(|b| *b == 0) {
             return Err(Bad::Zeros);
         }
         // Checking the kind first avoids most checksums when a torn tail is searched for headers.
-        let kind = Kind::from_code(header.kind).filter(|_| header.flags & !LAST == 0).ok_or(Bad::Header)?;
-        if header.header_crc.get() != header.checksum() {
+        let kind = Kind::from_code(header.kind).ok_or(Bad::Header)?;
+        if header.flags & !LAST != 0 || header.header_crc.get() != header.checksum() {
             return Err(Bad::Header);
         }
         Ok((header, kind))
@@ -359,13 +363,15 @@ impl RecordHeader {
     pub(crate) fn decode_mended(bytes: &[u8]) -> Option<(RecordHeader, Kind)> {
         let (mut header, _) = RecordHeader::read_from_prefix(bytes).ok()?;
         let stored = header.header_crc.get();
-        mend_bit(&mut header.as_mut_bytes()[4..], stored).then_some(())?;
+        if !mend_bit(&mut header.as_mut_bytes()[4..], stored) {
+            return None;
+        }
         header.seal();
         RecordHeader::decode(header.as_bytes()).ok()
     }
 }
 
-/// Why there is no valid record at a position.
+/// The reason why there is no valid record at a position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Bad {
     Zeros,
@@ -389,7 +395,7 @@ pub(super) fn record_bytes(payload: usize) -> u64 {
     HEADER + payload.next_multiple_of(8) as u64
 }
 
-/// The position of the first byte that is not zero.
+/// Returns the index of the first byte that is not zero.
 ///
 /// Most of a segment is usually zeros, and comparing whole blocks is many times faster than a loop
 /// over their bytes.
@@ -399,7 +405,7 @@ pub(super) fn first_nonzero(bytes: &[u8]) -> Option<usize> {
     bytes[start..].iter().position(|byte| *byte != 0).map(|at| start + at)
 }
 
-/// Decodes and verifies the record at `offset` of a segment's image.
+/// Decodes and verifies the record at `offset` in `image`, the content of a segment.
 pub(super) fn record_at(image: &[u8], offset: u64) -> Result<(RecordHeader, Kind), Bad> {
     let bytes = usize::try_from(offset).ok().and_then(|at| image.get(at..)).ok_or(Bad::Length)?;
     let (header, kind) = RecordHeader::decode(bytes)?;
@@ -407,7 +413,7 @@ pub(super) fn record_at(image: &[u8], offset: u64) -> Result<(RecordHeader, Kind
     Ok((header, kind))
 }
 
-/// Checks the payload behind a record's header.
+/// Checks the payload that follows a record's header.
 pub(super) fn check_payload(bytes: &[u8], header: &RecordHeader) -> Result<(), Bad> {
     let len = header.payload_len.get() as usize;
     let payload = bytes.get(HEADER as usize..header.record_bytes() as usize).ok_or(Bad::Length)?;

@@ -1,9 +1,10 @@
-//! The *founding level*: the highest level of rules of the release that formatted the directories
-//! of all servers together.
+//! The *founding level*: the highest level (version) of rules that is supported by the release that
+//! formatted the directories of all servers together.
 //!
-//! It is the name of an empty file, such as `level-4`, so it cannot be torn. It is no part of the
-//! identity, because release 0.2.0 rewrites that without the fields that it does not know. Without
-//! the file, the level is 0, and a leader merely waits for all servers.
+//! The level is stored in the name of an empty file, such as `level-4`, so it cannot be torn. It is
+//! not part of the identity, because release 0.2.0 rewrites the identity without the fields that it
+//! does not know. Without the file, the level is 0, and a leader merely waits for all servers to
+//! report their levels.
 
 use std::io;
 
@@ -19,7 +20,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     ///
-    /// The disk failed.
+    /// Fails if the disk failed.
     pub fn record_founding_level(&self, level: u32) -> Result<(), StorageError> {
         let name = format!("{PREFIX}{level}");
         match self.disk.create(&name) {
@@ -29,11 +30,15 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// Returns the founding level of a directory with these files. Only a founder has one: any other
-/// directory may have kept the file from an earlier bank.
+/// Returns the founding level of a directory with the files `names`. Only a directory that was
+/// formatted together with the rest of the bank has one: any other may have kept the file from an
+/// earlier bank.
 pub(super) fn founding_level(origin: Origin, names: &[String]) -> u32 {
+    if origin != Origin::Founder {
+        return 0;
+    }
     let levels = names.iter().filter_map(|name| name.strip_prefix(PREFIX)?.parse().ok());
-    levels.filter(|_| origin == Origin::Founder).min().unwrap_or(0)
+    levels.min().unwrap_or(0)
 }
 
 #[cfg(test)]

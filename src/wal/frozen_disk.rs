@@ -1,4 +1,5 @@
-//! Shows a frozen log (`point_in_time_view.rs`) as a disk that cannot be written.
+//! Presents a frozen log (a log as it was at one point in time, see `point_in_time_view.rs`) as a
+//! read-only disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,21 +7,21 @@ use std::io;
 use super::disk::{Disk, DiskFile};
 use super::{FrozenContent, FrozenFile};
 
-/// Fills a buffer with the stored bytes of one file, from an offset on.
+/// A function that fills a buffer with the stored bytes of one file, from an offset on.
 pub(crate) type ReadStored = Box<dyn Fn(&mut [u8], u64) -> io::Result<()>>;
-/// Opens a file of which so many bytes are stored.
+/// A function that opens a frozen file, given the number of its bytes that are stored.
 type OpenStored = Box<dyn Fn(&FrozenFile, u64) -> io::Result<ReadStored>>;
 
-/// The log of a server at one moment.
+/// The log of a server at one point in time.
 pub(crate) struct FrozenDisk {
-    /// The error says why the server does not show its log.
+    /// The files by name, or the reason why the server does not provide its log.
     files: Result<BTreeMap<String, FrozenFile>, String>,
     open_stored: OpenStored,
 }
 
 pub(crate) struct OpenFile {
     length: u64,
-    /// The number of bytes before the zeros.
+    /// The number of bytes with content. The rest of the file reads as zeros.
     filled: u64,
     read: ReadStored,
 }
@@ -34,7 +35,7 @@ impl FrozenDisk {
         FrozenDisk { files: files.map_err(|e| e.to_string()), open_stored: Box::new(open_stored) }
     }
 
-    /// Reads the files from the disk on which they were frozen.
+    /// Creates a frozen disk that reads `files` from `disk`, on which they were frozen.
     pub(crate) fn on<D: Disk<File: 'static> + 'static>(disk: D, files: Vec<FrozenFile>) -> FrozenDisk {
         FrozenDisk::new(Ok(files), move |frozen, _| {
             let file = disk.open(&frozen.name)?;

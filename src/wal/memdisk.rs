@@ -1,18 +1,18 @@
 //! A disk in memory that loses unsynced data, for the simulator and the tests.
 //!
-//! A model of the page cache holds every write until the next sync. Reads see it, and it survives
-//! [`MemDisk::kill`] (the process dies). [`MemDisk::crash`] (a power failure) asks for each write
-//! what had reached the disk. A sector of 512 bytes is written completely or not at all, as disks
-//! guarantee. Optionally this holds only for lines of 64 bytes, which is less than disks guarantee.
-//! Directory entries reach the disk in order, as on a journaling file system, so a prefix of the
-//! unsynced ones survives.
+//! A model of the page cache holds every write until the next sync. Reads see the cache, and it
+//! survives [`MemDisk::kill`] (the process dies). [`MemDisk::crash`] (a power failure) lets the
+//! caller decide which part of each write had reached the disk. A sector of 512 bytes is written
+//! completely or not at all, as disks guarantee. Optionally only lines of 64 bytes are atomic,
+//! which is less than disks guarantee. Directory entries reach the disk in order, as on a
+//! journaling file system, so a prefix of the unsynced ones survives.
 //!
 //! After a failed sync, its data remains visible in the cache but counts as clean, as on Linux: no
 //! later sync writes it. A program that trusts a second sync fails at the next crash.
 //!
-//! A sector may become unreadable ([`MemDisk::ruin`]). Reading it then fails, and so does writing a
-//! part of it, because that would have to read the rest. Writing the whole sector repairs it, as
-//! disks replace bad sectors.
+//! A sector may become unreadable ([`MemDisk::make_unreadable`]). Reading it then fails, and so
+//! does writing a part of it, because that would have to read the rest. Writing the whole sector
+//! repairs it, as disks replace bad sectors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -48,7 +48,7 @@ pub enum Unsynced<'a> {
         offset: u64,
         len: usize,
     },
-    /// The directory entry of this name was added, replaced or removed.
+    /// The directory entry `name` was added, replaced or removed.
     Entry {
         name: &'a str,
     },
@@ -59,14 +59,14 @@ pub enum Unsynced<'a> {
 pub enum Kept {
     Lost,
     Whole,
-    /// Of the sectors that the write touches, those whose bit is set. The mask repeats after 64
-    /// sectors. A directory entry is kept as a whole.
+    /// Only those sectors of the write whose bit is set in the mask. The mask repeats after 64
+    /// sectors. A directory entry is kept completely.
     Sectors(u64),
-    /// The same for lines of 64 bytes, for disks that guarantee less than a sector.
+    /// Like `Sectors`, but with lines of 64 bytes, for disks that do not write a sector atomically.
     Lines(u64),
 }
 
-/// Numbers of writes and syncs, of files and of the directory, including failures.
+/// The numbers of writes and of syncs (of files and of the directory), including failed ones.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counts {
     pub writes: u64,
@@ -77,10 +77,12 @@ pub struct Counts {
 struct State {
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
-    /// Unsynced changes of directory entries in order: each name, and its new file.
+    /// The unsynced changes of directory entries, in order. Each atomic step lists names with their
+    /// new inode, or `None` for a removed name.
     entries: Vec<Vec<(String, Option<u64>)>>,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
+    /// Incremented by each kill or crash. Files that were opened before are invalid.
     life: u64,
     counts: Counts,
     fail_write: Option<u64>,
@@ -109,7 +111,8 @@ impl Inode {
         }
     }
 
-    /// Returns the sectors that a write over this range repairs, or the error that it causes.
+    /// Repairs the unreadable sectors that a write to this range covers completely. Fails if the
+    /// write covers only a part of such a sector.
     fn write_over(&mut self, offset: u64, len: u64) -> io::Result<()> {
         let whole = offset.div_ceil(SECTOR)..(offset + len) / SECTOR;
         let sectors = offset / SECTOR..(offset + len).div_ceil(SECTOR);
@@ -125,7 +128,7 @@ impl Inode {
 struct Dirty {
     offset: u64,
     bytes: Vec<u8>,
-    /// A sync of this data failed, so no later one writes it.
+    /// Whether a sync of this data has failed, so that no later sync writes it.
     orphan: bool,
 }
 
@@ -138,7 +141,7 @@ fn put(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     content[start..end].copy_from_slice(bytes);
 }
 
-/// Writes the aligned parts of `size` bytes whose bit is set in the mask.
+/// Writes those aligned parts of `bytes`, each of `size` bytes, whose bit is set in `mask`.
 fn put_parts(content: &mut Vec<u8>, offset: u64, bytes: &[u8], size: u64, mask: u64) {
     let first = offset / size;
     let end = offset + bytes.len() as u64;
@@ -152,7 +155,8 @@ fn put_parts(content: &mut Vec<u8>, offset: u64, bytes: &[u8], size: u64, mask: 
     }
 }
 
-/// Returns how much of a failing write is done: about half, up to the end of a sector, or nothing.
+/// Returns the number of bytes that a failing write completes: about half, rounded down to the end
+/// of a sector, which may be none.
 fn half(len: u64, offset: u64) -> usize {
     let end = (offset + len / 2) / SECTOR * SECTOR;
     end.saturating_sub(offset) as usize
@@ -176,9 +180,9 @@ impl MemDisk {
         state.fail_sync = None;
     }
 
-    /// Simulates a power failure. `keep` decides about all unsynced data: first the directory
-    /// entries, then the writes of each file in order. Once an entry is lost, all later ones are
-    /// lost, too.
+    /// Simulates a power failure. `keep` decides which unsynced data survives. It is called first
+    /// for the directory entries, then for the writes of each file in order. Once an entry is lost,
+    /// all later entries are lost, too.
     pub fn crash(&self, mut keep: impl FnMut(Unsynced<'_>) -> Kept) {
         self.kill();
         let mut guard = self.0.lock();
@@ -229,9 +233,9 @@ impl MemDisk {
         state.fail_sync = Some(state.counts.syncs + n);
     }
 
-    /// Limits the size of all files together. A write beyond it fails with `StorageFull` after the
-    /// part that fits. A sync that is made to fail returns the same error, as on file systems that
-    /// allocate space only then.
+    /// Limits the total size of all files. A write beyond the limit writes the part that fits, and
+    /// fails with `StorageFull`. An injected failure of a sync returns the same error, as on file
+    /// systems that allocate space only when they sync.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.0.lock().capacity = bytes;
     }
@@ -240,18 +244,18 @@ impl MemDisk {
         self.0.lock().capacity.is_some()
     }
 
-    /// Returns the size of all files together.
+    /// Returns the total size of all files.
     pub fn used(&self) -> u64 {
         self.0.lock().used()
     }
 
-    /// Sets the time, from which files get their age.
+    /// Sets the current time, from which the age of files is computed.
     pub fn set_time(&self, now_us: u64) {
         self.0.lock().now_us = now_us;
     }
 
-    /// Makes the sector unreadable that holds this byte of a file. Has no effect if the byte does
-    /// not exist.
+    /// Makes the sector that holds the byte at `offset` of a file unreadable. Has no effect if the
+    /// byte does not exist.
     pub fn ruin(&self, name: &str, offset: u64) {
         let mut state = self.0.lock();
         let Some(inode) = state.names.get(name).copied() else { return };
@@ -262,7 +266,7 @@ impl MemDisk {
         }
     }
 
-    /// Removes a file durably, without the knowledge of its users.
+    /// Removes a file durably, bypassing the program that uses the disk.
     pub fn take_away(&self, name: &str) {
         let mut state = self.0.lock();
         state.names.remove(name);
@@ -281,8 +285,8 @@ impl MemDisk {
         Some(state.inodes[inode].current.clone())
     }
 
-    /// Replaces the content of a file durably, without the knowledge of its users. Tests use this
-    /// to cause damage.
+    /// Replaces the content of a file durably, bypassing the program that uses the disk. Tests use
+    /// this to cause damage.
     pub fn overwrite(&self, name: &str, content: Vec<u8>) {
         let mut state = self.0.lock();
         let state = &mut *state;

@@ -2,9 +2,9 @@
 //! (W3).
 //!
 //! One file holds both copies: first the block of the identity, then the two slots of the sync
-//! point. Its name is that of an unfinished segment, with a number that no segment has. Releases
+//! point. The file is named like an unfinished segment, with a number that no segment has. Releases
 //! without second copies remove such a file when they open a directory, so a copy is never older
-//! than its original. A directory without the file opens as well, and gets one.
+//! than its original. A directory without the file can be opened too, and the file is then created.
 
 use std::io;
 
@@ -15,7 +15,7 @@ use super::sync_point::SyncPoint;
 use super::writer::io_error;
 use super::{Fault, StorageError};
 
-/// The file of second copies.
+/// The name of the file that holds the second copies.
 pub(crate) const SPARE: &str = "wal-00000000.seg.new";
 /// Name of the file while it is being created.
 pub(super) const SPARE_NEW: &str = "wal-00000000.seg.new.new";
@@ -40,12 +40,12 @@ pub(super) fn make<D: Disk>(disk: &D, block: &Block, sync_point: &SyncPoint) -> 
     Ok(file)
 }
 
-/// Whether an intact copy of this identity exists, in the present version.
+/// Whether an intact second copy of the identity `block` exists, in the current format version.
 pub(super) fn is_whole<D: Disk>(disk: &D, block: &Block) -> bool {
     disk.open(SPARE).is_ok_and(|file| is_present(&file, block))
 }
 
-/// Whether a file begins with this block in the present version.
+/// Whether `file` begins with `block` in the current format version.
 fn is_present(file: &impl DiskFile, block: &Block) -> bool {
     let mut bytes = vec![0; BLOCK as usize];
     file.read_at(&mut bytes, 0).is_ok() && bytes == block.encode()
@@ -62,7 +62,7 @@ fn read_copy<D: Disk>(disk: &D) -> Result<Block, StorageError> {
 /// The identity, from either copy.
 pub(super) struct FoundIdentity {
     pub block: Block,
-    /// Differences from what was written.
+    /// The damage that was found in either copy.
     pub faults: Vec<Fault>,
 }
 
@@ -70,7 +70,7 @@ pub(super) struct FoundIdentity {
 ///
 /// # Errors
 ///
-/// There is no readable identity, or the two copies differ.
+/// Fails if there is no readable identity, or if the two copies differ.
 pub(super) fn find_identity<D: Disk>(disk: &D) -> Result<FoundIdentity, StorageError> {
     let own = read_own(disk);
     if !exists(disk)? {
@@ -102,7 +102,8 @@ fn read_own<D: Disk>(disk: &D) -> Result<Block, StorageError> {
     Ok(block)
 }
 
-/// Whether the second copy may replace an identity that cannot be read for this reason.
+/// Whether the error `e` from reading the identity means damage, so that the second copy may be
+/// used instead.
 fn is_damage<D: Disk>(disk: &D, e: &StorageError) -> Result<bool, StorageError> {
     Ok(match e {
         StorageError::Damaged { .. } => true,
@@ -127,8 +128,8 @@ fn as_fault(file: &str, e: StorageError) -> Fault {
     Fault { file: file.into(), offset, what }
 }
 
-/// Raises the version of the file `identity` to the present one. This must be durable before
-/// anything else is written, because earlier releases may not know the new content.
+/// Raises the format version of the file `identity` to the current one. This must be durable before
+/// anything else is written, because earlier releases may not understand the new content.
 ///
 /// Only the version changes, and the checksum does not cover it. An interrupted write therefore
 /// leaves either the old file or the new one.
@@ -140,7 +141,7 @@ pub(super) fn raise_version<D: Disk>(disk: &D, block: &Block) -> Result<(), Stor
     file.write_at(&block.encode(), 0).and_then(|()| file.sync_data()).map_err(io_error(IDENTITY, "write"))
 }
 
-/// Writes the file `identity` again. Until it is complete, the second copy replaces it.
+/// Rewrites the file `identity`. Until the file is complete, the second copy is used instead.
 pub(super) fn restore_identity<D: Disk>(disk: &D, block: &Block) -> Result<(), StorageError> {
     let write = || -> io::Result<()> {
         if disk.list()?.iter().any(|name| name == IDENTITY) {

@@ -1,18 +1,19 @@
 //! A server's disk: a write-ahead log of everything that the protocol must not forget.
 //!
-//! The records of one turn form a *group*, which is written and synced once. The *sync point* names
-//! the last group that is known to be on disk. It is stored in the file `mark`. Two rules decide
-//! what a restart may do with the log:
+//! The records of one turn (an iteration of the server's event loop) form a *group*, which is
+//! written and synced once. The *sync point* identifies the last group that is known to be on disk.
+//! It is stored in the file `mark`. Two rules decide what a restart may do with the log:
 //!
 //! * **W1 Torn tail.** Group g+1 is written only after the sync of group g has returned. Between
-//!   the two, and before any answer leaves, the sync point advances to g; it is synced later. The
-//!   only group that a restart may discard is one above the sync point with no record of a later
-//!   group behind it: a crash interrupted its write, and nobody was told of it. Its remains are
+//!   the two, and before any answer is sent, the sync point advances to g; it is synced later. A
+//!   restart may discard a group only if it is above the sync point and no record of a later group
+//!   follows it: a crash interrupted its write, and it was never acknowledged. Its remains are
 //!   overwritten with zeros and synced before the server answers anything.
-//! * **W2 Damage.** Any other mismatch is damage: votes that others rely on may be lost. The server
-//!   reports it, continues the chain of records behind it, and vouches only for what it can (see
-//!   `scan.rs` and `paxos/repair.rs`). A server that cannot prove its identity or its
-//!   promise does not start (W3). Nothing is dropped silently.
+//! * **W2 Damage.** Any other mismatch is damage: votes that other servers rely on may be lost. The
+//!   server reports the damage, continues the chain of records after it, and *vouches* only for the
+//!   slots in which it knows for certain how it voted (see `scan.rs` and `paxos/repair.rs`). A
+//!   server that cannot prove its identity or its promise does not start (W3). Nothing is dropped
+//!   silently.
 //!
 //! After a failed write or sync, the log refuses all further work. The kernel may have marked the
 //! page clean, so a later successful sync proves nothing. For the same reason, recovery rewrites
@@ -24,11 +25,11 @@
 //! not need the segments before the older of two snapshots. They are kept as an audit log, up to a
 //! limit.
 //!
-//! A full disk is not a failure: [`Wal::secure`] detects it before anything is written, and returns
-//! how much still fits.
+//! A full disk is not a failure: [`Wal::reserve`] detects it before anything is written, and
+//! returns how many bytes still fit.
 //!
-//! Deliberately absent: clocks, because the simulator runs this code and callers measure; and
-//! threads.
+//! Deliberately absent: threads and clocks. The simulator runs this code, and callers do their own
+//! timing.
 
 use std::io;
 
@@ -88,15 +89,15 @@ pub use witness_marks::WITNESS;
 pub use writer::{CommitStats, Wal, holds_log, is_formatted};
 pub(crate) use writer::{final_error, is_full};
 
-/// Owner of a data directory. It is written once, when the directory is formatted, and checked at
-/// every start.
+/// The owner of a data directory. It is written once, when the directory is formatted, and checked
+/// at every start.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Identity {
-    /// Random number of the bank, equal on all servers.
+    /// A random number that identifies the bank, and is equal on all servers.
     pub cluster_id: u128,
     pub topology: Topology,
     pub server: NodeId,
-    /// Random number of this formatting of the directory (W3).
+    /// A random number that identifies this formatting of the directory (W3).
     pub incarnation: u128,
     pub origin: Origin,
 }
@@ -110,34 +111,35 @@ pub struct Expected {
     pub server: NodeId,
 }
 
-/// Content of the log after a restart.
+/// The content of the log after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recovered {
     /// Identifies the disk (W3).
     pub incarnation: Incarnation,
     pub origin: Origin,
-    /// The highest level of rules of the release that formatted all directories together, or 0.
+    /// The highest level of rules that is supported by the release that formatted all directories
+    /// together, or 0.
     pub founding_level: u32,
     /// The highest promise, either explicit or implied by a vote.
     pub promised: Ballot,
     /// Every slot up to this one is decided, and [`Wal::read`] returns its value.
     pub decided: Slot,
-    /// The log says which transactions committed up to this slot.
+    /// The log lists the committed transactions up to this slot.
     pub noted: Slot,
-    /// The snapshot from which the state is restored. [`Wal::read`] continues behind it.
+    /// The snapshot from which the state is restored. [`Wal::read`] returns the slots after it.
     pub snapshot: Option<SnapshotInfo>,
     /// The latest vote for each slot above `decided`, in order of slots. Empty if there was a loss.
     pub votes: Vec<(Slot, Ballot, Value)>,
     /// The remaining votes if damage destroyed some of them (W2).
     pub loss: Option<Loss>,
-    /// Describes a discarded torn tail (W1) for the server's log.
+    /// A description of a discarded torn tail (W1), for the server's diagnostic log.
     pub torn: Option<String>,
-    /// Describes damage (W2) for the server's log.
+    /// Descriptions of damage (W2), for the server's diagnostic log.
     pub damaged: Vec<String>,
 }
 
-/// Why a directory cannot be used. Each message is one line with the file, the problem and the
-/// remedy.
+/// The reason why a directory cannot be used. Each message is one line with the file, the problem
+/// and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The operating system reported an error.
@@ -152,7 +154,7 @@ pub enum StorageError {
     /// The directory already holds a log or parts of one. Such a directory is never formatted.
     #[error("{file}: already here, and formatting would destroy a log; choose an empty directory")]
     AlreadyFormatted { file: String },
-    /// The parameters do not allow a log.
+    /// The directory or the parameters cannot be used for another reason, which the text gives.
     #[error("{0}")]
     Unusable(String),
     /// A version of the format that this release does not read.

@@ -1,4 +1,4 @@
-//! Reads the newest records of a log, for an operator to look at.
+//! Reads the newest records of a log, for inspection by an operator.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,12 +10,12 @@ use super::writer::io_error;
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::types::{Ballot, Slot, Value};
 
-/// The most records in one answer.
+/// The maximum number of records in one response.
 const NEWEST_RECORDS: usize = 20;
-/// The most bytes of their payloads, so that the answer fits into a frame.
+/// The maximum total size of the payloads of the records, so that the response fits into a frame.
 const MAX_BYTES: usize = 4 * VALUE_BYTES;
 
-/// A record of the log. The fields are those of [`Seen`](super::Seen).
+/// A record of the log. The fields are those of [`SurveyedRecord`](super::SurveyedRecord).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredRecord {
     pub group: u64,
@@ -29,7 +29,7 @@ pub struct StoredRecord {
 ///
 /// # Errors
 ///
-/// A segment cannot be read, or ends with something else than a whole record.
+/// Fails if a segment cannot be read, or ends with anything but an intact record.
 pub(crate) fn newest_records(disk: &impl Disk) -> Result<Vec<StoredRecord>, StorageError> {
     let names = disk.list().map_err(io_error(".", "list the directory"))?;
     let mut segments: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
@@ -52,7 +52,7 @@ pub(crate) fn newest_records(disk: &impl Disk) -> Result<Vec<StoredRecord>, Stor
     Ok(newest)
 }
 
-/// The records of one segment, without the one that only marks its end.
+/// Returns the records of one segment, without the record that only marks its end.
 fn records_of(disk: &impl Disk, segment: u32) -> Result<Vec<StoredRecord>, StorageError> {
     let name = segment_name(segment);
     let file = disk.open(&name).map_err(io_error(&name, "open"))?;

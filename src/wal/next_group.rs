@@ -28,13 +28,13 @@ impl Chunk {
 }
 
 impl NextGroup {
-    /// The position behind the last record, if there is one.
+    /// The position after the last record, if there is one.
     pub(crate) fn end(&self) -> Option<Position> {
         self.chunks.last().map(Chunk::end)
     }
 
-    /// Appends a record at `at`: where the last one ends, or else at the start of a segment or the
-    /// end of the log. `header` lacks its checksum.
+    /// Appends a record at `at`, which is the end of the previous record, the start of a segment,
+    /// or the end of the log. This function computes the checksum of `header`.
     pub(crate) fn push(&mut self, at: Position, mut header: RecordHeader, payload: &[u8]) {
         if self.end() != Some(at) {
             self.chunks.push(Chunk { start: at, bytes: std::mem::take(&mut self.spare) });
@@ -47,7 +47,7 @@ impl NextGroup {
         bytes.resize(bytes.len().next_multiple_of(8), 0);
     }
 
-    /// Removes the records, after flagging the last one as the end of the group.
+    /// Flags the last record as the end of the group, and then removes and returns all records.
     pub(crate) fn take(&mut self) -> Vec<Chunk> {
         if let Some(chunk) = self.chunks.last_mut() {
             let bytes = &mut chunk.bytes[self.last_record..];

@@ -1,4 +1,5 @@
-//! Opens a directory as a starting server would, but keeps all changes in memory.
+//! A disk that reads from a directory but keeps all changes in memory, so that the directory can be
+//! opened as a starting server would, without changing it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,10 +9,11 @@ use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskFile, FileDisk};
 
-/// State of a file: unchanged, changed, or removed.
+/// The changed files by name, each with its new content, or `None` if it was removed. Unchanged
+/// files have no entry.
 type Changes = Arc<Mutex<BTreeMap<String, Option<Vec<u8>>>>>;
 
-/// See the module documentation.
+/// A disk that reads from `base`, and keeps all changes in memory.
 #[derive(Clone, Debug)]
 pub struct Overlay<D = FileDisk> {
     base: D,

@@ -1,8 +1,9 @@
-//! Describes the log of a running server as a crash at this moment would leave it, so that a slow
-//! reader on another machine sees one moment.
+//! *Freezes* the log of a running server: describes it as a crash at this instant would leave it,
+//! so that a slow reader on another machine sees a single point in time.
 //!
-//! The log never changes before its sync point, and the server has answered for nothing behind it
-//! (W1). A snapshot never changes at all. So only the small files have to be read at once.
+//! The log never changes before its sync point (the end of what is known to be durable), and the
+//! server has acknowledged nothing after that point (W1). A snapshot never changes at all. Only the
+//! small files therefore have to be read immediately.
 
 use std::io;
 
@@ -24,11 +25,12 @@ pub struct FrozenFile {
     pub content: FrozenContent,
 }
 
-/// The beginning of a file. The rest counts as zeros.
+/// The beginning of a frozen file. The rest of the file reads as zeros.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FrozenContent {
+    /// The bytes themselves.
     Given(Vec<u8>),
-    /// So many bytes, which [`read_frozen`] returns.
+    /// The number of bytes, which stay on the server's disk. [`read_frozen`] returns them.
     Stored(u64),
 }
 
@@ -39,7 +41,7 @@ impl FrozenFile {
         FrozenFile { name: name.into(), length, content: FrozenContent::Given(bytes) }
     }
 
-    /// Whether the file of this name is the same on all servers of a cluster, apart from its
+    /// Whether the file with this name is the same on all servers of a cluster, apart from its
     /// header.
     pub(crate) fn is_shared(&self) -> bool {
         snapshot::slot_of(&self.name).is_some()
@@ -50,11 +52,12 @@ impl FrozenFile {
 ///
 /// # Errors
 ///
-/// The directory, its identity or its sync point cannot be read.
+/// Fails if the directory, its identity or its sync point cannot be read.
 pub(crate) fn freeze(disk: &impl Disk) -> Result<Vec<FrozenFile>, StorageError> {
     let list = || disk.list().map_err(io_error(".", "list the directory"));
     let block = find_identity(disk)?.block;
-    // The order matters: the snapshots precede the sync point, and its segment exists.
+    // The order matters: the snapshots are listed before the sync point is read, so none is newer
+    // than it, and the segments are listed afterwards, so its segment exists.
     let slots: Vec<_> = list()?.iter().filter_map(|name| snapshot::slot_of(name)).collect();
     let sync_point = read_sync_point(disk, block.identity.incarnation)?.sync_point;
     let end = sync_point.end;
@@ -80,7 +83,7 @@ pub(crate) fn freeze(disk: &impl Disk) -> Result<Vec<FrozenFile>, StorageError> 
             Ok(length) => {
                 files.push(FrozenFile { name, length, content: FrozenContent::Stored(length.min(limit)) })
             }
-            // The server has just removed it.
+            // The server has just removed the file.
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => return Err(io_error(&name, "open")(e)),
         }
@@ -98,7 +101,7 @@ fn read_whole(disk: &impl Disk, name: &str) -> io::Result<Vec<u8>> {
 ///
 /// # Errors
 ///
-/// The name is that of any other file, or the file does not have these bytes.
+/// Fails if `name` is any other file, or if the file does not have the requested bytes.
 pub(crate) fn read_frozen(disk: &impl Disk, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
     if segment_number(name).is_none() && snapshot::slot_of(name).is_none() {
         return Err(io::Error::other(format!("{name:?} is neither a segment of the log nor a snapshot")));

@@ -3,8 +3,9 @@
 //!
 //! A file system could allocate the space instantly, and the zeros are half of everything that the
 //! disk has to write. But the first write into allocated space changes the file's metadata. The
-//! next sync must write that too, usually through a journal that all servers on the disk share. So
-//! the log allocates space only while its groups are so large that the zeros would cost more.
+//! next sync must write the metadata too, usually through the file system's journal, which all
+//! servers on the disk share. The log therefore allocates segments, instead of filling them, only
+//! while its groups are so large that the zeros would cost more.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,7 +18,7 @@ use crate::base::config::limits;
 
 /// Number of zeros that one step writes.
 const PIECE: u64 = 128 * 1024;
-/// The usual size of a group from which segments are allocated instead of filled.
+/// The average size of a group from which on segments are allocated instead of filled.
 const LARGE_GROUP: u64 = 64 * 1024;
 static ZEROS: [u8; PIECE as usize] = [0; PIECE as usize];
 
@@ -61,13 +62,13 @@ impl<F: DiskFile> Filling<F> {
     }
 }
 
-/// The segments after the one that the log ends in.
+/// The prepared segments after the one in which the log ends.
 #[derive(Debug)]
 pub(super) struct SegmentsAhead<F> {
     /// The files of the next segments in order. They read as zeros and are synced.
     ready: VecDeque<F>,
     filling: Option<Filling<F>>,
-    /// The disk had no space for a segment, and none was created since.
+    /// Whether the disk had no space for a segment, and none has been created since.
     full: bool,
     /// The size of the recent groups, as a moving average.
     group_bytes: u64,
@@ -92,7 +93,7 @@ impl<F: DiskFile> SegmentsAhead<F> {
         self.ready.pop_front()
     }
 
-    /// The zeros in the segment that is not ready yet.
+    /// The number of zeros that have been written to the segment that is not ready yet.
     fn zeros(&self) -> u64 {
         self.filling.as_ref().map_or(0, |filling| filling.filled)
     }
@@ -123,18 +124,18 @@ impl<F: DiskFile> SegmentsAhead<F> {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Does background work: call it once per turn, and when the server is idle. Returns true if
-    /// there was work.
+    /// Does background work, and returns `true` if there was any. Call this once per turn, and when
+    /// the server is idle.
     ///
-    /// It fills the next segment with zeros, twice as fast as the log grows, so hardly any turn
+    /// This fills the next segment with zeros, twice as fast as the log grows, so hardly any turn
     /// waits for a new segment. It also writes the next piece of a snapshot, or else removes some
-    /// old log.
+    /// old segments.
     ///
-    /// While the disk is full, it creates no segments until [`Wal::secure`] has found space.
+    /// While the disk is full, no segments are created until [`Wal::reserve`] has found space.
     ///
     /// # Errors
     ///
-    /// All errors are final. A full disk is not an error.
+    /// Every error is fatal: the log is then unusable. A full disk is not an error.
     pub fn prepare_ahead(&mut self) -> io::Result<bool> {
         self.check()?;
         let wanted = 2 * (self.end.offset - BLOCK);
@@ -159,13 +160,13 @@ impl<D: Disk> Wal<D> {
         self.writing.is_some() || self.oldest < self.retired
     }
 
-    /// Secures space for `bytes` of records. Returns `None` if they fit. If the disk is full,
-    /// returns how many bytes are certain to fit, however they are divided. A disk that was full is
-    /// tried again only if `again` is set.
+    /// Reserves space for `bytes` bytes of records. Returns `None` if they fit. If the disk is
+    /// full, returns the number of bytes that are certain to fit, however they are divided into
+    /// records. A disk that was full is tried again only if `retry` is set.
     ///
     /// # Errors
     ///
-    /// All errors are final. A full disk is not an error.
+    /// Every error is fatal: the log is then unusable. A full disk is not an error.
     pub fn secure(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>> {
         self.check()?;
         let mut asks = again || !self.ahead.full;
@@ -179,8 +180,8 @@ impl<D: Disk> Wal<D> {
         Ok(self.ahead.full.then(|| self.certain_room()))
     }
 
-    /// Returns the bytes that are certain to fit. A segment may end early because its last record
-    /// moves to the next one.
+    /// Returns the number of bytes that are certain to fit. A segment may end early because its
+    /// last record moves to the next segment.
     fn certain_room(&self) -> u64 {
         let blank = self.segment_bytes - BLOCK - HEADER;
         let largest = record_bytes(limits::VALUE_BYTES).min(blank / 2);
@@ -191,7 +192,7 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Returns the bytes that can be appended without new space from the file system.
+    /// Returns the number of bytes that can be appended without new space from the file system.
     pub fn room(&self) -> u64 {
         let blank = self.segment_bytes - BLOCK - HEADER;
         let tail = self.tail();
@@ -204,8 +205,8 @@ impl<D: Disk> Wal<D> {
         let failed = || format!("{}: zeros ahead", segment_name_new(number));
         match self.ahead.fill(&self.disk, self.identity, number, self.segment_bytes) {
             Ok(false) => Ok(()),
-            // One sync per segment costs next to nothing, and keeps the synced file close behind
-            // the log.
+            // One sync per segment costs next to nothing, and keeps the durable sync point from
+            // lagging far behind the log.
             Ok(true) => self.sync_points.sync_own().map_err(|e| self.poison(failed(), e)),
             // The log has priority over the snapshot.
             Err(e) if is_full(&e) && self.writing.is_some() => {

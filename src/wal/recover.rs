@@ -1,10 +1,10 @@
 //! Opens a log after any crash or damage, by rules W1 and W2.
 //!
 //! The log is one gapless chain of records, group after group, from the first segment on. Recovery
-//! follows the chain from the position that the newest snapshot names. An intact chain ends with
-//! zeros, or with the remains of the one group whose write a crash interrupted. Anything else is
-//! damage: the chain continues behind it, and the replica learns what may have stood there, so that
-//! it vouches for less (see `scan.rs`).
+//! follows the chain from the position that is stored in the newest snapshot. An intact chain ends
+//! with zeros, or with the remains of the one group whose write a crash interrupted. Anything else
+//! is damage. Recovery continues after the damage, and reports to the replica which votes may have
+//! been lost, so that the replica does not vouch for these slots (see `scan.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -31,14 +31,15 @@ pub(super) fn damaged_file(file: &str, offset: impl Into<Option<u64>>, what: imp
 }
 
 impl<D: Disk> Wal<D> {
-    /// Opens a formatted directory and returns the content of its log. Everything in it is on disk:
-    /// recovery has rewritten and synced what a crash left uncertain, or discarded it.
+    /// Opens a formatted directory and returns the content of its log. All of that content is
+    /// durable: recovery has either rewritten and synced, or discarded, whatever a crash left
+    /// uncertain.
     ///
     /// # Errors
     ///
-    /// The directory is not formatted, has another format, belongs to another bank, topology or
-    /// server, or cannot be read. Damage is an error only if the server's promise or identity
-    /// cannot be proved (W3). [`Recovered::damaged`] reports all other damage (W2).
+    /// Fails if the directory is not formatted, has another format, belongs to another bank,
+    /// topology or server, or cannot be read. Damage is an error only if the server's promise or
+    /// identity cannot be proved (W3). [`RecoveredLog::damaged`] reports all other damage (W2).
     pub fn open(disk: D, expected: Expected) -> Result<(Wal<D>, Recovered), StorageError> {
         let names = disk.list().map_err(io_error(".", "list the directory"))?;
         let (oldest, segments) = check_names(&names)?;
@@ -56,7 +57,7 @@ impl<D: Disk> Wal<D> {
         }
         let mut jump = found.sync_point.jump;
         if let Some(newest) = newest.filter(|newest| newest.foreign && newest.info.slot > jump.slot) {
-            // A power failure came before the sync point named this snapshot.
+            // A power failure occurred before this snapshot was recorded in the sync point.
             jump = Jump { slot: newest.info.slot, missed: 0 };
             snapshots = vec![newest];
         }
@@ -64,27 +65,29 @@ impl<D: Disk> Wal<D> {
             Some(Snapshot { info, start, .. }) => (Contents::behind(info.slot, start.stood), start),
             None => (Contents::default(), Start { group: 0, at: Position::start_of(1), stood: Slot::ZERO }),
         };
-        // P1: the server has answered for slots up to the jump.
+        // P1: the server has acknowledged the slots up to the jump.
         let lost = "missing or not whole; another server sent it, and the log does not lead up to it";
-        let contents = contents.jumped(jump);
+        let contents = contents.with_jump(jump);
         let contents = contents.ok_or_else(|| damaged_file(&snapshot::name(jump.slot), None, lost))?;
         let mut scan = Scan::new(&disk, &block, segments, &found, contents, start);
         let torn = scan.run(start)?;
         let Scan { mut contents, group, end, boundaries, faults, segments, .. } = scan;
         if contents.finish() {
             damaged.push(damaged_file(&snapshot::name(jump.slot), None, lost).what());
-            jump.missed = if jump.missed > 0 { jump.missed } else { group };
+            if jump.missed == 0 {
+                jump.missed = group;
+            }
         }
         contents.raise_promise(found.sync_point.promised);
         let faults = faults.iter().chain(&identities).chain(&found.faults);
         damaged.extend(faults.map(|f| damaged_file(&f.file, f.offset, &*f.what).what()));
         let oldest = oldest.min(start.at.segment);
-        // The snapshot's promise counts only now: it is newer than some of the groups that were
-        // just read.
+        // The snapshot's promise is applied only now, because it is newer than some of the groups
+        // that were just read.
         contents.raise_promise(newest.map_or(Ballot::ZERO, |snapshot| snapshot.promised));
 
-        // The sync point is written before any answer leaves, so that W1 holds for the groups of
-        // the previous run, too.
+        // The sync point is written before any answer is sent, so that W1 also holds for the groups
+        // of the previous process.
         let sync_point = SyncPoint { group, end, promised: contents.promised, jump };
         if identities.iter().any(|fault| fault.file == IDENTITY) {
             restore_identity(&disk, &block)?;
@@ -145,7 +148,7 @@ fn votes<D: Disk>(wal: &Wal<D>) -> Result<(Cast, Option<Loss>), StorageError> {
     let io = io_error("wal", "read the votes back");
     let mut cast = Vec::new();
     let mut lost = BTreeMap::new();
-    // Unknown votes behind the last known one need no list, only a limit.
+    // Unknown votes after the last known vote need no list, only an upper limit.
     let mut hidden = contents.last();
     while hidden > contents.known && contents.is_hidden(hidden) {
         hidden = Slot(hidden.0 - 1);
@@ -170,17 +173,18 @@ fn votes<D: Disk>(wal: &Wal<D>) -> Result<(Cast, Option<Loss>), StorageError> {
 
 fn is_leftover(name: &str) -> bool {
     let segment = name.strip_suffix(".new").is_some_and(|name| segment_number(name).is_some());
-    segment && name != SPARE || name == SPARE_NEW || snapshot::is_leftover(name)
+    (segment && name != SPARE) || name == SPARE_NEW || snapshot::is_leftover(name)
 }
 
-/// Returns the newest intact snapshot and the one before it, the newest last, and descriptions of
-/// the damaged ones.
+/// Returns the two newest intact snapshots, the newest last, and descriptions of the damaged ones.
 fn open_snapshots<D: Disk>(disk: &D, names: &[String], identity: &Identity) -> (Vec<Snapshot>, Vec<String>) {
     let mut slots: Vec<Slot> = names.iter().filter_map(|name| snapshot::slot_of(name)).collect();
     slots.sort_unstable();
     let mut good = Vec::new();
     let mut damaged = Vec::new();
-    while let Some(slot) = slots.pop().filter(|_| good.len() < 2) {
+    while good.len() < 2
+        && let Some(slot) = slots.pop()
+    {
         // The pieces of the older snapshot are verified only when it is needed.
         match snapshot::open(disk, slot, identity, good.is_empty()) {
             Ok(snapshot) => good.insert(0, snapshot),
@@ -191,15 +195,15 @@ fn open_snapshots<D: Disk>(disk: &D, names: &[String], identity: &Identity) -> (
     (good, damaged)
 }
 
-/// Checks that the indispensable files exist (W3). Returns the first and last segment of the
-/// gapless run that ends with the last one.
+/// Checks that the indispensable files exist (W3). Returns the first and the last number of the
+/// consecutive segments that end with the newest one.
 pub(super) fn check_names(names: &[String]) -> Result<(u32, u32), StorageError> {
     let has = |name: &str| names.iter().any(|n| n == name);
     let numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
     if !names_identity(names) {
         // A directory whose formatting was interrupted holds no data yet, but a log without its
         // identity does.
-        return Err(if has(IDENTITY_NEW) || numbers.is_empty() && !has(SYNC_POINT) {
+        return Err(if has(IDENTITY_NEW) || (numbers.is_empty() && !has(SYNC_POINT)) {
             StorageError::NotFormatted
         } else {
             damaged_file(IDENTITY, None, "missing, but there is a log")
@@ -211,7 +215,7 @@ pub(super) fn check_names(names: &[String]) -> Result<(u32, u32), StorageError> 
     Ok(gapless(numbers).unwrap_or(1..=1).into_inner())
 }
 
-/// Returns the gapless run that ends with the highest number.
+/// Returns the longest range of consecutive `numbers` that ends with the highest one.
 pub(super) fn gapless(mut numbers: Vec<u32>) -> Option<RangeInclusive<u32>> {
     numbers.sort_unstable();
     let last = *numbers.last()?;
@@ -236,7 +240,7 @@ pub(super) fn read_block<F: DiskFile>(file: &F, name: &str) -> Result<Block, Sto
 ///
 /// # Errors
 ///
-/// The directory was never formatted, or both copies of its identity are damaged.
+/// Fails if the directory was never formatted, or if both copies of its identity are damaged.
 pub fn read_identity<D: Disk>(disk: &D) -> Result<(Identity, u64), StorageError> {
     find_identity(disk).map(|found| (found.block.identity, found.block.segment_bytes))
 }
@@ -246,7 +250,7 @@ pub fn read_identity<D: Disk>(disk: &D) -> Result<(Identity, u64), StorageError>
 ///
 /// # Errors
 ///
-/// Those of [`read_identity`], or the directory belongs to another bank, topology or server.
+/// Fails like [`read_identity`], and if the directory belongs to another bank, topology or server.
 pub(crate) fn expect_identity<D: Disk>(
     disk: &D,
     expected: Expected,
@@ -282,8 +286,8 @@ fn expect<D: Disk>(disk: &D, expected: Expected) -> Result<FoundIdentity, Storag
     Ok(identity)
 }
 
-/// Checks that a file is the complete segment that its name claims. An error that does not concern
-/// the length concerns the header.
+/// Checks that the file of segment `number` has the right header and length. Every error that does
+/// not concern the length concerns the header.
 pub(super) fn check_segment<D: Disk>(
     disk: &D,
     number: u32,
@@ -293,7 +297,7 @@ pub(super) fn check_segment<D: Disk>(
     let name = segment_name(number);
     let file = disk.open(&name).map_err(io_error(&name, "open"))?;
     let block = read_block(&file, &name).map_err(|e| match e {
-        // The identity shows that the directory has the present version.
+        // The identity shows that the directory has the current version.
         StorageError::WrongVersion { found, .. } => {
             damaged_file(&name, 8, format!("version {found} in its header"))
         }

@@ -1,5 +1,5 @@
-//! Removes what a new snapshot makes superfluous: old snapshots, and the segments of the log before
-//! them.
+//! Removes the files that a new snapshot makes unnecessary: old snapshots, and the segments of the
+//! log before them. The *audit log* consists of the old segments that a restart does not need.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,10 +12,10 @@ use super::sync_point::Jump;
 use super::writer::{Wal, final_error, is_full};
 use crate::base::types::{Slot, SnapshotInfo};
 
-/// How much log is kept beyond what a restart needs.
+/// The limits of the audit log, which is the log that is kept beyond what a restart needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention {
-    /// Size of the audit log, rounded up to a segment.
+    /// Maximum size of the audit log, rounded up to whole segments.
     pub audit_bytes: u64,
     /// Maximum age of the newest record in a segment of the audit log.
     pub audit_age: Option<Duration>,
@@ -31,9 +31,9 @@ impl Default for Retention {
 /// The snapshots from which recovery can start.
 #[derive(Debug)]
 pub(super) struct KeptSnapshots {
-    /// The newest is the last one.
+    /// The snapshots, the newest last.
     kept: Vec<Snapshot>,
-    /// Snapshots of which a piece was read since the newest one was finished.
+    /// The slots of the snapshots of which a piece was read since the newest one was finished.
     sent: BTreeSet<Slot>,
 }
 
@@ -48,7 +48,7 @@ impl KeptSnapshots {
     }
 
     /// Adds a new snapshot, and removes the oldest if there are more than two. A snapshot that
-    /// another server is fetching stays for a while, with the log behind it.
+    /// another server is fetching is kept for a while, with the log after it.
     fn add(&mut self, snapshot: Snapshot) {
         self.kept.push(snapshot);
         let done = |s: &Snapshot| !self.sent.contains(&s.info.slot);
@@ -63,15 +63,16 @@ impl KeptSnapshots {
     }
 }
 
-/// Segments that are removed between two turns. Each takes about a millisecond, and there may be
-/// hundreds.
+/// The maximum number of segments that are removed between two turns. Each takes about a
+/// millisecond, and there may be hundreds.
 const REMOVED_AT_ONCE: usize = 4;
 /// Maximum number of old snapshots that are kept because servers still fetch them.
 const MAX_FETCHED_SNAPSHOTS: usize = 4;
 
 impl<D: Disk> Wal<D> {
     /// Starts to write a snapshot, which [`Wal::prepare_ahead`] continues. Every slot up to the
-    /// snapshot's must be decided. `foreign` means that the log here does not lead up to it.
+    /// snapshot's must be decided. `is_received` means that another server sent the snapshot, so
+    /// that this log does not lead up to it.
     ///
     /// Has no effect if a newer snapshot exists. Only a newer snapshot from another server cancels
     /// one that is being written.
@@ -88,8 +89,8 @@ impl<D: Disk> Wal<D> {
                 let lies = |start: &&Start| start.at <= lowest;
                 let start = self.boundaries.values().rev().find(lies);
                 let start = *start.expect("W2: what is read stands behind a boundary");
-                // A snapshot from another server may have arrived behind this place. The sync point
-                // says so, too, but may be lost.
+                // A snapshot from another server may have arrived after this position. The sync
+                // point records that too, but may be lost.
                 Start { stood: start.stood.max(self.jump.slot), ..start }
             }
             None => Start { group: self.group, at: self.end, stood: self.contents.stood },
@@ -126,16 +127,16 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Handles a finished snapshot: removes the oldest snapshot if there are more than two, and
-    /// retires the log that neither recovery nor the audit needs.
+    /// *retires* (marks for removal) the segments that neither recovery nor the audit log needs.
     fn retire(&mut self, snapshot: Snapshot) -> io::Result<()> {
         if snapshot.foreign {
-            // The log does not lead from the older snapshots to this one. If this one is lost, the
-            // server must notice. The sync point therefore names it before anybody learns that the
-            // server has reached it (P1).
+            // The log does not lead from the older snapshots to this one, so the server must notice
+            // if this one is lost. The sync point therefore records it before the server reports
+            // having reached its slot (P1).
             self.snapshots = KeptSnapshots::new(Vec::new());
             self.contents.jump(snapshot.info.slot);
             // An older snapshot does not make up for a lost one, because the log does not lead from
-            // it to the slot of the lost one.
+            // the older snapshot to the slot of the lost one.
             if snapshot.info.slot >= self.jump.slot {
                 self.jump = Jump { slot: snapshot.info.slot, missed: 0 };
             }
@@ -148,7 +149,7 @@ impl<D: Disk> Wal<D> {
                 self.disk.remove(&name)?;
             }
         }
-        // Makes the removal durable before the log behind the removed snapshots goes.
+        // Make the removal durable before the log after the removed snapshots is removed.
         self.disk.sync_dir()?;
         let kept = &self.snapshots.kept;
         if snapshot.foreign || kept.len() >= 2 {
@@ -177,8 +178,8 @@ impl<D: Disk> Wal<D> {
         if first == self.retired {
             return Ok(());
         }
-        // Recovery starts at the sync point if that is older than the snapshot, so it must not name
-        // a removed segment.
+        // Recovery starts at the sync point if that is older than the snapshot, so the sync point
+        // must not refer to a removed segment.
         self.sync_points.sync().map_err(final_error)?;
         self.retired = first;
         Ok(())
@@ -189,7 +190,7 @@ impl<D: Disk> Wal<D> {
         if self.oldest >= self.retired {
             return Ok(false);
         }
-        // Removed segments may have returned after a power failure.
+        // Removed segments may have reappeared after a power failure.
         let number = |name: &String| segment_number(name).filter(|number| *number < self.retired);
         let mut left: Vec<u32> = self.disk.list()?.iter().filter_map(number).collect();
         left.sort_unstable();
@@ -204,12 +205,12 @@ impl<D: Disk> Wal<D> {
         Ok(true)
     }
 
-    /// Removes some of the audit log that exceeds its limits of size or age. [`Wal::prepare_ahead`]
-    /// continues.
+    /// Removes a part of the audit log that exceeds its limits of size or age.
+    /// [`Wal::prepare_ahead`] removes the rest.
     ///
     /// # Errors
     ///
-    /// The disk failed, and the log is unusable.
+    /// Fails if the disk failed. The log is then unusable.
     pub fn retire_audit(&mut self) -> io::Result<()> {
         self.check()?;
         let [older, _, ..] = &self.snapshots.kept[..] else { return Ok(()) };
@@ -229,8 +230,8 @@ impl<D: Disk> Wal<D> {
         u64::from(last + 1 - self.oldest) * self.segment_bytes
     }
 
-    /// Returns the slot of the last snapshot from another server with which this one continued. The
-    /// log does not lead up to it.
+    /// Returns the slot of the last snapshot that this server received from another server and
+    /// continued from. The log does not lead up to that slot.
     pub(crate) fn foreign_snapshot(&self) -> Option<Slot> {
         Some(self.jump.slot).filter(|slot| *slot > Slot::ZERO)
     }
@@ -245,7 +246,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     ///
-    /// The disk cannot be read, or the piece is damaged.
+    /// Fails if the disk cannot be read, or the piece is damaged.
     pub fn read_piece(&mut self, slot: Slot, n: u64) -> io::Result<Option<Vec<u8>>> {
         let mut kept = self.snapshots.kept.iter();
         let Some(snapshot) = kept.find(|s| s.info.slot == slot && n < s.info.pieces()) else {

@@ -17,7 +17,7 @@ use super::writer::io_error;
 use super::{Fault, Identity, StorageError};
 use crate::base::types::Slot;
 
-/// Minimum unit that a disk loses.
+/// The smallest unit that a disk loses, in bytes.
 const SECTOR: usize = 512;
 
 const GONE: &str = "missing, short, or without its header, where the log goes on: it may have held more";
@@ -33,7 +33,7 @@ struct Open {
 pub(super) struct Scan<'a, D> {
     pub disk: &'a D,
     pub identity: Identity,
-    /// The last segment that exists or should exist.
+    /// The number of the last segment that exists or should exist.
     pub segments: u32,
     pub segment_bytes: u64,
     pub sync_point: SyncPoint,
@@ -44,16 +44,16 @@ pub(super) struct Scan<'a, D> {
     pub group: u64,
     pub end: Position,
     pub boundaries: BTreeMap<u32, Start>,
-    /// Differences from what was written.
+    /// The damage that was found.
     pub faults: Vec<Fault>,
     /// Segments that are missing, too short, or without a header.
     broken: BTreeSet<u32>,
-    /// Segments of which nothing is known, or nothing from some point on.
+    /// Segments whose content is unknown, completely or from some point on.
     gone: BTreeSet<u32>,
-    /// The last segment with a file.
+    /// The number of the last segment that has a file.
     made: u32,
-    /// The records of the group that is being read. They count once the last one is found or known
-    /// to have existed.
+    /// The records of the group that is being read. They take effect once the group's last record
+    /// is found, or is known to have existed.
     open: Vec<Open>,
     /// The content of segment `loaded`.
     image: Vec<u8>,
@@ -74,8 +74,8 @@ pub(super) struct Unreadable {
     pub why: String,
 }
 
-/// Reads the start of a file, sector by sector if necessary. Unreadable sectors become zeros, and
-/// are returned.
+/// Reads the start of a file into `image`, sector by sector if necessary. Fills unreadable sectors
+/// with zeros, and returns their ranges.
 pub(super) fn read_sectors<F: DiskFile>(file: &F, image: &mut [u8]) -> Vec<Unreadable> {
     let mut runs: Vec<Unreadable> = Vec::new();
     if file.read_at(image, 0).is_ok() {
@@ -86,8 +86,8 @@ pub(super) fn read_sectors<F: DiskFile>(file: &F, image: &mut [u8]) -> Vec<Unrea
         let to = from + sector.len() as u64;
         if let Err(e) = file.read_at(sector, from) {
             sector.fill(0);
-            match runs.last_mut().filter(|run| run.to == from) {
-                Some(run) => run.to = to,
+            match runs.last_mut().filter(|range| range.to == from) {
+                Some(range) => range.to = to,
                 None => runs.push(Unreadable { from, to, why: e.to_string() }),
             }
         }
@@ -131,7 +131,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     ///
     /// # Errors
     ///
-    /// The disk cannot be read or written, or the loss has no known limit.
+    /// Fails if the disk cannot be read or written, or if the extent of a loss cannot be bounded.
     pub(crate) fn run(&mut self, start: Start) -> Result<Option<String>, StorageError> {
         if self.sync_point.group == 0 && self.sync_point.end != Position::start_of(1) {
             return Err(damaged_file(SYNC_POINT, 0, "group 0 does not end at the start of the log"));
@@ -143,14 +143,14 @@ impl<'a, D: Disk> Scan<'a, D> {
             let stop = self.follow(from)?;
             match self.behind(&stop)? {
                 Some(next) => from = next,
-                // W1: the lost slot of the sync point may have named one more group, and a promise
-                // in it (W3).
+                // W1: the lost slot of the sync point may have recorded one more group, and a
+                // promise in that group (W3).
                 None if self.sync_point_lost && self.group <= self.sync_point.group => {
                     let offset = (self.sync_point.group + 1) % 2 * SLOT_BYTES;
                     return Err(damaged_file(SYNC_POINT, offset, UNPROVED));
                 }
-                // If only this function has skipped to this place, no segment was ever created
-                // there.
+                // If the scan reached this position only by skipping a lost segment, and no file
+                // exists here, this segment was never created.
                 None if skipped_to != Some(stop.at) || stop.at.segment <= self.made => {
                     match self.behind_what_is_gone(stop.at)? {
                         Some(next) => {
@@ -167,19 +167,20 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(torn)
     }
 
-    /// Returns where the log continues behind a segment whose end is lost.
+    /// If the end of the segment of `stop` is lost, records the loss, and returns the position at
+    /// which the log continues.
     ///
     /// The segment was complete before the log reached it, so this is not a torn write. After a
     /// power failure, the sync point may be older than the lost records, though not older than a
     /// promise (see [`crate::wal::Wal::commit`]). The segment stays unchanged, so that the next
-    /// start finds the same.
+    /// start comes to the same result.
     fn behind_what_is_gone(&mut self, stop: Position) -> Result<Option<Position>, StorageError> {
         if !self.gone.contains(&stop.segment) {
             return Ok(None);
         }
         let next = Position::start_of(stop.segment + 1);
         self.fault(stop, GONE);
-        // Records behind the last complete group are as good as lost.
+        // The records after the last complete group are treated as lost.
         self.open.clear();
         let records = (self.bytes_between(self.end, next) / HEADER).max(1);
         self.lose(records, self.end, stop)?;
@@ -277,7 +278,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
     }
 
-    /// Returns the position behind a record.
+    /// Returns the position after a record.
     fn step_over(
         &mut self,
         at: Position,
@@ -288,7 +289,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         if kind != Kind::End {
             return Ok(next);
         }
-        // Nothing is ever written behind an End record, so this is not a torn write.
+        // Nothing is ever written after an End record, so this is not a torn write.
         let rest = self.image.get(next.offset as usize..).unwrap_or_default();
         if let Some(i) = first_nonzero(rest) {
             let mut records = (i & !7..rest.len()).step_by(8).filter_map(|i| {
@@ -298,7 +299,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             let lost = records.next_back();
             let at = Position { offset: next.offset + i as u64, ..at };
             self.fault(at, "not zero behind the last record of the segment");
-            // The End record may be the misplaced one, and the log may have continued here.
+            // The End record itself may be misplaced, and the log may have continued here.
             if let Some(bytes) = lost {
                 // The loss is counted from the slot that the server had reached with the records
                 // before it.
@@ -324,7 +325,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.check_sync_point()
     }
 
-    /// Notes a position from which recovery may start.
+    /// Records a position from which recovery may start.
     fn bound(&mut self, at: Position) {
         let start = Start { group: self.group, at, stood: self.contents.stood };
         self.boundaries.entry(at.segment).or_insert(start);
@@ -348,10 +349,10 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(())
     }
 
-    /// Checks that the sync point and the log agree on the group that the sync point names.
+    /// Checks that the sync point and the log agree on the group that the sync point refers to.
     fn check_sync_point(&self) -> Result<(), StorageError> {
         let SyncPoint { group, end, promised, .. } = self.sync_point;
-        // After a loss of records, the sync point may have a promise that the log lacks.
+        // After a loss of records, the sync point may have a promise that is missing from the log.
         let promise = promised == self.contents.promised || !self.faults.is_empty();
         if group == self.group && (end != self.end || !promise) {
             let what = format!("says otherwise than the log how group {group} ends");
@@ -360,15 +361,15 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(())
     }
 
-    /// Decides whether the chain stops because of damage (W2). If so, returns where the log
-    /// continues.
+    /// Decides whether the chain stops because of damage (W2). If so, records the damage, and
+    /// returns the position at which the log continues.
     fn behind(&mut self, stop: &Stop) -> Result<Option<Position>, StorageError> {
         let later = self.later_record(stop)?;
         if self.group >= self.sync_point.group && later.is_none() {
             return Ok(None);
         }
         self.load(stop.at.segment)?;
-        let known = self.faults.len();
+        let first_new_fault = self.faults.len();
         let bytes = self.image.get(stop.at.offset as usize..).unwrap_or_default();
         let known_header = match stop.bad {
             Some(Bad::Payload) => RecordHeader::decode(bytes).ok(),
@@ -396,15 +397,16 @@ impl<'a, D: Disk> Scan<'a, D> {
         if !self.broken.contains(&stop.at.segment) {
             self.fault(stop.at, stop.why);
         }
-        // Without a later record, everything up to the end that the sync point names is lost.
+        // Without a later record, everything up to the end that is stored in the sync point is
+        // lost.
         let (next, group) = later.unwrap_or((self.sync_point.end, self.sync_point.group + 1));
         if next <= stop.at {
             return Err(damaged_file(&segment_name(stop.at.segment), stop.at.offset, stop.why));
         }
         self.note_open()?;
         let mut records = self.bytes_between(stop.at, next) / HEADER;
-        // An intact record in the wrong place covers the original ones, and says nothing about
-        // their votes.
+        // An intact but misplaced record has overwritten the original records, and says nothing
+        // about their votes.
         if let Ok((header, _)) =
             RecordHeader::decode(self.image.get(stop.at.offset as usize..).unwrap_or_default())
         {
@@ -421,7 +423,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         if later.is_none() {
             self.bound(next);
         }
-        if let Some(fault) = self.faults.get_mut(known) {
+        if let Some(fault) = self.faults.get_mut(first_new_fault) {
             let segment = segment_name(next.segment);
             let offset = next.offset;
             fault.what += &format!("; lost up to {segment} at offset {offset}");
@@ -429,9 +431,10 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(Some(next))
     }
 
-    /// Finds the next record that proves that everything before it was on disk. It belongs to a
-    /// later group, or to the group that is being read if the sync point names that. The search
-    /// tries every aligned position, because the chain is broken here.
+    /// Finds the next record that proves that everything before it was on disk, and returns its
+    /// position and group. Such a record belongs to a later group, or to the group that is being
+    /// read if the sync point covers that group. The search tries every aligned position, because
+    /// the chain is broken here.
     fn later_record(&mut self, stop: &Stop) -> Result<Option<(Position, u64)>, StorageError> {
         let from = Position { offset: stop.at.offset + 8, ..stop.at };
         let least = if self.group < self.sync_point.group { self.group + 1 } else { self.group + 2 };
@@ -458,8 +461,8 @@ impl<'a, D: Disk> Scan<'a, D> {
                 }
             }
         }
-        // An intact record in the wrong place proves the same, unless the sync point shows where
-        // the log ends.
+        // An intact but misplaced record proves the same, unless the sync point shows where the log
+        // ends.
         self.load(stop.at.segment)?;
         let there = record_at(&self.image, stop.at.offset).ok().map(|(header, _)| header);
         let is_later = |header: &RecordHeader| {
@@ -468,22 +471,22 @@ impl<'a, D: Disk> Scan<'a, D> {
                 && self.group >= self.sync_point.group
         };
         Ok(there.filter(is_later).map(|header| {
-            let behind = Position { offset: stop.at.offset + header.record_bytes(), ..stop.at };
-            first.unwrap_or((behind, header.group.get() + 1))
+            let after = Position { offset: stop.at.offset + header.record_bytes(), ..stop.at };
+            first.unwrap_or((after, header.group.get() + 1))
         }))
     }
 
     fn bytes_between(&self, from: Position, to: Position) -> u64 {
-        let whole = u64::from(to.segment - from.segment) * (self.segment_bytes - BLOCK);
-        (whole + to.offset).saturating_sub(from.offset)
+        let full_segments = u64::from(to.segment - from.segment) * (self.segment_bytes - BLOCK);
+        (full_segments + to.offset).saturating_sub(from.offset)
     }
 
-    /// W1: discards the remains of a torn group behind the last complete one.
+    /// W1: discards the remains of a torn group after the last complete one.
     ///
-    /// The next group gets the same number. This is safe because every byte behind the end is zero
+    /// The next group gets the same number. This is safe because every byte after the end is zero
     /// on disk before this function returns, so no old record can complete or contradict the new
-    /// group. A crash during this step removes more records of a group that already lacked one, so
-    /// it stays torn.
+    /// group. A crash during this step removes more records of a group that was already missing
+    /// one, so the group stays torn.
     ///
     /// Zeros are written even over zeros, because those may exist in the page cache only, from an
     /// earlier attempt that was never synced.
@@ -516,8 +519,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         }))
     }
 
-    /// W2: creates a damaged segment again with its header, its full length and its intact content,
-    /// so that it can be written to.
+    /// W2: recreates a damaged segment with its header, its full length and its content up to the
+    /// offset `upto`, so that it can be written to.
     fn make_anew(&mut self, segment: u32, upto: u64) -> Result<(), StorageError> {
         self.load(segment)?;
         let block = Block { identity: self.identity, segment, segment_bytes: self.segment_bytes }.encode();
@@ -536,9 +539,10 @@ impl<'a, D: Disk> Scan<'a, D> {
         write().map_err(io_error(&name, "write"))
     }
 
-    /// Writes and syncs everything above the sync point again. It may come from a page cache whose
-    /// sync never happened or failed. After a failure its pages count as clean, and only another
-    /// write makes a sync effective. The log before `start` was on disk before the snapshot was.
+    /// Rewrites and syncs everything above the sync point. That data may come from a page cache
+    /// whose sync never happened or failed. After a failure the pages count as clean, and only
+    /// another write makes a sync effective. The log before `start` was on disk before the snapshot
+    /// was.
     fn make_durable(&mut self, start: Start) -> Result<(), StorageError> {
         let first = self.sync_point.end.max(start.at);
         for segment in first.segment..=self.end.segment {

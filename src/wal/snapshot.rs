@@ -35,7 +35,7 @@ const PIECE_HEADER: u64 = 8;
 /// Maximum size of a piece. It protects the memory of the reader.
 const MAX_PIECE: u32 = 16 * 1024 * 1024;
 
-/// A state that becomes a snapshot.
+/// The source of a snapshot that is being written: a state that is divided into pieces.
 pub trait Pieces: Debug + Send {
     fn info(&self) -> SnapshotInfo;
     /// Returns the `n`-th piece, counted from 0, with the length of [`SnapshotInfo::piece`]. The
@@ -43,7 +43,7 @@ pub trait Pieces: Debug + Send {
     ///
     /// # Errors
     ///
-    /// The state does not match its digest (P4), and the server must stop.
+    /// Fails if the state does not match its digest (P4). The server must then stop.
     fn piece(&mut self, n: u64) -> io::Result<Vec<u8>>;
 }
 
@@ -65,7 +65,7 @@ pub(super) fn slot_of(file: &str) -> Option<Slot> {
 ///
 /// # Errors
 ///
-/// The directory cannot be listed.
+/// Fails if the directory cannot be listed.
 pub(crate) fn newest_snapshot<D: Disk>(disk: &D) -> Result<Slot, StorageError> {
     let names = disk.list().map_err(io_error(".", "list the directory"))?;
     Ok(names.iter().filter_map(|name| slot_of(name)).max().unwrap_or_default())
@@ -81,11 +81,11 @@ pub(super) struct Start {
     /// The group that ends at this position.
     pub group: u64,
     pub at: Position,
-    /// See [`super::contents::Contents::stood`].
+    /// See [`super::contents::LogContents::high_water`].
     pub stood: Slot,
 }
 
-/// Content of a snapshot's block.
+/// The metadata of a snapshot, as the block at the start of its file stores it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Snapshot {
     pub info: SnapshotInfo,
@@ -168,8 +168,8 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// `InvalidData` names the file and the position of the damage. All others come from the
-    /// operating system.
+    /// An `InvalidData` error has the file and the position of the damage. All other errors come
+    /// from the operating system.
     pub(crate) fn read_piece<D: Disk>(&self, disk: &D, n: u64) -> io::Result<Vec<u8>> {
         let file = disk.open(&name(self.info.slot))?;
         self.read_piece_of(&file, n)
@@ -179,7 +179,7 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// The file cannot be opened.
+    /// Fails if the file cannot be opened.
     pub(crate) fn damaged_pieces<D: Disk>(&self, disk: &D) -> Result<Vec<StorageError>, StorageError> {
         let name = name(self.info.slot);
         let file = disk.open(&name).map_err(io_error(&name, "open"))?;
@@ -214,11 +214,12 @@ impl Snapshot {
     }
 }
 
-/// Opens a snapshot and verifies its block and length, and all pieces if `whole` is set.
+/// Opens a snapshot and verifies its block and length. Also verifies all pieces if `verify_pieces`
+/// is set.
 ///
 /// # Errors
 ///
-/// The file is damaged, or the operating system reported an error.
+/// Fails if the file is damaged, or the operating system reported an error.
 pub(super) fn open<D: Disk>(
     disk: &D,
     slot: Slot,
@@ -244,7 +245,10 @@ pub(super) fn open<D: Disk>(
         ));
     }
     let verified = if whole { snapshot.info.pieces() } else { 0 };
-    (0..verified).find_map(|n| snapshot.damage_of(&file, n)).map_or(Ok(snapshot), Err)
+    match (0..verified).find_map(|n| snapshot.damage_of(&file, n)) {
+        Some(damage) => Err(damage),
+        None => Ok(snapshot),
+    }
 }
 
 /// A snapshot that is being written.
@@ -256,7 +260,7 @@ pub(super) struct Writing<F> {
     next: u64,
     unsynced: u64,
     file: Option<F>,
-    /// See [`Snapshot::foreign`].
+    /// See [`Snapshot::is_received`].
     foreign: bool,
 }
 
@@ -270,7 +274,7 @@ impl<F: DiskFile> Writing<F> {
     }
 
     /// Does one step of the work. Returns the snapshot once it is durable under its final name.
-    /// `promised` is the present promise in the log.
+    /// `promised` is the current promise in the log.
     pub(crate) fn step<D: Disk<File = F>>(
         &mut self,
         disk: &D,
@@ -292,7 +296,7 @@ impl<F: DiskFile> Writing<F> {
             file.write_at(&bytes, snapshot.place(self.next))?;
             self.next += 1;
             self.unsynced += bytes.len() as u64;
-            // Regular syncs limit the work of the last one, and thus the pause.
+            // Regular syncs limit the work of the last sync, and thus the stall that it causes.
             if self.unsynced >= SYNC_EVERY {
                 sync(file)?;
                 self.unsynced = 0;
@@ -306,7 +310,7 @@ impl<F: DiskFile> Writing<F> {
         Ok(Some(snapshot))
     }
 
-    /// Cancels the snapshot and removes its file, because there is no space.
+    /// Cancels the snapshot and removes its unfinished file.
     pub(crate) fn abandon<D: Disk<File = F>>(self, disk: &D) -> io::Result<()> {
         if self.file.is_some() { disk.remove(&name_new(self.slot())) } else { Ok(()) }
     }

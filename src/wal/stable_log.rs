@@ -16,23 +16,23 @@ pub trait StableLog {
     fn append(&mut self, record: &Record);
     /// See [`Wal::set_decided`].
     fn set_decided(&mut self, slot: Slot);
-    /// See [`Wal::secure`].
+    /// See [`Wal::reserve`].
     ///
     /// # Errors
     ///
-    /// Those of [`StableLog::commit`]. A full disk is not an error.
+    /// Fails like [`StableLog::commit`]. A full disk is not an error.
     fn secure(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>>;
-    /// See [`Wal::commit`]. The caller has secured space for the records.
+    /// See [`Wal::commit`]. The caller must have reserved space for the records.
     ///
     /// # Errors
     ///
-    /// The content of the disk is unknown, and the server must stop.
+    /// After an error the content of the disk is unknown, and the server must stop.
     fn commit(&mut self) -> io::Result<CommitStats>;
     /// See [`Wal::read`].
     ///
     /// # Errors
     ///
-    /// The disk cannot be read, or the data is damaged.
+    /// Fails if the disk cannot be read, or the data is damaged.
     fn read(&self, from: Slot, max_bytes: usize) -> io::Result<Vec<(Slot, Ballot, Value)>>;
     /// Whether a snapshot is being written. A full disk cancels it.
     fn writes_snapshot(&self) -> bool;
@@ -40,7 +40,7 @@ pub trait StableLog {
     ///
     /// # Errors
     ///
-    /// The disk failed, and the server must stop.
+    /// Fails if the disk failed. The server must then stop.
     fn begin_snapshot(&mut self, source: Box<dyn Pieces>, foreign: bool) -> io::Result<()>;
     /// See [`Wal::snapshot`].
     fn snapshot(&self) -> Option<SnapshotInfo>;
@@ -48,7 +48,7 @@ pub trait StableLog {
     ///
     /// # Errors
     ///
-    /// The disk cannot be read, or the data is damaged.
+    /// Fails if the disk cannot be read, or the data is damaged.
     fn read_piece(&mut self, slot: Slot, n: u64) -> io::Result<Option<Vec<u8>>>;
     /// See [`Wal::distrust_snapshot`].
     fn distrust_snapshot(&mut self, slot: Slot);

@@ -1,8 +1,8 @@
-//! Verifies every byte of a directory and reports every fault, without changes: `bank wal verify`,
-//! `bank wal dump`.
+//! Verifies every byte of a directory and reports every fault, without changing anything. `bank wal
+//! verify` and `bank wal dump` use this.
 //!
-//! Unlike recovery, it does not try to explain damage. It continues the search behind each fault,
-//! at the next intact record.
+//! Unlike recovery, the survey does not try to explain damage. After each fault, it continues at
+//! the next intact record.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ use super::writer::io_error;
 use super::{Identity, StorageError};
 use crate::base::types::{Ballot, Slot, SnapshotInfo};
 
-/// A record in a segment.
+/// An intact record that the survey has found in a segment.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
     pub segment: u32,
@@ -29,18 +29,18 @@ pub struct Seen<'a> {
     pub group: u64,
     /// Whether this is the last record of its group.
     pub last: bool,
-    /// The slot of the record, or 0 for a promise. A history has its last slot here, and its first
-    /// one in place of the round.
+    /// The slot of the record, or 0 for a promise. A history record has its last slot here, and its
+    /// first slot in `ballot.round`.
     pub slot: Slot,
     pub ballot: Ballot,
     /// The promise in force after this record.
     pub promised: Ballot,
-    /// The decided slot at the time, if the record has it.
+    /// The decided slot when the record was written, if the record states it.
     pub decided: Option<Slot>,
     pub payload: &'a [u8],
 }
 
-/// A difference to what was written.
+/// A location at which a file differs from what was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fault {
     pub file: String,
@@ -87,6 +87,7 @@ pub struct Survey {
     pub faults: Vec<Fault>,
 }
 
+/// The state of a survey while it reads the segments.
 struct Walk {
     survey: Survey,
     /// The expected group of the next record, or `None` after a fault.
@@ -101,7 +102,7 @@ struct Walk {
     /// Faults in the log, by position.
     found: Vec<(Position, Fault)>,
     promised: Ballot,
-    /// Summary of the log behind the newest intact snapshot.
+    /// The summary of the log after the newest intact snapshot.
     contents: Contents,
     sync_point: Option<SyncPoint>,
 }
@@ -110,7 +111,7 @@ struct Walk {
 ///
 /// # Errors
 ///
-/// The directory cannot be listed, or was never formatted and holds no log either.
+/// Fails if the directory cannot be listed, or if it was never formatted and holds no log either.
 pub fn survey<D: Disk>(disk: &D, mut show: impl FnMut(Seen<'_>)) -> Result<Survey, StorageError> {
     let names = disk.list().map_err(io_error(".", "list the directory"))?;
     let mut survey = Survey::default();
@@ -128,7 +129,7 @@ pub fn survey<D: Disk>(disk: &D, mut show: impl FnMut(Seen<'_>)) -> Result<Surve
                 return Err(lost);
             }
             survey.faults.push(lost.into());
-            // Every segment names its owner.
+            // The header of every segment also has the identity.
             match names.iter().find_map(|name| owner(disk, name)) {
                 Some(found) => found,
                 None => return Ok(survey),
@@ -148,12 +149,14 @@ pub fn survey<D: Disk>(disk: &D, mut show: impl FnMut(Seen<'_>)) -> Result<Surve
             None
         }
     };
-    // As at a start, some of the oldest segments may have returned after a power failure.
+    // As at a start, some of the oldest segments may have reappeared after a power failure.
     let numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
     let run = gapless(numbers).unwrap_or(1..=1);
     let (first, last) = if slots.is_empty() { (1, *run.end()) } else { run.into_inner() };
     let newest = starts.iter().max_by_key(|(slot, _)| *slot).map(|(_, segment)| *segment);
-    if let Some(segment) = newest.or((!slots.is_empty()).then_some(1)).filter(|s| !(first..=last).contains(s))
+    let needed = if slots.is_empty() { newest } else { newest.or(Some(1)) };
+    if let Some(segment) = needed
+        && !(first..=last).contains(&segment)
     {
         let what = "missing, and the newest snapshot that is whole goes on in it";
         survey.faults.push(damaged_file(&segment_name(segment), None, what).into());
@@ -174,7 +177,7 @@ pub fn survey<D: Disk>(disk: &D, mut show: impl FnMut(Seen<'_>)) -> Result<Surve
         sync_point,
     };
     for number in first..=last {
-        walk.segment(disk, number, (identity, segment_bytes), &mut show);
+        walk.segment(disk, number, identity, segment_bytes, &mut show);
     }
     Ok(walk.finish())
 }
@@ -202,7 +205,8 @@ fn survey_snapshots<D: Disk>(
     starts
 }
 
-/// Returns the owner and the size of a segment, if the file is a readable one.
+/// Returns the identity and the segment size from the header of `name`, if that file is a readable
+/// segment.
 fn owner<D: Disk>(disk: &D, name: &str) -> Option<(Identity, u64)> {
     let number = segment_number(name)?;
     let block = read_block(&disk.open(name).ok()?, name).ok()?;
@@ -225,7 +229,8 @@ impl Walk {
         &mut self,
         disk: &D,
         number: u32,
-        (identity, size): (Identity, u64),
+        identity: Identity,
+        size: u64,
         show: &mut impl FnMut(Seen<'_>),
     ) {
         let start = Position { segment: number, offset: 0 };
@@ -268,17 +273,16 @@ impl Walk {
                 }
                 found => {
                     let what = found.map_or_else(Bad::text, |_| "record of another segment");
-                    let rest = first_nonzero(&image[offset as usize..]).is_none();
-                    if rest {
+                    if first_nonzero(&image[offset as usize..]).is_none() {
                         // The log ends here unless more follows in later segments.
                         return;
                     }
                     self.fault(at, what);
                     let mut later = (offset + 8..size).step_by(8);
-                    let whole = |at: &u64| {
+                    let is_intact = |at: &u64| {
                         record_at(&image, *at).is_ok_and(|(header, _)| header.segment.get() == number)
                     };
-                    match later.find(whole) {
+                    match later.find(is_intact) {
                         Some(next) => offset = next,
                         None => return,
                     }
@@ -328,8 +332,9 @@ impl Walk {
                 self.whole = self.whole.max(group);
                 self.end = end;
             }
-            let said = self.sync_point.filter(|sync_point| sync_point.group == group);
-            if said.is_some_and(|sync_point| sync_point.end != end || sync_point.promised != header.promise())
+            let of_group = self.sync_point.filter(|sync_point| sync_point.group == group);
+            if of_group
+                .is_some_and(|sync_point| sync_point.end != end || sync_point.promised != header.promise())
             {
                 let what = format!("says otherwise than the log how group {group} ends");
                 self.survey.faults.push(Fault { file: SYNC_POINT.into(), offset: None, what });
@@ -340,8 +345,8 @@ impl Walk {
     fn finish(mut self) -> Survey {
         let sync_point = self.sync_point.map_or(0, |sync_point| sync_point.group);
         let in_tail = |at: &Position| *at >= self.end;
-        // W1: only the group behind the last complete one may be torn, and only if the sync point
-        // does not name it.
+        // W1: only the group after the last complete one may be torn, and only if the sync point
+        // does not cover it.
         let may_cut = self.highest <= self.whole + 1 && sync_point <= self.whole;
         let (tail, damage): (Vec<_>, Vec<_>) =
             self.found.into_iter().partition(|(at, fault)| may_cut && in_tail(at) && fault.offset.is_some());
@@ -382,7 +387,7 @@ impl Walk {
 ///
 /// # Errors
 ///
-/// The snapshot does not exist, is damaged, or cannot be read.
+/// Fails if the snapshot does not exist, is damaged, or cannot be read.
 pub(crate) fn snapshot_pieces<D: Disk>(
     disk: &D,
     identity: &Identity,

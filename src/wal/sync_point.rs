@@ -1,8 +1,10 @@
-//! The sync point: the last group known to be on disk, and where it ends (W1).
+//! The sync point: the last group of records that is known to be on disk, and the position at which
+//! it ends (W1).
 //!
-//! Its file is called `mark`. It has two slots that are written in turn, so a failed write leaves
-//! the previous sync point. Both slots also exist in [`SPARE`](super::metadata_copies::SPARE). Both
-//! files are written after each sync, so a bad sector in one of them loses nothing.
+//! The file of the sync point is called `mark`. It has two *slots* (areas of the file, not Paxos
+//! slots) that are written alternately, so a failed write leaves the previous sync point. Both
+//! slots also exist in [`SPARE`](super::metadata_copies::SPARE). Both files are written after each
+//! sync, so a bad sector in one of them loses nothing.
 
 use std::io;
 
@@ -20,7 +22,8 @@ use crate::base::hash::crc32c;
 use crate::base::types::{Ballot, Slot};
 
 pub(super) const SYNC_POINT: &str = "mark";
-/// Distance of the slots. It is one page, so no disk writes both slots at once.
+/// The distance between the two slots of the file. It is one page, so no disk writes both slots at
+/// once.
 pub(super) const SLOT_BYTES: u64 = 4096;
 pub(super) const BOTH_SLOTS: u64 = 2 * SLOT_BYTES;
 
@@ -33,11 +36,12 @@ pub(super) struct SyncPoint {
     pub jump: Jump,
 }
 
-/// A snapshot that another server sent. The log alone may not lead up to it.
+/// The point at which the server skipped to a snapshot that another server sent. The log alone may
+/// not lead up to the snapshot's `slot`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(super) struct Jump {
     pub slot: Slot,
-    /// The last group at the time when the snapshot was found to be lost (W2), or 0. The log behind
+    /// The last group at the time when the snapshot was found to be lost (W2), or 0. The log after
     /// that group does not depend on the snapshot.
     pub missed: u64,
 }
@@ -97,17 +101,17 @@ impl SyncPoint {
 /// Content of one of the four slots in the two files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Held {
-    /// The slot was never written, or a power failure prevented it.
+    /// The slot was never written, or a power failure prevented the write.
     Nothing,
     SyncPoint(SyncPoint),
     Lost,
 }
 
-/// Decodes a slot, and describes a fault in it.
+/// Decodes a slot of the file. Also returns a description of the fault in the slot, if it has one.
 ///
 /// # Errors
 ///
-/// The slot belongs to another directory.
+/// Fails if the slot belongs to another directory.
 fn hold(bytes: &[u8], incarnation: u128) -> Result<(Held, Option<&'static str>), &'static str> {
     let bad = (Held::Lost, Some("bad checksum of a sync point"));
     let Ok((mut sync_point, _)) = SyncPointBytes::read_from_prefix(bytes) else { return Ok(bad) };
@@ -184,9 +188,9 @@ fn read_copy<D: Disk>(disk: &D, name: &str, from: u64, incarnation: u128) -> Res
 pub(super) struct FoundSyncPoint {
     /// The newest remaining sync point.
     pub sync_point: SyncPoint,
-    /// Differences from what was written.
+    /// The damage that was found in either file.
     pub faults: Vec<Fault>,
-    /// One of the two slots is lost in both files, and may have held a newer sync point.
+    /// Whether one of the two slots is lost in both files. It may have held a newer sync point.
     pub lost: bool,
     /// Whether the file `mark` exists and has the right length.
     fits: bool,
@@ -196,7 +200,7 @@ pub(super) struct FoundSyncPoint {
 ///
 /// # Errors
 ///
-/// No sync point is left, or a file belongs to another directory.
+/// Fails if no sync point is left, or a file belongs to another directory.
 pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<FoundSyncPoint, StorageError> {
     let own = read_copy(disk, SYNC_POINT, 0, incarnation)?;
     let spare = match metadata_copies::exists(disk)? {
@@ -209,7 +213,8 @@ pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<Fo
         Held::SyncPoint(sync_point) => Some(sync_point),
         _ => None,
     });
-    // Several may name the same group. The one that was written last has the most information.
+    // Several slots may have the same group. The one that was written last has the most
+    // information.
     let newest =
         sync_points.max_by_key(|sync_point| (sync_point.group, sync_point.jump, sync_point.promised));
     let lost = lost(0) || lost(1);
@@ -248,8 +253,8 @@ impl<F: DiskFile> SyncPointFiles<F> {
         Ok(file)
     }
 
-    /// Writes the sync point to both files, syncs them, and repairs their faults. At any moment,
-    /// one intact copy of everything exists.
+    /// Writes the sync point to both files, syncs them, and repairs their faults. One intact copy
+    /// of everything exists at all times.
     pub(crate) fn renew<D: Disk<File = F>>(
         disk: &D,
         block: &Block,
@@ -267,8 +272,8 @@ impl<F: DiskFile> SyncPointFiles<F> {
         } else {
             let mut own = disk.open(SYNC_POINT)?;
             if faulty(SYNC_POINT) {
-                // An unreadable sector must be rewritten as a whole. One slot stays intact at any
-                // moment.
+                // An unreadable sector must be rewritten as a whole. One slot stays intact at all
+                // times.
                 for offset in [offset, SLOT_BYTES - offset] {
                     own.write_at(&sync_point.whole_slot(incarnation), offset)?;
                     own.sync_data()?;
@@ -318,8 +323,8 @@ mod tests {
     use super::*;
     use crate::wal::MemDisk;
 
-    /// After a fault, both slots name the same group until the next one is written. Information
-    /// that arrives meanwhile goes into one of them only.
+    /// After a fault, both slots have the same group until the next group is written. Information
+    /// that arrives in the meantime goes into only one of them.
     #[test]
     fn of_two_marks_of_one_group_the_later_one_counts() {
         let sync_point = |jumped| SyncPoint {

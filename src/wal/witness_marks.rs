@@ -1,11 +1,13 @@
-//! The two files in which a server remembers how far other servers have got (W4).
+//! The two files in which a *witness* stores its memory: the progress of other servers, by which it
+//! detects disks that were restored from an old copy (W4).
 //!
-//! They are written in turn, so an interrupted write leaves the previous content. A file that is
-//! missing, damaged or from another directory counts as never written: a missing mark proves
-//! nothing.
+//! The files are written alternately, so an interrupted write leaves the previous content. A file
+//! that is missing, damaged or from another directory is treated as never written: a missing mark
+//! proves nothing.
 //!
-//! A disk that turned out to be from the past counts under a new incarnation, which is stored here
-//! as well. Its identity cannot change, because every other file repeats it.
+//! A disk that turned out to be stale continues under a new incarnation (the random number that
+//! identifies a disk), which is stored here as well. The incarnation in its identity cannot change,
+//! because every other file repeats it.
 
 use std::io;
 
@@ -20,7 +22,7 @@ use crate::base::types::{Incarnation, Origin};
 /// The names of the files.
 pub const WITNESS: [&str; 2] = ["witness-0", "witness-1"];
 
-/// More than the memory of any server.
+/// An upper bound on the size of any witness's memory.
 const MAX_MEMORY_BYTES: u32 = 1 << 20;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
@@ -29,11 +31,12 @@ struct Header {
     /// Covers the rest of the header and the content.
     crc: U32,
     len: U32,
-    /// Counts the writes. The number modulo 2 names the file.
+    /// The sequence number of the write. The number modulo 2 selects the file.
     number: U64,
     /// Ties the file to this formatting of the directory.
     incarnation: U128,
-    /// The incarnation under which the disk counts.
+    /// The incarnation that the disk currently uses. It differs from `incarnation` if the disk
+    /// turned out to be stale.
     counts_as: U128,
 }
 
@@ -42,10 +45,11 @@ struct Header {
 pub(super) struct WitnessFiles {
     /// The number of the next write.
     next: u64,
-    /// The writes of this process.
+    /// The number of writes by this process.
     written: usize,
-    /// What the newest intact file held when the log was opened.
+    /// The new incarnation, if any, in the newest intact file when the log was opened.
     reincarnation: Option<Incarnation>,
+    /// The encoded memory in the newest intact file when the log was opened.
     memory: Vec<u8>,
 }
 
@@ -59,12 +63,14 @@ impl<D: Disk> Wal<D> {
         u64::from(self.end.segment - 1) * self.segment_bytes + self.end.offset
     }
 
-    /// Returns what [`Wal::store_memory`] had stored last when the log was opened, or no bytes.
+    /// Returns the last incarnation and memory that [`Wal::store_memory`] had stored when the log
+    /// was opened. The bytes are empty if there was none.
     pub fn memory(&self) -> (Option<Incarnation>, &[u8]) {
         (self.witness.reincarnation, &self.witness.memory)
     }
 
-    /// Returns the incarnation and the origin with which the disk was opened.
+    /// Returns the incarnation and the origin that the disk had when it was opened, taking into
+    /// account a new incarnation of a stale disk.
     pub(crate) fn counts_as(&self) -> (Incarnation, Origin) {
         let first = (Incarnation(self.identity.incarnation), self.identity.origin);
         self.witness.reincarnation.map_or(first, |new| (new, Origin::Replacement))
@@ -90,12 +96,12 @@ impl<D: Disk> Wal<D> {
         (is_own && header.crc.get() == checksum(&header, &content)).then_some((header, content))
     }
 
-    /// Stores a witness's memory with one sync. Returns `false` if it has to be tried again later,
-    /// because the disk is full or the file cannot be opened.
+    /// Stores a witness's memory with one sync. Returns `false` if the write has to be retried
+    /// later, because the disk is full or the file cannot be opened.
     ///
     /// # Errors
     ///
-    /// The disk failed, and the log is unusable.
+    /// Fails if the disk failed. The log is then unusable.
     pub(crate) fn store_memory(
         &mut self,
         reincarnation: Option<Incarnation>,
@@ -103,7 +109,7 @@ impl<D: Disk> Wal<D> {
     ) -> io::Result<bool> {
         self.check()?;
         let name = WITNESS[(self.witness.next % 2) as usize];
-        // The process may be out of file descriptors for a moment.
+        // The process may temporarily be out of file descriptors.
         let Ok(mut file) = self.disk.open(name).or_else(|_| self.disk.create(name)) else { return Ok(false) };
         let mut header = Header {
             crc: 0.into(),
@@ -118,7 +124,7 @@ impl<D: Disk> Wal<D> {
             return Ok(false);
         }
         written = written.and_then(|()| sync(&mut file));
-        // A crash may have come between the creation of the file and the sync of the directory.
+        // A crash may have occurred between the creation of the file and the sync of the directory.
         if self.witness.written < WITNESS.len() {
             written = written.and_then(|()| self.disk.sync_dir());
         }

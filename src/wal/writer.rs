@@ -47,7 +47,7 @@ pub struct Wal<D: Disk> {
     pub(super) jump: Jump,
     /// The snapshot that is being written.
     pub(super) writing: Option<Writing<D::File>>,
-    /// The oldest remaining segment.
+    /// The number of the oldest remaining segment.
     pub(super) oldest: u32,
     /// All segments before this one may be removed.
     pub(super) retired: u32,
@@ -63,8 +63,8 @@ pub struct Wal<D: Disk> {
 pub struct CommitStats {
     /// Bytes of the group in the log, or 0 if there was nothing to write.
     pub bytes: u64,
-    /// Syncs for which the caller waited, except those of a segment that had to be finished at
-    /// once.
+    /// The number of syncs for which the caller waited, except those of a segment that had to be
+    /// prepared during the call.
     pub syncs: u32,
     /// Number of the group.
     pub group: u64,
@@ -75,50 +75,51 @@ pub fn is_formatted<D: Disk>(disk: &D) -> io::Result<bool> {
     Ok(names_identity(&disk.list()?))
 }
 
-/// Whether the identity or its second copy exists.
+/// Whether `names` includes the identity or its second copy.
 pub(super) fn names_identity(names: &[String]) -> bool {
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    has(IDENTITY) || has(SPARE) && !has(IDENTITY_NEW)
+    has(IDENTITY) || (has(SPARE) && !has(IDENTITY_NEW))
 }
 
 /// Whether the directory holds any part of a log, even without its identity. The remains of an
-/// interrupted [`Wal::format`] do not count.
+/// interrupted [`Wal::format`] are ignored.
 pub fn holds_log<D: Disk>(disk: &D) -> io::Result<bool> {
     let names = disk.list()?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    Ok(has(IDENTITY) || !has(IDENTITY_NEW) && names.iter().any(|name| is_of_log(name)))
+    Ok(has(IDENTITY) || (!has(IDENTITY_NEW) && names.iter().any(|name| is_of_log(name))))
 }
 
-/// Whether a log has files with this name, complete or unfinished.
+/// Whether `name` is the name of one of a log's files, complete or unfinished.
 fn is_of_log(name: &str) -> bool {
     let name = name.trim_end_matches(".new");
     name == SYNC_POINT || segment_number(name).is_some() || snapshot::slot_of(name).is_some()
 }
 
-/// Syncs a file. A failed sync has lost pages, even if the cause was a lack of space, so the error
-/// must not look temporary.
+/// Syncs a file. A failed sync has lost pages, even if the cause was a full disk, so the error must
+/// not look temporary.
 pub(super) fn sync<F: DiskFile>(file: &mut F) -> io::Result<()> {
     file.sync_data().map_err(final_error)
 }
 
-/// Makes an error final, even if it says that there is no space.
+/// Converts an error that reports a full disk into one that is treated as fatal. Other errors are
+/// returned unchanged.
 pub(crate) fn final_error(e: io::Error) -> io::Error {
     if is_full(&e) { io::Error::other(e.to_string()) } else { e }
 }
 
-/// Whether the error is only a lack of space. Nothing is broken then, and the write may be
-/// repeated.
+/// Whether the error only reports a full disk. Nothing is broken then, and the write may be
+/// retried.
 pub(crate) fn is_full(e: &io::Error) -> bool {
     matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 impl<D: Disk> Wal<D> {
-    /// Formats a directory as an empty log. This is an explicit act, once per directory (W3), and
-    /// refused if any part of a log exists.
+    /// Formats a directory as an empty log. Formatting is always explicit, happens once per
+    /// directory (W3), and is refused if any part of a log exists.
     ///
     /// The identity gets its final name last. Until then, [`IDENTITY_NEW`] shows that the other
-    /// files belong to an interrupted formatting, which simply starts again. Segments without
-    /// either file hold a server's votes.
+    /// files belong to an interrupted formatting, which simply starts again. Segments in a
+    /// directory that has neither the identity nor that file hold a server's votes.
     pub fn format(disk: D, identity: Identity, segment_bytes: u64) -> Result<Wal<D>, StorageError> {
         if !segment_bytes.is_multiple_of(8) || !(BLOCK + 4 * HEADER..=1 << 31).contains(&segment_bytes) {
             return Err(StorageError::Unusable(format!(
@@ -129,7 +130,7 @@ impl<D: Disk> Wal<D> {
         let names = disk.list().map_err(io_error(".", "list the directory"))?;
         let unfinished = names.iter().any(|name| name == IDENTITY_NEW);
         for name in &names {
-            if name == IDENTITY || !unfinished && is_of_log(name) {
+            if name == IDENTITY || (!unfinished && is_of_log(name)) {
                 return Err(StorageError::AlreadyFormatted { file: name.clone() });
             }
         }
@@ -196,11 +197,11 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Sets what to keep, and removes the excess at once.
+    /// Sets the limits of the audit log, and removes the excess at once.
     ///
     /// # Errors
     ///
-    /// The disk failed, and the log is unusable.
+    /// Fails if the disk failed. The log is then unusable.
     pub fn with_retention(self, retention: Retention) -> io::Result<Wal<D>> {
         let mut wal = Wal { retention, ..self };
         wal.retire_audit()?;
@@ -232,9 +233,9 @@ impl<D: Disk> Wal<D> {
         self.contents.last()
     }
 
-    /// Notes up to which slot everything is decided, for the headers of later records. This causes
-    /// no I/O, and survives a restart only if a later record follows. The slot never goes back, nor
-    /// beyond the values in the log.
+    /// Records that every slot up to `slot` is decided, for the headers of later records. This
+    /// causes no I/O, and survives a restart only if a later record follows. The decided slot never
+    /// decreases, and never exceeds the values in the log.
     pub fn set_decided(&mut self, slot: Slot) {
         self.contents.raise_decided(slot);
     }
@@ -243,8 +244,9 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Panics
     ///
-    /// If the value is larger than [`limits::VALUE_BYTES`] or a segment, or lies far above the
-    /// gapless slots; and for `Decided` if the log lacks the slot's value (P2).
+    /// Panics if the value is larger than [`limits::VALUE_BYTES`] or a segment, if its slot is far
+    /// above all earlier slots, or if the record is `Decided` and the log does not have the slot's
+    /// value (P2).
     pub fn append(&mut self, record: &Record) {
         let (kind, slot, ballot, payload): (_, _, _, &[u8]) = match record {
             Record::Promise(ballot) => (Kind::Promise, Slot::ZERO, *ballot, &[]),
@@ -302,18 +304,18 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Writes the group to disk, with one write and one sync for each segment that it touches,
-    /// which is nearly always one. After it returns, the server may answer for the records (P1).
-    /// Without pending records it does nothing.
+    /// which is nearly always one. After this returns, the server may acknowledge the records (P1).
+    /// Does nothing if no records are pending.
     ///
     /// # Errors
     ///
-    /// `StorageFull` or `QuotaExceeded` if a new segment is needed and there is no space. Nothing
-    /// of the group was written then, all of it is still pending, and the call may be repeated. Any
-    /// other error is final.
+    /// Fails with `StorageFull` or `QuotaExceeded` if a new segment is needed and there is no
+    /// space. Nothing of the group was written then, all of it is still pending, and the call may
+    /// be retried. Any other error is fatal.
     pub fn commit(&mut self) -> io::Result<CommitStats> {
         self.check()?;
         let Some(end) = self.next_group.end() else { return Ok(CommitStats::default()) };
-        // Secures space first. Then the whole group fits, and no write extends a file.
+        // Reserve space first. Then the whole group fits, and no write extends a file.
         while self.end.segment + self.ahead.count() < end.segment {
             self.fill()?;
         }
@@ -344,10 +346,10 @@ impl<D: Disk> Wal<D> {
             at: self.end,
             stood: self.contents.stood,
         });
-        // W1: the sync point advances before any answer leaves, so even a lost page of the log is
-        // detected. It needs no sync, because an older sync point only proves less. But a promise
-        // must survive whatever happens to the log (W3). Promises change only in elections, so
-        // their sync is rare.
+        // W1: the sync point advances before any answer is sent, so even a lost page of the log is
+        // detected. The sync point needs no sync, because an older one only proves less. But a
+        // promise must survive whatever happens to the log (W3). Promises change only in elections,
+        // so their sync is rare.
         let promises = self.contents.promised > self.synced_promise;
         let written =
             self.write_sync_point().and_then(|()| if promises { self.sync_points.sync() } else { Ok(0) });
@@ -360,7 +362,7 @@ impl<D: Disk> Wal<D> {
         Ok(stats)
     }
 
-    /// Writes the present end of the log to the sync point, without a sync.
+    /// Writes the current end of the log to the sync point, without a sync.
     pub(super) fn write_sync_point(&mut self) -> io::Result<()> {
         let Wal { group, end, jump, .. } = *self;
         let sync_point = SyncPoint { group, end, promised: self.contents.promised, jump };
@@ -373,7 +375,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     ///
-    /// The log has failed before, or the first value cannot be read or is damaged.
+    /// Fails if the log has failed before, or if the first value cannot be read or is damaged.
     pub fn read(&self, from: Slot, max_bytes: usize) -> io::Result<Vec<(Slot, Ballot, Value)>> {
         self.check()?;
         let mut out = Vec::new();
@@ -381,11 +383,11 @@ impl<D: Disk> Wal<D> {
         let mut open: Option<(u32, D::File)> = None;
         let mut slot = from;
         while let Some(at) = self.contents.position(slot) {
-            let read = match open.take() {
+            let opened = match open.take() {
                 Some((segment, file)) if segment == at.segment => Ok(file),
                 _ => self.disk.open(&segment_name(at.segment)),
-            }
-            .and_then(|file| Ok((read_value(&file, at, slot)?, file)));
+            };
+            let read = opened.and_then(|file| Ok((read_value(&file, at, slot)?, file)));
             let ((ballot, value), file) = match read {
                 Ok(read) => read,
                 Err(_) if !out.is_empty() => break,
@@ -411,6 +413,7 @@ impl<D: Disk> Wal<D> {
         header.map(|(header, _)| header.ballot()).map_err(|bad| io::Error::other(bad.text()))
     }
 
+    /// Fails if an earlier error has made the log unusable.
     pub(super) fn check(&self) -> io::Result<()> {
         match &self.failed {
             None => Ok(()),
@@ -418,7 +421,8 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Makes every later call fail with this message, because the content of the disk is unknown.
+    /// Makes every later call fail with a message made of `what` and `e`, because the content of
+    /// the disk is unknown. Returns that error.
     pub(super) fn poison(&mut self, what: String, e: io::Error) -> io::Error {
         let e = final_error(e);
         let message = format!("{what}: {e}; this server must stop (a failed write or sync is never retried)");
