@@ -1,7 +1,8 @@
-//! `bank add`: lists another cluster in the configuration, and prepares its servers.
+//! `bank add`: adds a cluster to the configuration, and creates the certificates and data
+//! directories of its servers.
 //!
-//! The command talks to no server. It replaces the configuration last, so a failure leaves the bank
-//! as it was.
+//! The command contacts no server. It replaces the configuration file last, so a failure leaves the
+//! bank unchanged.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -29,13 +30,16 @@ use crate::runner::cluster::server_dir;
 pub struct AddArgs {
     pub config: PathBuf,
     pub cluster: ShardId,
-    /// The hosts that the new servers use in turns. A bank on this machine needs none.
+    /// The hosts to which the new servers are assigned round-robin. May be empty if the bank runs
+    /// on this machine.
     pub hosts: Vec<String>,
-    /// As for `bank init`. By default, the ports follow those of S1.
+    /// The base port, as for `bank init`. By default, the search for free ports starts at those of
+    /// S1.
     pub base_port: Option<u16>,
-    /// The parent of the servers' directories, if it is not the directory of the configuration.
+    /// The directory in which the servers' directories are created. The default is the directory of
+    /// the configuration file.
     pub data_dir: Option<PathBuf>,
-    /// Format no directories, because they belong on other machines.
+    /// Whether to skip formatting the data directories, because they belong on other machines.
     pub config_only: bool,
 }
 
@@ -43,8 +47,8 @@ pub struct AddArgs {
 ///
 /// # Errors
 ///
-/// The cluster is not the next one, a host or port is invalid, the authority's key is not here, or
-/// a file cannot be written.
+/// The cluster does not have the next free number, a host or port is invalid, the private key of
+/// the certificate authority is not on this machine, or a file cannot be written.
 pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let path = &args.config;
     let context = configuration::load(path)?.context;
@@ -72,7 +76,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
         format_founders(data, context.cluster_id, context.topology, servers.iter().copied())?;
     }
     replace(path, &text).or_usage(cannot_be("written", path))?;
-    // A restored bank has no such file.
+    // The copy of the configuration from before the first added cluster. A restored bank has none.
     let first = file_before(ShardId(context.topology.clusters + 1));
     let first = if first.exists() { format!(", {}", first.display()) } else { String::new() };
     Ok(format!(
@@ -84,6 +88,8 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     ))
 }
 
+/// Checks that the new cluster has the next free number, and that the bank can have another
+/// cluster.
 fn check_name(args: &AddArgs, context: &Context) -> Result<(), CommandError> {
     let next = context.roster().clusters() + 1;
     let why = match args.cluster.0 {
@@ -99,7 +105,8 @@ fn check_name(args: &AddArgs, context: &Context) -> Result<(), CommandError> {
     Err(CommandError::usage(why).about(cluster(args.cluster)))
 }
 
-/// The lines for `[servers]`. Each server gets the lowest ports that the file leaves on its host.
+/// Returns the new servers' lines for `[servers]`. Each server gets the lowest ports that the
+/// configuration does not use on its host.
 fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
     let first = &context.addresses[&NodeId(1)];
     let size = context.roster().cluster_size();
@@ -127,8 +134,8 @@ fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
     Ok(lines)
 }
 
-/// Puts lines behind the last server of a configuration, and keeps everything else. Returns `None`
-/// if they would not belong to `[servers]` there.
+/// Inserts `lines` after the last server of the configuration `text`, and keeps everything else.
+/// Returns `None` if the lines would end up outside `[servers]`.
 fn with_entries(text: &str, lines: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Listed {
@@ -142,14 +149,14 @@ fn with_entries(text: &str, lines: &str) -> Option<String> {
     (servers(&longer)?.len() > before.len()).then_some(longer)
 }
 
-/// Replaces a file in one step, because running servers read it.
+/// Replaces a file atomically, because running servers read it.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
     let dir = path.parent().expect("a file is in a directory");
     let mut draft = tempfile::NamedTempFile::new_in(dir)?;
     draft.write_all(text.as_bytes())?;
     let old = fs::metadata(&path)?;
-    // Only root may give a file away, and only root has to.
+    // Only root may change the owner of a file, and only root needs to, so a failure is ignored.
     let _ = fchown(draft.as_file(), Some(old.uid()), Some(old.gid()));
     draft.as_file().set_permissions(old.permissions())?;
     draft.as_file().sync_all()?;
@@ -157,11 +164,14 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// The clusters split in turns, so that their shares stay as equal as they can be.
+/// Returns the cluster that should be split to fill `child`. The clusters split round-robin, so
+/// that their shares of the buckets stay as equal as possible. `founders` is the number of founding
+/// clusters.
 fn suggested_parent(founders: u16, child: ShardId) -> ShardId {
     ShardId(child.0 - (founders << ((child.0 - 1) / founders).ilog2()))
 }
 
+/// Returns the instructions for starting the new servers and for the split.
 fn next_steps(args: &AddArgs, context: &Context) -> String {
     let bank = argument(&args.config);
     let split = format!(

@@ -1,4 +1,5 @@
-//! The configuration that a command uses, and advice for users who have none or whose bank is down.
+//! Finds and loads the configuration of a command, and words the advice for users who have none or
+//! whose bank is down.
 
 use std::path::{Path, PathBuf};
 
@@ -11,30 +12,30 @@ use crate::operate::health::poll;
 
 /// The environment variable that names the configuration.
 pub const VARIABLE: &str = "BANK_CONFIG";
-/// The configuration if neither a flag nor the variable names one.
+/// The configuration file to use if neither `--config` nor [`VARIABLE`] names one.
 pub const DEFAULT: &str = "cluster.toml";
 
-/// Addresses that an error shows.
+/// The maximum number of addresses in an error message.
 const SHOWN: usize = 3;
 
-/// The configuration file that a user means by `path`, which may name the bank's directory.
+/// Returns the path of the configuration file. `path` is either that file or the bank's directory.
 pub fn locate(path: PathBuf) -> PathBuf {
     if path.is_dir() { path.join(DEFAULT) } else { path }
 }
 
-/// The shortest argument that names this configuration file, quoted for a shell.
+/// Returns the shortest command-line argument that names the file `config`, quoted for a shell.
 pub(crate) fn argument(config: &Path) -> String {
     let dir = config.parent().filter(|dir| config.ends_with(DEFAULT) && !dir.as_os_str().is_empty());
     quoted(dir.unwrap_or(config))
 }
 
-/// A path as one word of a shell.
+/// Quotes a path as one shell word that cannot be mistaken for a flag.
 pub fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     shell_word(if text.starts_with('-') { format!("./{text}") } else { text })
 }
 
-/// A text as one would type it in a shell.
+/// Quotes a text as one shell word, if it needs quotes.
 pub(crate) fn shell_word(text: String) -> String {
     match !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/._-+,:@=%".contains(c)) {
         true => text,
@@ -61,7 +62,7 @@ pub fn load(path: &Path) -> Result<ClusterConfig, CommandError> {
     Ok(config)
 }
 
-/// Advice for a user whose bank does not answer at all.
+/// Returns the advice for a user whose bank does not answer at all.
 pub(crate) fn advise_start(context: &Context, config: &Path) -> String {
     let shown = joined(context.addresses.values().take(SHOWN).map(|endpoints| &endpoints.client));
     let more = if context.addresses.len() > SHOWN { ", …" } else { "" };
@@ -72,7 +73,8 @@ pub(crate) fn advise_start(context: &Context, config: &Path) -> String {
     format!("no server answers at {shown}{more}; start them with `{command}`")
 }
 
-/// Refuses a configuration that lacks a cluster which a running server counts (G2).
+/// Fails if a running server reports that a cluster has joined the bank, and the configuration does
+/// not list that cluster (G2).
 pub(crate) fn check_clusters(context: &Context, path: &Path) -> Result<(), CommandError> {
     let outdated = outdated_file(context.roster(), poll::ask_all(context).values().flatten());
     outdated.map_or(Ok(()), |why| Err(CommandError::usage(why).about(path.display())))

@@ -1,32 +1,34 @@
-//! Cells of CSV files that are safe to open in a spreadsheet, and read back unchanged.
+//! Writes CSV cells that are safe to open in a spreadsheet, and reads them back unchanged.
 //!
 //! [`cell`] puts a *mark*, an apostrophe, before a text that a spreadsheet would execute or turn
-//! into another number, and [`Rows`] removes it. A spreadsheet that expects another separator than
-//! the comma ignores the quotes of a cell, so a formula behind a semicolon, tab or line break gets
-//! a mark, too.
+//! into another number, and [`RowReader`] removes it. A spreadsheet that expects a separator other
+//! than the comma ignores the quotes of a cell, so a formula after a semicolon, tab or line break
+//! gets a mark, too.
 //!
-//! The csv crate does not tell whether a cell had quotes, which decides whether its blanks count.
+//! The `csv` crate is not used, because it does not report whether a cell was quoted, and only a
+//! quoted cell keeps its surrounding white space.
 
 use std::io::{self, BufRead};
 
 use crate::runner::set_file::cell::is_formula_error;
 
 const MARK: char = '\'';
-/// A formula begins with one of these. East Asian spreadsheets also take the full-width forms.
+/// The characters that start a formula. East Asian spreadsheets also accept the full-width forms.
 const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
-/// A spreadsheet may begin a new cell behind these, even within quotes.
+/// The characters after which a spreadsheet may begin a new cell, even within quotes.
 const BREAKS: [char; 4] = [';', '\t', '\r', '\n'];
-/// The separators that files may have.
+/// The supported cell separators.
 pub(crate) const SEPARATORS: [u8; 4] = *b",;\t|";
-/// The digits of a number that spreadsheets keep. They replace further ones with zeros.
+/// The number of digits that spreadsheets keep of a number. They replace further digits with zeros.
 pub(crate) const EXACT_DIGITS: usize = 15;
-/// The size of the longest row, which bounds the memory that a missing quote takes.
+/// The maximum size of a row. It bounds the memory that is used if a closing quote is missing.
 const MAX_ROW_BYTES: usize = 1 << 20;
-/// The most cells of a row. Spreadsheets may append thousands of empty ones, which are dropped.
+/// The maximum number of cells in a row. Spreadsheets may append thousands of empty cells, which
+/// are dropped.
 const MAX_CELLS: usize = 1024;
 
-/// Returns the cell for a user's text, such as a name, a key or a memo. Amounts and times need no
-/// such care, and a negative number would become text.
+/// Escapes a user's text, such as a name, a key or a memo, as a cell. It is not meant for amounts
+/// and times: they need no escaping, and a negative number would become text.
 pub(crate) fn cell(text: &str) -> String {
     let is_inexact =
         is_digits(text) && (text.len() > EXACT_DIGITS || text.len() > 1 && text.starts_with('0'));
@@ -45,8 +47,8 @@ pub(crate) fn cell(text: &str) -> String {
     marked
 }
 
-/// Whether a text looks like a spreadsheet's rendering of something else: `1.2E+15`, `17.0`,
-/// `1,234` or `#REF!`.
+/// Whether `text` looks like a value that a spreadsheet has reformatted or computed: `1.2E+15`,
+/// `17.0`, `1,234` or `#REF!`.
 pub(crate) fn is_spreadsheet_value(text: &str) -> bool {
     if !text.bytes().any(|byte| matches!(byte, b'.' | b',' | b'+' | b'#')) {
         return false;
@@ -63,7 +65,7 @@ pub(crate) fn is_spreadsheet_value(text: &str) -> bool {
     is_rounded || is_formatted || is_formula_error(text)
 }
 
-/// Whether these are the groups of a number with separators of thousands.
+/// Whether `groups` are the digit groups of a number that was split at its thousands separators.
 pub(crate) fn are_thousands(groups: &[&str]) -> bool {
     let Some((first, others)) = groups.split_first() else { return false };
     let is_first = is_digits(first) && first.len() <= 3 && !first.starts_with('0');
@@ -74,7 +76,8 @@ pub(crate) fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Files that were joined have a byte-order mark at the start of a row.
+/// Whether `c` is white space or a byte-order mark. Concatenated files have byte-order marks at the
+/// start of rows.
 pub(crate) fn is_blank(c: char) -> bool {
     c.is_whitespace() || c == '\u{feff}'
 }
@@ -89,22 +92,25 @@ fn is_formula_or_marked(part: &str) -> bool {
 pub(crate) struct Cell {
     /// The text without quotes and marks.
     pub text: String,
-    /// Whether it began with a mark, so that no spreadsheet has taken it for a number.
+    /// Whether the cell began with a mark, in which case no spreadsheet has treated it as a number.
     pub is_marked: bool,
 }
 
 impl Cell {
-    /// An apostrophe before a letter is no mark, so `'s-Hertogenbosch` needs none in a typed file.
+    /// Creates a cell from its text in the file, and removes the marks. An apostrophe before a
+    /// letter is not a mark, so `'s-Hertogenbosch` needs no escaping in a hand-written file.
     fn unmarked(written: &str) -> Cell {
         let is_marked =
             written.strip_prefix(MARK).is_some_and(|rest| rest.starts_with(|c: char| !c.is_alphabetic()));
         let mut parts = written.split_inclusive(BREAKS);
-        let mut text = parts.next().unwrap_or_default()[usize::from(is_marked)..].to_string();
-        text.extend(
-            parts.map(|part| {
-                part.strip_prefix(MARK).filter(|rest| is_formula_or_marked(rest)).unwrap_or(part)
-            }),
-        );
+        let first = parts.next().unwrap_or_default();
+        let mut text = if is_marked { &first[MARK.len_utf8()..] } else { first }.to_string();
+        for part in parts {
+            match part.strip_prefix(MARK) {
+                Some(rest) if is_formula_or_marked(rest) => text += rest,
+                _ => text += part,
+            }
+        }
         Cell { text, is_marked }
     }
 }
@@ -119,8 +125,8 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// Fills the cells from a line, and reuses their memory. Returns `None` unless every quote
-    /// stands at the very start or end of a cell, and the cells are not too many.
+    /// Splits `line` into this row's cells, reusing their memory. This is the fast path: it returns
+    /// `None` if a quote is not at the very start or end of a cell, or if there are too many cells.
     fn split_simple(&mut self, mut line: &str, separator: u8) -> Option<()> {
         let may_have_marks = line.contains(MARK);
         let mut count = 0;
@@ -155,7 +161,7 @@ impl Row {
     }
 }
 
-/// Why a row cannot be read.
+/// The reason why a row cannot be read. The numbers are line numbers.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RowError {
     #[error("line {0}: a quote is never closed; close it, and write a quote within quotes twice")]
@@ -174,16 +180,18 @@ pub(crate) enum RowError {
     Io(#[from] io::Error),
 }
 
-/// The rows of a text in UTF-8, with any kind of line ends. Blanks around a cell count only within
-/// its quotes.
+/// Reads the rows of a UTF-8 text with any kind of line endings. White space around a cell is
+/// dropped, unless it is inside the cell's quotes.
 pub(crate) struct Rows<R> {
     input: R,
     separator: u8,
-    /// The line of the next byte.
+    /// The line number of the next byte.
     line: usize,
+    /// The line on which the current row begins.
     row_line: usize,
+    /// The number of bytes of the current row that have been read.
     row_bytes: usize,
-    /// The size of all rows that [`Rows::read`] has begun before this one.
+    /// The total size of the rows that [`RowReader::read`] consumed before the current row.
     earlier_bytes: usize,
 }
 
@@ -192,12 +200,12 @@ impl<R: BufRead> Rows<R> {
         Rows { input, separator, line: 1, row_line: 1, row_bytes: 0, earlier_bytes: 0 }
     }
 
-    /// The bytes that [`Rows::read`] has taken so far.
+    /// The number of bytes that [`RowReader::read`] has consumed so far.
     pub(crate) fn bytes_read(&self) -> usize {
         self.earlier_bytes + self.row_bytes
     }
 
-    /// Passes over a run of empty cells at once.
+    /// Skips consecutive separators, that is, empty cells, in one step.
     fn skip_separators(&mut self) -> io::Result<()> {
         let count = self.input.fill_buf()?.iter().take_while(|byte| **byte == self.separator).count();
         self.input.consume(count);
@@ -219,7 +227,8 @@ impl<R: BufRead> Rows<R> {
         if self.row_bytes > MAX_ROW_BYTES { Err(RowError::TooLong(self.row_line)) } else { Ok(Some(byte)) }
     }
 
-    /// Reads from behind an opening quote to behind the closing one.
+    /// Reads the content of a quoted cell, whose opening quote has been consumed, and consumes the
+    /// closing quote.
     fn quoted(&mut self) -> Result<Vec<u8>, RowError> {
         let mut bytes = Vec::new();
         loop {
@@ -234,7 +243,7 @@ impl<R: BufRead> Rows<R> {
         }
     }
 
-    /// Reads a cell, and the byte that ends it.
+    /// Reads a cell. Also returns the byte that ends it, or `None` at the end of the input.
     fn cell(&mut self) -> Result<(Cell, Option<u8>), RowError> {
         let mut bare = Vec::new();
         let mut quoted = None;
@@ -259,7 +268,8 @@ impl<R: BufRead> Rows<R> {
         }
     }
 
-    /// Like [`Rows::read`], but without allocations for most rows. Returns `false` at the end.
+    /// Reads the next row into `row`, like [`RowReader::read`] but without allocating for most
+    /// rows. Returns `false` at the end of the input.
     pub(crate) fn read_into(&mut self, row: &mut Row) -> Result<bool, RowError> {
         let buffer = self.input.fill_buf()?;
         if let Some(end) = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'))
@@ -274,14 +284,16 @@ impl<R: BufRead> Rows<R> {
             self.line += 1;
             return Ok(true);
         }
-        Ok(self.read()?.map(|next| *row = next).is_some())
+        let Some(next) = self.read()? else { return Ok(false) };
+        *row = next;
+        Ok(true)
     }
 
     /// Returns the next row, or `None` at the end.
     ///
     /// # Errors
     ///
-    /// The row is malformed. The next call continues behind the mistake.
+    /// The row is malformed. The next call continues after the error.
     pub(crate) fn read(&mut self) -> Result<Option<Row>, RowError> {
         if self.peek()?.is_none() {
             return Ok(None);

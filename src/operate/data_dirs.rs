@@ -10,14 +10,14 @@ use crate::shard::drive::{self, ServerConfig};
 use crate::shard::witness::Memory;
 use crate::wal::{Expected, FileDisk, Identity, Overlay, StorageError, Wal, holds_log, read_identity};
 
-/// Returns `dir` if it belongs to a server, or else the servers' directories in it, in order of
-/// their names.
+/// Returns `dir` if it is a server's data directory, and otherwise the data directories in it,
+/// sorted so that S2 comes before S10.
 pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if holds_log(&FileDisk::look(dir)).unwrap_or(false) {
         return Ok(vec![dir.to_path_buf()]);
     }
     let entries = std::fs::read_dir(dir).or_usage(cannot_be("read", dir))?;
-    // A directory with a server's name that cannot be read is a fault, which must not go unnoticed.
+    // An unreadable directory with a server's name is included, so that the fault gets reported.
     let is_one = |dir: &Path| holds_log(&FileDisk::look(dir)).unwrap_or_else(|_| is_server_dir(dir));
     let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|p| is_one(p)).collect();
     dirs.sort_by_key(|dir| (dir.as_os_str().len(), dir.clone()));
@@ -28,12 +28,13 @@ pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
     Ok(dirs)
 }
 
-/// The state with which the server of a directory would start. Nothing is written.
+/// Returns the state with which a server would start from `dir`. Nothing is written.
 pub(crate) fn look_at_server(dir: &Path) -> Result<Shard, StorageError> {
     look_at_directory(dir).map(|(shard, _)| shard)
 }
 
-/// Like [`look_at_server`], with what the server remembers as a witness.
+/// Like [`read_shard`], but also returns the server's memory as a witness: its record of how far
+/// other servers have got.
 pub(crate) fn look_at_directory(dir: &Path) -> Result<(Shard, Memory), StorageError> {
     let disk = Overlay::new(FileDisk::look(dir));
     let (Identity { cluster_id, topology, server, .. }, _) = read_identity(&disk)?;

@@ -1,4 +1,4 @@
-//! `bank grow`: more accounts for a bank that runs.
+//! `bank grow`: adds numbered accounts to a running bank.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,21 +16,21 @@ use crate::node::health::are;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll;
 
-/// How long a cluster may take to add accounts, or to elect a leader first.
+/// The time that a cluster may take to add accounts, or to elect a leader first.
 const GROW_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time between two polls of a cluster that adds accounts, or is about to follow new rules.
+/// The time between two polls of a cluster that is adding accounts, or is about to raise its level.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The request is sent again after this many polls, because the leader may change.
 const POLLS_PER_REQUEST: u32 = 25;
-/// A cluster follows new rules soon after the last of its servers was started. One that runs for
-/// longer with old rules keeps them.
+/// The uptime below which a server is considered newly started. A cluster raises its level soon
+/// after its last server has started, so if all servers have run for longer, waiting does not help.
 const NEW_RULES: Duration = Duration::from_secs(10);
 
-/// The most accounts that one command adds. A mistyped number could otherwise take all memory of
-/// the servers, for good.
+/// The maximum number of accounts that one command adds. A mistyped number could otherwise use up
+/// the servers' memory permanently.
 const MAX_NEW_ACCOUNTS: u64 = 100_000_000;
 
-/// Adds accounts without money, until the bank has `accounts`.
+/// Adds empty accounts until the bank has `accounts` in total. Returns a message for the user.
 ///
 /// # Errors
 ///
@@ -67,7 +67,8 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
     })
 }
 
-/// Waits until every shard has rules that allow more accounts. Returns their present number.
+/// Waits until every shard is at a level that allows more accounts. Returns the current number of
+/// accounts.
 fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
     let begun = Instant::now();
     loop {
@@ -90,7 +91,9 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
                 }
             }
             let level = level.ok_or_else(|| CommandError::failure(advise_start(context, path)))?;
-            older = older.or((!Feature::Growth.is_in(level)).then_some((shard, down)));
+            if older.is_none() && !Feature::Growth.is_in(level) {
+                older = Some((shard, down));
+            }
         }
         match older {
             None => return Ok(max_accounts),
@@ -102,7 +105,8 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
     }
 }
 
-/// Says why a cluster still has rules without new accounts.
+/// Explains why a cluster is still at a level that cannot add accounts. `down` lists its
+/// unreachable servers.
 fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
     let remedy = match down {
         [] => "upgrade all of its servers first".to_string(),
@@ -111,15 +115,18 @@ fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
     format!("C{cluster} still follows the rules of an older release, which has no new accounts; {remedy}")
 }
 
-/// Lets the leader of a cluster add accounts, and waits until a server has as many.
+/// Asks the leader of `shard` to raise the bank's number of accounts to `accounts`, and waits until
+/// one of the shard's servers reports that number.
 pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandError> {
     let (send, answers) = unbounded();
     for server in context.roster().servers_of(shard) {
         let context = context.clone();
         let send = send.clone();
-        // A server that hangs keeps its thread for a while. The others are enough.
+        // The threads are not joined: a server that hangs blocks its thread for a while, and the
+        // answers of the others suffice.
         std::thread::spawn(move || {
-            // The server logs each wish, so most rounds only ask for the number.
+            // The server logs each request to add accounts, so most rounds only query the current
+            // number.
             for round in 0.. {
                 let wish = if round % POLLS_PER_REQUEST == 0 { accounts } else { 0 };
                 if send.send(ask(&context, server, wish)).is_err() {
@@ -153,8 +160,8 @@ pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<()
     )))
 }
 
-/// Asks a server for the number of accounts. If it leads and has fewer than `at_least`, it adds
-/// some.
+/// Queries the number of accounts. If `server` is the leader and has fewer than `at_least`, it also
+/// adds some.
 fn ask(context: &Context, server: NodeId, at_least: u64) -> Result<u64, AskError> {
     match connection::ask(context, server, &AdminCommand::Accounts { at_least })? {
         Report::Accounts(accounts) => Ok(accounts),

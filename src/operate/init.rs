@@ -20,13 +20,15 @@ use crate::wal::{FileDisk, Identity};
 pub struct InitArgs {
     pub dir: PathBuf,
     pub topology: Topology,
-    /// One host for each server, or fewer hosts that the servers of each cluster use in turns.
+    /// Either one host for each server, or fewer hosts, to which the servers of each cluster are
+    /// assigned round-robin.
     pub hosts: Vec<String>,
     pub base_port: u16,
     pub locks: Locks,
-    /// Encrypt connections, and create the certificates for that.
+    /// Whether to encrypt connections, and to create the certificates for that.
     pub tls: bool,
-    /// Write only the configuration, because the directories belong on other machines.
+    /// Whether to write only the configuration, because the data directories belong on other
+    /// machines.
     pub config_only: bool,
 }
 
@@ -42,7 +44,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     let text = example(args, cluster_id)?;
     let path = args.dir.join(configuration::DEFAULT);
     let shown = path.display();
-    // Checked before anything is created.
+    // Validate the configuration before anything is created.
     config_file::check(&path, &text).map_err(CommandError::usage)?;
     fs::create_dir_all(&args.dir).or_usage(cannot_be("created", &args.dir))?;
     let there = |server: &NodeId| server_dir(&args.dir, *server).exists();
@@ -69,7 +71,7 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     Ok(format!("Created {shown} and directories for {servers} servers; start them with `{up}`{advice}"))
 }
 
-/// Whether only this machine reaches the host.
+/// Whether `host` is a loopback address, which only this machine can reach.
 pub(super) fn is_local(host: &str) -> bool {
     matches!(host, "127.0.0.1" | "localhost" | "::1" | "[::1]")
 }
@@ -91,13 +93,14 @@ pub(super) fn format_founders(
     in_parallel("formatting", servers, format).map(drop)
 }
 
-/// The distance between the ports for peers, clients and HTTP pages. It leaves room for all
-/// servers, and is a multiple of 100, so that the last digits identify the server.
+/// Returns the distance between the port ranges for peers, clients and HTTP pages. It is large
+/// enough for all servers, and is a multiple of 100, so that the last digits of a port identify the
+/// server.
 pub(crate) fn port_stride(topology: &Topology) -> u32 {
     (topology.roster().server_count() as u32 + 1).next_multiple_of(100)
 }
 
-/// The text of the configuration file.
+/// Returns the text of a new configuration file.
 pub(crate) fn example(args: &InitArgs, cluster_id: u128) -> Result<String, CommandError> {
     let Topology { clusters, servers_per_cluster, accounts, initial_balance } = args.topology;
     let stride = port_stride(&args.topology);
@@ -133,7 +136,8 @@ pub(crate) fn example(args: &InitArgs, cluster_id: u128) -> Result<String, Comma
         let turn = if one_each { server.index() } else { server.index() % usize::from(servers_per_cluster) };
         let place = turn % args.hosts.len().max(1);
         let host = args.hosts.get(place).map_or("127.0.0.1", String::as_str);
-        // Servers with a host of their own all use the same ports.
+        // Ports are numbered per host, so servers that each have their own host all use the same
+        // ports.
         let number = on_host.entry(host).and_modify(|n| *n += 1).or_insert(1);
         let port = |kind: u32| u32::from(args.base_port) + kind * stride + *number;
         let [peer, client, admin] = [0, 1, 2].map(|kind| format!("\"{host}:{}\"", port(kind)));

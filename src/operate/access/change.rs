@@ -1,4 +1,5 @@
-//! One change of the users: it begins with those of the bank and the file, and ends in both.
+//! One change to the users. It starts from the users in the bank and in the users file, and is
+//! written to both.
 
 use std::path::Path;
 
@@ -16,26 +17,30 @@ use crate::net::security::users::{FILE, Users};
 use crate::operate::data_dirs;
 use crate::wal::{FileDisk, read_identity};
 
-/// The size of all records up to which a command may add users, and revoke certificates. The rest
-/// of what servers take is for commands that run at the same time.
+/// The total size of all user and revocation records up to which a command may add users. The
+/// servers accept more than this limit and [`REVOCATIONS_BYTES`]; the margin is for concurrent
+/// commands.
 pub(super) const USERS_BYTES: usize = 192 * 1024;
+/// The total size of all records up to which a command may revoke certificates.
 pub(super) const REVOCATIONS_BYTES: usize = 224 * 1024;
 
-/// The place where the systemd unit keeps the directories of servers.
+/// The directory in which the systemd unit keeps the servers' data directories.
 const SERVICE_DIRECTORIES: &str = "/var/lib/bank";
 
-/// Whether a command talks to the servers.
+/// Whether a command contacts the servers, or changes only the users file (`--offline`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reach {
     Servers,
     FileOnly,
 }
 
+/// A change to the users that is in progress. The caller edits `users`, and then calls `check`,
+/// `store` and `send_to_servers`.
 pub(super) struct Change<'a> {
     bank: &'a Bank,
-    /// The configuration from the view of the operator who makes the change.
+    /// The configuration, with the identity of the operator who makes the change.
     context: Context,
-    /// `None` if no server was asked.
+    /// The servers' answers, or `None` if no server was queried.
     servers: Option<Servers>,
     /// Whether the servers get the change. Otherwise only the file does.
     is_for_servers: bool,
@@ -46,11 +51,11 @@ pub(super) struct Change<'a> {
 }
 
 impl Bank {
-    /// Asks the servers for their users. Returns `None` if the bank asks for no logins.
+    /// Queries the servers for their users. Returns `None` if the bank does not require logins.
     ///
     /// # Errors
     ///
-    /// This machine has no certificate to show.
+    /// This machine has no certificate to log in with.
     fn ask_servers(&self) -> Result<Option<Servers>, CommandError> {
         let context = &self.config.context;
         let Some(security) = context.security().filter(|security| security.is_required()) else {
@@ -60,19 +65,20 @@ impl Bank {
         Ok(Some(Servers::ask(context)))
     }
 
-    /// Whether a server of the bank has its directory here, so that it reads this file of users
-    /// when it starts.
+    /// Whether a server of this bank has its data directory on this machine, and so reads this
+    /// users file when it starts.
     fn has_server_here(&self) -> bool {
         let beside =
             [&self.path, &self.dir].into_iter().filter_map(|path| path.parent()).map(|dir| dir.join("."));
-        let places = beside.chain([Path::new(SERVICE_DIRECTORIES).into()]);
-        places.filter_map(|place| data_dirs::servers(&place).ok()).flatten().any(|dir| {
+        let parents = beside.chain([Path::new(SERVICE_DIRECTORIES).into()]);
+        let mut server_dirs = parents.filter_map(|parent| data_dirs::servers(&parent).ok()).flatten();
+        server_dirs.any(|dir| {
             read_identity(&FileDisk::look(dir))
                 .is_ok_and(|(identity, _)| identity.cluster_id == self.config.context.cluster_id)
         })
     }
 
-    /// The users that the bank holds, or else those of the file.
+    /// Returns the users that the bank stores, or those of the users file if the bank reports none.
     pub(super) fn present_users(&self) -> Result<Users, CommandError> {
         let servers = self.ask_servers().ok().flatten().unwrap_or_default();
         let held = Users::from_records(&servers.records);
@@ -92,11 +98,12 @@ impl Bank {
 }
 
 impl<'a> Change<'a> {
-    /// Waits for other commands on this machine, and finds the present users.
+    /// Takes the lock that excludes other commands on this machine, and loads the current users.
     pub(super) fn begin(bank: &'a Bank, reach: Reach) -> Result<Change<'a>, CommandError> {
         let _lock = bank.lock()?;
         let file = bank.users();
-        let servers = match if reach == Reach::Servers { bank.ask_servers() } else { Ok(None) } {
+        let answers = if reach == Reach::Servers { bank.ask_servers() } else { Ok(None) };
+        let servers = match answers {
             Err(e) if file.as_ref().is_ok_and(Users::live_in_the_bank) => {
                 return Err(CommandError::usage(format!("{e}; --offline changes only {FILE}")));
             }
@@ -115,7 +122,7 @@ impl<'a> Change<'a> {
         let mut records = servers.as_ref().map(|servers| servers.records.clone()).unwrap_or_default();
         let held = Users::from_records(&records);
         let (users, is_for_servers) = if held.live_in_the_bank() {
-            // An operator's machine needs no file.
+            // The users file is optional on an operator's machine.
             let file = if bank.dir.join(FILE).exists() { file? } else { held.clone() };
             records.merge(&file.news_for(&held));
             let users = Users::from_records(&records);
@@ -127,9 +134,11 @@ impl<'a> Change<'a> {
             }
             (users, true)
         } else {
-            let refusal =
-                servers.as_ref().and_then(Servers::refusal).filter(|_| !bank.dir.join(FILE).exists());
-            let mut users = file.map_err(|e| refusal.map_or(e, CommandError::failure))?;
+            let refusal = servers.as_ref().and_then(Servers::refusal);
+            let mut users = file.map_err(|e| match refusal {
+                Some(why) if !bank.dir.join(FILE).exists() => CommandError::failure(why),
+                _ => e,
+            })?;
             let fits = users.to_records().bytes() <= USERS_BYTES && users.has_operator();
             let takes_over = fits && servers.as_ref().is_some_and(Servers::can_take_over);
             if takes_over {
@@ -147,20 +156,21 @@ impl<'a> Change<'a> {
         Ok(Change { bank, context, servers, is_for_servers, reach, before: users.clone(), users, _lock })
     }
 
-    /// Whether the servers still have a user.
+    /// Whether the servers still have the user `name`.
     pub(super) fn is_in_force(&self, name: &str) -> bool {
         self.servers
             .as_ref()
             .is_some_and(|servers| Users::from_records(&servers.records).by_name.contains_key(name))
     }
 
-    /// The running server that shows the certificate with this serial number.
+    /// Returns the running server that presents the certificate with this serial number.
     pub(super) fn server_with(&self, serial: &str) -> Option<NodeId> {
         self.servers.as_ref()?.serials.get(serial).copied()
     }
 
-    /// Checks that the change can take effect, and that the users, which may grow to so many bytes,
-    /// fit and lock no operator out.
+    /// Checks that the change can take effect, that the records do not grow beyond `limit` bytes,
+    /// and that an operator can still log in. If the acting operator loses its rights, switches to
+    /// another one.
     pub(super) fn check(&mut self, limit: usize) -> Result<(), CommandError> {
         if self.is_in_vain() {
             let why = self.refusal().unwrap_or("no server can be reached");
@@ -187,7 +197,7 @@ impl<'a> Change<'a> {
         if !self.is_for_servers || self.is_operator(me) {
             return Ok(());
         }
-        // Only an operator who remains can see the change through.
+        // The change must be sent by a user who is still an operator afterwards.
         let Some(other) = self.users.by_name.keys().find(|name| self.is_operator(name)) else {
             return Err(CommandError::usage(format!(
                 "this would lock out {me}, and no other operator has a certificate in {}; let another operator \
@@ -201,7 +211,8 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    /// Whether a user is an operator after the change, and can prove that with the files here.
+    /// Whether `name` is an operator after the change, and can log in with the certificate files on
+    /// this machine.
     fn is_operator(&self, name: &str) -> bool {
         let subject = Subject::User(name.into());
         let has_files = certificate::files(&self.bank.dir, &subject).iter().all(|file| file.exists());
@@ -214,13 +225,14 @@ impl<'a> Change<'a> {
         self.servers.as_ref().is_some_and(Servers::are_up)
     }
 
-    /// Why a server refused this command, if one did.
+    /// The reason for which a server refused this command, if one did.
     pub(super) fn refusal(&self) -> Option<&str> {
         self.servers.as_ref()?.refusal()
     }
 
-    /// Whether no server would hear of the change. A bank that has not started yet may get new
-    /// users in this way.
+    /// Whether the change is meant for the servers, but would reach none of them, neither directly
+    /// nor through the file. Merely adding users to a bank that has not taken its users over is
+    /// exempt, because that bank may not have started yet.
     fn is_in_vain(&self) -> bool {
         let before = &self.before;
         let after = &self.users;
@@ -235,18 +247,21 @@ impl<'a> Change<'a> {
             && !self.bank.has_server_here()
     }
 
-    /// Writes the file. It comes first, so that no change is lost if the command dies.
+    /// Writes the users file. This happens before the servers are updated, so that no change is
+    /// lost if the command dies.
     pub(super) fn store(&self) -> Result<(), CommandError> {
         self.users.store(&self.bank.dir).map_err(CommandError::usage)
     }
 
-    /// Gives the stored change to the servers. Returns `done`, and how far the change has got.
+    /// Sends the stored change to the servers. Returns the message `done`, followed by a line that
+    /// says which servers have the change.
     ///
     /// # Errors
     ///
-    /// Some server lacks the change.
+    /// Some server has not received the change.
     pub(super) fn spread(self, done: &str) -> Result<String, CommandError> {
-        let (Some(servers), file) = (self.servers, self.bank.dir.join(FILE)) else { return Ok(done.into()) };
+        let Some(servers) = self.servers else { return Ok(done.into()) };
+        let file = self.bank.dir.join(FILE);
         let file = file.display();
         if self.is_for_servers {
             let all = match self.context.roster().server_count() {

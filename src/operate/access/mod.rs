@@ -1,4 +1,7 @@
-//! `bank cert` and `bank user`: certificates, and what users may do.
+//! `bank cert` and `bank user`: manage certificates, users and their rights.
+//!
+//! The *authority* is the bank's certificate authority (CA). Users are stored in a users file until
+//! the bank *takes them over*; from then on its shards store them, and commands update both.
 
 mod change;
 mod servers;
@@ -32,14 +35,16 @@ use crate::operate::configuration::advise_start;
 pub use change::Reach;
 use change::{Change, REVOCATIONS_BYTES, USERS_BYTES};
 
-/// Certificates that expire sooner are pointed out.
+/// The listing highlights certificates that expire within this time.
 const SOON_SECONDS: i64 = 30 * 24 * 3600;
 
-/// A secured bank, from the view of the machine that keeps its authority.
+/// The configuration and certificates of a bank with TLS, as seen from the machine that has its
+/// authority.
 struct Bank {
     config: ClusterConfig,
-    /// The file of the configuration, and the directory of the certificates.
+    /// The path of the configuration file.
     path: PathBuf,
+    /// The directory of the certificates and the users file.
     dir: PathBuf,
 }
 
@@ -61,20 +66,20 @@ impl Bank {
         Users::load(&self.dir).map_err(CommandError::usage)
     }
 
-    /// The present certificate of a server or user, if it is here and can be read.
+    /// Returns the current certificate of a server or user, if it is on this machine and readable.
     fn certificate(&self, subject: &Subject) -> Option<Certificate> {
         let [file, _] = certificate::files(&self.dir, subject);
         certificate::read(&file).ok().filter(|found| found.subject == *subject)
     }
 
-    /// Whether a certificate is here with which this user can log in.
+    /// Whether this machine has a certificate with which the user `name` can log in.
     fn has_certificate(&self, name: &str, users: &Users) -> bool {
         let found = self.certificate(&Subject::User(name.into()));
         found.is_some_and(|found| Login::of_user(name, &found, users).is_ok())
     }
 
-    /// Issues a certificate. That of a server names its hosts in the configuration, and `further`
-    /// ones. If there are none, it keeps those of its present certificate.
+    /// Issues a certificate. A server's certificate is valid for its hosts in the configuration and
+    /// for `extra_hosts`. If `extra_hosts` is empty, the hosts of its current certificate are kept.
     fn issue(
         &self,
         authority: &Authority,
@@ -84,8 +89,10 @@ impl Bank {
     ) -> Result<(), CommandError> {
         let (mut hosts, generation) = match &subject {
             Subject::Server(server) => {
-                let kept = self.certificate(&subject).filter(|_| further.is_empty());
-                let further = kept.map_or(further.to_vec(), |present| present.hosts);
+                let further = match self.certificate(&subject) {
+                    Some(current) if further.is_empty() => current.hosts,
+                    _ => further.to_vec(),
+                };
                 ([hosts(&self.config.context, *server), further].concat(), None)
             }
             Subject::User(name) => {
@@ -106,13 +113,13 @@ impl Bank {
 
     fn remove_certificate(&self, name: &str) {
         for file in certificate::files(&self.dir, &Subject::User(name.into())) {
-            // A user with a password has none.
+            // A user who logs in with a password has no such files.
             let _ = fs::remove_file(file);
         }
     }
 }
 
-/// The names and numbers under which a server can be reached.
+/// Returns the host names and IP addresses at which `server` can be reached.
 fn hosts(context: &Context, server: NodeId) -> Vec<String> {
     let Some(endpoints) = context.addresses.get(&server) else { return Vec::new() };
     let addresses = [Some(&endpoints.peer), Some(&endpoints.client), endpoints.admin.as_ref()];
@@ -164,7 +171,8 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
     ))
 }
 
-/// Issues certificates for servers that `config` lists, and the file at `path` does not list yet.
+/// Issues certificates for `servers`, which the new `config` lists but the file at `path` does not
+/// list yet.
 pub(super) fn certify_added(
     path: &Path,
     config: ClusterConfig,
@@ -183,7 +191,8 @@ fn certify_servers(bank: &Bank, servers: &[NodeId]) -> Result<(), CommandError> 
     let _lock = bank.lock()?;
     let authority = bank.authority()?;
     let users = Users::default();
-    // Names that all servers share, such as that of a load balancer, hold for the new ones too.
+    // Host names that S1 shares with all its peers, such as that of a load balancer, apply to the
+    // new servers too.
     let context = &bank.config.context;
     let names = |server| bank.certificate(&Subject::Server(server)).map(|found| found.hosts);
     let own = hosts(context, NodeId(1));
@@ -196,12 +205,14 @@ fn certify_servers(bank: &Bank, servers: &[NodeId]) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Issues new certificates with new keys for these servers and users, or for all. `hosts` replace
-/// the further names of servers; with them, "all" means the servers only.
+/// Issues new certificates with new keys for the servers and users in `names`, or for all if
+/// `names` is empty. If `hosts` is not empty, it replaces the servers' extra host names, and "all"
+/// means all servers only.
 ///
 /// # Errors
 ///
-/// A name has no certificate yet, a host is invalid, or the authority's key is not here.
+/// A name has no certificate yet, a host is invalid, or the authority's private key is not on this
+/// machine.
 pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Result<String, CommandError> {
     hosts.iter().try_for_each(|host| authority::check_host(host)).or_usage("--host")?;
     let bank = Bank::open(path)?;
@@ -232,8 +243,8 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
     Ok(format!("Renewed {}; running servers notice it", count(chosen.len() as u64, "certificate")))
 }
 
-/// All certificates in a directory, each with the seconds until it expires and its serial number.
-/// Authorities have no subject.
+/// Returns all certificates in `dir` as (subject, seconds until expiry, serial number). The subject
+/// is `None` for the certificate of an authority.
 fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64, String)>, CommandError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64;
     let mut found = Vec::new();
@@ -253,11 +264,12 @@ fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64, String)>, Comma
     Ok(found)
 }
 
-/// Revokes the certificate in a file, or the one with a serial number.
+/// Revokes a certificate. `which` is either the path of its file or its serial number.
 ///
 /// # Errors
 ///
-/// `which` is neither, the bank needs the certificate, or some server lacks the change.
+/// `which` is neither a file nor a serial number, the bank still needs the certificate, or some
+/// server has not received the change.
 pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     let here = certificates(&bank.dir)?;
@@ -275,7 +287,8 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
     };
     let listed = here.into_iter().find(|(_, _, listed)| *listed == serial).map(|(subject, ..)| subject);
     let is_foreign = matches!(&subject, Some(Subject::User(name)) if check_name(name).is_err());
-    if listed == Some(None) || is_foreign || certificate::parse_serial(&serial).is_none() {
+    let is_authority = listed == Some(None);
+    if is_authority || is_foreign || certificate::parse_serial(&serial).is_none() {
         let why = "is the certificate of no server or user; docs/operating/security.md says how to \
                    replace an authority";
         return Err(CommandError::usage(format!("{which} {why}")));
@@ -301,7 +314,7 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
     change.spread(&format!("Revoked the certificate {serial}{whose}"))
 }
 
-/// Lists the certificates, when each expires, and those that are revoked.
+/// Lists the certificates with their expiry dates, and the revoked ones.
 ///
 /// # Errors
 ///
@@ -310,7 +323,8 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     let mut grid = Grid::new(["certificate", "of", "expires", "left", "serial number"]).right([3]);
     let here = certificates(&bank.dir)?;
-    // The machine of a user has no file of users, and may not ask for them.
+    // An ordinary user's machine has no users file, and is not allowed to query the servers for the
+    // users.
     let revoked = bank.present_users().map(|users| users.revoked().clone()).unwrap_or_default();
     for (subject, left, serial) in here {
         let (name, kind) = match &subject {
@@ -336,7 +350,7 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
 
 // ---- users ----
 
-/// The accounts of one kind that the command line gives to a user.
+/// The value of `--accounts` or `--names`: the numbered or the named accounts that a user gets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Choice<T> {
     All,
@@ -357,6 +371,8 @@ impl<T: FromStr> FromStr for Choice<T> {
 }
 
 impl<T> Choice<T> {
+    /// Returns the chosen accounts, where `all` stands for [`Choice::All`], or `None` for no
+    /// accounts.
     fn into_list(self, all: T) -> Option<T> {
         match self {
             Choice::All => Some(all),
@@ -373,7 +389,7 @@ pub struct NewUser {
     pub accounts: Option<Choice<Accounts>>,
     pub names: Option<Choice<Names>>,
     pub treasury: Option<bool>,
-    /// Ask for a password, instead of issuing a certificate.
+    /// Whether to prompt for a password instead of issuing a certificate.
     pub has_password: bool,
 }
 
@@ -381,14 +397,14 @@ pub struct NewUser {
 ///
 /// # Errors
 ///
-/// The name is invalid, the files of the bank's secrets cannot be read or written, or some server
-/// lacks the change.
+/// The name is invalid, the users file or a certificate cannot be read or written, or some server
+/// has not received the change.
 pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, CommandError> {
     let name = new.name.clone();
     let role = new.role;
     check_name(&name).map_err(CommandError::usage)?;
     let bank = Bank::open(path)?;
-    // Others need not wait for the lock while somebody types.
+    // Prompt before taking the lock, so that other commands need not wait while somebody types.
     let password = match new.has_password {
         true => Some(hash_password(&ask_password(&name)?)),
         false => None,
@@ -410,7 +426,8 @@ pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, Comma
         bank.issue(&bank.authority()?, subject, &change.users, &[])?;
         how = format!("; its certificate is {}", file.display());
     } else if before.is_none() {
-        // That of an earlier user, who was removed elsewhere or by hand.
+        // Delete any certificate of an earlier user with this name, who was removed on another
+        // machine or by hand.
         bank.remove_certificate(&name);
     }
     change.store()?;
@@ -418,7 +435,8 @@ pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, Comma
     change.spread(&format!("{done} the user {name} with the role {role}{}{how}", describe_rights(&user)))
 }
 
-/// The rights of a user beyond its role, to follow the name of the role in a sentence.
+/// Describes the rights that a user has besides its role. The text continues a sentence after the
+/// name of the role.
 fn describe_rights(user: &User) -> String {
     let treasury = if user.treasury && user.has_treasury() { " and the right treasury" } else { "" };
     let numbered = match (&user.accounts, user.role) {
@@ -434,7 +452,8 @@ fn describe_rights(user: &User) -> String {
     format!("{treasury}{numbered}{}", named.unwrap_or_default())
 }
 
-/// The role and rights of a user after a change. Only a flag lifts a limit or takes a right away.
+/// Returns the user with the role and rights that it has after the change. A restriction is lifted,
+/// or a right removed, only if a flag asks for it.
 fn choose_rights(new: NewUser, before: Option<&User>) -> Result<User, CommandError> {
     let NewUser { name, role, accounts, names, treasury, .. } = new;
     let refuse = |why: String| Err(CommandError::usage(why));
@@ -472,21 +491,24 @@ fn choose_rights(new: NewUser, before: Option<&User>) -> Result<User, CommandErr
     ))
 }
 
-/// Changes the two lists of a user. Returns `None` if the user would be left without accounts.
+/// Updates the lists of numbered and named accounts to which `user` is restricted. Returns `None`
+/// if the user would be left without any account.
 fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choice<Names>>) -> Option<()> {
     let was_bound = user.is_bound();
     match (accounts, names) {
         (None, None) => return Some(()),
-        // These lift the only limit.
+        // In these two cases, `all` leaves the user unrestricted.
         (Some(Choice::All), None) if user.names.is_none() => user.accounts = None,
         (None, Some(Choice::All)) if !was_bound => {}
-        // These take one kind from a user who has everything.
+        // In these two cases, `none` removes one kind of account from an unrestricted user.
         (Some(Choice::Nothing), None) if !was_bound => user.names = Some(Names::all()),
         (None, Some(Choice::Nothing)) if !was_bound => user.accounts = Some(Accounts::all()),
         (accounts, names) => {
             user.accounts = accounts.map_or(user.accounts.take(), |given| given.into_list(Accounts::all()));
             user.names = names.map_or(user.names.take(), |given| given.into_list(Names::all()));
-            user.is_bound().then_some(())?;
+            if !user.is_bound() {
+                return None;
+            }
         }
     }
     if user.accounts == Some(Accounts::all()) && user.names == Some(Names::all()) {
@@ -496,15 +518,16 @@ fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choic
     Some(())
 }
 
-/// Removes a user, and its certificate if that is here.
+/// Removes a user, and deletes its certificate if that is on this machine.
 ///
 /// # Errors
 ///
-/// There is no such user, the files cannot be read or written, or some server lacks the change.
+/// There is no such user, the files cannot be read or written, or some server has not received the
+/// change.
 pub fn remove_user(path: &Path, name: &str, reach: Reach) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     let mut change = Change::begin(&bank, reach)?;
-    // An earlier attempt may have reached only the file.
+    // An earlier attempt may have removed the user from the file, but not from the servers.
     if change.users.remove(name).is_none() && !change.is_in_force(name) {
         return Err(CommandError::usage(format!("there is no user {name:?}; `bank user list` shows all")));
     }
@@ -514,11 +537,12 @@ pub fn remove_user(path: &Path, name: &str, reach: Reach) -> Result<String, Comm
     change.spread(&format!("Removed the user {name}"))
 }
 
-/// Gives the changes in the file to the bank, and those of the bank to the file and all servers.
+/// Merges the users file with the users that the bank stores, and writes the result to the file and
+/// to all servers.
 ///
 /// # Errors
 ///
-/// The files cannot be read or written, or some server lacks a change.
+/// The files cannot be read or written, or some server has not received a change.
 pub fn sync_users(path: &Path) -> Result<String, CommandError> {
     let bank = Bank::open(path)?;
     let mut change = Change::begin(&bank, Reach::Servers)?;
@@ -569,20 +593,20 @@ pub fn list_users(path: &Path) -> Result<String, CommandError> {
     Ok(grid.to_string())
 }
 
-/// Reads a password from standard input. A terminal does not show it.
+/// Reads a password from standard input. On a terminal, echo is turned off meanwhile.
 fn ask_password(name: &str) -> Result<String, CommandError> {
     let input = io::stdin();
-    let hidden = input.is_terminal().then(|| tcgetattr(input.as_fd()).ok()).flatten();
-    if let Some(shown) = &hidden {
+    let saved_mode = if input.is_terminal() { tcgetattr(input.as_fd()).ok() } else { None };
+    if let Some(mode) = &saved_mode {
         print::note(format_args!("Password for {name}:"));
-        let mut silent = shown.clone();
+        let mut silent = mode.clone();
         silent.local_modes.remove(LocalModes::ECHO);
         let _ = tcsetattr(input.as_fd(), OptionalActions::Now, &silent);
     }
     let mut line = String::new();
     let read = input.lock().read_line(&mut line);
-    if let Some(shown) = &hidden {
-        let _ = tcsetattr(input.as_fd(), OptionalActions::Now, shown);
+    if let Some(mode) = &saved_mode {
+        let _ = tcsetattr(input.as_fd(), OptionalActions::Now, mode);
     }
     read.or_usage("the password cannot be read")?;
     let password = line.trim_end_matches(['\r', '\n']);

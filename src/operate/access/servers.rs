@@ -1,4 +1,4 @@
-//! Reads the users from the servers of a bank, and gives them changes.
+//! Reads the users from the servers of a bank, and sends changes to them.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -12,21 +12,23 @@ use crate::net::connections::Context;
 use crate::net::security::users::FILE;
 use crate::node::health::{are, list};
 
-/// How long a server may take to answer, and its cluster to store a change. One that has just
-/// started lets users wait for some seconds.
+/// The time that a server may take to answer, and that its cluster may take to store a change. A
+/// server that has just started makes users wait for a few seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a server may report that its cluster has no majority. One that has stalled does so for
-/// a moment.
+/// The time for which a server may report that its cluster has no majority. A server that has
+/// stalled reports that briefly.
 const WITHOUT_MAJORITY: Duration = Duration::from_secs(3);
-/// The time between two looks at a cluster that stores a change.
+/// The time between two polls of a cluster that is storing a change.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Why a server does not have a change for good.
+/// The reason why a server has not stored a change durably.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Lack {
     Down,
     Refused(String),
+    /// The server reads its users only from its users file.
     OnlyFile,
+    /// The change is in effect, but only in the server's memory.
     Unstored,
 }
 
@@ -39,19 +41,20 @@ impl From<AskError> for Lack {
     }
 }
 
-/// The servers of a bank, after each was asked for its users.
+/// The result of querying every server of a bank for its users.
 #[derive(Default)]
 pub(super) struct Servers {
-    /// Those that can keep users.
+    /// The connections to the servers that can store users.
     connections: BTreeMap<NodeId, UsersConnection>,
+    /// The remaining servers, each with the reason why it cannot take a change.
     others: BTreeMap<NodeId, Lack>,
-    /// All that they know, merged.
+    /// The user records of all servers, merged.
     pub records: Records,
     /// The running servers, by the serial numbers of their certificates.
     pub serials: BTreeMap<String, NodeId>,
 }
 
-/// Works on all items at the same time, because it takes a while to find that a server is down.
+/// Runs `work` on all items concurrently, because it takes a while to detect that a server is down.
 fn at_once<I: Send, T: Send>(items: impl IntoIterator<Item = I>, work: impl Fn(I) -> T + Sync) -> Vec<T> {
     let work = &work;
     thread::scope(|scope| {
@@ -81,7 +84,8 @@ impl Servers {
         servers
     }
 
-    /// Whether some server can keep users, and none is known to depend on its file.
+    /// Whether the bank can take the users over: some server can store them, and no server is known
+    /// to depend on its users file.
     pub(super) fn can_take_over(&self) -> bool {
         !self.connections.is_empty() && !self.others.values().any(|lack| *lack == Lack::OnlyFile)
     }
@@ -91,19 +95,21 @@ impl Servers {
         !self.connections.is_empty() || self.others.values().any(|lack| *lack == Lack::OnlyFile)
     }
 
-    /// Why the first server that refused this command did so.
+    /// The reason given by the first server that refused this command.
     pub(super) fn refusal(&self) -> Option<&str> {
         self.others.values().find_map(|lack| if let Lack::Refused(why) = lack { Some(&**why) } else { None })
     }
 
-    /// Gives the records to all servers, and waits until their shards have stored them.
+    /// Sends the records to all servers, and waits until their shards have stored them.
     ///
     /// # Errors
     ///
-    /// Some servers do not have them for good. The text names these servers, each with the cause.
+    /// Some servers have not stored the records durably. The text names these servers, each with
+    /// the cause.
     pub(super) fn tell(self, context: &Context, records: &Records) -> Result<(), String> {
-        let tell = |(server, connection)| {
-            // A server ends the connection of an operator whose own rights change.
+        let send = |(server, connection)| {
+            // A server closes the connection of an operator whose own rights change, so reconnect
+            // once.
             let stored = store(connection, records).or_else(|lack| match lack {
                 Lack::Down => store(UsersConnection::open(context, server, ANSWER_TIMEOUT)?, records),
                 lack => Err(lack),
@@ -111,12 +117,12 @@ impl Servers {
             stored.err().map(|lack| (server, lack))
         };
         let mut lacks = self.others;
-        lacks.extend(at_once(self.connections, tell).into_iter().flatten());
+        lacks.extend(at_once(self.connections, send).into_iter().flatten());
         if lacks.is_empty() { Ok(()) } else { Err(describe(&lacks)) }
     }
 }
 
-/// Gives the records to one server, and waits until its shard has stored them.
+/// Sends the records to one server, and waits until its shard has stored them.
 fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Lack> {
     let begun = Instant::now();
     let mut news = records.clone();
@@ -138,7 +144,7 @@ fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Lack>
     }
 }
 
-/// One line for each kind of lack.
+/// Returns one line for each kind of failure, with the servers that it affects.
 fn describe(lacks: &BTreeMap<NodeId, Lack>) -> String {
     let mut groups: Vec<(&Lack, Vec<NodeId>)> = Vec::new();
     for (server, lack) in lacks {

@@ -1,4 +1,4 @@
-//! Computes the balances of one shard anew, from nothing but the transfers in its journal.
+//! Recomputes the balances of one shard from the transfers in its journal alone.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,7 +7,8 @@ use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
 use crate::ledger::{Account, EntryKind, Stamp, bucket_of, is_world};
 
-/// The shard that has the account `name` in a transfer with `other` at this stamp (G9).
+/// Returns the shard that holds the account `name` at `stamp` (G9). `other` is the other account of
+/// the transfer, which determines the shard if `name` is `world`.
 pub(super) fn home(map: &BucketMap, stamp: Stamp, name: &[u8], other: &[u8]) -> ShardId {
     map.home_at(stamp.nanos(), || bucket_of(if is_world(name) { other } else { name }))
 }
@@ -16,22 +17,22 @@ fn text(name: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(name)
 }
 
-/// The accounts of a shard, and its parts of `world`.
+/// The recomputed balances of a shard's accounts, including its part of each `world` account.
 #[derive(Default)]
 pub(super) struct Balances {
+    /// The index in `balances` of each account, by name.
     positions: HashMap<Box<[u8]>, u32>,
-    /// By position.
     balances: Vec<i128>,
     opened: u64,
 }
 
 impl Balances {
-    /// The number of accounts that were opened, and have not gone to another shard.
+    /// The number of accounts that were opened, and have not moved to another shard.
     pub(super) fn opened(&self) -> u64 {
         self.opened
     }
 
-    /// Returns whether the account is new.
+    /// Adds the account unless it exists. Returns whether it is new.
     fn open(&mut self, name: &[u8]) -> bool {
         let is_new = !self.positions.contains_key(name);
         if is_new {
@@ -41,7 +42,8 @@ impl Balances {
         is_new
     }
 
-    /// Continues as one side of a cut. The rows of the other side stay as they are (G5, G8).
+    /// Applies a cut, after which these are the balances of `side`, the parent or the child. The
+    /// rows of accounts that belong to the other shard stay unchanged (G5, G8).
     pub(super) fn divide(&mut self, cut: Cut, side: ShardId, map: &BucketMap) {
         let kept = map.buckets_at(cut.nanos.saturating_add(1), side);
         self.opened = 0;
@@ -54,7 +56,8 @@ impl Balances {
         }
     }
 
-    /// Carries an event out, and says how its lines differ from the result.
+    /// Applies the transfers of an event, and compares the result with the event's statement lines.
+    /// Returns a description of the first mismatch, if any.
     pub(super) fn apply(&mut self, shard: ShardId, map: &BucketMap, event: &Event<'_>) -> Option<String> {
         let entry = event.entry?;
         let mut problem = None;
@@ -83,7 +86,8 @@ impl Balances {
                 problem.get_or_insert_with(|| format!("{} has a line, but was not opened there", text(name)));
                 continue;
             };
-            // Going on from the line keeps one wrong amount from spoiling all later lines.
+            // Continue from the line's balance, so that one wrong amount does not make all later
+            // lines look wrong.
             let before = std::mem::replace(&mut self.balances[position as usize], line.balance);
             let name = text(name);
             let balance = before.saturating_add(change);
@@ -104,12 +108,14 @@ impl Balances {
         })
     }
 
-    /// Says how the accounts of a state differ from the computed ones.
+    /// Compares the accounts in a server's state, `live`, with the recomputed ones, and describes
+    /// each mismatch.
     pub(super) fn compare(&self, live: &[(Account, i128)]) -> Vec<String> {
         let differs = |(name, live): &(Account, i128)| match self.positions.get(name.as_bytes()) {
             None => Some(format!("its state has {name}, which the journal never opens")),
             Some(position) => {
-                Some(self.balances[*position as usize]).filter(|computed| computed != live).map(|computed| {
+                let computed = self.balances[*position as usize];
+                (computed != *live).then(|| {
                     format!("its state gives {name} a balance of {live}, but the journal {computed}")
                 })
             }

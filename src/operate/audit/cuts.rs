@@ -1,8 +1,9 @@
-//! Checks that the states and journals of a bank agree about its splits (G9).
+//! Checks that the states and journals of a bank agree about its cuts, the events at which a split
+//! moves buckets from a parent shard to a child (G9).
 //!
 //! A child's journal begins with the events of its ancestors. The audit computes the child's
-//! balances from them, but counts their sides and keys only in the journals of the shards that
-//! wrote them.
+//! balances from these events, but checks their sides and keys only in the journals of the shards
+//! that wrote them.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,11 @@ use crate::bank::named::Anchor;
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
 
-/// The cuts that any state has.
+/// The union of the cuts in all audited states.
 pub(super) struct Cuts {
     pub map: BucketMap,
-    /// For each child: the first journal in which the audit has met its cut, and the hash there.
+    /// For each child: the shard in whose journal the audit first saw the child's cut, and that
+    /// journal's position and hash after the cut.
     anchors: BTreeMap<ShardId, (ShardId, Anchor)>,
 }
 
@@ -28,7 +30,8 @@ impl Cuts {
         Cuts { map, anchors: BTreeMap::new() }
     }
 
-    /// Names the shards that lack their side of a cut, and will not get it by copying.
+    /// Returns a difference for each parent or child that lacks its side of a cut, unless it is a
+    /// child that is still copying its parent's journal.
     pub(super) fn one_sided(&self, sources: &Sources) -> Vec<Difference> {
         let mut found = Vec::new();
         for cut in self.map.cuts() {
@@ -47,14 +50,14 @@ impl Cuts {
         found
     }
 
-    /// The shard that wrote those events in the journal of `shard` which follow the cut at these
-    /// nanoseconds, or 0.
+    /// Returns the shard that wrote the events after a cut in the journal of `shard`. `last_cut` is
+    /// the time of that cut in nanoseconds, or 0 for the start of the journal.
     pub(super) fn writer(&self, shard: ShardId, last_cut: u64) -> ShardId {
         self.map.home_at(last_cut.saturating_add(1), || self.map.buckets(shard).first)
     }
 
-    /// Says how a cut, behind which the journal of a shard has this hash, differs from what others
-    /// have.
+    /// Checks a cut in the journal of `shard` against the states and the other journals, and
+    /// describes any mismatch. `anchor` is the journal's position and hash after the cut.
     pub(super) fn check(&mut self, shard: ShardId, cut: Cut, anchor: Anchor) -> Option<String> {
         if !self.map.cuts().contains(&cut) {
             return Some(format!("the states do not have this split into {}", cut.child));

@@ -1,10 +1,12 @@
-//! Joins the events that the participants of a transaction have under one stamp.
+//! Matches the *sides* of each transaction: the events that its participant shards have under the
+//! same stamp.
 //!
-//! A transaction is whole when every transfer has both of its sides, and all transfers together
-//! give the hash of the request. Only that hash shows a participant that trades with no other one.
+//! A transaction is complete when every transfer has both of its sides, and all transfers together
+//! give the hash of the request. Only that hash reveals a missing participant that has no transfer
+//! with any other shard.
 //!
-//! A shard commits only after all participants have voted. So a later state of any other
-//! participant has the event or the lock, and a side without either is lost (J7).
+//! A shard commits only after all participants have voted. Any later state of another participant
+//! therefore has either the event or the lock, and a side with neither is lost (J7).
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,26 +22,28 @@ use crate::base::types::ShardId;
 use crate::ledger::{NamedTransfer, Request, Stamp};
 use crate::operate::reconcile::{SETTLES, settling_advice};
 
-/// The parts of a request that all participants have.
+/// The fields of a request that are equal in all sides of its transaction.
 #[derive(PartialEq, Eq)]
 struct Common {
-    /// It has no transfers.
+    /// The request, with its transfers removed.
     request: Request,
     user: Vec<u8>,
     hash: u128,
     identity: u128,
 }
 
-/// A transaction of which some side is missing.
+/// A transaction of which not all sides have been seen yet.
 struct Incomplete {
     common: Common,
     sides: Vec<Spot>,
-    /// By their places, each with the shards whose sides are missing.
+    /// The transfers by their index in the request. Each comes with the shards of its payer and
+    /// payee, which become `None` once that shard's side has been seen.
     transfers: BTreeMap<u16, (NamedTransfer, [Option<ShardId>; 2])>,
     is_reported: bool,
 }
 
 impl Incomplete {
+    /// The shards whose sides are still missing.
     fn awaited(&self) -> impl Iterator<Item = ShardId> + '_ {
         self.transfers.values().flat_map(|(_, awaited)| *awaited).flatten()
     }
@@ -62,15 +66,16 @@ impl Incomplete {
 pub(super) struct Matching {
     map: BucketMap,
     incomplete: BTreeMap<Stamp, Incomplete>,
-    /// The stamps that each restore or recovery may have lost.
+    /// For each restore or recovery, the range of stamps whose transactions it may have lost.
     gaps: Vec<Range<Stamp>>,
-    /// The stamps of partial transactions, each with that of one that settles it.
+    /// Pairs of stamps: a partially recovered transaction, and a forced transaction that settles
+    /// it.
     settling: BTreeSet<(Stamp, Stamp)>,
-    /// The transactions in which the shard of their stamp takes no part.
+    /// The transactions in which the shard that issued their stamp is not a participant.
     without_issuer: Vec<Spot>,
 }
 
-/// The transactions that are not whole, and no difference either.
+/// The transactions that are incomplete for a legitimate reason, so that the audit does not fail.
 #[derive(Default)]
 pub(super) struct Unmatched {
     pub in_doubt: u64,
@@ -88,13 +93,18 @@ impl Matching {
         }
     }
 
-    /// Adds one side of a transaction, and says how it contradicts the others.
+    /// Adds one side of a transaction. Returns a description if it contradicts the sides seen
+    /// before.
     pub(super) fn add(&mut self, spot: Spot, event: &Event<'_>) -> Option<String> {
         self.gaps.extend(event.details.backup.map(|kept| Stamp::last_of(kept)..event.stamp));
         let entry = event.entry.filter(|entry| entry.kind.pays())?;
         let mut request = entry.to_request();
         let settles = request.key.as_ref().and_then(|key| key.strip_prefix(SETTLES)?.parse::<Stamp>().ok());
-        self.settling.extend(settles.filter(|_| entry.is_forced).map(|partial| (partial, event.stamp)));
+        if entry.is_forced
+            && let Some(partial) = settles
+        {
+            self.settling.insert((partial, event.stamp));
+        }
         let transfers = std::mem::take(&mut request.transfers);
         let common =
             Common { request, user: entry.user.into(), hash: entry.contents(), identity: entry.identity() };
@@ -104,10 +114,12 @@ impl Matching {
                 agrees = known.get().common == common && !known.get().has_side(spot.shard);
                 known.into_mut()
             }
-            Entry::Vacant(place) => {
-                let (sides, transfers) = Default::default();
-                place.insert(Incomplete { common, sides, transfers, is_reported: false })
-            }
+            Entry::Vacant(place) => place.insert(Incomplete {
+                common,
+                sides: Vec::new(),
+                transfers: BTreeMap::new(),
+                is_reported: false,
+            }),
         };
         known.sides.push(spot);
         for (one, transfer) in entry.transfers().zip(transfers) {
@@ -130,14 +142,17 @@ impl Matching {
         if !known.is_whole() {
             return None;
         }
-        // This makes a stamp unique in the bank if it is unique in the journal of its shard (L3).
+        // The issuer of a stamp must be a participant. A stamp is then unique in the bank if it is
+        // unique in the issuer's journal (L3).
         let issuer = spot.stamp.shard();
         let has_issuer = self.incomplete.remove(&spot.stamp).is_some_and(|whole| whole.has_side(issuer));
-        self.without_issuer.extend((!has_issuer).then_some(spot));
+        if !has_issuer {
+            self.without_issuer.push(spot);
+        }
         None
     }
 
-    /// Reports the sides and transfers that can no longer come.
+    /// Reports the sides and transfers that are missing and can no longer arrive.
     pub(super) fn finish(self, walks: &[Walk], differences: &mut Differences) -> Unmatched {
         let mut unmatched = Unmatched::default();
         for spot in &self.without_issuer {

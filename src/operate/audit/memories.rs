@@ -1,20 +1,23 @@
-//! Compares the logs in data directories with what the other directories remember of them (W4).
+//! Compares the logs in data directories with the witness records in the other directories (W4). As
+//! a *witness*, each server remembers how far other servers have got, which exposes a stale copy.
 
 use super::report::{Difference, Differences};
 use crate::base::types::{ShardId, Slot};
 use crate::shard::Shard;
 use crate::shard::witness::Memory;
 
-/// The log in one directory.
+/// A summary of the log in one data directory.
 struct Log {
     name: String,
     shard: ShardId,
     last_slot: Slot,
+    /// Whether the witnesses remember that the shard was created or restored differently than this
+    /// log says.
     is_foreign: bool,
 }
 
-/// The witnesses of an audit, and the logs that were read after all of them. In this order, no
-/// witness of a running bank is ahead of the logs.
+/// The witness records of an audit, and the logs, which must be read after all of those records.
+/// With this order, no witness of a running bank is ahead of the logs.
 #[derive(Default)]
 pub(super) struct Memories {
     witnesses: Vec<Memory>,
@@ -32,8 +35,9 @@ impl Memories {
         self.logs.push(Log { name: name.into(), shard, last_slot: server.replica().position(), is_foreign });
     }
 
-    /// Reports the directories of a shard that are not those of the bank. Only a `majority` of them
-    /// must have every decided slot.
+    /// Reports the directories of `shard` that are stale, or come from another creation or restore
+    /// of the bank. Staleness is checked only if at least `majority` directories were read, because
+    /// only a majority is certain to have every decided slot.
     pub(super) fn compare(&self, shard: ShardId, majority: usize, differences: &mut Differences) {
         let logs: Vec<&Log> = self.logs.iter().filter(|log| log.shard == shard).collect();
         for log in logs.iter().filter(|log| log.is_foreign) {

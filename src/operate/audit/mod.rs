@@ -1,19 +1,23 @@
-//! `bank audit`: proves from the journals that the books of named accounts add up.
+//! `bank audit`: verifies from the journals that the ledger of named accounts adds up.
+//!
+//! A *side* is the event that one shard's journal has of a transaction. All sides of a transaction
+//! have the same *stamp*, its time and number. A *cut* is the event at which a split moves half of
+//! a parent shard's buckets to its child.
 //!
 //! | module | job |
 //! |---|---|
 //! | `sources` | takes a state and a copy of the journal from each server, or from a backup |
 //! | `memories` | compares data directories with what their witnesses remember |
 //! | `walk` | verifies the hashes of one shard, and compares its copies byte by byte |
-//! | `balances` | computes every balance anew from the transfers |
-//! | `matching` | joins the sides of each transaction |
+//! | `balances` | recomputes every balance from the transfers |
+//! | `matching` | matches the sides of each transaction |
 //! | `cuts` | compares both sides of each split |
-//! | `unique` | looks for stamps and keys that come twice |
+//! | `unique` | looks for duplicate stamps and idempotency keys |
 //! | `proof`, `report` | the hashes that an auditor keeps, and the output |
-//! | `repair` | names damaged files to their servers |
+//! | `repair` | reports damaged files to their servers |
 //!
-//! The audit walks through all journals side by side, in the order of their times. So it holds one
-//! file of each shard, and only those transactions of which it has not met all sides yet.
+//! The audit reads all journals in parallel, merged by time. It therefore keeps in memory only one
+//! file of each shard, and the transactions of which it has not seen all sides yet.
 
 mod balances;
 mod cuts;
@@ -47,21 +51,22 @@ use walk::Walk;
 /// The arguments of `bank audit`.
 pub struct AuditArgs {
     pub subject: Subject,
-    /// The hashes of earlier audits, or the names of files that have some.
+    /// The hashes of earlier audits, or the paths of files that contain them.
     pub since: Vec<String>,
     pub json: bool,
 }
 
-/// The place where an audit finds the journals.
+/// The source from which an audit reads the journals.
 pub enum Subject {
     /// The running servers of this configuration.
     Servers(PathBuf),
-    /// The directories of servers, or directories that contain them.
+    /// The data directories of servers, or directories that contain them.
     Directories(Vec<PathBuf>),
     Backup(PathBuf),
 }
 
-/// Audits a bank. The exit code is [`Exit::Failure`] if anything differs, or cannot be read.
+/// Audits a bank. The exit code is [`Exit::Failure`] if the audit finds any discrepancy, or cannot
+/// read something.
 ///
 /// # Errors
 ///
@@ -90,7 +95,8 @@ pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
     Ok(exit)
 }
 
-/// The differences that an audit finds in stopped shards with these whole journals.
+/// Returns the differences that an audit finds in stopped shards with the states `banks` and the
+/// complete `journals`.
 #[cfg(test)]
 pub(crate) fn differences_in(
     topology: crate::base::config::Topology,
@@ -105,13 +111,14 @@ pub(crate) fn differences_in(
         .collect()
 }
 
-/// The checks to which all shards contribute.
+/// The state of the checks that span all shards.
 struct Books {
     cuts: Cuts,
     matching: Matching,
     keys: Keys,
     differences: Differences,
-    /// Whether some shard's events cannot be read, so that the others have nothing to match.
+    /// Whether some events of a shard are unreadable. Sides are not matched then, because those of
+    /// the other shards would lack their counterparts.
     has_gap: bool,
 }
 
@@ -128,7 +135,7 @@ fn examine(sources: Sources, proofs: &[Proof]) -> Report {
     let walks =
         (1..).map(ShardId).zip(shards).map(|(shard, sources)| Walk::new(shard, sources, proofs, &books.cuts));
     let mut walks: Vec<Walk> = walks.collect();
-    // Each journal is read backwards, and then forwards.
+    // Each journal is read twice: backwards, and then forwards.
     let bytes = 2 * walks.iter().map(|walk| walk.head().position).sum::<u64>();
     let bar = progress::bar(bytes > JOURNAL_FILE_BYTES, bytes, "auditing {wide_bar} {percent} %, {eta} left");
     for walk in &mut walks {
@@ -136,7 +143,9 @@ fn examine(sources: Sources, proofs: &[Proof]) -> Report {
     }
     let mut turns: BinaryHeap<_> = (0..walks.len()).map(|index| Reverse((0, index))).collect();
     while let Some(Reverse((_, index))) = turns.pop() {
-        turns.extend(walks[index].step(&mut books, &bar).map(|time| Reverse((time, index))));
+        if let Some(time) = walks[index].step(&mut books, &bar) {
+            turns.push(Reverse((time, index)));
+        }
     }
     bar.finish_and_clear();
     let Books { matching, keys, mut differences, has_gap, .. } = books;

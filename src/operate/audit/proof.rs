@@ -1,4 +1,5 @@
-//! The hashes that an auditor keeps to prove later that the past is unchanged.
+//! The hashes that an auditor keeps, so that a later audit can prove that the journals up to there
+//! are unchanged.
 
 use std::fmt;
 use std::path::Path;
@@ -9,7 +10,8 @@ use crate::base::types::{ShardId, digits};
 
 const FORM: &str = "a hash has the form D1:BYTES:HASH, with 64 hexadecimal digits, as `bank audit` prints it";
 
-/// The length and the running hash of a shard's journal, written as `D1:4711:` and 64 digits.
+/// The length and the running hash of a shard's journal, written as `D1:4711:` followed by 64
+/// hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Proof {
     pub shard: ShardId,
@@ -27,7 +29,8 @@ impl fmt::Display for Proof {
 }
 
 impl Proof {
-    /// The proofs in an argument, or else in the file that it names.
+    /// Returns the proofs in an argument of `--since`, which is either the path of a file or a text
+    /// with proofs.
     pub(super) fn read(argument: &str) -> Result<Vec<Proof>, CommandError> {
         let path = Path::new(argument);
         let found = match path.exists() || words(argument).next().is_none() {
@@ -39,8 +42,8 @@ impl Proof {
         found.map_err(|e| e.about(format_args!("--since {argument}")))
     }
 
-    /// The proofs in any text, such as the whole output of an audit. A mutilated one is an error,
-    /// because the audit would prove less than its user believes.
+    /// Returns the proofs in any text, such as the complete output of an audit. A malformed proof
+    /// is an error, because skipping it would make the audit prove less than the user expects.
     pub(super) fn find(text: &str) -> Result<Vec<Proof>, CommandError> {
         let parse = |word| {
             Proof::parse(word).ok_or_else(|| CommandError::usage(format!("{word} is no hash; {FORM}")))
@@ -61,7 +64,7 @@ impl Proof {
     }
 }
 
-/// The words that begin like a proof.
+/// Returns the words of `text` that begin like a proof.
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != ':').filter(|word| {
         let parts = word.strip_prefix(['D', 'd']).and_then(|rest| rest.split_once(':'));

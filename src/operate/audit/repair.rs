@@ -1,4 +1,5 @@
-//! Tells running servers which of their files differ, so that they repair them at once (J10).
+//! Reports damaged journal files to their running servers, so that these repair them immediately
+//! (J10).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,7 +18,7 @@ use crate::operate::configuration;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Names the damaged files to their servers, and tells the user what follows.
+/// Asks each server to verify its damaged files, and prints a note on what happens next.
 pub(super) fn request(config: &Path, differences: &Differences) -> Result<(), CommandError> {
     let context = &configuration::load(config)?.context;
     for server in context.roster().servers() {
@@ -32,6 +33,7 @@ pub(super) fn request(config: &Path, differences: &Differences) -> Result<(), Co
     Ok(())
 }
 
+/// Asks `server` to verify the files that contain these journal positions.
 fn name_files(context: &Context, server: NodeId, positions: &BTreeSet<u64>) -> Result<(), AskError> {
     let mut connection = AdminConnection::open(context, server, ANSWER_TIMEOUT)?;
     let report = connection.ask(&AdminCommand::Status)?;

@@ -11,10 +11,10 @@ use crate::base::types::ShardId;
 use crate::journal::{JournalCopy, StoredFile};
 use crate::ledger::Stamp;
 
-/// The number of differences that a report lists. It counts all.
+/// The maximum number of differences that a report lists. Further ones are only counted.
 const MAX_LISTED: usize = 100;
 
-/// An event in the journal of a shard.
+/// The location of an event in the journal of a shard.
 #[derive(Clone, Copy)]
 pub(super) struct Spot {
     pub shard: ShardId,
@@ -23,12 +23,13 @@ pub(super) struct Spot {
 }
 
 impl Spot {
+    /// Returns a difference that is located at this event.
     pub(super) fn differs(self, problem: impl Display) -> Difference {
         Difference { stamp: Some(self.stamp), ..Difference::new(self.shard, problem).at(self.position) }
     }
 }
 
-/// Something that is not as it must be, with as much of its place as is known.
+/// A discrepancy that the audit has found, with as much of its location as is known.
 pub(super) struct Difference {
     shard: ShardId,
     /// The server, or its directory.
@@ -37,7 +38,7 @@ pub(super) struct Difference {
     offset: Option<u64>,
     /// The position in the journal.
     position: Option<u64>,
-    /// The position at which the file begins, if the difference is in its header.
+    /// The journal position at which the file begins, if the difference is in the file's header.
     file_start: Option<u64>,
     stamp: Option<Stamp>,
     problem: String,
@@ -111,7 +112,7 @@ impl Display for Difference {
 pub(super) struct Differences {
     listed: Vec<Difference>,
     count: u64,
-    /// For each copy, the positions in the journal at which its files differ.
+    /// For each server or directory, the journal positions at which its files differ.
     damaged: BTreeMap<String, BTreeSet<u64>>,
 }
 
@@ -136,13 +137,13 @@ impl Differences {
         &self.listed
     }
 
-    /// The positions in the journal at which the files of a server differ.
+    /// The journal positions at which the files of `server` differ.
     pub(super) fn damaged_at(&self, server: &str) -> Option<&BTreeSet<u64>> {
         self.damaged.get(server)
     }
 
-    /// Turns the positions in a shard's journal into files and offsets. A difference that concerns
-    /// all servers gets the file of the first one.
+    /// Fills in the file and offset of each difference of `shard` from its journal position. A
+    /// difference that concerns all servers gets the file of the first server that has one.
     pub(super) fn locate(&mut self, shard: ShardId, copies: &[JournalCopy]) {
         for difference in self.listed.iter_mut().filter(|difference| difference.shard == shard) {
             let Some(position) = difference.position else { continue };
@@ -159,7 +160,7 @@ impl Differences {
 
 pub(super) struct ShardSummary {
     pub proof: Proof,
-    /// Whether the shard was added, and has no buckets yet.
+    /// Whether the shard was added to the bank, and has no buckets yet.
     pub is_idle: bool,
     pub events: u64,
     pub accounts: u64,
@@ -171,17 +172,18 @@ pub(super) struct Report {
     pub shards: Vec<ShardSummary>,
     /// The number of transactions that have not reached all of their shards yet.
     pub in_doubt: u64,
-    /// The stamps of partial transactions, each with that of the one that settles it (R4).
+    /// Pairs of stamps: a partially recovered transaction, and the transaction that settles it
+    /// (R4).
     pub settlements: Vec<(Stamp, Stamp)>,
-    /// One key in so many was compared with the others.
+    /// The sampling ratio: one in `key_sample` idempotency keys was checked for duplicates.
     pub key_sample: u64,
-    /// The number of earlier hashes.
+    /// The number of hashes from earlier audits that were checked.
     pub proofs: u64,
     pub differences: Differences,
 }
 
 impl Report {
-    /// The shards whose journal has a known end.
+    /// The shards that get a hash: those that have buckets and at least one readable copy.
     fn audited(&self) -> impl Iterator<Item = &ShardSummary> {
         self.shards.iter().filter(|shard| !shard.copies.is_empty() && !shard.is_idle)
     }

@@ -1,4 +1,5 @@
-//! Takes a state and a copy of the journal from each server, or from a backup.
+//! Collects the inputs of an audit: a state and a copy of the journal from each server, or from a
+//! backup.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,25 +30,28 @@ use crate::operate::health::poll::{look, settled};
 use crate::shard::Piece;
 use crate::wal::{Disk, FileDisk, read_identity};
 
-/// How long a server may take for one answer.
+/// The time that a server may take for one answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often the states are taken if a split falls between them.
+/// The maximum number of times that the states are collected, if a split happens while they are
+/// read.
 const ATTEMPTS: usize = 2;
 
-/// The facts that the state of one server claims.
+/// The facts that one server's state claims, which the audit checks against the journal.
 #[derive(Default)]
 pub(super) struct Claim {
+    /// The length and the hash of the journal.
     pub head: Anchor,
-    /// The journal has every event of the shard whose stamp is up to this time.
+    /// The settled time in nanoseconds: the journal has every event of the shard with a stamp up to
+    /// this time.
     pub settled: u64,
     pub balances: Vec<(Account, i128)>,
     /// See [`AuditAnswer::Votes`].
     pub votes: BTreeSet<u128>,
-    /// A server of release 0.3.0 does not list its votes.
+    /// Whether `votes` is unknown, because the server runs release 0.3.0, which does not list them.
     pub hides_votes: bool,
-    /// The length of the journal before the audit took any state, if the server may be running. All
-    /// participants had voted on the transactions up to there.
+    /// The length of the journal before the audit read any state, if the server may be running. All
+    /// participants had voted on the transactions up to that position.
     pub earlier_length: Option<u64>,
     /// See [`AuditAnswer::Growth`].
     pub growth: Option<Box<SplitStatus>>,
@@ -58,7 +62,7 @@ impl Claim {
         self.growth.as_ref().map_or(&[], |growth| growth.map.cuts())
     }
 
-    /// Whether the shard is a child on its way to its cut.
+    /// Whether the shard is a child that is still copying its parent's journal up to its cut.
     pub(super) fn is_copying(&self) -> bool {
         self.growth.as_ref().and_then(|growth| growth.copy).is_some_and(|copy| copy.fault.is_none())
     }
@@ -99,8 +103,8 @@ impl Source {
         Ok(source)
     }
 
-    /// Asks a running server. Below the level of named accounts, it has no journal, and may be of a
-    /// release that knows no audits.
+    /// Queries a running server. A server below the level of named accounts has no journal, and may
+    /// run a release that does not support audits.
     fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<Source> {
         let mut connection =
             AdminConnection::open(context, server, ANSWER_TIMEOUT).map_err(io::Error::other)?;
@@ -133,6 +137,7 @@ fn ask(connection: &mut AdminConnection, question: AuditQuestion) -> io::Result<
     }
 }
 
+/// Returns the error for a backup that was given in place of a bank.
 fn is_backup(dir: &Path) -> CommandError {
     CommandError::usage(format!("{0} is a backup; audit it with --backup {0}", configuration::quoted(dir)))
 }
@@ -140,9 +145,9 @@ fn is_backup(dir: &Path) -> CommandError {
 /// Everything that an audit reads.
 pub(super) struct Sources {
     pub topology: Topology,
-    /// The sources of each counted shard, in order.
+    /// The sources of each shard that has joined the bank, in shard order.
     pub shards: Vec<Vec<Source>>,
-    /// The servers that cannot be audited.
+    /// The problems found while collecting the sources, such as servers that cannot be audited.
     pub differences: Differences,
 }
 
@@ -152,7 +157,8 @@ impl Sources {
         Sources { topology, shards, differences: Differences::default() }
     }
 
-    /// Takes the states again if a parent's are from before its cut, and its child's from after it.
+    /// Calls `take` to collect the sources, and calls it again if a cut appears on one side only.
+    /// That happens if a parent's states were read before its cut, and its child's states after it.
     pub(super) fn around_cuts(
         mut take: impl FnMut() -> Result<Sources, CommandError>,
     ) -> Result<Sources, CommandError> {
@@ -167,8 +173,8 @@ impl Sources {
 
     pub(super) fn of(subject: &Subject) -> Result<Sources, CommandError> {
         let sources = match subject {
-            // The configuration in a backup leads to the running bank, which the user does not
-            // mean.
+            // The configuration in a backup points to the running bank, which is not what the user
+            // wants to audit.
             Subject::Servers(path)
                 if let Some(dir) = path.parent()
                     && find_manifest(dir).is_ok() =>
@@ -190,7 +196,9 @@ impl Sources {
         }
     }
 
-    /// Sorts named sources by shard, and leaves out the clusters that no state counts (G2).
+    /// Groups the sources in `found` by shard, and leaves out the clusters that have not joined
+    /// according to any state (G2). The string of each source is the name of its server or
+    /// directory.
     pub(super) fn counted(topology: Topology, found: Vec<(ShardId, String, io::Result<Source>)>) -> Sources {
         let counts = found
             .iter()
@@ -212,7 +220,7 @@ impl Sources {
     fn of_servers(config: &Path) -> Result<Sources, CommandError> {
         let context = &configuration::load(config)?.context;
         let (said, health) = settled(|| look(context));
-        if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
+        if said.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
             let advice = advise_start(context, config);
             return Err(CommandError::usage(format!("{advice}, or audit their directories with --dirs")));
         }
@@ -224,7 +232,8 @@ impl Sources {
             found.push((context.roster().shard_of(server), server.to_string(), source));
         }
         let mut sources = Sources::counted(context.topology, found);
-        // W4: the books of an empty or old shard may add up, too.
+        // W4: the ledger of an empty or stale shard may add up too, so report the health findings
+        // about stale disks.
         for (server, finding) in health.findings() {
             if finding.is_from_the_past() {
                 let difference = Difference::new(context.roster().shard_of(*server), &finding.text);

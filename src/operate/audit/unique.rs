@@ -1,4 +1,4 @@
-//! Looks for stamps (L3) and keys (L5) that come twice, in bounded memory.
+//! Detects duplicate stamps (L3) and duplicate idempotency keys (L5), in bounded memory.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -8,12 +8,14 @@ use crate::bank::named::{Event, index_hash};
 use crate::base::types::ShardId;
 use crate::ledger::{EntryKind, Stamp};
 
-/// The number of stamps that one shard keeps while a transaction in doubt holds it unsettled.
+/// The maximum number of unsettled stamps that are kept for one shard. They pile up while a
+/// transaction in doubt keeps the settled time from advancing.
 const MAX_STAMPS: usize = 1_000_000;
 /// The number of keys that fit into a table of 140 MB.
 const MAX_KEYS: usize = 7_000_000;
 
-/// The stamps of one shard. No later event may have a settled one, so only the others are kept.
+/// Checks the stamps of one shard. No later event may have a stamp up to the settled time, so only
+/// the stamps after that time are kept.
 #[derive(Default)]
 pub(super) struct Stamps {
     settled: u64,
@@ -31,32 +33,36 @@ impl Stamps {
         {
             self.unsettled.pop_first();
         }
-        let problem = match () {
-            () if is_late => "an earlier event says that the shard was settled beyond this stamp",
-            () if !is_new => "an earlier event has the same stamp",
-            () if !is_own => "the stamp is one of another shard",
-            () => return None,
+        let problem = if is_late {
+            "an earlier event says that the shard was settled beyond this stamp"
+        } else if !is_new {
+            "an earlier event has the same stamp"
+        } else if !is_own {
+            "the stamp is one of another shard"
+        } else {
+            return None;
         };
         Some(problem.into())
     }
 }
 
-/// A key has each of these uses at most once.
+/// The ways in which a key can be used. Each may occur at most once per key.
 #[derive(Clone, Copy, Hash)]
 enum Use {
     First,
-    /// The end of its reservation, and the payment if that is the end.
+    /// The end of the key's reservation, whether it is posted, voided or expires.
     End,
+    /// The payment that posts the key's reservation.
     Post,
 }
 
-/// The uses of keys. If they are too many, this keeps a random sample of the keys, so each audit
-/// compares other ones.
+/// Checks the uses of idempotency keys for duplicates. If there are too many, it keeps a random
+/// sample of the keys, so each audit checks different ones.
 pub(super) struct Keys {
     hashers: [RandomState; 2],
     seen: HashSet<u128>,
     capacity: usize,
-    /// A key is in the sample if its hash ends with so many zeros.
+    /// The number of trailing zero bits that a key's hash needs to be in the sample.
     zeros: u32,
 }
 
@@ -71,12 +77,13 @@ impl Keys {
         Keys { hashers: Default::default(), seen: HashSet::new(), capacity, zeros: 0 }
     }
 
-    /// One key in so many is compared.
+    /// Returns the sampling ratio `n`: one in `n` keys is checked.
     pub(super) fn sample(&self) -> u64 {
         1 << self.zeros
     }
 
-    /// Returns whether the key of an entry is in the sample, and had this use before.
+    /// Records a use of the entry's key. Returns whether the key is in the sample and has had this
+    /// use before.
     fn note(&mut self, entry: &LedgerEntry<'_>, used: Use) -> bool {
         let [high, low] = self.hashers.each_ref().map(|one| one.hash_one((entry.account, entry.key, used)));
         let hash = u128::from(high) << u64::BITS | u128::from(low);

@@ -1,5 +1,8 @@
-//! Walks through the journal of one shard: verifies its hashes (J1), compares all copies with it,
-//! and passes each event to the checks of its content.
+//! Walks through the journal of one shard: verifies its hashes (J1), compares all copies with the
+//! verified events, and passes each event to the checks of its content.
+//!
+//! A *part* is a range of consecutive events, and an *anchor* is a position with the hash of
+//! everything before it. A *cut* is the event at which a split moves buckets to a child shard.
 
 use std::collections::BTreeSet;
 
@@ -18,32 +21,35 @@ use crate::base::types::ShardId;
 use crate::journal::{JournalCopy, Part, Stretch, trace};
 use crate::ledger::Stamp;
 
-/// A disk writes a sector as a whole or not at all.
+/// The size of a disk sector, which is written completely or not at all.
 const SECTOR_BYTES: u64 = 512;
 
 pub(super) struct Walk {
     shard: ShardId,
-    /// The shard that wrote the next event, which is an ancestor before the shard's own cut.
+    /// The shard that wrote the next event. Before this shard's own cut, that is one of its
+    /// ancestors.
     writer: ShardId,
-    /// Whether the shard has no buckets yet. A restore may drop its copy, so that gets no hash
-    /// (G10).
+    /// Whether the shard has no buckets yet. A restore may drop what it has copied of its parent's
+    /// journal, so the audit prints no hash for it (G10).
     is_idle: bool,
-    /// The cuts in the states that the walk has not reached yet.
+    /// The cuts that the states list, and that the walk has not reached yet.
     cuts: BTreeSet<Cut>,
     copies: Vec<JournalCopy>,
-    /// One for each copy.
+    /// The claimed state for each element of `copies`.
     claims: Vec<Claim>,
     /// The hashes of earlier audits that the walk has not reached yet.
     proofs: Vec<Anchor>,
     parts: std::vec::IntoIter<Part>,
-    /// The events of the present part, and the number of their bytes that are checked.
+    /// The events of the current part.
     events: Vec<u8>,
+    /// The number of bytes of `events` that have been checked.
     taken: usize,
-    /// The place before these events.
+    /// The anchor at the start of `events`.
     start: Anchor,
-    /// The position of the next event, or `None` behind one that cannot be read.
+    /// The position of the next event, or `None` after an unreadable event.
     position: Option<u64>,
-    /// The files that differ, by copy and position. `None` stands for all missing ones.
+    /// The files that have been reported already, as (index in `copies`, start position of the
+    /// file). `None` stands for all missing files of that copy.
     named: BTreeSet<(usize, Option<u64>)>,
     balances: Balances,
     stamps: Stamps,
@@ -62,9 +68,9 @@ impl Walk {
             }
         }
         let (claims, copies) = sources.into_iter().map(|Source { claim, copy }| (claim, copy)).unzip();
-        let own = proofs.iter().filter(|proof| proof.shard == shard && proof.anchor != Anchor::default());
-        let (parts, events, named, balances, stamps) = Default::default();
-        let proofs = own.map(|proof| proof.anchor).collect();
+        let of_shard =
+            proofs.iter().filter(|proof| proof.shard == shard && proof.anchor != Anchor::default());
+        let proofs = of_shard.map(|proof| proof.anchor).collect();
         Walk {
             shard,
             writer: all.writer(shard, 0),
@@ -74,18 +80,19 @@ impl Walk {
             copies,
             claims,
             proofs,
-            parts,
-            events,
+            parts: Vec::new().into_iter(),
+            events: Vec::new(),
             taken: 0,
             position: Some(0),
-            named,
-            balances,
-            stamps,
+            named: BTreeSet::new(),
+            balances: Balances::default(),
+            stamps: Stamps::default(),
             count: 0,
         }
     }
 
-    /// The end of the longest journal that a state vouches for.
+    /// Returns the end of the longest journal that any state claims. Among equally long ones, the
+    /// most common hash wins.
     pub(super) fn head(&self) -> Anchor {
         let heads = || self.claims.iter().map(|claim| claim.head);
         heads()
@@ -98,18 +105,18 @@ impl Walk {
         self.claims.iter().all(|claim| claim.settled < stamp.nanos())
     }
 
-    /// Whether the shard may hold a lock for a
-    /// [request](crate::bank::command::LedgerEntry::identity).
+    /// Whether the shard may hold a lock for the request with this
+    /// [identity](crate::bank::command::LedgerEntry::identity).
     pub(super) fn may_hold(&self, request: u128) -> bool {
         self.claims.iter().any(|claim| claim.hides_votes || claim.votes.contains(&request))
     }
 
-    /// Whether the event at this position is older than all states of the audit.
+    /// Whether the event at `position` was written before the audit read any state.
     pub(super) fn precedes_audit(&self, position: u64) -> bool {
         self.claims.iter().any(|claim| claim.earlier_length.is_none_or(|length| position < length))
     }
 
-    /// Finds the parts that lead to the head.
+    /// Divides the journal up to its head into parts, reading it backwards.
     pub(super) fn begin(&mut self, bar: &ProgressBar) {
         let head = self.head();
         self.parts = trace(&mut self.copies, head, |bytes| bar.inc(bytes)).into_iter();
@@ -163,7 +170,8 @@ impl Walk {
         Some(event.shard_time)
     }
 
-    /// Compares the computed balances with those of the states that end here.
+    /// Compares the recomputed balances with those of each state whose journal ends at the current
+    /// position.
     fn compare_balances(&mut self, differences: &mut Differences) {
         for (claim, copy) in self.claims.iter_mut().zip(&self.copies) {
             if Some(claim.head.position) == self.position {
@@ -174,8 +182,9 @@ impl Walk {
         }
     }
 
-    /// Reads a part from all copies. If none leads to its hash, this returns the events that can be
-    /// read all the same, because their content may show where they were changed.
+    /// Reads a part, compares all copies of it, and returns its events. If no copy matches the
+    /// part's hash, it still returns the readable events, because their content may show where they
+    /// were changed.
     fn read(&mut self, part: Part, differences: &mut Differences) -> Vec<u8> {
         let shard = self.shard;
         let mut stretch = Stretch::new(&mut self.copies, part);
@@ -191,7 +200,7 @@ impl Walk {
             }
             let mut is_new = |file: Option<u64>| self.named.insert((index, file));
             let found = match is_intact {
-                true => compare(shard, (copy, stored, claim.head), part, &events, &mut is_new),
+                true => compare(shard, copy, stored, claim.head, part, &events, &mut is_new),
                 false => vec![lost(shard, copy, part, &events)],
             };
             for difference in found {
@@ -215,24 +224,28 @@ impl Walk {
         events
     }
 
-    /// Reports what has become of each copy, and gives the differences of this shard their files.
+    /// Reports the remaining problems of the shard and its copies, fills in the files of the
+    /// shard's differences, and returns its summary.
     pub(super) fn finish(self, differences: &mut Differences) -> ShardSummary {
         let shard = self.shard;
         let head = self.head();
         if self.copies.is_empty() {
             differences.add(Difference::new(shard, "not audited: no copy of its journal can be read"));
+        } else {
+            for proof in &self.proofs {
+                let now = head.position;
+                let before = proof.position;
+                let problem = format!("the journal has {now} bytes, but had {before} at the earlier audit");
+                differences.add(Difference::new(shard, problem));
+            }
         }
-        for proof in self.proofs.iter().filter(|_| !self.copies.is_empty()) {
-            let now = head.position;
-            let before = proof.position;
-            let problem = format!("the journal has {now} bytes, but had {before} at the earlier audit");
-            differences.add(Difference::new(shard, problem));
-        }
-        for cut in self.cuts.iter().filter(|_| self.position == Some(head.position)) {
-            differences.add(Difference::new(
-                shard,
-                format!("its state has a split into {}, which its journal lacks", cut.child),
-            ));
+        if self.position == Some(head.position) {
+            for cut in &self.cuts {
+                differences.add(Difference::new(
+                    shard,
+                    format!("its state has a split into {}, which its journal lacks", cut.child),
+                ));
+            }
         }
         for copy in &self.copies {
             if let Some(failure) = &copy.failure {
@@ -261,7 +274,7 @@ fn is_possible(event: &Event<'_>) -> bool {
     event.entry.is_none_or(|entry| entry.is_valid())
 }
 
-/// The difference of one copy in a part that no copy has intact.
+/// Returns the difference to report for `copy` if no copy has `part` intact.
 fn lost(shard: ShardId, copy: &JournalCopy, part: Part, events: &[u8]) -> Difference {
     let first = part.start.position;
     let end = part.end.position;
@@ -277,11 +290,14 @@ fn lost(shard: ShardId, copy: &JournalCopy, part: Part, events: &[u8]) -> Differ
     Difference::new(shard, problem).at(position)
 }
 
-/// Compares the files of a copy, whose state ends at `head`, with the verified events of a part.
-/// `is_new` says whether a file has not been named yet.
+/// Compares `stored`, the bytes that `copy` has for `part`, with the verified `events`. `head` is
+/// the end of the journal in that copy's state. `is_new` takes the start position of a file, and
+/// returns whether the file has not been reported yet.
 fn compare(
     shard: ShardId,
-    (copy, stored, head): (&JournalCopy, &[u8], Anchor),
+    copy: &JournalCopy,
+    stored: &[u8],
+    head: Anchor,
     part: Part,
     events: &[u8],
     is_new: &mut impl FnMut(Option<u64>) -> bool,
@@ -290,21 +306,25 @@ fn compare(
     let mut next = 0;
     for event in Event::all(if stored == events { &[] } else { events }) {
         let position = part.start.position + next as u64;
-        let own = &stored[next..][..event.bytes.len()];
-        next += own.len();
-        let Some(first) = own.iter().zip(event.bytes).position(|(own, right)| own != right) else { continue };
+        let actual = &stored[next..][..event.bytes.len()];
+        next += actual.len();
+        let Some(first) = actual.iter().zip(event.bytes).position(|(actual, expected)| actual != expected)
+        else {
+            continue;
+        };
         let file = copy.file_at(position);
-        // The log has this event, so a file may lack it, or end in a write that was interrupted.
+        // An event is due if the copy's state includes it and its tail does not. Any other event is
+        // still in the log, so a file may lack it, or end in an interrupted write.
         let is_due = position < head.position && copy.tail_within(&(position..position + 1)).is_empty();
         let in_sector = |offset: u64| (SECTOR_BYTES - offset % SECTOR_BYTES) as usize;
         let is_unwritten = file.is_none_or(|file| {
-            own[first..]
+            actual[first..]
                 .iter()
                 .take(in_sector(file.offset_of(position) + first as u64))
                 .all(|byte| *byte == 0)
         });
         if (is_due || !is_unwritten) && is_new(file.map(|file| file.position)) {
-            let problem = match (file, Event::frame(own)) {
+            let problem = match (file, Event::frame(actual)) {
                 (None, _) => format!("no file has the event at byte {position} of the journal"),
                 (_, None) => "this event is damaged".into(),
                 (_, Some(_)) => "this event was changed, and its checksum was made to fit".into(),
@@ -312,7 +332,7 @@ fn compare(
             found.push(Spot { shard, position, stamp: event.stamp }.differs(problem));
         }
     }
-    // Every true place in a header is the end of a part.
+    // Every correct anchor in a file header is the end of a part.
     let positions = part.start.position + 1..part.end.position + 1;
     for file in copy.files_near(&positions) {
         let is_wrong = |anchor: Anchor| positions.contains(&anchor.position) && anchor != part.end;

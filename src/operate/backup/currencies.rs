@@ -1,4 +1,5 @@
-//! Checks that each currency of a copy adds up to zero (L2), and describes its named accounts.
+//! Checks that each currency of a backup adds up to zero (L2), and describes the backup's named
+//! accounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,7 @@ use crate::base::config::Topology;
 use crate::base::print::layout::{count, joined};
 use crate::ledger::NamedTransfer;
 
-/// The most currencies that a report names.
+/// The maximum number of currencies that a report lists by name.
 const MAX_NAMED: usize = 20;
 
 /// A currency whose balances, `world` included, do not add up to zero.
@@ -18,12 +19,14 @@ pub(crate) struct Imbalance {
     sum: i128,
 }
 
-/// Adds up all shards in order. A transaction in doubt counts if another shard has committed it.
+/// Checks that each currency adds up to zero over `banks`, the states of all shards in order. A
+/// transaction in doubt is included if another shard has committed it.
 pub(crate) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance> {
     let mut sums = BTreeMap::<String, i128>::new();
     let mut add = |currency: &str, amount| *sums.entry(currency.into()).or_default() += amount;
     for (shard, bank) in topology.roster().with_clusters(banks.len() as u16).shards().zip(banks) {
-        // No lock outlasts a cut, so the map tells which of its accounts are here (G3).
+        // No lock outlasts a cut, so the current map says which accounts of a lock are in this
+        // shard (G3).
         let map = bank.ledger().map();
         for (currency, sum) in bank.ledger().sums() {
             add(currency, sum);
@@ -48,7 +51,8 @@ pub(crate) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance
         .map_or(Ok(()), |(currency, sum)| Err(Imbalance { currency, sum }))
 }
 
-/// A line about the named accounts of shards that have passed [`check`], if they have any.
+/// Returns a line about the named accounts, or an empty string if there are none. `banks` must have
+/// passed [`check`].
 pub(crate) fn describe(banks: &[Bank]) -> String {
     let ledgers = || banks.iter().map(Bank::ledger).filter(|ledger| ledger.has_buckets());
     let currencies: BTreeSet<&str> = ledgers().flat_map(|ledger| ledger.sums().into_keys()).collect();

@@ -1,7 +1,11 @@
-//! Carries the journal of a shard from servers into a backup, and from there into new servers (J5).
+//! Copies the journal of a shard from servers into a backup, and from a backup into new servers
+//! (J5).
 //!
-//! A backup has one file for each fixed range of the journal, whatever files the servers have. So
-//! all backups of a bank have the same files, apart from the last one.
+//! A backup has one file for each fixed range of the journal, regardless of the servers' file
+//! boundaries. All backups of a bank therefore have the same files, apart from the last one.
+//!
+//! A *part* is a range of consecutive events, and an *anchor* is a position with the hash of
+//! everything before it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -38,10 +42,10 @@ fn journal_name(shard: ShardId) -> String {
     format!("shard-{}.journal", shard.0)
 }
 
-/// A journal whose parts all lead to the hash in a state.
+/// A journal whose hash chain has been verified up to `head`, the hash in a shard's state.
 pub(crate) struct Verified {
     copies: Vec<JournalCopy>,
-    /// Those of the copies that are known to be the files of servers.
+    /// The indexes of the `copies` that are known to be the files of servers.
     of_servers: Range<usize>,
     parts: Vec<Part>,
     head: Anchor,
@@ -52,21 +56,22 @@ pub(crate) struct Verified {
 #[error("the bytes {} to {} of the journal are missing, damaged or changed{places}", .part.start.position, .part.end.position)]
 pub(crate) struct Lost {
     part: Part,
-    /// Names the files that should have them.
+    /// The end of the message, which names the files that should contain the bytes.
     places: String,
-    /// Whether a copy has a cold file that cannot be read, so that the bytes may still exist.
+    /// Whether a copy has a file in a cold directory that cannot be read, so that the bytes may
+    /// still exist.
     pub is_unavailable: bool,
 }
 
 impl Lost {
     fn new(part: Part, copies: &[JournalCopy]) -> Lost {
-        let place = |copy: &JournalCopy| match (&copy.failure, copy.file_at(part.start.position)) {
+        let locate = |copy: &JournalCopy| match (&copy.failure, copy.file_at(part.start.position)) {
             (Some(failure), _) => Some(format!("; {failure}")),
             (None, file) => Some(format!("; see {}/{}", copy.name, file?.name())),
         };
         let is_unavailable =
             copies.iter().any(|copy| copy.failure.as_ref().is_some_and(cold::is_unavailable));
-        Lost { part, places: copies.iter().filter_map(place).collect(), is_unavailable }
+        Lost { part, places: copies.iter().filter_map(locate).collect(), is_unavailable }
     }
 }
 
@@ -94,12 +99,12 @@ impl Verified {
         }
     }
 
-    /// A journal without events.
+    /// Returns a journal without events.
     pub(crate) fn empty() -> Verified {
         Verified { copies: Vec::new(), of_servers: 0..0, parts: Vec::new(), head: Anchor::default() }
     }
 
-    /// The journal in the files of one directory.
+    /// Verifies the journal in the files of one directory.
     pub(super) fn in_directory(dir: &Path, head: Anchor) -> Result<Verified, Lost> {
         Verified::new(vec![files_in(dir)], head)
     }
@@ -108,8 +113,8 @@ impl Verified {
         Verified::new(vec![in_backup(backup, shard)], head)
     }
 
-    /// The journal of the servers with these directories, of which there may be `further` copies.
-    /// `logged` are its last events.
+    /// Verifies the journal of the servers whose directories are `dirs`. `further` opens additional
+    /// copies, and `logged` are the journal's last events.
     pub(super) fn of_servers(
         dirs: &[&Path],
         further: impl Fn() -> Vec<JournalCopy>,
@@ -122,8 +127,8 @@ impl Verified {
             Verified::new(copies.collect(), head)
                 .map(|journal| Verified { of_servers: 1..1 + dirs.len(), ..journal })
         };
-        // The newest snapshot may have come from a server that has not written its events yet.
-        // They then follow from the log behind an older snapshot.
+        // The newest snapshot may have come from a server that has not written its events to files
+        // yet. The second attempt recomputes them by replaying the log after an older snapshot.
         verify(files_in).or_else(|_| {
             verify(|dir| {
                 let shard = look_at_server(dir).ok();
@@ -139,7 +144,7 @@ impl Verified {
         events.ok_or_else(|| Lost::new(part, &self.copies)).or_failure("a file changed while it was read")
     }
 
-    /// Whether the journal begins with the one that ends at this place.
+    /// Whether the journal that ends at `anchor` is a prefix of this one.
     pub(crate) fn continues(&mut self, place: Anchor) -> Result<bool, CommandError> {
         match self.parts.iter().copied().find(|part| place.position < part.end.position) {
             Some(part) => Ok(part.start.follow(&self.events(part)?, place.position) == place),
@@ -147,7 +152,8 @@ impl Verified {
         }
     }
 
-    /// Names a server whose files have an intact event in place of one of this journal.
+    /// Returns the name of a server whose files have an intact event that differs from this
+    /// journal's event at the same position.
     pub(super) fn differing_server(&mut self) -> Result<Option<String>, CommandError> {
         for server in self.of_servers.clone() {
             for part in self.parts.clone() {
@@ -156,13 +162,13 @@ impl Verified {
                 let (copy, stored) = stretch.stored(server);
                 let name = copy.name.clone();
                 let mut stored = stored.to_vec();
-                // The server's event may be longer, and reach beyond the part.
+                // The server's event may be longer, and extend beyond the part.
                 let end = Anchor { position: part.end.position + Event::MAX_BYTES as u64, ..part.end };
                 let beyond = Part { start: part.end, end, ..part };
                 stored.extend_from_slice(Stretch::new(&mut self.copies, beyond).stored(server).1);
                 let mut at = 0;
                 while let Some(event) = Event::frame(&events[at..]) {
-                    if Event::frame(&stored[at..]).is_some_and(|own| own != event) {
+                    if Event::frame(&stored[at..]).is_some_and(|theirs| theirs != event) {
                         return Ok(Some(name));
                     }
                     at += event.len();
@@ -172,8 +178,9 @@ impl Verified {
         Ok(None)
     }
 
-    /// Passes the events of all shards to `take` in parts. That returns the time which the shard
-    /// has reached, and the shard that is furthest behind comes next.
+    /// Passes the events of all shards to `take`, one part at a time, merged by time. `take`
+    /// returns the time that the shard has reached, and the shard with the earliest time is read
+    /// next.
     pub(crate) fn read_together(
         journals: &mut [Verified],
         mut take: impl FnMut(ShardId, &[u8]) -> u64,
@@ -191,7 +198,7 @@ impl Verified {
         Ok(())
     }
 
-    /// Passes each part with its events to `take`, in order. `what` names the work.
+    /// Passes each part with its events to `take`, in order. `what` labels the progress bar.
     pub(crate) fn read(
         &mut self,
         what: &'static str,
@@ -206,7 +213,7 @@ impl Verified {
         Ok(())
     }
 
-    /// Writes the journal, and the events that follow it, to each of these directories.
+    /// Writes the journal, and then the events in `following`, to each of `dirs`.
     pub(super) fn write_to(&mut self, dirs: &[PathBuf], following: &[u8]) -> Result<(), CommandError> {
         let open = |dir: &PathBuf| {
             let files = FileDisk::open(dir).and_then(|disk| Files::open(disk, JOURNAL_FILE_BYTES));
@@ -237,7 +244,7 @@ impl Verified {
         }
         let dir = journal_dir(backup, shard);
         self.write_to(std::slice::from_ref(&dir), &[])?;
-        // Nobody may copy this into the directory of a server.
+        // Remove the lock file, so that nobody copies it into the directory of a server.
         let lock = dir.join(FileDisk::LOCK);
         fs::remove_file(&lock).or_failure(cannot_be("removed", &lock))
     }
@@ -246,13 +253,14 @@ impl Verified {
 #[derive(Debug)]
 pub(super) enum FetchError {
     Lost(Box<Lost>),
-    /// The journal does not continue the earlier one.
+    /// The journal does not continue the one in the previous backup.
     OtherHistory,
     Unwritable(io::Error),
 }
 
-/// Verifies a journal, and passes each file of its backup to `store`, the last one first. Unlike
-/// [`Verified`], this reads each event only once, from the first copy that has it.
+/// Verifies a journal, and passes each of its backup files to `store`, the last one first. Unlike
+/// [`VerifiedJournal`], this reads each event only once, from the first copy that has it. `earlier`
+/// describes the previous backup, which the journal must continue.
 pub(super) fn fetch(
     copies: &mut [JournalCopy],
     head: Anchor,
@@ -263,7 +271,8 @@ pub(super) fn fetch(
     if earlier.is_some_and(|earlier| earlier.journal_bytes > head.position) {
         return Err(FetchError::OtherHistory);
     }
-    // The end of the next file, and those of its events that are known.
+    // The journal is read backwards. `end` is the end of the next file to store, and `later` holds
+    // the events of that file that have been read already.
     let bar = bar(head.position, "fetching a journal");
     let mut end = head;
     let mut later = Vec::new();
@@ -292,14 +301,17 @@ pub(super) fn fetch(
         bar.inc(part.bytes());
     }
     bar.finish_and_clear();
-    lost.map_or(Ok(()), |part| Err(FetchError::Lost(Lost::new(part, copies).into())))
+    match lost {
+        Some(part) => Err(FetchError::Lost(Lost::new(part, copies).into())),
+        None => Ok(()),
+    }
 }
 
-/// The places at which a part shows that a file of a backup begins, the last one first. A file ends
-/// with the first event that reaches a multiple of its size.
+/// Returns the anchors within a part at which a backup file begins, the last one first. A file ends
+/// with the first event that reaches a multiple of `file_bytes`.
 fn file_starts(Part { start, end, .. }: Part, events: &[u8], file_bytes: u64) -> Vec<Anchor> {
     let last_event = Event::length(&events[events.len() - Event::TRAILER_BYTES..]).unwrap_or(0) as u64;
-    // Nearly all parts are whole files, and need no hashing.
+    // Nearly all parts are complete files, whose end anchor is known without hashing.
     let behind = |limit| if end.position - limit < last_event { end } else { start.follow(events, limit) };
     let multiples = (start.position / file_bytes + 1..=end.position / file_bytes).rev();
     multiples.map(|n| behind(n * file_bytes)).chain((start.position == 0).then_some(start)).collect()
@@ -343,7 +355,7 @@ mod tests {
         format!("journal-{:016x}", first_event * EVENT_BYTES)
     }
 
-    /// Overwrites bytes behind the header of the first file.
+    /// Overwrites bytes after the header of the first file.
     fn overwrite(disk: &MemDisk, position: usize, new: &[u8]) {
         let mut bytes = disk.contents(&name(0)).expect("a file");
         bytes[HEADER_BYTES + position..][..new.len()].copy_from_slice(new);

@@ -1,4 +1,5 @@
-//! The last events of a journal, which follow from the log. No server may have written them yet.
+//! The last events of a journal, recomputed by replaying the log. It is possible that no server has
+//! written them to its journal files yet.
 
 use std::io;
 
@@ -10,7 +11,8 @@ use crate::shard::Piece;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LoggedEvents {
-    /// Each chunk in a spool stands for a small file of the journal.
+    /// The earlier events, in spooled chunks. Each chunk is presented as a small file of the
+    /// journal.
     chunks: Vec<(StoredFile, Spooled<Value>)>,
     /// The later events, or all of them if the spool has no directory.
     pub(super) tail: Vec<Piece>,

@@ -1,4 +1,4 @@
-//! `backup.json`, which names and guards the other files of a backup.
+//! `backup.json`, the manifest that lists the other files of a backup and holds their checksums.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,12 +20,12 @@ use crate::net::admin::backup_log::LogHash;
 use crate::wal::Disk;
 
 pub(super) const MANIFEST: &str = "backup.json";
-/// The format of copies that have added clusters, which is the newest one.
+/// The newest format, which is used for backups with added clusters.
 const FORMAT: u32 = 4;
-/// The format of other copies that have a journal, which release 0.3.0 reads.
+/// The format of backups with a journal but without added clusters. Release 0.3.0 can read it.
 const FORMAT_WITHOUT_GROWTH: u32 = 3;
-/// The format of the remaining copies, which release 0.2.0 reads. Their states may have parts that
-/// earlier releases do not know.
+/// The format of backups with neither a journal nor added clusters. Release 0.2.0 can read it. The
+/// states in it may have parts that earlier releases do not know.
 const FORMAT_WITHOUT_JOURNAL: u32 = 2;
 /// The oldest format that this release reads.
 const OLDEST_FORMAT: u32 = 1;
@@ -35,10 +35,12 @@ pub(super) struct Manifest {
     /// The CRC-32C of the content as compact JSON.
     crc32c: u32,
     pub content: Content,
-    /// Release 0.2.0 skips these two. It would find the checksum wrong if the content had them.
+    /// The checksum of `details`. Release 0.2.0 ignores both fields. They are not in `content`,
+    /// because that release would then compute a different checksum.
     details_crc32c: Option<u32>,
     pub details: Option<Details>,
-    /// Release 0.3.0 skips these two for the same reason. Each shard has one [`Lineage`].
+    /// The checksum of `lineages`, which has one [`StateLineage`] for each shard. Release 0.3.0
+    /// ignores both fields, which are not in `details` for the same reason.
     lineages_crc32c: Option<u32>,
     lineages: Option<Vec<StoredLineage>>,
 }
@@ -56,7 +58,7 @@ pub(super) struct Content {
     pub cluster_id: String,
     pub topology: Topology,
     pub shards: Vec<ShardFile>,
-    /// The gaps in a salvaged copy. Releases that do not know this field find the checksum wrong.
+    /// The gaps in a salvaged backup. Releases that do not know this field report a bad checksum.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
 }
@@ -72,24 +74,26 @@ pub(super) struct ShardFile {
 
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Details {
-    /// When the backup began, in the form of RFC 3339.
+    /// The time at which the backup began, in RFC 3339 format.
     pub made_at: String,
     /// The backup has every transaction of named accounts up to this stamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub up_to: Option<String>,
     /// The CRC-32C of `cluster.toml` and `users.toml`, if the backup has them.
     pub files: BTreeMap<String, u32>,
-    /// One for each shard.
+    /// The history of each shard, in shard order.
     pub histories: Vec<History>,
 }
 
-/// The facts that all later states of a shard share with the one in a backup.
+/// The facts that all later states of a shard share with the state in a backup. The next backup
+/// checks them before it replaces this one.
 ///
-/// They end with the last slot that a disk knew as decided. The state may include later votes,
-/// which a new leader can replace if no client was told of them.
+/// The facts end at the last slot that a disk knew to be decided. The state may include later
+/// votes, which a new leader can replace if they were acknowledged to no client.
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct History {
-    /// The session number with which the bank's last restoration began, or 0.
+    /// The session number with which the shard began after the bank's last restore, or 0 if it was
+    /// never restored.
     pub restoration: u64,
     pub decided_slot: u64,
     pub journal_bytes: u64,
@@ -97,7 +101,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// The last decided slot, and the end of the journal there.
+    /// The last decided slot, and the end of the journal at that slot.
     fn decided(&self) -> Option<(Slot, Anchor)> {
         let hash = parse_hash(&self.journal_hash)?;
         Some((Slot(self.decided_slot), Anchor { position: self.journal_bytes, hash }))
@@ -108,7 +112,7 @@ impl History {
     }
 }
 
-/// The oldest format that can hold these states.
+/// Returns the oldest format that can hold these states.
 pub(super) fn format_for(banks: &[Bank]) -> u32 {
     if banks.iter().any(|bank| bank.ledger().added_clusters() > 0) {
         FORMAT
@@ -135,10 +139,10 @@ fn crc(part: &impl Serialize) -> u32 {
     crc32c::crc32c(&serde_json::to_vec(part).expect("a manifest has only numbers, texts and lists"))
 }
 
-/// Checks that a directory is meant as a copy.
+/// Checks that `dir` has a manifest, which marks it as a backup.
 pub(crate) fn find_manifest(dir: &Path) -> Result<(), CommandError> {
     let path = dir.join(MANIFEST);
-    // The second attempt gives the system's own words for the failure.
+    // The second attempt yields the operating system's own error message.
     let found = Layers::of(dir, "").open(MANIFEST).map(drop).or_else(|_| File::open(&path).map(drop));
     found.or_usage(cannot_be("read", &path))
 }
@@ -190,24 +194,26 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// When the backup began, if its release has recorded that.
+    /// The time at which the backup began, if the release that wrote it recorded that.
     pub(super) fn made_at(&self) -> Option<SystemTime> {
         humantime::parse_rfc3339(&self.details.as_ref()?.made_at).ok()
     }
 
-    /// The last slot of a shard that was known as decided, and the end of the journal there, if the
-    /// backup's release has recorded that.
+    /// The last slot of `shard` that was known to be decided, and the end of the journal at that
+    /// slot, if the release that wrote the backup recorded them.
     pub(super) fn decided(&self, shard: ShardId) -> Option<(Slot, Anchor)> {
         self.details.as_ref()?.histories[shard.index()].decided()
     }
 
-    /// How the state of a shard came about, if the backup's release has recorded that.
+    /// The snapshot and log from which the state of `shard` was built, if the release that wrote
+    /// the backup recorded them.
     pub(super) fn lineage(&self, shard: ShardId) -> Option<Lineage> {
         let stored = self.lineages.as_ref()?.get(shard.index())?;
         Some(Lineage { snapshot: Slot(stored.snapshot_slot), hash: LogHash(parse_hash(&stored.log_hash)?) })
     }
 
-    /// A line that says how recent the backup is, if its release has recorded that.
+    /// Returns a line that says how recent the backup is, or an empty string if the release that
+    /// wrote it did not record that.
     pub(super) fn describe(&self) -> String {
         let Some(Details { made_at, up_to, .. }) = &self.details else { return String::new() };
         let up_to = up_to.as_ref().map(|stamp| format!(", with every transaction up to the stamp {stamp}"));

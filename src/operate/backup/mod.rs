@@ -1,5 +1,5 @@
 //! `bank backup` and `bank restore`: write a consistent copy of a bank to files, and create a bank
-//! from a copy.
+//! from such a backup. A backup has these files:
 //!
 //! ```text
 //! backup.json       the bank's identity; the slot, digest and file of each shard; checksums
@@ -59,14 +59,16 @@ use crate::base::types::records::Records;
 use crate::base::types::{ShardId, Slot, SnapshotInfo};
 use crate::wal::{Disk, DiskFile, FileDisk, Overlay, read_identity};
 
-/// `bank backup`: copies a bank to a new directory. `dirs` are the servers' directories, or contain
-/// them. A copy that lacks decided slots is written only with `salvage`, and is still a failure.
+/// `bank backup`: copies a bank to the new directory `to`. `dirs` are the servers' data
+/// directories, or contain them. A backup that lacks decided slots is written only with `salvage`,
+/// and the command fails even then.
 pub fn backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
     let dirs: Vec<_> = dirs.iter().map(|dir| servers(dir)).collect::<Result<_, _>>()?;
     Ok(write_backup(&dirs.concat(), to, salvage).unwrap_or_else(|e| e.report_plain()))
 }
 
-/// Prints what was done. It is a failure if the copy has gaps.
+/// Prints the summary `text`. If `left_out` lists gaps in the backup, prints them too, and returns
+/// a failure.
 fn finish(text: &str, left_out: &[String]) -> Exit {
     print::remark(text.trim_end());
     if left_out.is_empty() {
@@ -88,17 +90,17 @@ fn create(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> Result<()
     written.or_failure(cannot_be("written", path))
 }
 
-/// The error for a file of a copy with wrong content.
+/// Returns the error for a backup file whose content is wrong.
 fn unusable(path: &Path, what: impl Display) -> CommandError {
     CommandError::failure(format!("{}: {what}; use another copy", path.display()))
 }
 
-/// Numbers the states of all counted clusters.
+/// Pairs each state with its shard, starting at D1.
 fn with_shards(banks: &[Bank]) -> impl Iterator<Item = (ShardId, &Bank)> {
     (1..).map(ShardId).zip(banks)
 }
 
-/// The disks in these directories.
+/// Returns the disks in `dirs` as sources for a backup, which never writes to them.
 pub(crate) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
     let source = |dir: &PathBuf| {
         let dir = dir.clone();
@@ -113,15 +115,15 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
         return Err(CommandError::failure(format!("already there; {remedy}")).about(to.display()));
     }
     let made_at = SystemTime::now();
-    // Temporary files go to the volume of the copy, because `/tmp` may be in memory.
+    // Temporary files go to the volume of the backup, because `/tmp` may be in memory.
     let scratch = to.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
     let mut backup =
         copy::read(&sources(dirs), Options { scratch: Some(scratch.into()), ..Options::default() })?;
     check_complete(&backup, salvage, "name the directories of all servers")?;
-    let is_own = |path: &PathBuf| {
+    let is_of_bank = |path: &PathBuf| {
         config_file::load(path).is_ok_and(|config| config.context.cluster_id == backup.cluster_id)
     };
-    let beside = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT)).find(is_own);
+    let beside = dirs.iter().map(|dir| dir.with_file_name(configuration::DEFAULT)).find(is_of_bank);
     let settings = beside.map(|path| OldSettings::read(&path)).transpose()?.unwrap_or_default();
     settings.check_clusters(backup.banks.len())?;
     let text = fill(to, |to| {
@@ -138,7 +140,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     Ok(finish(&text, &backup.left_out))
 }
 
-/// Warns of the faults of single disks, and refuses a copy with gaps unless it is to be salvaged.
+/// Prints a warning for each faulty disk. Fails if the backup has gaps, unless `salvage` is set.
 fn check_complete(backup: &Backup, salvage: bool, remedy: &str) -> Result<(), CommandError> {
     for fault in &backup.faults {
         print::note(format_args!("warning: {fault}"));
@@ -153,8 +155,8 @@ fn check_complete(backup: &Backup, salvage: bool, remedy: &str) -> Result<(), Co
     )))
 }
 
-/// Writes the files of a copy, and returns its description. `store_journal` gets the end and the
-/// last events of each journal.
+/// Writes the files of a backup, and returns its description. `store_journal` is called for each
+/// shard with the end of its journal and its last events.
 fn write_files(
     to: &Path,
     backup: &mut Backup,
@@ -209,16 +211,18 @@ fn write_files(
     Ok(describe(&manifest, banks))
 }
 
-/// The text of `users.toml`, if the bank holds its users. Any file may be out of date then (U1).
+/// Returns the text of `users.toml` from the users in the states, if the bank stores its users. Any
+/// users file may be out of date in that case (U1).
 fn users_in(banks: &[Bank]) -> Option<String> {
     let mut records = Records::default();
     for bank in banks {
         records.merge(bank.users().records());
     }
-    Some(Users::from_records(&records)).filter(Users::live_in_the_bank).map(|users| users.to_text())
+    let users = Users::from_records(&records);
+    users.live_in_the_bank().then(|| users.to_text())
 }
 
-/// The lines that describe a copy.
+/// Returns the description of a backup for the user.
 fn describe(manifest: &Manifest, banks: &[Bank]) -> String {
     let mut text = String::new();
     for (ShardFile { shard, slot, digest, bytes, .. }, bank) in manifest.content.shards.iter().zip(banks) {
@@ -235,8 +239,8 @@ fn describe(manifest: &Manifest, banks: &[Bank]) -> String {
     text + &currencies::describe(banks) + &manifest.describe()
 }
 
-/// Finds the journal of a shard up to `head` in the servers' directories and in backups. `events`
-/// are the last ones.
+/// Assembles and verifies the journal of `shard` up to `head`, from the servers' directories and
+/// from backups. `events` are the journal's last events, which may be in no file yet.
 pub(crate) fn find_journal(
     dirs: &[PathBuf],
     backups: &[GivenBackup],
@@ -244,22 +248,23 @@ pub(crate) fn find_journal(
     head: Anchor,
     events: impl Into<LoggedEvents>,
 ) -> Result<Verified, Lost> {
-    let is_own = |dir: &&Path| {
+    let is_of_shard = |dir: &&Path| {
         read_identity(&FileDisk::look(dir))
-            .is_ok_and(|(own, _)| own.topology.roster().shard_of(own.server) == shard)
+            .is_ok_and(|(identity, _)| identity.topology.roster().shard_of(identity.server) == shard)
     };
-    let own: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_own).collect();
+    let shard_dirs: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_of_shard).collect();
     let in_backups = || backups.iter().map(|backup| journal::in_backup(&backup.dir, shard)).collect();
-    Verified::of_servers(&own, in_backups, &events.into(), head)
+    Verified::of_servers(&shard_dirs, in_backups, &events.into(), head)
 }
 
-/// A backup that a recovery may use.
+/// A backup that was passed to `bank recover`.
 pub(crate) struct GivenBackup {
     pub dir: PathBuf,
     pub cluster_id: String,
     pub made_at: Option<SystemTime>,
     pub banks: Vec<Bank>,
-    /// The last slot of each state that was known as decided, and the end of the journal there.
+    /// For each shard: the last slot that was known to be decided, and the end of the journal at
+    /// that slot.
     pub decided: Vec<(Slot, Anchor)>,
 }
 
@@ -278,7 +283,7 @@ impl GivenBackup {
     }
 }
 
-/// Everything in a copy but its journals.
+/// The contents of a backup, except for its journals.
 pub(crate) struct Stored {
     manifest: Manifest,
     pub topology: Topology,
@@ -286,7 +291,7 @@ pub(crate) struct Stored {
     settings: OldSettings,
 }
 
-/// Reads a copy and verifies its checksums and digests (P4).
+/// Reads a backup and verifies its checksums and digests (P4).
 pub(crate) fn read_backup(from: &Path) -> Result<Stored, CommandError> {
     loop {
         let manifest = Manifest::read(from)?;
@@ -294,7 +299,7 @@ pub(crate) fn read_backup(from: &Path) -> Result<Stored, CommandError> {
             Ok((banks, settings)) => {
                 return Ok(Stored { topology: manifest.content.topology, manifest, banks, settings });
             }
-            // The next backup has replaced this one meanwhile.
+            // A newer backup has replaced this one while it was being read, so start over.
             Err(_) if Manifest::read(from)? != manifest => {}
             Err(e) => return Err(e),
         }
@@ -309,7 +314,7 @@ fn read_file(backup: &Path, name: &str) -> Result<Vec<u8>, CommandError> {
     read.map_err(unreadable)
 }
 
-/// The error names the file.
+/// Returns the error for a backup file that cannot be read. `error` already names the file.
 fn unreadable(error: io::Error) -> CommandError {
     CommandError::failure(format!("{error}; use another copy"))
 }

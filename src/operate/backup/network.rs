@@ -1,4 +1,4 @@
-//! `bank backup --config`: copies a running bank over the network, in place of its previous backup.
+//! `bank backup --config`: copies a running bank over the network, replacing its previous backup.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,15 +32,18 @@ use crate::operate::health::poll::ask_all;
 use crate::base::types::{NodeId, ShardId};
 use crate::wal::Overlay;
 
-/// How long the shards may take to settle up to the present.
+/// The time that the shards may take to advance their settled time to the present.
 const SETTLING: Duration = Duration::from_secs(5);
-/// The time between two readings in which a child may copy its cut (G10).
+/// The time between two attempts to read the states, which lets a child copy its cut from its
+/// parent (G10).
 const READING_PAUSE: Duration = Duration::from_millis(400);
-/// How often a journal is fetched if servers fail meanwhile. Each attempt keeps what it has got.
+/// The maximum number of attempts to fetch a journal if servers fail meanwhile. Each attempt keeps
+/// the files that it has fetched.
 const JOURNAL_ATTEMPTS: usize = 3;
 
-/// Copies the bank of a configuration into a new or empty directory, or into that of its previous
-/// backup. A copy that lacks decided slots is written only with `salvage`, and is still a failure.
+/// Copies the bank of the configuration at `path` into `to`, which is new, is empty or holds the
+/// previous backup. A backup that lacks decided slots is written only with `salvage`, and the
+/// command fails even then.
 pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, CommandError> {
     let made_at = SystemTime::now();
     let begun = Instant::now();
@@ -51,22 +54,22 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     let servers: Vec<_> =
         statuses.iter().map(|status| Rc::new(Server::new(context.clone(), status))).collect();
     settings.users = fetch_users(&servers)?;
-    // Looking first leaves no lock in the backup of another bank.
-    previous(&config, to)?;
-    let mut fetch = Fetch { servers, place: Place::open(to)?, histories: previous(&config, to)? };
+    // Check once before locking, so that no lock file is left in the backup of another bank.
+    previous_histories(&config, to)?;
+    let mut fetch = Fetch { servers, place: Place::open(to)?, histories: previous_histories(&config, to)? };
     if statuses.iter().any(|status| status.ledger.is_some_and(|ledger| ledger.journal.length > 0)) {
         settle(&config);
     }
     let previous_states = fetch.previous_states()?;
     let backup = fetch.states(previous_states);
-    // Nobody misses the servers of a cluster that is not counted (G2).
+    // Do not warn about the servers of a cluster that has not joined (G2).
     let counted = backup.as_ref().map_or(usize::MAX, |backup| backup.banks.len());
     for (_, why) in absent.iter().filter(|(server, _)| context.roster().shard_of(*server).index() < counted) {
         print::note(format_args!("warning: {why}"));
     }
     let mut backup = backup?;
     fetch.check_history(&backup)?;
-    // An incomplete copy never replaces an earlier one.
+    // An incomplete backup never replaces an earlier one.
     check_complete(&backup, salvage && fetch.histories.is_none(), "start all servers")?;
     let journal = |shard, head, events: LoggedEvents| fetch.journal(shard, head, &events);
     let text = write_files(&fetch.place.partial, &mut backup, made_at, &settings, journal)?;
@@ -84,24 +87,26 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
 /// A server that cannot be read, and the reason.
 type Absent = (NodeId, String);
 
-/// The servers that can be read, with the leaders last, because they have the most to do.
+/// Returns the servers that can be read, and those that cannot. Among the former, the leaders come
+/// last, because they are the busiest.
 fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, Vec<Absent>), CommandError> {
     let said = ask_all(&config.context);
     let roster = config.context.roster();
-    if said.values().all(|said| matches!(said, Err(AskError::Unreachable(_)))) {
+    if said.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
         let advice = advise_start(&config.context, path);
         return Err(CommandError::usage(format!("{advice}, or name their directories instead of --config")));
     }
     if said.values().all(Result::is_err)
-        && let Some(refusal) =
-            said.values().find_map(|said| said.as_ref().err().filter(|e| matches!(e, AskError::Refused(_))))
+        && let Some(refusal) = said
+            .values()
+            .find_map(|answer| answer.as_ref().err().filter(|e| matches!(e, AskError::Refused(_))))
     {
         return Err(CommandError::usage(refusal));
     }
     let mut usable = Vec::new();
     let mut absent = Vec::new();
-    for (server, said) in said {
-        match said {
+    for (server, answer) in said {
+        match answer {
             Ok(status) if !status.is_of_older_release() => usable.push(status),
             Ok(_) => absent.push((
                 server,
@@ -110,10 +115,10 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, V
             Err(e) => absent.push((server, e.to_string())),
         }
     }
-    // Only the states tell which of the added clusters count.
+    // Check only the founding clusters here: only the states show which added clusters have joined.
     for shard in config.context.topology.roster().shards() {
-        let own = absent.iter().filter(|(server, _)| roster.shard_of(*server) == shard);
-        let why: Vec<&str> = own.map(|(_, why)| why.as_str()).collect();
+        let of_shard = absent.iter().filter(|(server, _)| roster.shard_of(*server) == shard);
+        let why: Vec<&str> = of_shard.map(|(_, why)| why.as_str()).collect();
         if roster.cluster_size() - why.len() < roster.majority() {
             return Err(CommandError::failure(format!(
                 "{shard}: a backup needs a majority of its servers ({}); start or upgrade them, or name their \
@@ -127,7 +132,8 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, V
     Ok((usable, absent))
 }
 
-/// The users of any server. This also finds out whether the user may make backups.
+/// Fetches the text of the users file from the first server that answers. This also checks that the
+/// caller is allowed to make backups.
 fn fetch_users(servers: &[Rc<Server>]) -> Result<Option<String>, CommandError> {
     let mut failure = String::new();
     for server in servers {
@@ -140,7 +146,8 @@ fn fetch_users(servers: &[Rc<Server>]) -> Result<Option<String>, CommandError> {
     Err(CommandError::failure(failure))
 }
 
-/// Raises the time of idle shards, so that the backup's stamp follows all that was acknowledged.
+/// Advances the time of idle shards, so that the backup's stamp is after every acknowledged
+/// transaction.
 fn settle(config: &ClusterConfig) {
     let Ok(bank) = client::Bank::connect_to(config) else { return };
     if let Err(e) = bank.with_timeout(SETTLING).present() {
@@ -148,19 +155,20 @@ fn settle(config: &ClusterConfig) {
     }
 }
 
-/// The refusal to replace the backup in a directory.
+/// Returns the error for a backup in `dir` that must not be replaced.
 fn keep(dir: &Path, why: impl std::fmt::Display) -> CommandError {
     CommandError::usage(format!("{why}; it stays as it is, so name another directory")).about(dir.display())
 }
 
-/// The histories in the backup that a directory holds, if it holds one.
-fn previous(config: &ClusterConfig, dir: &Path) -> Result<Option<Vec<History>>, CommandError> {
+/// Returns the shard histories of the backup in `dir`, or `None` if there is no backup. Fails if
+/// the backup is of another bank or of an earlier release.
+fn previous_histories(config: &ClusterConfig, dir: &Path) -> Result<Option<Vec<History>>, CommandError> {
     if find_manifest(dir).is_err() {
         return Ok(None);
     }
     let Manifest { content, details, .. } = Manifest::read(dir)?;
-    let own = format!("{:032x}", config.context.cluster_id);
-    if (&content.cluster_id, content.topology) != (&own, config.context.topology) {
+    let cluster_id = format!("{:032x}", config.context.cluster_id);
+    if (&content.cluster_id, content.topology) != (&cluster_id, config.context.topology) {
         let other = print::escape_hidden(&content.cluster_id);
         return Err(keep(dir, format_args!("holds a backup of another bank, with the cluster id {other}")));
     }
@@ -168,11 +176,11 @@ fn previous(config: &ClusterConfig, dir: &Path) -> Result<Option<Vec<History>>, 
     Ok(Some(details.histories))
 }
 
-/// The servers of a bank, and the place that they are copied to.
+/// A backup over the network that is in progress: the servers to read, and the directory to write.
 struct Fetch {
     servers: Vec<Rc<Server>>,
     place: Place,
-    /// Those of the previous backup.
+    /// The shard histories of the previous backup, if there is one.
     histories: Option<Vec<History>>,
 }
 
@@ -195,13 +203,15 @@ impl Fetch {
         let options = Options { scratch: Some(dir.clone()), servers, previous, pause: READING_PAUSE };
         let backup = copy::read(&self.servers.iter().map(source).collect::<Vec<_>>(), options);
         bar.finish_and_clear();
-        cache.failure.take().map_or(Ok(()), Err).or_failure(cannot_be("written", dir))?;
+        if let Some(e) = cache.failure.take() {
+            return Err(e).or_failure(cannot_be("written", dir));
+        }
         backup
     }
 
-    /// The states of the previous backup from which this one can continue. A damaged one is
-    /// fetched anew. This forgets the history of a cluster without buckets, which may have been
-    /// founded again (G12), or may no longer count.
+    /// Returns the states of the previous backup from which this backup can continue. A damaged
+    /// state is left out, so it is fetched again. Also drops the history of a cluster without
+    /// buckets, which may have been founded again (G12), or may no longer be part of the bank.
     fn previous_states(&mut self) -> Result<BTreeMap<ShardId, Rc<Base>>, CommandError> {
         let mut states = BTreeMap::new();
         let Some(histories) = &mut self.histories else { return Ok(states) };
@@ -222,8 +232,8 @@ impl Fetch {
         Ok(states)
     }
 
-    /// Checks that the states follow those of the previous backup. [`Fetch::journal`] compares the
-    /// journals.
+    /// Checks that the new states continue those of the previous backup. [`NetworkBackup::journal`]
+    /// compares the journals.
     fn check_history(&self, backup: &Backup) -> Result<(), CommandError> {
         let histories = self.histories.as_deref().unwrap_or_default();
         if histories.len() > backup.banks.len() && backup.left_out.is_empty() {
@@ -246,18 +256,21 @@ impl Fetch {
         Ok(())
     }
 
+    /// Discards the new files, and returns the error for a bank that does not continue its previous
+    /// backup.
     fn other_history(&self, shard: ShardId, why: &str) -> CommandError {
         self.place.discard();
         keep(&self.place.dir, format_args!("holds a backup of another history of this bank ({shard}: {why})"))
     }
 
-    /// Prepares the files of a journal that the place lacks. `events` are the last ones.
+    /// Fetches the files of a journal that the backup directory lacks. `events` are the journal's
+    /// last events.
     fn journal(&self, shard: ShardId, head: Anchor, events: &LoggedEvents) -> Result<(), CommandError> {
         let [old, new] = [&self.place.dir, &self.place.partial].map(|dir| journal_dir(dir, shard));
         let earlier = self.histories.as_ref().and_then(|histories| histories.get(shard.index()));
         let mut attempts = 1..JOURNAL_ATTEMPTS;
-        // The files of a quiet shard lack its newest events. These are in the previous backup,
-        // unless that is damaged, so a second attempt takes them from the servers' memory.
+        // The journal files of an idle shard lack its newest events. The previous backup has them,
+        // unless it is damaged, in which case a second attempt takes them from the servers' memory.
         let mut needs_tails = false;
         loop {
             let mut copies = vec![events.to_copy(), files_in(&old), files_in(&new)];
@@ -286,7 +299,7 @@ impl Fetch {
         }
     }
 
-    /// Tells the servers, whose metrics show the time of the last backup.
+    /// Reports the completed backup to the servers, whose metrics show the time of the last backup.
     fn announce(&self, age: Duration) {
         let told = self.servers.iter().filter(|server| server.ask(BackupQuestion::Done { age }).is_ok());
         if told.count() == 0 {

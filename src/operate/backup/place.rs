@@ -1,13 +1,14 @@
-//! The directory in which one backup after the other replaces the previous one (J6).
+//! The directory of a backup that is updated in place: each backup atomically replaces the previous
+//! one (J6).
 //!
 //! ```text
 //! .partial/   the files that differ, while they are written. Readers ignore it.
 //! next/       the same directory once it is complete. Its files hide those of the same name.
 //! ```
 //!
-//! So one rename replaces the backup. The files of `next` then move to their places, and whoever
-//! is interrupted at that leaves the rest to the following backup. An empty file in `next` stands
-//! for one that is removed.
+//! A single rename, from `.partial` to `next`, therefore replaces the backup. The files in `next`
+//! are then moved to their final paths; if that is interrupted, the following backup finishes it.
+//! An empty file in `next` marks a file that is to be removed.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -21,7 +22,7 @@ use crate::wal::{Disk, FileDisk, RealFile};
 
 const NEXT: &str = "next";
 
-/// A directory that this process alone may write.
+/// A backup directory, locked so that only this process writes to it.
 pub(super) struct Place {
     pub dir: PathBuf,
     /// The directory for new files. Its subdirectories may have files of an interrupted attempt.
@@ -73,18 +74,22 @@ impl Place {
         Ok(place)
     }
 
-    /// Replaces the backup by the new files.
+    /// Replaces the backup with the new files.
     pub(super) fn commit(&self) -> Result<(), CommandError> {
-        let renamed = seal(&self.partial).and_then(|()| fs::rename(&self.partial, self.dir.join(NEXT)));
-        // The directory itself may be new.
-        let parent = self.dir.join("..");
-        let synced = renamed.and_then(|()| sync(&self.dir)).map(|()| _ = sync(&parent));
-        synced.and_then(|()| self.move_next()).or_failure(cannot_be("written", &self.dir))
+        let replace = || {
+            seal(&self.partial)?;
+            fs::rename(&self.partial, self.dir.join(NEXT))?;
+            sync(&self.dir)?;
+            // Sync the parent too, because the backup directory itself may be new.
+            let _ = sync(&self.dir.join(".."));
+            self.move_next()
+        };
+        replace().or_failure(cannot_be("written", &self.dir))
     }
 
     /// Removes the new files.
     pub(super) fn discard(&self) {
-        // The error that led here matters more, and the next backup tries again.
+        // Ignore a failure: the error that led here matters more, and the next backup tries again.
         let _ = fs::remove_dir_all(&self.partial);
     }
 
@@ -94,7 +99,8 @@ impl Place {
     }
 }
 
-/// Moves the content of a directory into another one, and removes it.
+/// Moves the contents of `from` into `to`, and removes `from`. An empty file in `from` deletes the
+/// file of that name in `to`.
 fn merge(from: &Path, to: &Path) -> io::Result<()> {
     for name in names(from)? {
         let from = from.join(&name);
@@ -116,7 +122,8 @@ fn is_missing(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
-/// One directory of a backup for reading, with the files that still wait in `next`.
+/// A read view of one directory of a backup, in which the files that are still in `next` hide those
+/// at their final paths.
 pub(crate) struct Layers {
     next: FileDisk,
     settled: FileDisk,
@@ -129,7 +136,7 @@ impl Layers {
     }
 }
 
-/// `next` is asked first, so a file that moves meanwhile is found.
+/// `next` is tried first, so a file that is being moved out of it is still found.
 impl Disk for Layers {
     type File = RealFile;
 

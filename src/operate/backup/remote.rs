@@ -1,11 +1,11 @@
 //! The disk of a running server, read over the network.
 //!
-//! Each opening sees the log of one moment (`wal::freeze`). The server opens that log itself, and
-//! answers questions about it (`admin::backup_log`).
+//! Each time the disk is opened, it shows the log frozen at one point in time (`wal::freeze`). The
+//! server reads that frozen log itself, and answers queries about it (`admin::backup_log`).
 //!
-//! A server of release 0.3.0 cannot do that. Its files are fetched block by block when they are
-//! read, and kept in a temporary file. A block that any opening has fetched before, also from
-//! another server of the cluster, is only compared by its fingerprint.
+//! A server of release 0.3.0 cannot do that. Its files are fetched block by block as they are read,
+//! and cached in a temporary file. A block that was fetched before, even from another server of the
+//! cluster, is only compared by its fingerprint.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -32,12 +32,13 @@ use crate::net::connections::Context;
 use crate::shard::Piece;
 use crate::wal::{FrozenDisk, FrozenFile};
 
-/// How long a server may take for one answer.
+/// The time that a server may take for one answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// A server reads all of a log to open it, and gets another second for every so many bytes.
+/// The assumed rate at which a server reads a log to open it. The timeout of that request grows
+/// accordingly.
 const OPENED_BYTES_PER_SECOND: u64 = 20_000_000;
-/// A server that takes so long to fail is not asked again. One that fails at once may be
-/// restarting.
+/// A server whose request takes at least this long to fail is not contacted again. A server that
+/// fails immediately may just be restarting.
 const SLOW_FAILURE: Duration = Duration::from_secs(1);
 /// The first block of a file is its header, which differs from server to server.
 const HEADER_BYTES: u64 = 4096;
@@ -46,40 +47,42 @@ const HEADER_BYTES: u64 = 4096;
 pub(super) struct Server {
     pub id: NodeId,
     pub shard: ShardId,
-    /// Whether it knows [`BackupQuestion::Log`].
+    /// Whether the server supports [`BackupQuestion::Log`].
     opens_logs: bool,
-    /// The size of the log that it has frozen last.
+    /// The size of the log that the server froze last.
     frozen_bytes: Cell<u64>,
     context: Rc<Context>,
     connection: RefCell<Option<AdminConnection>>,
-    /// Why the server is not asked any more.
+    /// The error after which the server is no longer contacted.
     given_up: RefCell<Option<AskError>>,
-    /// The bytes of logs and snapshots that it has sent, and those of the journal.
+    /// The bytes of logs and snapshots that the server has sent.
     pub log_bytes: Cell<u64>,
+    /// The bytes of the journal that the server has sent.
     pub journal_bytes: Cell<u64>,
 }
 
+/// Returns the error for an answer that does not match its request.
 pub(super) fn another_answer() -> io::Error {
     io::Error::other("the server answered another question")
 }
 
 impl Server {
     pub(super) fn new(context: Rc<Context>, status: &Status) -> Server {
-        let (connection, given_up, log_bytes, journal_bytes) = Default::default();
         Server {
             id: status.server,
             shard: context.roster().shard_of(status.server),
             opens_logs: status.speaks(WireFeature::OpenedLogs),
             frozen_bytes: Cell::new(0),
             context,
-            connection,
-            given_up,
-            log_bytes,
-            journal_bytes,
+            connection: RefCell::new(None),
+            given_up: RefCell::new(None),
+            log_bytes: Cell::new(0),
+            journal_bytes: Cell::new(0),
         }
     }
 
-    /// A connection that has worked before is replaced once if it breaks.
+    /// Sends a command and returns the answer. If a connection that has worked before breaks, this
+    /// reconnects once.
     fn command(&self, command: &AdminCommand) -> io::Result<Report> {
         if let Some(why) = self.given_up.borrow().clone() {
             return Err(io::Error::other(why));
@@ -114,7 +117,8 @@ impl Server {
         }
     }
 
-    /// Asks about the log that the server has frozen last, if its release can open that.
+    /// Returns a function that queries the log that the server froze last, or `None` if the
+    /// server's release cannot open a frozen log.
     pub(super) fn log(self: &Rc<Server>, progress: ProgressBar) -> Option<AskLog> {
         let server = self.opens_logs.then(|| self.clone())?;
         Some(Rc::new(move |question| {
@@ -128,9 +132,9 @@ impl Server {
         }))
     }
 
-    /// Like [`Server::journal`], with the events that are in no file yet.
+    /// Like [`RemoteServer::journal`], but includes the events that are in no file yet.
     pub(super) fn journal_with_tail(self: &Rc<Server>) -> JournalCopy {
-        // The files that are listed afterwards have all events before the tail.
+        // Fetch the tail first, so that the files listed afterwards have all events before it.
         let tail = self.unwritten_events();
         let mut copy = self.journal();
         match tail {
@@ -159,7 +163,8 @@ impl Server {
         }
     }
 
-    /// The files of the server's journal as they are now.
+    /// Lists the current files of the server's journal, and returns a copy that reads them over the
+    /// network.
     pub(super) fn journal(self: &Rc<Server>) -> JournalCopy {
         let server = self.clone();
         let read = move |extent| match server.command(&AdminCommand::Audit(AuditQuestion::Read(extent)))? {
@@ -189,23 +194,31 @@ struct Block {
     fingerprint: [u8; 32],
 }
 
-/// The shard, the server unless all of them have the same bytes, the file, and the offset.
+/// The cache key of a block: (shard, server, file name, offset). The server is `None` if all
+/// servers of the shard have the same bytes.
 type BlockName = (ShardId, Option<NodeId>, String, u64);
 
-/// The blocks that were fetched. Memory would have to hold each log once for every server.
+/// The blocks that were fetched. They are kept in a file, because memory would have to hold each
+/// log once for every server.
 pub(super) struct BlockCache {
     file: File,
     length: Cell<u64>,
     latest: RefCell<BTreeMap<BlockName, Block>>,
     progress: ProgressBar,
-    /// Why the file cannot be written. To readers, that looks like a fault of a server.
+    /// The error with which writing the cache file failed. It is kept here because readers would
+    /// mistake it for a fault of a server.
     pub failure: RefCell<Option<io::Error>>,
 }
 
 impl BlockCache {
     pub(super) fn new(file: File, progress: ProgressBar) -> BlockCache {
-        let (length, latest, failure) = Default::default();
-        BlockCache { file, length, latest, progress, failure }
+        BlockCache {
+            file,
+            length: Cell::new(0),
+            latest: RefCell::default(),
+            progress,
+            failure: RefCell::new(None),
+        }
     }
 
     fn fetch(&self, server: &Server, file: &FrozenFile, range: Range<u64>) -> io::Result<Block> {
@@ -223,7 +236,9 @@ impl BlockCache {
             };
         let block = Block { at: self.length.get(), fingerprint: fingerprint(&bytes) };
         if let Err(e) = self.file.write_all_at(&bytes, block.at) {
-            return Err(self.failure.borrow_mut().insert(e).kind().into());
+            let kind = e.kind();
+            self.failure.replace(Some(e));
+            return Err(kind.into());
         }
         self.length.set(block.at + u64::from(length));
         self.latest.borrow_mut().insert(name, block);
@@ -233,7 +248,7 @@ impl BlockCache {
     }
 }
 
-/// Returns the log of a server as it is now.
+/// Freezes the current log of a server, and returns it as a disk.
 pub(super) fn freeze(server: &Rc<Server>, cache: &Rc<BlockCache>) -> FrozenDisk {
     let files = match server.ask(BackupQuestion::Freeze) {
         Ok(BackupAnswer::Frozen(files)) => Ok(files),
@@ -253,12 +268,12 @@ pub(super) fn freeze(server: &Rc<Server>, cache: &Rc<BlockCache>) -> FrozenDisk 
 struct Opening {
     server: Rc<Server>,
     cache: Rc<BlockCache>,
-    /// The blocks that were read, by file and offset. A failure is not tried again, because
-    /// recovery would repeat it for every sector.
+    /// The blocks that were read, by file and offset. A failed read is not retried, because WAL
+    /// recovery would retry it for every sector.
     blocks: RefCell<BTreeMap<(String, u64), Result<Block, String>>>,
 }
 
-/// The block that has this offset.
+/// Returns the byte range of the block that contains `offset`.
 fn block_around(offset: u64) -> Range<u64> {
     let Some(behind) = offset.checked_sub(HEADER_BYTES) else { return 0..HEADER_BYTES };
     let start = offset - behind % u64::from(BLOCK_BYTES);
@@ -266,7 +281,8 @@ fn block_around(offset: u64) -> Range<u64> {
 }
 
 impl Opening {
-    /// Fills a buffer from the first `stored` bytes of a file.
+    /// Fills `buf` with the bytes of `file` at `offset`. Only the first `stored` bytes of the file
+    /// are ever fetched.
     fn read(&self, file: &FrozenFile, stored: u64, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {
         while !buf.is_empty() {
             let Range { start, end } = block_around(offset);

@@ -1,4 +1,4 @@
-//! Rewrites a configuration for clusters of another size.
+//! Rewrites a configuration for a different number of servers per cluster.
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -13,8 +13,8 @@ struct Size {
     servers_per_cluster: Spanned<u16>,
 }
 
-/// Returns the text of the `old` configuration with the size of clusters that `topology` has. The
-/// servers of each cluster use the hosts of its old ones in turns.
+/// Returns `text`, the text of the `old` configuration, with the cluster size of `topology`. The
+/// servers of each cluster are assigned round-robin to the hosts of its old servers.
 pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<String, toml::de::Error> {
     let Size { servers_per_cluster } = toml::from_str(text)?;
     let mut text = text.to_string();
@@ -34,7 +34,7 @@ pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<St
     Ok(lines)
 }
 
-/// Removes the table `servers`, and the tables of single servers.
+/// Returns `text` without the `[servers]` table and its subtables.
 fn without_servers(text: &str) -> String {
     let mut kept = String::new();
     let mut is_in_servers = false;

@@ -1,5 +1,5 @@
-//! `bank restore` and `bank backup verify`, and the directories of a bank that begins with the
-//! states of another one.
+//! `bank restore` and `bank backup verify`. Also writes the data directories of a new bank that
+//! starts from the states of an old one, which `bank recover` needs too.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -23,17 +23,18 @@ use crate::wal::{Expected, FileDisk, Identity, Wal};
 
 /// Arguments of `bank restore`.
 pub struct RestoreArgs {
-    /// The directory of the copy.
+    /// The directory of the backup.
     pub from: PathBuf,
     pub to: PathBuf,
     pub cluster_id: Option<u128>,
-    /// The directory with the certificates of the copied bank.
+    /// The directory with the certificates of the original bank.
     pub certificates: Option<PathBuf>,
-    /// The size of the new bank's clusters, if it is to differ.
+    /// The number of servers in each cluster of the new bank, or `None` to keep the old number.
     pub servers: Option<u16>,
 }
 
-/// `bank restore`: creates directories for all servers of a copied bank, and their configuration.
+/// `bank restore`: creates the data directories of all servers, and their configuration, from a
+/// backup.
 pub fn restore(args: &RestoreArgs) -> Result<Exit, CommandError> {
     find_manifest(&args.from)?;
     if let Some(servers_per_cluster) = args.servers {
@@ -42,7 +43,7 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, CommandError> {
     Ok(write_servers(args).unwrap_or_else(|e| e.report_plain()))
 }
 
-/// `bank backup verify`: makes all checks of a restoration, and writes nothing.
+/// `bank backup verify`: runs all checks of a restore, and writes nothing.
 pub fn verify(from: &Path) -> Result<Exit, CommandError> {
     find_manifest(from)?;
     let checked = read_backup(from).and_then(|Stored { manifest, topology, mut banks, .. }| {
@@ -53,8 +54,8 @@ pub fn verify(from: &Path) -> Result<Exit, CommandError> {
     Ok(checked.unwrap_or_else(|e| e.report_plain()))
 }
 
-/// Verifies the journals of a copy, and turns its states into those of a new bank. Returns the
-/// journals, and the events that follow them.
+/// Verifies the journals of a backup, and turns its states into those of a new bank. Returns each
+/// shard's journal, and the events that the restore appends to it.
 fn begin_anew(
     from: &Path,
     topology: &Topology,
@@ -77,7 +78,8 @@ fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
     let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
     if let Some(servers) = servers.filter(|servers| *servers != topology.servers_per_cluster) {
         topology.servers_per_cluster = servers;
-        // W3: the numbers of the servers change, so the replaced disks would belong to others.
+        // W3: the server numbers change, so the records of replaced disks would refer to the wrong
+        // servers.
         for bank in &mut banks {
             bank.forget_replaced_disks();
         }
@@ -97,45 +99,52 @@ fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
     Ok(finish(&format!("{text}{named}{made}{directions}"), &manifest.content.left_out))
 }
 
-/// The time for [`bank::begin_anew`]. It only has to advance between two banks of the same origin.
+/// Returns the Unix time for [`bank::begin_anew`]. It need not be accurate: it only has to advance
+/// between two banks that are restored from the same origin.
 pub(crate) fn seconds_now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// A bank that has begun anew, and has no directories yet. Each list has one item for each shard.
+/// A restored or recovered bank whose directories are not written yet. Each list has one item for
+/// each shard.
 pub(crate) struct NewBank<'a> {
     pub cluster_id: u128,
     pub topology: Topology,
     pub settings: OldSettings,
     pub banks: &'a [Bank],
-    /// The journals of the earlier bank, and the events that follow them.
+    /// The journals of the old bank.
     pub journals: Vec<Verified>,
+    /// The events to append to each journal.
     pub events: Vec<Vec<u8>>,
 }
 
 impl NewBank<'_> {
-    /// Fills a new or empty directory with those of all servers, and reads them back. Adds the
-    /// configuration, and returns the directions for the operator.
+    /// Writes the configuration and the data directories of all servers into `destination`, which
+    /// must be new or empty, and verifies the directories by reading them back. Returns the
+    /// instructions for the operator.
     pub(crate) fn write(self, destination: &Path) -> Result<String, CommandError> {
         let NewBank { cluster_id, topology, settings, banks, journals, events } = self;
         fill(destination, |to| {
             let listed = settings.check_clusters(banks.len())?;
             let directions = settings.write(to, destination, cluster_id, topology, listed)?;
-            // G2: a cluster that nobody counts has nothing, so it begins as after `bank add`.
+            // G2: a cluster that has not joined has no data, so it starts empty, as after `bank
+            // add`.
             let roster = topology.roster().with_clusters(listed);
             let idle = roster.shards().skip(banks.len()).flat_map(|shard| roster.servers_of(shard));
             format_founders(to, cluster_id, topology, idle)?;
             let marks = marks(banks);
             for ((shard, bank), (journal, events)) in with_shards(banks).zip(journals.into_iter().zip(events))
             {
-                // G10: a child without its cut may have copied events that its parent has lost.
+                // G10: a child without its cut may have copied events that its parent has lost, so
+                // its journal is dropped.
                 let mut journal = if bank.ledger().has_buckets() { journal } else { Verified::empty() };
-                // W4: the founding tells these directories from those of the copied bank.
+                // W4: the founding digest distinguishes these directories from those of the old
+                // bank.
                 let memory = marks.clone().with_founding(bank.digest());
                 let servers = || topology.roster().servers_of(shard);
                 for server in servers() {
                     // W3: if the server was readmitted with a new disk, only that disk's
-                    // incarnation counts.
+                    // incarnation is valid.
                     let known = bank.members().get(&server);
                     let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
                     let identity =
@@ -154,8 +163,9 @@ impl NewBank<'_> {
     }
 }
 
-/// The marks of the shards for every new directory (W4). A recovery may leave a cluster that no
-/// longer counts. It gets no mark, because it can be founded again (G2).
+/// Returns the witness marks of the shards, which every new directory gets (W4). After a recovery,
+/// a cluster may no longer be part of the bank. It gets no mark, because it can be founded again
+/// (G2).
 fn marks(banks: &[Bank]) -> Memory {
     let counted = banks.iter().map(|bank| bank.ledger().counted_clusters()).max().unwrap_or(0);
     with_shards(banks).take(counted.into()).fold(Memory::default(), |memory, (shard, bank)| {
@@ -163,7 +173,8 @@ fn marks(banks: &[Bank]) -> Memory {
     })
 }
 
-/// A line with the time at which a new bank begins. Only the operator can tell whether it is right.
+/// Returns a line with the time at which the stamps of a new bank begin. Only the operator can
+/// check whether that time is right.
 pub(crate) fn describe_time(banks: &[Bank]) -> String {
     let Some(time) = banks.iter().map(|bank| bank.ledger().time()).max().filter(|time| *time > 0) else {
         return String::new();
@@ -186,7 +197,7 @@ fn verify_server(dir: &Path, expected: Expected, bank: &Bank) -> Result<(), Comm
     Ok(())
 }
 
-/// The error for a file in a server's directory. `what` begins with its name.
+/// Returns the error for a file in a server's directory. `what` begins with the file's name.
 fn in_directory(dir: &Path, what: impl Display) -> CommandError {
     CommandError::failure(format!("{}/{what}", dir.display()))
 }
@@ -196,13 +207,13 @@ fn write_server(dir: &Path, identity: Identity, bank: &Bank, memory: &Memory) ->
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
     let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| in_directory(dir, e))?;
     let image = bank.image(limits::PIECE_BYTES);
-    let cut = image.info();
+    let info = image.info();
     let checked = Checked::new(image, &topology, topology.roster().shard_of(server));
     wal.begin_snapshot(Box::new(checked), true).map_err(|e| in_directory(dir, e))?;
     while wal.has_work() {
         wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;
     }
-    if wal.snapshot() != Some(cut)
+    if wal.snapshot() != Some(info)
         || !wal.store_memory(None, &memory.encode()).map_err(|e| in_directory(dir, e))?
     {
         return Err(in_directory(dir, "no space is left for the state; free some and begin again"));

@@ -1,4 +1,4 @@
-//! The configuration and the certificates of a bank that begins with the states of another one.
+//! Writes the configuration and the certificates of a restored or recovered bank.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -16,23 +16,24 @@ use crate::operate::access::{certify_all_servers, create_certificates};
 use crate::operate::configuration::{self, argument};
 use crate::operate::init::{self, InitArgs};
 
-/// The directory of certificates beside the new configuration.
+/// The name of the certificate directory next to the new configuration.
 const CERTIFICATES: &str = "certificates";
 /// The `--base-port` of a bank whose configuration is unknown.
 const BASE_PORT: u16 = 7000;
 
-/// The known parts of the earlier bank's configuration.
+/// The parts of the old bank's configuration that are available.
 #[derive(Clone, Default)]
 pub(crate) struct OldSettings {
     /// The text of `cluster.toml`.
     pub configuration: Option<String>,
     /// The text of `users.toml`.
     pub users: Option<String>,
-    /// The directory of its certificates. Without one, a secured bank gets a new authority.
+    /// The directory of the old bank's certificates. Without it, a bank with TLS gets a new
+    /// certificate authority.
     pub certificates: Option<PathBuf>,
 }
 
-/// The values that differ in the new configuration, with their places in the text.
+/// The values that the new configuration replaces, with their spans in the text.
 #[derive(Deserialize)]
 struct Changing {
     cluster_id: Spanned<String>,
@@ -40,7 +41,7 @@ struct Changing {
 }
 
 impl OldSettings {
-    /// Reads a configuration file, and the users beside it if they are there.
+    /// Reads a configuration file, and the users file in its certificate directory if there is one.
     pub(crate) fn read(path: &Path) -> Result<OldSettings, CommandError> {
         let (config, dir) = config_file::load_with_certificates(path).map_err(CommandError::usage)?;
         let configuration = Some(fs::read_to_string(path).or_usage(cannot_be("read", path))?);
@@ -49,7 +50,8 @@ impl OldSettings {
         Ok(OldSettings { configuration, users, certificates })
     }
 
-    /// Checks that the configuration lists all counted clusters, and returns how many it lists.
+    /// Checks that the configuration lists at least the `counted` clusters that have joined the
+    /// bank. Returns the number of clusters that it lists.
     pub(super) fn check_clusters(&self, counted: usize) -> Result<u16, CommandError> {
         let Some(text) = &self.configuration else { return Ok(counted as u16) };
         let config =
@@ -64,8 +66,8 @@ impl OldSettings {
         Ok(listed)
     }
 
-    /// Writes all that `bank up` needs beside the servers' directories in `dir`, which will then be
-    /// renamed to `to`. Returns the directions for the operator.
+    /// Writes the configuration and the certificates that `bank up` needs into `dir`, which the
+    /// caller later renames to `to`. Returns the instructions for the operator.
     pub(super) fn write(
         &self,
         dir: &Path,
@@ -118,7 +120,8 @@ impl OldSettings {
         ))
     }
 
-    /// The old configuration for the clusters of `topology`, if these have another size.
+    /// Returns the old configuration, rewritten for the cluster size of `topology`. Returns `None`
+    /// if the size is unchanged, or there is no old configuration.
     fn resized(&self, topology: Topology) -> Result<Option<String>, CommandError> {
         let Some(text) = &self.configuration else { return Ok(None) };
         let old =
@@ -129,7 +132,8 @@ impl OldSettings {
         resize(text, &old.context, topology).map(Some).or_failure("the old configuration")
     }
 
-    /// Returns the new text, and whether it still names the old certificates by an absolute path.
+    /// Replaces the cluster id and the certificate directory in the configuration `old`. Returns
+    /// the new text, and whether it still names the old certificates by an absolute path.
     fn rewrite(
         &self,
         old: &str,
@@ -140,7 +144,9 @@ impl OldSettings {
         let is_kept = |path: &PathBuf| path.is_absolute() && self.certificates.as_ref() == Some(path);
         let keeps_path = may_keep_path && certificates.as_ref().is_some_and(|named| is_kept(named.get_ref()));
         let mut changes = vec![(id.span(), format!("{cluster_id:032x}"))];
-        changes.extend(certificates.filter(|_| !keeps_path).map(|named| (named.span(), CERTIFICATES.into())));
+        if !keeps_path && let Some(named) = certificates {
+            changes.push((named.span(), CERTIFICATES.into()));
+        }
         changes.sort_by_key(|(span, _)| std::cmp::Reverse(span.start));
         let mut text = old.to_string();
         for (span, value) in changes {
@@ -149,7 +155,8 @@ impl OldSettings {
         Ok((text, keeps_path))
     }
 
-    /// The old certificates are copied, because their directory may go with the old bank.
+    /// Fills `dir` with a copy of the old certificates, or with new ones if there are none. They
+    /// are copied because their directory may be deleted with the old bank.
     fn write_certificates(&self, dir: &Path, config: &Path) -> Result<(), CommandError> {
         fs::create_dir(dir).or_failure(cannot_be("made", dir))?;
         if let Some(old) = &self.certificates {
@@ -159,9 +166,12 @@ impl OldSettings {
             }
             copy_files(old, dir).or_failure(cannot_be("copied", old))?;
         }
-        // The users beside the old certificates are at least as recent as those of a backup.
+        // A users file among the old certificates is at least as recent as that of a backup, so it
+        // is kept.
         let path = dir.join(users::FILE);
-        if let Some(users) = self.users.as_ref().filter(|_| !path.exists()) {
+        if let Some(users) = &self.users
+            && !path.exists()
+        {
             super::create(&path, |mut file| io::Write::write_all(&mut file, users.as_bytes()))?;
         }
         if self.certificates.is_none() {
@@ -185,7 +195,8 @@ impl OldSettings {
     }
 }
 
-/// Lists the servers of all `clusters`. The setting of that name counts only the founders.
+/// Returns a configuration for this machine that lists the servers of all `clusters`. Its
+/// `clusters` setting counts only the founding clusters.
 fn default_configuration(
     cluster_id: u128,
     founding: Topology,

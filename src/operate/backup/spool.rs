@@ -1,4 +1,5 @@
-//! Keeps data in a temporary file, because the log behind a snapshot is larger than the state.
+//! Keeps data in a temporary file instead of memory, because the log after a snapshot is larger
+//! than the state.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -12,12 +13,13 @@ use crate::base::codec;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
 
-/// The size up to which small items are collected before they enter a spool together.
+/// The size of the chunks into which small items are batched before they are spooled.
 pub(super) const CHUNK_BYTES: usize = 512 * 1024;
-/// A spool keeps its first bytes in memory, so a small shard needs no file.
+/// The number of bytes that a spool keeps in memory before it uses a file, so that a small shard
+/// needs none.
 const MAX_MEMORY_BYTES: u64 = 64 * 1024;
 
-/// A file without a name, which vanishes with the last of its items.
+/// An anonymous temporary file, which is deleted when the spool and all of its items are dropped.
 #[derive(Default, Debug)]
 pub(super) struct Spool {
     dir: Option<PathBuf>,
@@ -33,7 +35,7 @@ pub(super) enum Spooled<T> {
 }
 
 impl Spool {
-    /// Without a directory, everything stays in memory.
+    /// Creates a spool whose file is in `dir`. Without a directory, everything stays in memory.
     pub(super) fn new(dir: Option<&Path>) -> Spool {
         Spool { dir: dir.map(PathBuf::from), ..Spool::default() }
     }
@@ -45,8 +47,9 @@ impl Spool {
     pub(super) fn put<T: Serialize>(&mut self, item: T) -> Result<Spooled<T>, CommandError> {
         let offset = self.length;
         self.length += codec::encoded_len(&item) as u64;
-        let Some(dir) = self.dir.as_ref().filter(|_| self.length > MAX_MEMORY_BYTES) else {
-            return Ok(Spooled::Memory(item.into()));
+        let dir = match &self.dir {
+            Some(dir) if self.length > MAX_MEMORY_BYTES => dir,
+            _ => return Ok(Spooled::Memory(item.into())),
         };
         let file = self.file.take().map_or_else(|| tempfile::tempfile_in(dir).map(Rc::new), Ok);
         let file = self.file.insert(file.or_failure(cannot_be("written", dir))?).clone();

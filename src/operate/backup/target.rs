@@ -1,4 +1,4 @@
-//! The directory that `bank backup` or `bank restore` writes: it appears only when it is complete,
+//! The output directory of `bank backup` or `bank restore`. It appears only when it is complete,
 //! and only its owner can read it.
 
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -9,15 +9,16 @@ use std::path::{Path, PathBuf};
 use super::manifest::MANIFEST;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 
-/// Ends the name of a directory that is being filled.
+/// The suffix of a directory that is still being filled.
 pub(super) const PARTIAL: &str = ".partial";
 /// The directory that an empty file system has in its root.
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 /// Fills a new or empty directory.
 ///
-/// A new one is filled under another name, and then renamed. An existing one may be the root of a
-/// volume, which nothing can replace, so its content is prepared inside it and then moved up.
+/// A new directory is filled under another name, and then renamed. An existing directory may be the
+/// root of a volume, which a rename cannot replace, so its contents are prepared in a subdirectory
+/// and then moved up.
 pub(super) fn fill<T>(
     to: &Path,
     fill: impl FnOnce(&Path) -> Result<T, CommandError>,
@@ -41,13 +42,14 @@ pub(super) fn fill<T>(
     done
 }
 
-/// Checks that [`fill`] may use a directory. Returns the one in which it prepares the content.
+/// Checks that [`fill`] may use the directory `to`. Returns the path of the staging directory in
+/// which it prepares the contents.
 pub(crate) fn check(to: &Path) -> Result<PathBuf, CommandError> {
     let exists = to.is_dir();
     let partial = if exists {
         to.join(PARTIAL)
     } else {
-        // The components have no slash at their end.
+        // Going through the components drops a trailing slash.
         let mut name = to.components().collect::<PathBuf>().into_os_string();
         name.push(PARTIAL);
         name.into()
@@ -72,7 +74,7 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Makes a file, or a directory with all that is in it, private and durable.
+/// Makes a file, or a directory and everything in it, private and durable.
 pub(super) fn seal(path: &Path) -> io::Result<()> {
     let is_dir = path.is_dir();
     if is_dir {
@@ -84,8 +86,8 @@ pub(super) fn seal(path: &Path) -> io::Result<()> {
     sync(path)
 }
 
-/// Moves the content of `partial` to its parent. The manifest comes last, because it makes a copy
-/// usable.
+/// Moves the contents of `partial` to its parent `to`. The manifest is moved last, because its
+/// presence marks a backup as usable.
 fn move_up(partial: &Path, to: &Path) -> io::Result<()> {
     let mut names = names(partial)?;
     names.sort_by_key(|name| name == Path::new(MANIFEST));

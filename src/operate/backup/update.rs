@@ -1,4 +1,4 @@
-//! Prepares the files by which the journal of a new backup differs from that of the previous one.
+//! Prepares the journal files in which a new backup differs from the previous one.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,27 +13,37 @@ pub(super) struct Update {
     /// The files of the previous backup.
     old: Option<Files<FileDisk>>,
     new: Files<FileDisk>,
-    disks: [FileDisk; 2],
-    /// The names of the old files that stay, and those of the new files.
-    wanted: [BTreeSet<String>; 2],
+    old_disk: FileDisk,
+    new_disk: FileDisk,
+    /// The names of the old files that are kept.
+    kept: BTreeSet<String>,
+    /// The names of the new files.
+    written: BTreeSet<String>,
 }
 
 impl Update {
     pub(super) fn begin(old: &Path, new: &Path) -> io::Result<Update> {
-        let disks = [FileDisk::look(old), FileDisk::open(new)?];
-        let [old, new] = disks.clone().map(|disk| Files::open(disk, JOURNAL_FILE_BYTES));
-        Ok(Update { old: old.ok(), new: new?, disks, wanted: Default::default() })
+        let old_disk = FileDisk::look(old);
+        let new_disk = FileDisk::open(new)?;
+        let old = Files::open(old_disk.clone(), JOURNAL_FILE_BYTES).ok();
+        let new = Files::open(new_disk.clone(), JOURNAL_FILE_BYTES)?;
+        Ok(Update { old, new, old_disk, new_disk, kept: BTreeSet::new(), written: BTreeSet::new() })
     }
 
     pub(super) fn store(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
         let is_old = self.old.as_ref().is_some_and(|old| old.has(span, bytes));
-        self.wanted[usize::from(!is_old)].insert(span.file_name());
-        if is_old || self.new.has(span, bytes) { Ok(()) } else { self.new.store(span, bytes) }
+        if is_old {
+            self.kept.insert(span.file_name());
+            return Ok(());
+        }
+        self.written.insert(span.file_name());
+        if self.new.has(span, bytes) { Ok(()) } else { self.new.store(span, bytes) }
     }
 
-    /// Removes what an earlier attempt has left, and marks the old files that go.
+    /// Removes the leftovers of an earlier attempt, and creates an empty marker for each old file
+    /// that is to be removed.
     pub(super) fn finish(self) -> io::Result<()> {
-        let Update { disks: [old, new], wanted: [kept, written], .. } = self;
+        let Update { old_disk: old, new_disk: new, kept, written, .. } = self;
         for name in new.list()?.iter().filter(|name| !written.contains(*name)) {
             new.remove(name)?;
         }
@@ -42,7 +52,7 @@ impl Update {
         for name in present.iter().map(StoredFile::name).filter(goes) {
             new.create(&name).map(drop)?;
         }
-        // Nobody may copy this into the directory of a server.
+        // Remove the lock file, so that nobody copies it into the directory of a server.
         fs::remove_file(new.dir().join(FileDisk::LOCK))?;
         if new.list()?.is_empty() { fs::remove_dir(new.dir()) } else { Ok(()) }
     }

@@ -1,4 +1,4 @@
-//! The rows of an export.
+//! Formats entries and accounts as the CSV or JSON rows of an export.
 
 use serde_json::Value;
 
@@ -26,14 +26,15 @@ impl Format {
         }
     }
 
-    /// The rows of an entry, each with its line end.
+    /// Returns the rows of an entry, each with its line ending.
     pub(crate) fn entry(self, entry: &Entry) -> String {
         match self {
             Format::Csv if entry.kind.moves_money() => transfer_rows(entry),
             Format::Csv => String::new(),
             Format::Json => {
                 let mut object = entry.to_json();
-                // A5: a copy needs it to tell a second post from a repetition.
+                // A5: an import of this export needs the key to distinguish a second post from a
+                // retry.
                 if let Some(key) = entry.annex.labels.post_key() {
                     object["post_key"] = key.to_text().into();
                 }

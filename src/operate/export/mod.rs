@@ -1,9 +1,9 @@
 //! `bank export`: writes the journal, or all named accounts, to standard output.
 //!
-//! A thread `read`s one page after the other from the bank, and `format`s it. The command's own
-//! thread `write`s these pieces, and so notices Ctrl-C while the bank keeps the reader waiting. At
-//! most three pages are in memory, and for balances by value date a sum for each account that has
-//! later entries.
+//! A background thread reads the pages from the bank (`read`) and formats them (`format`). The main
+//! thread writes the formatted pieces (`write`), so it notices Ctrl-C even while the reader waits
+//! for the bank. At most three pages are in memory. An export of balances by value date also keeps
+//! a sum for each account that has entries with a later date.
 
 mod format;
 mod read;
@@ -33,22 +33,24 @@ pub struct ExportArgs {
 #[derive(Clone, Copy)]
 pub enum Subject {
     Journal(Range),
-    /// The accounts at one moment. Their balances leave out what has a value date after `date_to`.
+    /// The accounts at one point in time. Their balances exclude entries with a value date after
+    /// `date_to`.
     Accounts {
         at: Option<Stamp>,
         date_to: Option<Date>,
     },
 }
 
-/// A part of the journal, with both of its ends.
+/// A range of the journal. Both ends are inclusive.
 #[derive(Clone, Copy)]
 pub struct Range {
     pub from: Start,
     pub to: Stamp,
-    /// Whether the export waits for entries beyond the present.
+    /// Whether the export waits for future entries, like `tail -f`.
     pub is_followed: bool,
-    /// The first and the last value date that the export lists.
+    /// The first value date that the export lists.
     pub date_from: Option<Date>,
+    /// The last value date that the export lists.
     pub date_to: Option<Date>,
 }
 
@@ -59,8 +61,8 @@ impl Range {
     }
 }
 
-/// An entry without a value date counts on the day of its stamp, so that the exports of all years
-/// together have every entry once.
+/// Returns the value date of an entry. An entry without one is assigned to the day of its stamp, so
+/// that the exports of all years together contain every entry once.
 fn value_date(entry: &Entry) -> Option<Date> {
     entry.date.or_else(|| entry.stamp.to_rfc3339().split_once('T')?.0.parse().ok())
 }
@@ -69,7 +71,8 @@ fn value_date(entry: &Entry) -> Option<Date> {
 #[derive(Clone, Copy)]
 pub struct Start {
     stamp: Stamp,
-    /// Whether the time was excluded with `(`. The user then has the entries up to it.
+    /// Whether the time was given as exclusive, with `(`. The user then already has the entries up
+    /// to that time.
     is_continued: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Reads the pages of an export from the bank.
+//! Reads the pages of an export from the bank, and sends them, formatted, to the writing thread.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,35 +9,38 @@ use super::{Format, Range, Start, Subject, value_date};
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, Date, Entry, Page, Query, Reading, Selection, Stamp};
 
-/// How long one question waits for a new entry.
+/// The time, in milliseconds, that one query waits for a new entry.
 const WAIT_MS: u64 = 1000;
-/// A follower says after this time that the bank does not answer. It then asks more patiently.
+/// The timeout after which an export that follows the journal reports that the bank does not
+/// answer. Its retries then use the normal timeout.
 const NOTICED: Duration = Duration::from_secs(10);
 
-/// Some whole entries or accounts.
+/// The formatted text of some complete entries or accounts.
 pub(super) struct Piece {
     pub text: String,
     /// The number of entries or accounts, including those that have no row.
     pub count: usize,
     /// For the journal: the stamp of the last entry.
     pub last: Option<Stamp>,
-    /// The share of the work that is done afterwards, if that is known.
+    /// The fraction of the export that is done after this piece, if that is known.
     pub share: Option<f64>,
 }
 
+/// A message from the reading thread to the writing thread.
 pub(super) enum Event {
     /// The bank has answered, so the output can begin.
     Begun,
     Piece(Piece),
-    /// So many entries have been read for balances by value date, which is this share of all.
+    /// The progress of the scan for balances by value date: the number of entries read, and the
+    /// fraction of the scan that is done.
     Scanned(usize, f64),
-    /// A follower has reached the present of its start.
+    /// An export that follows the journal has reached the time at which it was started.
     CaughtUp,
     Note(String),
     End(Result<(), Stop>),
 }
 
-/// Why an export is incomplete.
+/// The reason why an export is incomplete.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Stop {
     #[error(transparent)]
@@ -69,7 +72,7 @@ impl Reader {
             Subject::Journal(range) => self.journal(range),
             Subject::Accounts { at, date_to } => self.accounts(at, date_to),
         };
-        // The command may have ended already.
+        // Ignore a failure: the writing thread may have ended already.
         let _ = self.send(Event::End(end));
     }
 
@@ -82,7 +85,9 @@ impl Reader {
             at = Some(self.bank.present()?);
         }
         let mut accounts = self.bank.named_accounts(at).peekable();
-        accounts.next_if(Result::is_err).transpose()?;
+        if let Some(Err(error)) = accounts.next_if(Result::is_err) {
+            return Err(error.into());
+        }
         let later = match date_to.zip(at) {
             Some((day, at)) => self.changes_after(day, at)?,
             None => HashMap::new(),
@@ -99,8 +104,8 @@ impl Reader {
         Ok(())
     }
 
-    /// The net change of each account by the entries up to `at` whose value date is after `day`.
-    /// Any entry may have any date, so this reads them all.
+    /// Returns the net change of each account from the entries up to `at` whose value date is after
+    /// `day`. Any entry may have any value date, so this reads them all.
     fn changes_after(&self, day: Date, at: Stamp) -> Result<HashMap<Account, i128>, Stop> {
         let mut changes = HashMap::new();
         let mut count = 0;
@@ -131,8 +136,8 @@ impl Reader {
         let mut first = None;
         let mut is_behind = true;
         self.send(Event::Begun)?;
-        // Only a question without an end shows a cursor from the history that a restore has
-        // dropped.
+        // Detect a start stamp from the history that a restore has dropped. Only a query without an
+        // upper bound reveals that.
         let next = Query::Stream { selection: Selection::ALL.from(from).count(1), wait_ms: 0 };
         if next.cursor().is_some()
             && let [Entry { stamp: at, backup: Some(backup), .. }] =
@@ -144,7 +149,10 @@ impl Reader {
         while from <= to {
             let query = Query::Stream { selection: Selection::ALL.from(from).to(to), wait_ms };
             let Page { mut entries, settled, is_cut } = self.ask(range, |bank| page(bank, &query))?;
-            let reached = entries.last().filter(|_| is_cut).map_or(settled, |entry| entry.stamp);
+            let reached = match entries.last() {
+                Some(last) if is_cut => last.stamp,
+                _ => settled,
+            };
             let stop = self.stop_at_restore(&mut entries, range.from, present)?;
             if let Some(last) = entries.last().map(|entry| entry.stamp) {
                 let first: Stamp = *first.get_or_insert(entries[0].stamp);
@@ -153,17 +161,21 @@ impl Reader {
                 let share = Some(share_of(first, last, known));
                 self.send(Event::Piece(Piece { text, count: entries.len(), last: Some(last), share }))?;
             }
-            stop.map_or(Ok(()), Err)?;
+            if let Some(stop) = stop {
+                return Err(stop);
+            }
             from = from.max(reached.next());
-            if from > known && std::mem::take(&mut is_behind) {
+            if is_behind && from > known {
+                is_behind = false;
                 self.send(Event::CaughtUp)?;
             }
         }
         Ok(())
     }
 
-    /// Cuts a page off before a restore that outdates what the user has. That entry is not written,
-    /// so that no script continues behind it as if nothing had happened.
+    /// Truncates `entries` before a restore that invalidates entries which the user already has,
+    /// and returns the reason to stop. The restore's own entry is not written, so that no script
+    /// continues after it as if nothing had happened.
     fn stop_at_restore(
         &self,
         entries: &mut Vec<Entry>,
@@ -172,7 +184,7 @@ impl Reader {
     ) -> Result<Option<Stop>, Stop> {
         for index in 0..entries.len() {
             let Entry { stamp: at, backup: Some(backup), .. } = entries[index] else { continue };
-            // Otherwise, everything behind the backup comes from the restored bank.
+            // In any other case, all exported entries after the backup come from the restored bank.
             if at > present || from.is_continued && from.stamp > backup.next() {
                 entries.truncate(index);
                 return Ok(Some(Stop::Restored { at, backup }));
@@ -186,7 +198,8 @@ impl Reader {
         Ok(None)
     }
 
-    /// Asks the bank. A follower asks until the obstacle has passed, and says what it waits for.
+    /// Runs `request` against the bank. An export that follows the journal retries it as long as
+    /// the error is temporary, and reports what it is waiting for.
     fn ask<T>(&self, range: Range, question: impl Fn(&Bank) -> Result<T, Error>) -> Result<T, Stop> {
         if !range.is_followed {
             return Ok(question(&self.bank)?);
@@ -207,13 +220,14 @@ impl Reader {
     }
 }
 
-/// How far `reached` is on the way from `first` to `last`.
+/// Returns the fraction of the time from `first` to `last` that has passed at `reached`.
 fn share_of(first: Stamp, reached: Stamp, last: Stamp) -> f64 {
     let since = |stamp: Stamp| stamp.nanos().saturating_sub(first.nanos()).max(1) as f64;
     since(reached) / since(last)
 }
 
-/// One page. [`Bank::follow`] would join all pages, whose size has no limit.
+/// Reads a single page. [`Bank::follow`] is not used, because it would join all pages, whose total
+/// size has no limit.
 fn page(bank: &Bank, query: &Query) -> Result<Page, Error> {
     match bank.query(query.clone())? {
         Reading::Page(page) => Ok(page),
@@ -221,7 +235,8 @@ fn page(bank: &Bank, query: &Query) -> Result<Page, Error> {
     }
 }
 
-/// The cause of an error that passes with time, without its advice to ask again.
+/// Returns the cause of a temporary error, without its advice to retry. Returns `None` for any
+/// other error.
 fn obstacle(error: &Error) -> Option<String> {
     let passes = match error {
         Error::Unread(why) => why.is_temporary(),

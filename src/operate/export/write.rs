@@ -1,4 +1,4 @@
-//! Writes the pieces of an export, shows its progress, and says where an incomplete one ends.
+//! Writes the pieces of an export, shows its progress, and reports where an incomplete export ends.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -16,11 +16,12 @@ use crate::base::print::progress::bar;
 use crate::base::signals::interrupt_or_exit;
 use crate::ledger::Stamp;
 
-/// The bar appears after this time. A closed pipe is noticed as often while nothing is written.
+/// The delay before the progress bar appears. It is also the interval at which a closed pipe is
+/// checked for while there is nothing to write.
 const MOMENT: Duration = Duration::from_millis(500);
 const BAR_STEPS: u64 = 1000;
 
-/// Writes what the reader sends, until the export ends in one way or another.
+/// Writes what the reading thread sends, until the export completes, fails or is interrupted.
 pub(super) fn write(events: &Receiver<Event>, header: &str) -> Result<Exit, CommandError> {
     let interrupt = interrupt_or_exit()?;
     let mut output = Output::open().or_failure("standard output cannot be written")?;
@@ -64,13 +65,14 @@ pub(super) fn write(events: &Receiver<Event>, header: &str) -> Result<Exit, Comm
 }
 
 struct Output {
-    /// Standard output without a buffer, so that it is known what has been written.
+    /// Standard output, unbuffered so that it is known exactly what has been written.
     file: File,
     is_terminal: bool,
     opened: Instant,
     bar: ProgressBar,
-    /// The number of entries or accounts that are written, and the stamp of the last entry.
+    /// The number of entries or accounts that have been written.
     count: usize,
+    /// The stamp of the last entry that has been written.
     last: Option<Stamp>,
 }
 
@@ -87,7 +89,7 @@ impl Output {
         self.file.metadata().ok().filter(|found| found.is_file()).map(|found| found.len())
     }
 
-    /// Writes the header, unless the export continues a file.
+    /// Writes the header, unless the export is appended to a file that is not empty.
     fn begin(&mut self, header: &str) -> io::Result<()> {
         if self.size().is_some_and(|size| size > 0) { Ok(()) } else { self.put(header) }
     }
@@ -107,7 +109,7 @@ impl Output {
 
     fn show_progress(&mut self, share: Option<f64>, message: String) {
         if self.bar.is_hidden() && !self.bar.is_finished() && self.opened.elapsed() > MOMENT {
-            let template = share.map_or("exporting: {msg}", |_| "exporting {wide_bar} {msg}");
+            let template = if share.is_some() { "exporting {wide_bar} {msg}" } else { "exporting: {msg}" };
             self.bar = bar(!self.is_terminal, BAR_STEPS, template);
         }
         if !self.bar.is_finished() {
@@ -116,10 +118,11 @@ impl Output {
         }
     }
 
-    /// Writes a text. A file gets all of it or nothing, so it never ends within a transaction.
+    /// Writes `text`. A regular file gets all of it or nothing, so the file never ends in the
+    /// middle of a transaction.
     fn put(&mut self, text: &str) -> io::Result<()> {
         if self.is_terminal {
-            // A colour in a memo must not reach the terminal either.
+            // Escape ESC too, so that a colour code in a memo does not reach the terminal.
             return self.file.write_all(print::escape_hidden(text).replace('\x1b', r"\u001b").as_bytes());
         }
         let size = self.size();
@@ -132,7 +135,7 @@ impl Output {
         })
     }
 
-    /// Whether the reader of a pipe has gone.
+    /// Whether the reading end of the output pipe has been closed.
     fn is_closed(&self) -> bool {
         let mut polled = libc::pollfd { fd: self.file.as_raw_fd(), events: 0, revents: 0 };
         // SAFETY: the call gets one valid structure, and does not wait.
@@ -140,7 +143,7 @@ impl Output {
         ready > 0 && polled.revents & (libc::POLLERR | libc::POLLHUP) != 0
     }
 
-    /// The error for an early end, which says how to get the rest.
+    /// Returns the error for an export that ends early. Its message says how to get the rest.
     fn incomplete(&self, exit: Exit, cause: impl Display) -> CommandError {
         let rest = match (self.last, self.count) {
             (Some(last), _) => {

@@ -10,16 +10,16 @@ use crate::net::admin::growth::{outdated_file, percent, share};
 use crate::net::admin::status::LedgerStatus;
 use crate::node::health::{Answers, Cluster, all_work, are, finding_lines, growth_lines};
 
-/// How a bank is.
+/// The health of a bank, derived from the statuses of its servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Health {
     topology: Topology,
     clusters: Vec<Cluster>,
-    /// Says that the configuration lacks clusters, whose health is therefore unknown.
+    /// A complaint that the configuration lacks some clusters, whose health is therefore unknown.
     outdated_file: Option<String>,
 }
 
-/// The complaint about a cluster, in the colour of a warning or an outage.
+/// Returns the complaint about a cluster, if any, in the colour of a warning or an outage.
 fn complaint(cluster: &Cluster) -> Option<String> {
     let tone = if cluster.works() { Tone::Unsure } else { Tone::Bad };
     cluster.complaint().map(|what| tone.paint(what))
@@ -42,15 +42,19 @@ impl Health {
             && self.clusters.iter().all(|cluster| !cluster.is_counted || cluster.absent().is_empty())
     }
 
-    /// One line for each cluster with a problem, followed by advice, or a single line if the bank
-    /// is well. The findings come last.
+    /// Returns one line for each cluster with a problem, followed by advice, or a single line if
+    /// the bank is healthy. The findings come last.
     pub(crate) fn verdict(&self) -> String {
         let mut lines: Vec<String> = self.clusters.iter().filter_map(complaint).collect();
-        lines.extend(self.is_well().then(|| Tone::Good.paint(all_work(&self.clusters))));
+        if self.is_well() {
+            lines.push(Tone::Good.paint(all_work(&self.clusters)));
+        }
         lines.extend(self.outdated_file.iter().map(|what| Tone::Bad.paint(what)));
         lines.extend(growth_lines(&self.clusters));
         let disconnected = self.disconnected();
-        lines.extend((!disconnected.is_empty()).then(|| reconnect(&disconnected)));
+        if !disconnected.is_empty() {
+            lines.push(reconnect(&disconnected));
+        }
         lines.extend(self.clusters.iter().filter_map(Cluster::restriction));
         lines.extend(finding_lines(&self.clusters).into_iter().map(|(severity, line)| match severity {
             Severity::Fault => Tone::Bad.paint(line),
@@ -60,7 +64,7 @@ impl Health {
         lines.join("\n")
     }
 
-    /// The findings that count for the verdict, each with its server.
+    /// The findings that the verdict takes into account, each with its server.
     pub(crate) fn findings(&self) -> impl Iterator<Item = &(NodeId, Finding)> {
         self.clusters.iter().flat_map(|cluster| &cluster.findings)
     }
@@ -74,7 +78,7 @@ impl Health {
         self.clusters.iter().flat_map(|cluster| cluster.disconnected.iter().copied()).collect()
     }
 
-    /// One line for each cluster.
+    /// Returns a table with one row for each cluster.
     pub(crate) fn table(&self) -> String {
         let mut table =
             Grid::new(["cluster", "shard", "accounts", "leader", "lag", "in doubt", "down"]).right([4, 5]);
@@ -104,7 +108,8 @@ impl Health {
         table.to_string()
     }
 
-    /// Each cluster's share of the names and the size of its journal, if any server tells them.
+    /// Returns a table of each cluster's share of the account names and the size of its journal, if
+    /// any server reports them.
     pub(crate) fn share_table(&self) -> Option<String> {
         let mut table = Grid::new(["cluster", "share of names", "journal", "split from"]).right(1..3);
         for Cluster { shard, split, .. } in &self.clusters {
@@ -117,7 +122,7 @@ impl Health {
         self.clusters.iter().any(|cluster| cluster.split.is_some()).then(|| table.to_string())
     }
 
-    /// The named accounts and the clocks of each cluster, if any server tells them.
+    /// Returns a table of each cluster's named accounts and clock skew, if any server reports them.
     pub(crate) fn ledger_table(&self) -> Option<String> {
         let header = ["cluster", "named accounts", "keys", "reservations", "clocks apart", "from others"];
         let mut table = Grid::new(header).right(1..6);
@@ -135,7 +140,7 @@ impl Health {
     }
 }
 
-/// How to reconnect servers, whether `fail` or a set has disconnected them.
+/// Returns the advice for reconnecting servers that `fail` or a set of a set file has disconnected.
 pub(crate) fn reconnect(disconnected: &[NodeId]) -> String {
     let still = are(disconnected, "still disconnected");
     match disconnected {
@@ -299,7 +304,8 @@ mod tests {
         assert!(line.contains("9 ┆") && line.contains("7 ┆"), "{line}");
     }
 
-    /// Two founding clusters that count so many, and C3 with a quarter of C1's journal.
+    /// Two founding clusters, which report the given number of clusters as joined, and C3 with a
+    /// quarter of C1's journal.
     fn copying(clusters: u16, fault: Option<CopyFault>, is_down: bool) -> Health {
         let change = |status: &mut Status| {
             let is_child = status.server.0 > 6;

@@ -1,4 +1,4 @@
-//! Asks the servers of a bank for their status, or only whether they are up.
+//! Queries the servers of a bank for their status, or only checks whether they are up.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -16,15 +16,16 @@ use crate::operate::health::Health;
 /// The status of a server, or the reason why there is none.
 pub(crate) type StatusResult = Result<Status, AskError>;
 
-/// How long a bank may take to settle, for example after it was started.
+/// The time that a bank may take to become ready, for example after it was started.
 const SETTLING: Duration = Duration::from_secs(1);
 
-/// The time between two looks at a bank that settles.
+/// The time between two polls of a bank that is not ready yet.
 const SETTLING_PAUSE: Duration = Duration::from_millis(50);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Looks at a bank, and again for a moment while its servers answer but have no leader yet.
+/// Calls `look` and returns its result. While all servers answer but are not ready, for example
+/// without a leader, it calls `look` again, for up to [`READY_TIMEOUT`].
 pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, Health)) -> (T, Health) {
     let begun = Instant::now();
     loop {
@@ -36,7 +37,7 @@ pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, Health)) -> (T, Health) {
     }
 }
 
-/// Asks all servers, and judges their answers.
+/// Queries all servers. Returns their statuses, and the health that follows from them.
 pub(crate) fn look(context: &Context) -> (BTreeMap<NodeId, StatusResult>, Health) {
     let statuses = ask_all(context);
     let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)));
@@ -44,7 +45,8 @@ pub(crate) fn look(context: &Context) -> (BTreeMap<NodeId, StatusResult>, Health
     (statuses, health)
 }
 
-/// The context without the added clusters that no server is known to count (G2).
+/// Returns the context without the added clusters that have not joined according to any server
+/// (G2).
 pub(crate) fn counted(context: &Context) -> Context {
     let mut counted = context.clone();
     let founders = context.topology.roster();
@@ -55,19 +57,21 @@ pub(crate) fn counted(context: &Context) -> Context {
     counted
 }
 
-/// Adds the number of accounts, which servers tell only if they are asked for it.
+/// Adds the number of accounts to a status. Servers report it only on a separate request.
 fn with_accounts(context: &Context, status: Status) -> Status {
     let question = AdminCommand::Accounts { at_least: 0 };
-    let accounts = match (Feature::Growth.is_in(status.level))
-        .then(|| connection::ask(context, status.server, &question))
+    let accounts = if Feature::Growth.is_in(status.level)
+        && let Ok(Report::Accounts(accounts)) = connection::ask(context, status.server, &question)
     {
-        Some(Ok(Report::Accounts(accounts))) => accounts,
-        _ => context.topology.accounts,
+        accounts
+    } else {
+        context.topology.accounts
     };
     Status { accounts, ..status }
 }
 
-/// Asks all servers at the same time, because it takes a while to find that one is down.
+/// Queries the status of all servers concurrently, because it takes a while to detect that a server
+/// is down.
 pub(crate) fn ask_all(context: &Context) -> BTreeMap<NodeId, StatusResult> {
     std::thread::scope(|scope| {
         let ask = |server| match connection::ask(context, server, &AdminCommand::Status) {

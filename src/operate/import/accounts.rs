@@ -9,9 +9,10 @@ use crate::base::print::progress::counter;
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, Cause, Limit, Query, Request};
 
-/// An account, behind the first line that needs it.
+/// An account that the import needs, as (first line that needs it, account).
 type Needed<'a> = (usize, &'a Account);
 
+/// Opens the missing accounts with `--open-missing`, and otherwise reports them.
 pub(super) fn prepare(bank: &Bank, needed: &[Needed], args: &ImportArgs) -> Result<(), CommandError> {
     if let Some(limit) = args.open_missing {
         return open(bank, needed, limit, args);
@@ -35,8 +36,9 @@ pub(super) fn prepare(bank: &Bank, needed: &[Needed], args: &ImportArgs) -> Resu
     Ok(())
 }
 
-/// Returns up to [`MAX_LISTED`] missing accounts, and the error that ended the search early. A user
-/// may pay into accounts that it cannot read, so that error is no reason to stop the import.
+/// Returns up to [`MAX_LISTED`] missing accounts, and the error that ended the search early, if
+/// any. That error does not stop the import, because a user may pay into accounts that it cannot
+/// read.
 fn find_missing<'a>(bank: &Bank, needed: &[Needed<'a>]) -> (Vec<Needed<'a>>, Option<Error>) {
     let bank = bank.with_timeout(CHECK_TIMEOUT);
     let bar = counter("checking account");
@@ -69,7 +71,7 @@ fn open(bank: &Bank, needed: &[Needed], limit: Limit, args: &ImportArgs) -> Resu
             match result {
                 Ok(executed) if !executed.is_repeated => opened.push(account),
                 Ok(_) | Err(Error::Declined { cause: Cause::Exists | Cause::Closed, .. }) => {}
-                // The account may exist all the same.
+                // The account may exist even though this user may not open it.
                 Err(error @ Error::Denied(_)) => _ = denial.get_or_insert(error),
                 Err(error) => {
                     let (exit, cause, remedy) = explain(&error);

@@ -1,4 +1,8 @@
-//! Amounts and limits in the spellings of spreadsheets, which must have exactly one meaning.
+//! Parses amounts and limits as spreadsheets spell them. A spelling is accepted only if it has
+//! exactly one meaning.
+//!
+//! A *mark* is a point or a comma. *Major units* are euros or dollars, for example, and *minor
+//! units* are cents.
 
 use smallvec::SmallVec;
 
@@ -6,11 +10,11 @@ use crate::ledger::Amount;
 use crate::operate::csv::{EXACT_DIGITS, are_thousands, is_digits};
 use crate::runner::set_file::text::plain;
 
-/// Separators of thousands that are never a decimal mark.
+/// The thousands separators that are never a decimal mark.
 const SPACERS: [char; 3] = [' ', '\'', '_'];
-/// Each of these separates thousands in some countries, and decimals in the others.
+/// The marks. Each separates thousands in some countries, and decimals in others.
 const MARKS: [char; 2] = ['.', ','];
-/// The symbols that may stand beside an amount, and the currencies that use each.
+/// The symbols that may appear next to an amount, each with the currencies that use it.
 const SYMBOLS: [(char, &[&str]); 5] = [
     ('$', &["USD", "AUD", "CAD", "HKD", "MXN", "NZD", "SGD"]),
     ('€', &["EUR"]),
@@ -19,7 +23,7 @@ const SYMBOLS: [(char, &[&str]); 5] = [
     ('₹', &["INR"]),
 ];
 
-/// Why a cell is no amount. The messages continue a sentence about the cell.
+/// The reason why a cell is not an amount. The messages continue a sentence about the cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum AmountError {
     #[error("may have decimals or a separator of thousands; write it in plain digits, or add --decimal-mark")]
@@ -40,14 +44,16 @@ pub(super) enum AmountError {
     NoNumber,
 }
 
-/// The currency of an amount, and the decimals of its minor unit if the file has major units.
+/// The currency of an amount and, if the file has major units, the number of decimal places of its
+/// minor unit.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Unit<'a> {
     pub currency: &'a str,
     pub decimals: Option<usize>,
 }
 
-/// The meaning of each of [`MARKS`], as the user or a column gives it.
+/// Parses the amounts of a file. It holds the meaning of each of [`MARKS`], as the user gives it or
+/// as the cells reveal it.
 #[derive(Default)]
 pub(super) struct Amounts {
     decimal_mark: Option<char>,
@@ -60,7 +66,7 @@ impl Amounts {
         Amounts { decimal_mark, ..Amounts::default() }
     }
 
-    /// Learns from a cell whose last mark has only one meaning.
+    /// Records the meaning of the last mark in a cell, if it can have only one.
     pub(super) fn observe(&mut self, text: &str) {
         if is_digits(text) {
             return;
@@ -79,7 +85,7 @@ impl Amounts {
         u64::try_from(self.parse_signed(text, unit)?).map(Amount).map_err(|_| AmountError::Negative)
     }
 
-    /// Returns minor units.
+    /// Parses an amount that may be negative, and returns it in minor units.
     pub(super) fn parse_signed(&self, text: &str, unit: Unit) -> Result<i64, AmountError> {
         let places = unit.decimals.unwrap_or(0);
         if is_digits(text) {
@@ -94,7 +100,8 @@ impl Amounts {
         let (whole, fraction) = self.split_fraction(number, unit)?;
         match (unit.decimals, fraction) {
             (Some(_), _) | (None, "") => {}
-            // Programs write whole floating-point numbers like this. `12.00` is a price instead.
+            // Programs write integral floating-point numbers like `12.0`. In contrast, `12.00` is a
+            // price.
             (None, "0") if is_digits(whole) && whole.len() <= EXACT_DIGITS => {}
             (None, "0") if is_digits(whole) => return Err(AmountError::Rounded),
             (None, _) => return Err(AmountError::Decimals),
@@ -102,7 +109,7 @@ impl Amounts {
         Ok(sign * scaled(whole, fraction, places)?)
     }
 
-    /// Splits a number at its decimal mark.
+    /// Splits a number at its decimal mark, into the integer part and the fraction.
     fn split_fraction<'a>(&self, number: &'a str, unit: Unit) -> Result<(&'a str, &'a str), AmountError> {
         let Some((whole, mark, last)) = split_at_last_mark(number) else {
             return if is_whole(number) { Ok((number, "")) } else { Err(AmountError::NoNumber) };
@@ -120,7 +127,8 @@ impl Amounts {
         Ok(if is_decimal { (whole, last) } else { (number, "") })
     }
 
-    /// Decides a number such as `1.500`, if all evidence agrees.
+    /// Decides whether `MARKS[mark]` is the decimal mark in an ambiguous number such as `1.500`.
+    /// Returns `None` if the evidence is missing or contradictory.
     fn is_decimal_mark(&self, mark: usize, unit: Unit) -> Option<bool> {
         if let Some(given) = self.decimal_mark {
             return Some(given == MARKS[mark]);
@@ -134,18 +142,26 @@ impl Amounts {
     }
 }
 
-/// The sign of the number in a cell as -1, 0 or 1, before its spelling is known.
+/// Returns the sign of the number in a cell as -1, 0 or 1, without needing to know its spelling.
 pub(super) fn sign_of(text: &str) -> i64 {
     let is_negative = plain(text).contains(['-', '(']);
-    i64::from(text.contains(|c| matches!(c, '1'..='9'))) * if is_negative { -1 } else { 1 }
+    let is_zero = !text.contains(|c| matches!(c, '1'..='9'));
+    if is_zero {
+        0
+    } else if is_negative {
+        -1
+    } else {
+        1
+    }
 }
 
-/// The most common currency with the symbol that a cell has.
+/// Returns the most common currency that uses the symbol in `text`, if it has a symbol.
 pub(super) fn currency_of_symbol(text: &str) -> Option<&'static str> {
     SYMBOLS.iter().find(|(symbol, _)| text.contains(*symbol)).map(|(_, currencies)| currencies[0])
 }
 
-/// `€5` is not five cents, so only major units may have a currency.
+/// Strips the currency code or symbol from an amount in major units. Minor units keep it, and so
+/// fail to parse, because `€5` is not five cents.
 fn without_currency<'a>(text: &'a str, unit: Unit) -> &'a str {
     if unit.decimals.is_none() {
         return text;
@@ -164,20 +180,22 @@ fn split_sign(text: &str) -> (i64, &str) {
     }
 }
 
-/// The text before the last mark, the index of that in [`MARKS`], and the text behind it.
+/// Returns the text before the last mark, the index of that mark in [`MARKS`], and the text after
+/// it.
 fn split_at_last_mark(number: &str) -> Option<(&str, usize, &str)> {
     let (whole, last) = number.rsplit_once(MARKS)?;
     Some((whole, usize::from(number[whole.len()..].starts_with(MARKS[1])), last))
 }
 
-/// Whether these are digits, with at most one kind of separator of thousands.
+/// Whether `number` consists of digits, with at most one kind of thousands separator.
 fn is_whole(number: &str) -> bool {
     let Some(separator) = number.chars().find(|c| !c.is_ascii_digit()) else { return !number.is_empty() };
     let groups: SmallVec<[&str; 7]> = number.split(separator).collect();
     (SPACERS.contains(&separator) || MARKS.contains(&separator)) && are_thousands(&groups)
 }
 
-/// Moves the decimal mark `places` to the right. Nothing is ever rounded.
+/// Returns the number `whole.fraction` with its decimal mark moved `places` digits to the right.
+/// Fails rather than rounds.
 fn scaled(whole: &str, fraction: &str, places: usize) -> Result<i64, AmountError> {
     if fraction.bytes().skip(places).any(|digit| digit != b'0') {
         return Err(AmountError::TooPrecise);
@@ -188,14 +206,16 @@ fn scaled(whole: &str, fraction: &str, places: usize) -> Result<i64, AmountError
     digits.try_fold(0, append).ok_or(AmountError::TooLarge)
 }
 
-/// The minor units of a number such as `1.299E+03`, unless digits may be missing.
+/// Returns the minor units of a number such as `1.299E+03`. Fails if digits may have been rounded
+/// away.
 fn scientific(mantissa: &str, exponent: &str, unit: Unit) -> Result<i64, AmountError> {
     let (whole, fraction) = mantissa.split_once(MARKS).unwrap_or((mantissa, ""));
     let power = exponent.parse::<i16>().ok().filter(|_| is_digits(&[whole, fraction].concat()));
     let power = power.ok_or(AmountError::NoNumber)?;
-    let too_precise = unit.decimals.map_or(AmountError::Decimals, |_| AmountError::TooPrecise);
+    let too_precise = if unit.decimals.is_some() { AmountError::TooPrecise } else { AmountError::Decimals };
     let places = unit.decimals.unwrap_or(0).checked_add_signed(power.into()).ok_or(too_precise)?;
-    // Spreadsheets round, and give the exponent a sign. Java writes `1.0E7`, and drops only zeros.
+    // Spreadsheets round, and write the exponent with a sign. Java writes `1.0E7`, and drops only
+    // zeros.
     let is_complete = fraction.len() >= places || is_digits(exponent) && !fraction.is_empty();
     if !is_complete || whole.len() + places > EXACT_DIGITS {
         return Err(AmountError::Rounded);

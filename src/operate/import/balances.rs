@@ -1,7 +1,8 @@
 //! Checks the rows of a statement against its running balances, before anything is booked.
 //!
-//! The file may begin with its oldest or its newest row, so each way of reading it is tried, and
-//! one has to explain all balances. A row without a balance counts towards the next balance.
+//! The file may begin with its oldest or its newest row, so each interpretation is tried, and one
+//! of them has to explain all balances. The amount of a row without a balance is included in the
+//! next balance.
 
 use std::collections::HashMap;
 
@@ -16,12 +17,14 @@ use crate::operate::csv::Row;
 
 pub(super) const SKIP_CHECK: &str = "--column balance= skips this check";
 
-/// The name of a column of running balances has one of these words, and perhaps qualifiers.
+/// The words that mark a column of running balances. Its name has one of them, and may have
+/// [`QUALIFIERS`].
 const BALANCES: [&str; 6] = ["balance", "bal", "runningbalance", "saldo", "solde", "kontostand"];
 const QUALIFIERS: [&str; 11] =
     ["running", "account", "closing", "ending", "ledger", "new", "after", "nach", "buchung", "na", "mutatie"];
 
-/// Whether this name, in small letters, is that of running balances. It may end with a currency.
+/// Whether the lower-case `name` is that of a column of running balances. It may end with a
+/// currency.
 pub(super) fn is_balance_name(name: &str) -> bool {
     let words: Vec<&str> =
         name.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
@@ -32,32 +35,32 @@ pub(super) fn is_balance_name(name: &str) -> bool {
     words.iter().any(|word| BALANCES.contains(word)) && words.iter().enumerate().all(fits)
 }
 
-/// A row with a balance. All figures are minor units.
+/// A row with a balance. All figures are in minor units.
 struct Checkpoint {
     line: usize,
     balance: i128,
     change: i128,
-    /// The part of the change that `--column fee` has taken.
+    /// The fee from `--column fee`, which has been subtracted from `change`.
     fee: i128,
     /// The figures in the [unread columns of amounts](super::survey::Survey::unread_amounts).
     unread: Vec<i128>,
 }
 
-/// The rows of one account so far.
+/// The rows of one account that have been read so far.
 #[derive(Default)]
 struct Chain {
     last: Option<Checkpoint>,
-    /// The first line and the sum of the rows without a balance since then.
+    /// The rows without a balance since `last`, as (first line, sum of their changes).
     between: Option<(usize, i128)>,
 }
 
-/// One way in which the balances may follow from the rows, and how well it fits.
+/// One interpretation of how the balances follow from the rows, and how well it fits.
 struct Theory {
     is_newest_first: bool,
     /// Whether the balance is what the holder owes, so that a debit raises it.
     is_debt: bool,
     differences: u64,
-    /// The differences for which no cause was found.
+    /// The number of differences for which no cause was found.
     unexplained: u64,
     /// The line and the description of the first difference.
     first: Option<(usize, String)>,
@@ -67,13 +70,15 @@ pub(super) struct Balances {
     chains: HashMap<Account, Chain>,
     theories: Vec<Theory>,
     header_line: usize,
-    /// The first row of each run without balances that has no balance above it.
+    /// For each account, the first of the rows without a balance that come before its first
+    /// balance.
     unchecked_at_top: Occurrences,
 }
 
 impl Balances {
     pub(super) fn new(reading: &Reading) -> Balances {
-        // Only charges are known to belong to a card. Elsewhere, this would hide swapped columns.
+        // Only a file with nothing but charges is known to belong to a card, whose balance is a
+        // debt. In other files, that interpretation would hide swapped columns.
         let may_be_debt = reading.header.has(Column::Debit) && !reading.header.has(Column::Credit);
         let mut theories = Vec::new();
         for is_debt in [false, true].into_iter().filter(|is_debt| may_be_debt || !is_debt) {
@@ -95,7 +100,7 @@ impl Balances {
         }
     }
 
-    /// Begins anew after a row whose effect on the balance is not known.
+    /// Restarts the check after a row whose effect on the balance is not known.
     pub(super) fn interrupt(&mut self) {
         self.chains.clear();
     }
@@ -104,7 +109,7 @@ impl Balances {
         if !reading.header.has(Column::Balance) {
             return Ok(());
         }
-        // Files that were joined may overlap.
+        // Restart at each repeated header, because concatenated files may overlap.
         if std::mem::replace(&mut self.header_line, header_line) != header_line {
             self.interrupt();
         }
@@ -122,7 +127,7 @@ impl Balances {
         match (&chain.last, chain.between.take()) {
             (Some(above), between) => {
                 for theory in &mut self.theories {
-                    theory.compare(reading, unit, [above, &below], between);
+                    theory.compare(reading, unit, above, &below, between);
                 }
             }
             (None, Some((line, _))) => self.unchecked_at_top.add(|| unchecked(line)),
@@ -136,7 +141,8 @@ impl Balances {
     ///
     /// # Errors
     ///
-    /// The first difference, in the reading of the file that fits best.
+    /// The balances do not match the rows. The error is the first difference under the
+    /// interpretation that fits best.
     pub(super) fn finish(self) -> Result<Option<String>, Mistake> {
         let fitting = || self.theories.iter().filter(|theory| theory.differences == 0);
         // If the balances fit in both directions of time, either end may have the newest rows.
@@ -157,12 +163,14 @@ impl Balances {
 }
 
 impl Theory {
-    /// Compares two successive balances of an account, given in the order of the file.
+    /// Compares two successive balances of an account. `above` comes before `below` in the file,
+    /// and `between` is as in [`Chain`].
     fn compare(
         &mut self,
         reading: &Reading,
         unit: Unit,
-        [above, below]: [&Checkpoint; 2],
+        above: &Checkpoint,
+        below: &Checkpoint,
         between: Option<(usize, i128)>,
     ) {
         let (earlier, later) = if self.is_newest_first { (below, above) } else { (above, below) };
@@ -187,7 +195,8 @@ impl Theory {
     }
 }
 
-/// Why the balance has `moved` by another sum than would be `booked`, and the remedy.
+/// Returns the likely reason why the balance has changed by `moved` although `booked` would be
+/// booked, and the remedy.
 fn likely_cause(
     reading: &Reading,
     row: &Checkpoint,
@@ -195,7 +204,9 @@ fn likely_cause(
     booked: i128,
     between: Option<(usize, i128)>,
 ) -> Option<String> {
-    if let Some((line, _)) = between.filter(|_| moved == row.change) {
+    if let Some((line, _)) = between
+        && moved == row.change
+    {
         return Some(format!(
             "line {line} has no balance and seems to move no money, so leave such rows out with --skip-rows"
         ));
@@ -213,7 +224,9 @@ fn likely_cause(
             "the row is read in the wrong direction, so check the columns of debits and credits".into(),
         );
     }
-    if let Some(name) = column_with(moved).filter(|_| row.change != 0) {
+    if let Some(name) = column_with(moved)
+        && row.change != 0
+    {
         return Some(format!(
             "the column {name:?} has that amount, so try --column amount={}",
             shell_word(&name)
@@ -237,7 +250,7 @@ fn unchecked(line: usize) -> String {
     )
 }
 
-/// Minor units with their sign, in the unit of the file.
+/// Formats signed minor units in the unit of the file.
 fn shown(minor: i128, unit: Unit) -> String {
     let places = unit.decimals.unwrap_or(0);
     let digits = format!("{:0width$}", minor.unsigned_abs(), width = places + 1);

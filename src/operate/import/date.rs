@@ -1,11 +1,12 @@
-//! Dates in the spellings of spreadsheets, which must have exactly one meaning.
+//! Parses dates as spreadsheets spell them. A spelling is accepted only if it has exactly one
+//! meaning.
 
 use crate::base::types::digits;
 use crate::ledger::Date;
 use crate::operate::csv::is_digits;
 use crate::runner::set_file::text::plain;
 
-/// Years of two digits mean this year or one of the 99 after it.
+/// The earliest year that a two-digit year can mean. The latest is 99 years after it.
 const FIRST_SHORT_YEAR: u32 = 1970;
 const MINUTES_PER_DAY: i32 = 24 * 60;
 const MONTHS: [&str; 12] = [
@@ -23,14 +24,14 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-/// The meaning of a date such as `03/04/2026`.
+/// The order of day and month in a date such as `03/04/2026`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DateOrder {
     DayFirst,
     MonthFirst,
 }
 
-/// Why a cell is no date. The messages continue a sentence about the cell.
+/// The reason why a cell is not a date. The messages continue a sentence about the cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum DateError {
     #[error("may begin with the day or the month, and no other date tells; add --day-first or --month-first")]
@@ -58,7 +59,8 @@ enum Meaning {
     ByOrder { day_first: Option<Date>, month_first: Option<Date> },
 }
 
-/// The order of day and month, as the user or a column gives it.
+/// Parses the dates of a file. It holds the order of day and month, as the user gives it or as the
+/// cells reveal it.
 #[derive(Default)]
 pub(super) struct Dates {
     given: Option<DateOrder>,
@@ -101,12 +103,12 @@ impl Dates {
     }
 }
 
-/// Whether some flag would make a date of this text.
+/// Whether `text` can be parsed as a date, given the right flag.
 pub(super) fn is_date(text: &str) -> bool {
     meaning(text, true).is_ok()
 }
 
-/// Reads the most common spelling, `2026-11-30`, without an allocation.
+/// Parses the most common spelling, `2026-11-30`, without allocating.
 fn iso_date(text: &str) -> Option<Date> {
     let [_, _, _, _, b'-', _, _, b'-', _, _] = text.as_bytes() else { return None };
     Date::new(digits(&text[..4])?, digits(&text[5..7])?, digits(&text[8..])?)
@@ -125,7 +127,7 @@ fn meaning(text: &str, allows_short_year: bool) -> Result<Meaning, DateError> {
         shifted(year_of(year)?, month_of(month)?, day, shift)
     };
     let certain = match parts[..] {
-        // With the year at the end, the month would be 19 or 20.
+        // This must be `YYYYMMDD`: if the year came last, the month would be 19 or 20.
         [all] if all.len() == 8 && is_digits(all) && matches!(&all[..2], "19" | "20") => {
             date(&all[..4], &all[4..6], &all[6..])
         }
@@ -145,7 +147,7 @@ fn meaning(text: &str, allows_short_year: bool) -> Result<Meaning, DateError> {
     certain.map(Meaning::Certain).ok_or(DateError::NoDate)
 }
 
-/// The number of a month, from its digits or from at least three letters of its English name.
+/// Returns the number of a month, given its digits or at least three letters of its English name.
 fn month_of(text: &str) -> Option<u32> {
     let is_named = |name: &&str| text.len() >= 3 && name.starts_with(text);
     digits(text).or_else(|| Some(MONTHS.iter().position(is_named)? as u32 + 1))
@@ -160,7 +162,8 @@ fn year_of(text: &str) -> Option<u32> {
     }
 }
 
-/// A day, or the one before or after it if `shift` is negative or positive.
+/// Returns the given date, or the day before if `shift` is negative, or the day after if it is
+/// positive.
 fn shifted(year: u32, month: u32, day: u32, shift: i32) -> Option<Date> {
     let written = Date::new(year, month, day)?;
     match shift {
@@ -174,8 +177,8 @@ fn shifted(year: u32, month: u32, day: u32, shift: i32) -> Option<Date> {
     }
 }
 
-/// Cuts a time of day off, and returns the days from the written day to that in UTC. Midnight keeps
-/// its day in every zone, because programs write mere dates like that.
+/// Strips the time of day from `text`. Also returns the number of days from the written date to the
+/// date in UTC. Midnight keeps its date in every zone, because programs write plain dates that way.
 fn without_time(text: &str) -> Result<(&str, i32), DateError> {
     let Some(colon) = text.find(':') else { return Ok((text, 0)) };
     let (day, time) = text.split_at(text[..colon].rfind([' ', 't']).ok_or(DateError::NoDate)?);
@@ -194,7 +197,7 @@ fn without_time(text: &str) -> Result<(&str, i32), DateError> {
     Ok((day, utc.div_euclid(MINUTES_PER_DAY)))
 }
 
-/// The minutes in `14`, `1405`, `14:05` or `14:05:59`.
+/// Converts `14`, `1405`, `14:05` or `14:05:59` to minutes since midnight.
 fn minutes_of(clock: &str) -> Option<i32> {
     let compact = || clock.split_at_checked(2).filter(|_| clock.len() == 4);
     let (hours, rest) = clock.split_once(':').or_else(compact).unwrap_or((clock, "0"));

@@ -1,4 +1,4 @@
-//! Prints a file as it is understood, with plain spellings.
+//! `--dry-run`: prints the requests that a file would send, in normalized form.
 
 use std::io::{self, Write};
 
@@ -26,13 +26,13 @@ pub(super) fn show(plan: &Plan) -> io::Result<Exit> {
             Contents::Journal => format!("{}\n", step.request),
             _ => rows_of(&step.request, plan.has_references),
         };
-        // A colour in a memo must not reach the terminal either.
+        // Escape ESC too, so that a colour code in a memo does not reach the terminal.
         written = out.write_all(print::escape_hidden(&rows).replace('\x1b', r"\u001b").as_bytes());
     }
     Ok(after_output(written.and_then(|()| out.flush()), Exit::Success))
 }
 
-/// The rows of CSV for a request.
+/// Returns the CSV rows of a request.
 pub(super) fn rows_of(request: &Request, has_references: bool) -> String {
     let account = csv::cell(request.account().as_str());
     if let Kind::Open(limit) = request.kind() {

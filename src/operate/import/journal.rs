@@ -1,10 +1,12 @@
-//! Turns the lines of `bank export --json` into the requests that make the same entries again.
+//! Turns the lines of `bank export --json` into the requests that create the same entries again.
 //!
-//! A request depends only on the lines up to its own, except for the time of a reservation, which
-//! may differ in a repetition. A longer export of the same bank therefore repeats a shorter one.
+//! A request depends only on the lines up to its own, except for the duration of a reservation,
+//! which may differ in a retry. Importing a longer export of the same bank therefore first retries
+//! the requests of a shorter one.
 //!
-//! Each request keeps its key, its kind and its contents, so that its client can repeat it in the
-//! copy. Those that a limit, a freeze or the end of a reservation could stop are replayed (L9).
+//! Each request keeps its idempotency key, its kind and its contents, so that the original client
+//! can retry it in the importing bank. Requests that a limit, a freeze or the end of a reservation
+//! could stop are marked as replays (L9).
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -31,10 +33,10 @@ use crate::operate::csv::is_blank;
 use crate::runner::set_file::cell::excerpt;
 
 const USE_EXPORT: &str = "use the unchanged output of `bank export --json`, with one entry on each line";
-/// The longest line. That of the largest transaction has less than half of it.
+/// The maximum length of a line. The largest transaction needs less than half of it.
 const MAX_LINE_BYTES: u64 = 2 << 20;
 
-/// The fields of a line. Missing texts are empty.
+/// The fields of a JSON line. Missing strings are empty.
 #[derive(Default, Deserialize)]
 #[serde(default, expecting = "an entry")]
 struct Fields {
@@ -55,7 +57,7 @@ struct Fields {
     limit: SmolStr,
     state: SmolStr,
     direction: Option<SmolStr>,
-    /// Only statements and lists of accounts have it.
+    /// Set only in statements and lists of accounts, which cannot be imported.
     balance: Option<IgnoredAny>,
 }
 
@@ -72,7 +74,7 @@ struct TransferFields {
 struct Exported {
     stamp: Stamp,
     request: Request,
-    /// The end of the reservation that it makes.
+    /// The end of the reservation, if the entry creates one.
     until: Option<SystemTime>,
 }
 
@@ -128,7 +130,8 @@ pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
     Ok(replay.finish(plan)?)
 }
 
-/// Returns `None` for an empty line, and for a restore, which changes no account.
+/// Parses one line. Returns `None` for an empty line, and for the entry of a restore, which changes
+/// no account.
 fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
     if text.is_empty() {
         return Ok(None);
@@ -144,7 +147,8 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
     let kind = match EntryKind::from_name(&fields.kind).ok_or_else(|| unknown("type", &fields.kind))? {
         EntryKind::Restore => return Ok(None),
         EntryKind::Transfer => Kind::Transfer,
-        // It must last until the line that ends it. The plan shortens those that stay open.
+        // The reservation must last until the line that ends it. The plan shortens the reservations
+        // that stay open.
         EntryKind::Hold => Kind::Hold { seconds: MAX_RESERVATION_SECONDS },
         EntryKind::Post => Kind::Post,
         EntryKind::Void | EntryKind::Expire => Kind::Void,
@@ -196,8 +200,9 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
     Ok(Some(Exported { stamp, request, until }))
 }
 
-/// The request for the rest of a partial transaction in which the owner of its key no longer pays.
-/// A later line blocks that key (R4).
+/// Returns the request for the remainder of a partially recovered transaction in which the owner of
+/// the key no longer pays. The request gets a key made from `stamp`, and a later line blocks the
+/// original key (R4).
 fn without_owner(rest: Request, stamp: Stamp) -> Request {
     let account = rest.transfers[0].owner().clone();
     Request {
@@ -208,12 +213,12 @@ fn without_owner(rest: Request, stamp: Stamp) -> Request {
     }
 }
 
-/// The state of the exported bank after the lines so far.
+/// The state of the exported bank after the lines that have been read so far.
 #[derive(Default)]
 struct Replay {
     opened: HashSet<Account>,
     reservations: HashMap<(Account, Option<SmolStr>), Reservation>,
-    /// A hash of the entry for each of [`Plan::stamps`].
+    /// A hash of the entry for each element of [`ImportPlan::stamps`].
     hashes: Vec<u64>,
     hasher: RandomState,
     copies: Occurrences,
@@ -252,13 +257,14 @@ impl Replay {
         if request.is_replayed && plan.first_replayed.is_none() {
             plan.first_replayed = Some(request.account.clone());
         }
-        // A recovery may have let an account be opened again.
+        // After a recovery, an account may have been opened a second time. That only sets its
+        // limit.
         if let Kind::Open(limit) = request.kind
             && !self.opened.insert(request.account.clone())
         {
             request.kind = Kind::Limit(limit);
         }
-        // Without a key, a repeated import would undo later changes of the account.
+        // Without a key, running the import again would undo later changes to the account.
         if request.lacks_key() {
             request.key = Some(key_of(stamp));
         }

@@ -1,4 +1,4 @@
-//! The idempotency keys of a CSV file: derives missing ones, and finds those that are used twice.
+//! The idempotency keys of a CSV file: derives missing keys, and finds keys that are used twice.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
@@ -11,22 +11,25 @@ use super::plan::Step;
 use crate::base::hash::sha256;
 use crate::ledger::{Date, NamedTransfer};
 
-/// The part of a row's hash that its key shows.
+/// The number of bytes of a row's hash that go into its key.
 const DIGEST_BYTES: usize = 15;
 
-/// Makes keys from the contents of rows, so that a row has the same key in every file. Equal rows
-/// of one file are numbered.
+/// Derives keys from the contents of rows, so that a row has the same key in every file. Equal rows
+/// within one file are numbered.
 ///
-/// Banks have stored these keys, and other ones would pay again, so the formula never changes.
+/// The formula must never change: banks have stored these keys, and with different keys the same
+/// rows would be paid again.
 #[derive(Default)]
 pub(super) struct DerivedKeys {
-    /// The first line with each digest, and the number of such rows so far.
+    /// For each digest: the first line that has it, and the number of rows with it so far.
     seen: HashMap<[u8; DIGEST_BYTES], (usize, u32)>,
+    /// A reusable buffer for the input of the hash.
     hashed: Vec<u8>,
 }
 
 impl DerivedKeys {
-    /// Returns the key for a step of one row, and the line of the first row that equals it.
+    /// Returns the key for a step that consists of one row, and the line of the first equal row.
+    /// `cells` are the extra cells that go into the key.
     pub(super) fn derive<'a>(
         &mut self,
         step: &'a Step,
@@ -38,21 +41,21 @@ impl DerivedKeys {
         self.hashed.extend(step.request.date.map_or(0, Date::code).to_le_bytes());
         self.hashed.extend(stable_letters(&step.request.memo));
         for text in [from.as_str(), to.as_str()].into_iter().chain(cells) {
-            // No UTF-8 has this byte.
+            // This byte never occurs in UTF-8, so it separates the texts.
             self.hashed.push(0xff);
             self.hashed.extend_from_slice(text.as_bytes());
         }
         let digest = *sha256::of(&[&self.hashed]).first_chunk().expect("a hash is longer than a digest");
         let (first, count) = self.seen.entry(digest).or_insert((step.line, 0));
         *count += 1;
-        // The letter keeps spreadsheets from taking the key for a formula.
+        // The leading letter keeps spreadsheets from treating the key as a formula.
         let key = ["r", &URL_SAFE_NO_PAD.encode(digest), ":", itoa::Buffer::new().format(*count)].concat();
         (key.into(), *first)
     }
 }
 
-/// The digits and unaccented Latin letters of a memo, in lower case. Its blanks, quotes and accents
-/// may change when the file is saved again.
+/// Returns the digits and unaccented Latin letters of a memo, in lower case. White space, quotes
+/// and accents are left out, because they may change when the file is saved again.
 fn stable_letters(memo: &str) -> impl Iterator<Item = u8> {
     let has_combining_accent =
         |place: usize| memo[place + 1..].starts_with(|c| matches!(c, '\u{300}'..='\u{36f}'));
@@ -63,14 +66,14 @@ fn stable_letters(memo: &str) -> impl Iterator<Item = u8> {
     stable.map(|(_, byte)| byte.to_ascii_lowercase())
 }
 
-/// All that is kept of a request: 32 bytes, however long its texts are.
+/// One use of a key by a request. It takes 32 bytes, however long the request's texts are.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct KeyUse {
     /// A hash of the account and the key.
     key: [u64; 2],
     line: usize,
-    /// A hash of the request. Unlike the bank's, it covers date and memo: the rents of two months
-    /// under one key are a mistake, and the bank would drop the second one as a repetition.
+    /// A hash of the request. Unlike the bank's hash, it covers date and memo: the rents of two
+    /// months under one key are a mistake, and the bank would drop the second one as a retry.
     request: u64,
 }
 
@@ -101,7 +104,7 @@ impl KeyUses {
         self.uses.push(KeyUse { key, line: *line, request: hasher.finish() });
     }
 
-    /// All further uses of keys, in the order of their lines.
+    /// Returns every use of a key after its first, in line order.
     pub(super) fn reuses(mut self) -> Vec<Reuse> {
         self.uses.sort_unstable();
         let mut reuses = Vec::new();

@@ -7,7 +7,7 @@ use crate::base::print::layout::joined;
 use crate::base::types::named_enum;
 use crate::ledger::Account;
 
-/// With more decimals, not even one major unit would be a valid amount.
+/// The maximum for `--decimals`. With more, not even one major unit would be a valid amount.
 const MAX_DECIMALS: usize = 18;
 
 named_enum! {
@@ -38,7 +38,8 @@ impl Column {
     pub(super) const NUMBERS: [Column; 4] = [Column::Amount, Column::Debit, Column::Credit, Column::Limit];
 }
 
-/// A value of `--column`: the name that a column has in the file. An empty name passes it over.
+/// A value of `--column`: the name that a column has in the file. An empty name makes the import
+/// ignore the column.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Renamed {
     pub(super) column: Column,
@@ -58,7 +59,7 @@ impl FromStr for Renamed {
     }
 }
 
-/// A value of `--skip-rows`: the rows with this text in the column of this name are left out.
+/// A value of `--skip-rows`: the rows that have `value` in the column `name` are left out.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SkippedRows {
     pub(super) name: String,
@@ -78,7 +79,8 @@ impl FromStr for SkippedRows {
     }
 }
 
-/// A value of `--decimals`, for one currency or for all others.
+/// A value of `--decimals`: the decimal places of one currency or, if `currency` is `None`, of all
+/// others.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Decimals {
     currency: Option<String>,
@@ -111,30 +113,31 @@ pub fn parse_currency(text: &str) -> Result<String, String> {
     if is_valid { Ok(currency) } else { Err("write the code of a currency, such as EUR".into()) }
 }
 
-/// How a CSV file is read. The default is the layout of the bank's own files.
+/// The flags that say how to read a CSV file. The default is the layout of the bank's own files.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Layout {
     /// Whether the rows are accounts instead of transfers.
     pub lists_accounts: bool,
     pub renamed: Vec<Renamed>,
-    /// Empty if amounts are minor units.
+    /// The decimal places of the currencies. Empty if amounts are in minor units.
     pub decimals: Vec<Decimals>,
-    /// Without one, the column has to show what `1.500` means.
+    /// The decimal mark. Without one, the file's other amounts must reveal what `1.500` means.
     pub decimal_mark: Option<char>,
-    /// The currency of names without one.
+    /// The currency of account names that have none.
     pub currency: Option<String>,
-    /// The other side of rows that have only one account.
+    /// The other account of *one-sided* rows, which name only one account, as in a bank statement.
     pub counter_account: Option<String>,
-    /// The account of all such rows.
+    /// The account of all one-sided rows, if the file has no column for it.
     pub statement_of: Option<String>,
-    /// If keys are derived from the rows: the names of further columns that go into them.
+    /// Set if keys are derived from the rows: the names of the extra columns that go into them.
     pub key_columns: Option<Vec<String>>,
-    /// Whether equal rows pay several times even where they may be a slip.
+    /// Whether equal rows are each paid, even where they may be an accidental duplicate.
     pub allows_equal_rows: bool,
-    /// Whether rows that move no money are passed over instead of being mistakes.
+    /// Whether rows that move no money are skipped instead of being mistakes.
     pub skips_no_ops: bool,
     pub skipped_rows: Vec<SkippedRows>,
-    /// The order in dates such as `03/04/2026`. Without one, the column has to show it.
+    /// The order of day and month in dates such as `03/04/2026`. Without one, the file's other
+    /// dates must reveal it.
     pub date_order: Option<DateOrder>,
 }
 
@@ -143,7 +146,7 @@ impl Layout {
         self.counter_account.is_some()
     }
 
-    /// The columns that the file must have. Debits or credits may stand in for the amount.
+    /// The columns that the file must have. A column of debits or credits may replace the amount.
     pub(super) fn required(&self) -> Vec<Column> {
         let is_required = |column: &Column| match column {
             Column::Key => self.key_columns.is_none(),
@@ -153,7 +156,7 @@ impl Layout {
         self.columns().filter(is_required).collect()
     }
 
-    /// All columns that count.
+    /// All columns that are read with these flags.
     pub(super) fn columns(&self) -> impl Iterator<Item = Column> {
         let is_two_sided = !self.lists_accounts && !self.is_one_sided();
         Column::ALL.into_iter().filter(move |column| match column {
@@ -179,7 +182,7 @@ impl Layout {
         given(Some(currency)).or_else(|| given(None)).map(|decimals| decimals.places)
     }
 
-    /// Refuses flags that contradict each other, or would have no effect.
+    /// Rejects flags that contradict each other, or would have no effect.
     pub(super) fn check(&self) -> Result<(), String> {
         for Renamed { column, name } in &self.renamed {
             if self.name_of(*column) != Some(name) {

@@ -6,12 +6,13 @@ use std::io;
 use crate::base::print::layout::count;
 use crate::operate::csv::RowError;
 
-/// A message lists at most so many lines, and counts the others.
+/// The maximum number of lines that a message lists. Further lines are only counted.
 pub(super) const MAX_LISTED: usize = 10;
-/// A longer line of a message quotes too much of the file, and loses its middle.
+/// The maximum length of a line of a message. A longer line quotes too much of the file, so its
+/// middle is cut out.
 const MAX_LINE_BYTES: usize = 2000;
 
-/// Why a file cannot be imported. Each message has the cause and a remedy.
+/// The reason why a file cannot be imported. Each message has the cause and a remedy.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Mistake {
     #[error("{0}")]
@@ -29,7 +30,7 @@ impl Mistake {
         Mistake::Line(line, what.to_string())
     }
 
-    /// Mistakes that end the reading come last.
+    /// Returns the sort key. Mistakes that stop the reading of the file come last.
     fn rank(&self) -> usize {
         if let Mistake::Line(line, _) = self { *line } else { usize::MAX }
     }
@@ -55,7 +56,13 @@ impl Mistakes {
 
     /// Returns the value, or records the mistake.
     pub(super) fn record<T>(&mut self, result: Result<T, Mistake>) -> Option<T> {
-        result.map_err(|mistake| self.add(mistake)).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(mistake) => {
+                self.add(mistake);
+                None
+            }
+        }
     }
 
     /// Sets the last line of the message.
@@ -86,7 +93,8 @@ impl Display for Mistakes {
     }
 }
 
-/// Keeps the place at the start of a line, and the remedy at its end.
+/// Cuts the middle out of an overlong line. This keeps the location at its start, and the remedy at
+/// its end.
 fn shortened(line: &str) -> String {
     if line.len() <= MAX_LINE_BYTES {
         return line.into();
@@ -96,7 +104,7 @@ fn shortened(line: &str) -> String {
     format!("{} … {}", &line[..start], &line[end..])
 }
 
-/// Rows that share one note: its text for the first of them, and their number.
+/// A note that applies to several rows: its text for the first row, and the number of rows.
 #[derive(Default)]
 pub(super) struct Occurrences {
     first: Option<String>,
@@ -115,7 +123,7 @@ impl Occurrences {
     }
 }
 
-/// The note for an exact copy of an earlier line.
+/// Returns the note for an exact copy of an earlier line.
 pub(super) fn repeats(line: usize, original: usize) -> String {
     format!("line {line} repeats line {original}, and has no further effect")
 }

@@ -1,20 +1,20 @@
 //! `bank import`: loads the accounts or transfers of a CSV file, or the journal of a bank.
 //!
-//! First, the whole file becomes a `plan` of valid requests, or a list of its `mistake`s. This
-//! needs no bank, and works on the decoded copy that `source` makes.
+//! First, the whole file is turned into a `plan` of valid requests, or into a list of its
+//! `mistake`s. This needs no bank, and works on the UTF-8 copy of the file that `source` makes.
 //!
-//! * For CSV, `table` finds the columns that the `layout` asks for, and `survey` learns how they
-//!   spell an `amount` or a `date`. `reading` parses a row, `suspects` doubts it, `requests` joins
-//!   rows into transactions, and `keys` derives and compares their keys. `balances` checks the rows
-//!   against running balances, and `unread` warns of other columns that may matter. After a
-//!   mistake, `proposal` guesses the flags that the file needs.
-//! * For JSON lines, `journal` turns each entry into the request that made it.
+//! * For CSV, `table` finds the columns that the `layout` asks for, and `survey` determines how
+//!   they spell an `amount` or a `date`. `reading` parses a row, `suspects` flags suspicious rows,
+//!   `requests` joins rows into transactions, and `keys` derives and compares their idempotency
+//!   keys. `balances` checks the rows against running balances, and `unread` warns of ignored
+//!   columns that may matter. After a mistake, `proposal` guesses the flags that the file needs.
+//! * For JSON lines, `journal` turns each entry into the request that created it.
 //!
-//! Then `dry_run` prints the plan, or the bank gets it: `accounts` looks for missing accounts,
-//! `replays` for what an earlier import has booked in another form,
-//! `send` executes the requests, `reversals` gives them the new stamps that they refer to, and
-//! `repetitions` compares those that the bank had already. `out_of_order` names the rows that were
-//! booked after later ones.
+//! Then `dry_run` prints the plan, or the plan is sent to the bank: `accounts` looks for missing
+//! accounts, `replays` looks for payments that an earlier import has booked in another form, `send`
+//! executes the requests, `reversals` fills in the new stamps of the entries that they reverse, and
+//! `repetitions` compares the duplicates with the entries that the bank already had. `out_of_order`
+//! reports the rows that were booked after later rows.
 
 mod accounts;
 mod amount;
@@ -66,7 +66,7 @@ use reversals::Originals;
 use send::Tally;
 use source::Source;
 
-/// The time-out of reads without which the import can go on.
+/// The timeout of the optional reads, whose failure does not stop the import.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const UNREADABLE: &str = "the bank's journal cannot be read";
 
@@ -75,11 +75,11 @@ pub struct ImportArgs {
     pub config: PathBuf,
     pub file: PathBuf,
     pub layout: Layout,
-    /// Open the accounts that the bank lacks, with this limit.
+    /// If set, the accounts that the bank lacks are opened with this limit.
     pub open_missing: Option<Limit>,
-    /// List refused rows instead of stopping at the first one.
+    /// Whether to continue after a refused row, and list all such rows, instead of stopping.
     pub keeps_going: bool,
-    /// Print the requests instead of sending them.
+    /// Whether to print the requests instead of sending them.
     pub is_dry_run: bool,
 }
 
@@ -102,7 +102,7 @@ impl ImportArgs {
 pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     let name = args.file.display();
     args.layout.check().map_err(CommandError::usage)?;
-    let config = (!args.is_dry_run).then(|| configuration::load(&args.config)).transpose()?;
+    let config = if args.is_dry_run { None } else { Some(configuration::load(&args.config)?) };
     let mut plan = plan_of(&Source::open(&args.file).or_usage(&name)?, &args.layout).or_usage(&name)?;
     for note in &plan.notes {
         args.note(note);
@@ -128,7 +128,7 @@ fn plan_of(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
     requests::plan(source, layout).map_err(|mistakes| mistakes.with_advice(proposal::advice(source, layout)))
 }
 
-/// Imports the text of a file as `bank import` does without flags. The simulator runs this.
+/// Imports the text of a file as `bank import` does without flags. The simulator uses this.
 pub(crate) fn import_text(bank: &Bank, text: &str) -> Result<(), CommandError> {
     let args = ImportArgs {
         config: PathBuf::new(),
@@ -143,7 +143,8 @@ pub(crate) fn import_text(bank: &Bank, text: &str) -> Result<(), CommandError> {
     execute(bank, &mut plan, &args, || Ok(never())).map(drop)
 }
 
-/// Sends a plan to a bank. `watch` begins to watch for an interrupt.
+/// Sends a plan to a bank. `watch` is called just before the sending starts, and returns a channel
+/// that signals an interrupt.
 fn execute(
     bank: &Bank,
     plan: &mut Plan,
@@ -174,7 +175,8 @@ fn execute(
                 },
             );
             comparison.add(steps, &results);
-            // A reservation of a journal may have ended here before the lines above its end.
+            // Journals are not checked: in this bank, a reservation may have ended before the lines
+            // that precede its end in the file were booked.
             if plan.contents != Contents::Journal {
                 out_of_order.add(steps, &results);
             }

@@ -1,5 +1,5 @@
-//! Finds the rows that were booked after later rows of their accounts (O5). In the order of the
-//! file, the bank might have refused them.
+//! Finds the rows that were booked after later rows of the same account (O5). Had they been booked
+//! in file order, the bank might have refused them.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use crate::client::turns::changed_accounts;
 use crate::client::{Error, Executed};
 use crate::ledger::{Account, Stamp};
 
-/// The rows of one account that this run has booked, and that no warning names yet.
+/// The rows of one account that this import has booked, and that no warning mentions yet.
 struct NewRows {
     first_stamp: Stamp,
     first_line: usize,
@@ -18,8 +18,8 @@ struct NewRows {
     count: u64,
 }
 
-/// Watches for new rows above rows that an earlier run has booked. The library finds those that
-/// are late within one call.
+/// Detects newly booked rows that come, in the file, before rows that an earlier import has booked.
+/// The client library detects the requests that are late within a single call.
 #[derive(Default)]
 pub(super) struct OutOfOrder {
     new_rows: HashMap<Account, NewRows>,

@@ -1,5 +1,5 @@
-//! The valid requests of a file. They wait in a temporary file, so that a large import neither
-//! holds them in memory nor parses its rows again.
+//! The valid requests of a file. They are stored in a temporary file, so that a large import
+//! neither holds them in memory nor parses its rows again.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -17,7 +17,7 @@ use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
 use crate::ledger::{Account, Kind, Request, Stamp};
 
-/// The things that a file lists.
+/// The kind of items that a file lists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Contents {
     Transfers,
@@ -26,7 +26,7 @@ pub(super) enum Contents {
 }
 
 impl Contents {
-    /// A number of requests in words.
+    /// Formats a number of requests, as in "3 accounts".
     pub(super) fn counted(self, requests: u64) -> String {
         count(requests, if self == Contents::Accounts { "account" } else { "transaction" })
     }
@@ -39,12 +39,12 @@ pub(super) struct Step {
     pub request: Request,
 }
 
-/// The key for an exported entry that has none.
+/// Returns the idempotency key for an exported entry that has none.
 pub(super) fn key_of(stamp: Stamp) -> SmolStr {
     format_smolstr!("import:{stamp}")
 }
 
-/// The stamp from which an import has made a key.
+/// Returns the stamp from which an import has derived `key`, if it is such a key.
 pub(super) fn stamp_in(key: &str) -> Option<Stamp> {
     key.strip_prefix("import:").or_else(|| key.strip_prefix(PARTIAL_KEY_PREFIX))?.parse().ok()
 }
@@ -55,22 +55,25 @@ pub(super) struct Plan {
     pub warnings: Vec<String>,
     /// For a journal: the stamp and the line of each step, in order.
     pub stamps: Vec<(Stamp, usize)>,
-    /// For a journal: the end of each reservation that it leaves open, by its line.
+    /// For a journal: the end of each reservation that it leaves open, by the line that creates the
+    /// reservation.
     pub expiries: HashMap<usize, SystemTime>,
-    /// For a journal: its posts, and the account of its first replayed request.
+    /// For a journal: its `POST` entries.
     pub posts: Vec<Post>,
+    /// For a journal: the account of its first request that is marked as a replay.
     pub first_replayed: Option<Account>,
     /// For a journal: the stamps of the entries that its steps reverse.
     pub reversed: Vec<Stamp>,
     pub has_references: bool,
-    /// Each step behind its length.
+    /// The encoded steps, each prefixed with its length.
     file: BufWriter<File>,
     encoded: Vec<u8>,
     written: u64,
-    /// The sorted lines of the steps that are not sent, and how many of these the bank has.
+    /// The sorted lines of the steps that are not sent.
     skipped: Vec<usize>,
+    /// The number of skipped steps that the bank already has.
     known: u64,
-    /// The first line that needs each account, or `None` if the plan opens it before.
+    /// The first line that needs each account, or `None` if the plan opens the account before that.
     accounts: HashMap<Account, Option<usize>>,
 }
 
@@ -122,14 +125,15 @@ impl Plan {
         self.file.write_all(&self.encoded)
     }
 
-    /// Ends the writing, and drops the steps of these lines.
+    /// Finishes writing the plan. The steps of the lines in `dropped` are never sent.
     pub(super) fn finish(mut self, dropped: Vec<usize>) -> io::Result<Plan> {
         self.skipped = dropped;
         self.skipped.sort_unstable();
-        self.file.flush().map(|()| self)
+        self.file.flush()?;
+        Ok(self)
     }
 
-    /// Counts the steps of these lines as done.
+    /// Marks the steps of `lines` as done, because the bank already has them.
     pub(super) fn skip_known(&mut self, mut lines: Vec<usize>) {
         lines.retain(|line| self.sends(*line));
         self.known += lines.len() as u64;
@@ -146,16 +150,18 @@ impl Plan {
         self.stamps[self.stamps.partition_point(|(_, line)| *line < step.line)].0
     }
 
+    /// The number of steps that are not sent because the bank already has them.
     pub(super) fn known(&self) -> u64 {
         self.known
     }
 
-    /// The number of steps, including the known ones.
+    /// The number of steps, including those that the bank already has.
     pub(super) fn total(&self) -> u64 {
         self.written - self.skipped.len() as u64 + self.known
     }
 
-    /// The accounts that the bank must have, each behind the first line that needs it.
+    /// Returns the accounts that the bank must have, as (first line that needs it, account), in
+    /// line order.
     pub(super) fn needed_accounts(&self) -> Vec<(usize, &Account)> {
         let mut needed: Vec<_> =
             self.accounts.iter().filter_map(|(account, line)| Some(((*line)?, account))).collect();
@@ -163,7 +169,8 @@ impl Plan {
         needed
     }
 
-    /// Starts a pass over the steps. Passes share their position, so one must end before the next.
+    /// Starts a pass over the steps. All passes share one file position, so a pass must end before
+    /// the next one starts.
     pub(super) fn steps(&self) -> io::Result<Steps<'_>> {
         let mut file = self.file.get_ref();
         file.rewind()?;
@@ -178,7 +185,7 @@ pub(super) struct Steps<'a> {
     input: BufReader<&'a File>,
     encoded: Vec<u8>,
     chunk: Vec<Step>,
-    /// The time from which the rest of an open reservation counts.
+    /// The time from which the remaining duration of an open reservation is measured.
     now: SystemTime,
 }
 
@@ -204,7 +211,7 @@ impl Steps<'_> {
         Ok(None)
     }
 
-    /// Returns the next steps, with about `size` transfers in all, or none at the end.
+    /// Returns the next steps, with about `size` transfers in total. The slice is empty at the end.
     pub(super) fn next_chunk(&mut self, size: usize, now: SystemTime) -> io::Result<&[Step]> {
         self.now = now;
         self.chunk.clear();

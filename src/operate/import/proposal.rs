@@ -1,5 +1,5 @@
-//! Guesses the flags for a CSV file of another program, from its header and its first rows. The
-//! guess only goes into an error message, so that the user decides what moves money.
+//! Guesses the flags for a CSV file from another program, from its header and its first rows. The
+//! guess only goes into an error message, so that it is the user who decides what moves money.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -13,8 +13,9 @@ use super::table::{Header, normalized, shell_word, top_rows};
 use super::unread::{Unread, is_fee_name, is_net_name};
 use crate::operate::csv::{Row, SEPARATORS, is_digits};
 
-/// Other names of a column, best first, in small letters and without blanks or punctuation. A `*`
-/// stands for any ending. A bare `id` is no key, because it often counts the rows of each file.
+/// Returns the other names of a column, separated by spaces and best first. They are in lower case,
+/// without white space or punctuation, and a `*` matches any ending. A bare `id` is not taken as a
+/// key, because it often just numbers the rows of each file.
 fn synonyms(column: Column) -> &'static str {
     match column {
         Column::Key => {
@@ -45,17 +46,19 @@ fn synonyms(column: Column) -> &'static str {
     }
 }
 
-/// In many statements, a column whose name begins like this has the account of the other party.
+/// The prefixes of column names that may mean either party's account. In many statements, such a
+/// column has the account of the other party.
 const EITHER_PARTY: [&str; 2] = ["accountn", "konto"];
 
-/// The columns that tell equal payments apart in a file without dates.
+/// The columns that distinguish equal payments in a file without dates.
 const TIMES: [&str; 4] = ["step", "time", "timestamp", "date"];
 
-/// Widely used currencies that do not have two decimals in ISO 4217.
+/// Widely used currencies that do not have two decimals in ISO 4217, with their number of decimals.
 const OTHER_DECIMALS: [(&str, u8); 2] =
     [("CLP ISK JPY KRW PYG UGX VND XAF XOF", 0), ("BHD IQD JOD KWD LYD OMR TND", 3)];
 
-/// The end of the error for a file, if further flags may help. They are its last line.
+/// Returns advice to append to the error for a file, if additional flags may help. The flags are
+/// its last line.
 pub(super) fn advice(source: &Source, layout: &Layout) -> Option<String> {
     let tables = SEPARATORS.map(|separator| (separator, top_rows(source, separator).unwrap_or_default()));
     let samples = tables.iter().flat_map(|(separator, rows)| {
@@ -80,12 +83,12 @@ pub(super) fn advice(source: &Source, layout: &Layout) -> Option<String> {
 
 /// The columns that probably say whose money moves, and how much.
 struct Shape {
-    /// Whether the file lacks columns that the present flags need.
+    /// Whether the file lacks columns that the current flags need.
     is_foreign: bool,
     is_one_sided: bool,
     accounts: &'static [Column],
     amounts: &'static [Column],
-    /// Whether the amounts are those of a card, which marks only the credits.
+    /// Whether the amounts are the charges of a card statement, which marks only the credits.
     has_charges: bool,
 }
 
@@ -95,7 +98,7 @@ struct Sample<'a> {
     header: Header,
     row: &'a Row,
     below: &'a [Row],
-    /// The cells of the row, spelled like [`synonyms`].
+    /// The cells of the row, normalized like the [`synonyms`].
     names: Vec<String>,
 }
 
@@ -117,7 +120,7 @@ impl<'a> Sample<'a> {
             && columns.iter().any(|column| self.find(*column).is_some())
     }
 
-    /// The cells of a column that are not empty.
+    /// The non-empty cells of the column at `index`.
     fn cells(&self, place: usize) -> impl Iterator<Item = &'a str> {
         let cells = self.below.iter().filter_map(move |row| row.cells.get(place));
         cells.map(|cell| cell.text.trim()).filter(|text| !text.is_empty())
@@ -127,7 +130,7 @@ impl<'a> Sample<'a> {
         columns.iter().filter_map(|column| self.find(*column)).flat_map(|place| self.cells(place)).collect()
     }
 
-    /// The place that a column has, or probably has.
+    /// Returns the index that `column` has, or probably has, in the file.
     fn find(&self, column: Column) -> Option<usize> {
         if self.layout.name_of(column).is_some() {
             return self.header.place(column);
@@ -157,7 +160,8 @@ impl<'a> Sample<'a> {
         self.header.unread().find(has_fees)
     }
 
-    /// The amounts after fees, which are what has moved.
+    /// Returns the index of the column of amounts after fees, which are the amounts that actually
+    /// moved.
     fn place_of_net(&self) -> Option<usize> {
         let is_net =
             |place: &usize| is_net_name(self.header.name(*place)) && self.fits(Column::Amount, *place);
@@ -174,7 +178,7 @@ impl<'a> Sample<'a> {
             (_, None) => false,
             (Column::Key, _) => cells.all(|text| seen.insert(text)),
             (Column::Date, Some(first)) => is_date(first),
-            // Cards are debit and credit, too.
+            // A column of card types also contains "debit" and "credit".
             (Column::Direction, _) => {
                 !self.names[place].contains("card") && cells.all(|text| sign_of_direction(text).is_some())
             }
@@ -247,8 +251,8 @@ impl<'a> Sample<'a> {
         flags
     }
 
-    /// The flags for the fees and states that the other flags leave unread, and a warning for each
-    /// column that may matter and is still not read.
+    /// Returns the flags for the columns of fees and states that the other flags ignore, and a
+    /// warning for each column that may matter and is still ignored.
     fn unread_columns(&self, shape: &Shape) -> (Vec<String>, Vec<String>) {
         let mut flags = Vec::new();
         if self.layout.lists_accounts || self.header.is_export() {
@@ -300,7 +304,7 @@ impl<'a> Sample<'a> {
         flag
     }
 
-    /// The places of the columns with this name.
+    /// Returns the indexes of the columns called `name`.
     fn places_of(&self, name: &str) -> Vec<usize> {
         (0..self.names.len()).filter(|place| self.names[*place] == name).collect()
     }
@@ -309,13 +313,14 @@ impl<'a> Sample<'a> {
         self.cells_of(&[Column::Amount]).into_iter().any(|text| sign_of(text) < 0)
     }
 
-    /// Whether neither signs nor two columns tell debits from credits.
+    /// Whether neither signs nor separate columns distinguish debits from credits.
     fn needs_direction(&self, shape: &Shape) -> bool {
         let columns = shape.amounts.iter().filter(|column| self.find(**column).is_some());
         shape.is_one_sided && columns.count() == 1 && !self.is_signed()
     }
 
-    /// The flags for the columns of accounts and amounts, and for those that go with them.
+    /// Returns the flags for the columns of accounts and amounts, and for the columns that go with
+    /// them.
     fn column_flags(&self, shape: &Shape) -> Vec<String> {
         let layout = self.layout;
         let is_one_sided = shape.is_one_sided;
@@ -324,8 +329,12 @@ impl<'a> Sample<'a> {
             columns.push(Column::Direction);
         }
         let needs_keys = !layout.lists_accounts && layout.key_columns.is_none();
-        columns.extend(needs_keys.then_some(Column::Key));
-        columns.extend([Column::Date, Column::Memo].into_iter().filter(|_| !layout.lists_accounts));
+        if needs_keys {
+            columns.push(Column::Key);
+        }
+        if !layout.lists_accounts {
+            columns.extend([Column::Date, Column::Memo]);
+        }
         columns.retain(|column| *column != Column::Account || layout.statement_of.is_none());
         let mut flags = Vec::new();
         for column in &columns {
@@ -352,6 +361,8 @@ impl<'a> Sample<'a> {
         flags
     }
 
+    /// Returns the `--column` flag that gives `column` its name in the file, if that flag is
+    /// needed.
     fn rename(&self, column: Column) -> Option<String> {
         let place = self.find(column)?;
         let name = &self.row.cells.get(place)?.text;
@@ -359,8 +370,10 @@ impl<'a> Sample<'a> {
             return Some(format!("--column {column}={}", shell_word(&self.header.label(place))));
         }
         let twins = self.places_of(&self.names[place]);
-        let number = twins.iter().position(|twin| *twin == place).filter(|_| twins.len() > 1);
-        let number = number.map_or(String::new(), |index| format!("#{}", index + 1));
+        let number = match twins.iter().position(|twin| *twin == place) {
+            Some(rank) if twins.len() > 1 => format!("#{}", rank + 1),
+            _ => String::new(),
+        };
         let is_needed = self.header.place(column) != Some(place) && normalized(name) != column.name();
         is_needed.then(|| format!("--column {column}={}{number}", shell_word(name)))
     }
@@ -374,7 +387,7 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// The flag for years of two digits, unless the order is in doubt.
+    /// Returns the flag that two-digit years need, unless the order of day and month is ambiguous.
     fn date_flag(&self) -> Option<&'static str> {
         let dates = self.cells_of(&[Column::Date]);
         if Dates::new(self.layout.date_order).parse(dates.first()?) != Err(DateError::ShortYear) {

@@ -1,4 +1,4 @@
-//! Reads the cells of one row: its accounts, amount, key and date.
+//! Parses the cells of one row: its accounts, amount, key and date.
 
 use std::fmt::Display;
 
@@ -16,7 +16,7 @@ use crate::ledger::{Account, Amount, Date, Invalid, Limit, NamedTransfer};
 use crate::operate::csv::{Row, is_digits, is_spreadsheet_value};
 use crate::runner::set_file::cell::excerpt;
 
-/// A file whose columns and spellings are known.
+/// A parser for the rows of a file whose columns and spellings have been determined.
 pub(super) struct Reading<'s> {
     pub source: &'s Source,
     pub layout: &'s Layout,
@@ -31,7 +31,7 @@ impl<'s> Reading<'s> {
         Ok(Reading { source, layout, header, survey })
     }
 
-    /// Notes for the user on how the file is read.
+    /// Returns notes for the user on how the file is read.
     pub(super) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         let others = joined(self.header.others().map(|(_, name)| excerpt(name)));
@@ -56,22 +56,23 @@ impl<'s> Reading<'s> {
         notes
     }
 
-    /// A warning for each unread column that may change what the rows mean.
+    /// Returns a warning for each ignored column that may change what the rows mean.
     pub(super) fn warnings(&self) -> Vec<String> {
         self.survey.unread.warnings(&self.header, self.layout, self.header.place(Column::Amount))
     }
 
-    /// The places of the unread columns that have amounts.
+    /// The indexes of the ignored columns that contain amounts.
     pub(super) fn unread_amounts(&self) -> &[usize] {
         &self.survey.unread_amounts
     }
 
-    /// The minor units in a cell that need not have any.
+    /// Parses a cell as minor units. Returns `None` if it is not an amount.
     pub(super) fn figure(&self, text: &str, unit: Unit) -> Option<i64> {
         self.survey.amounts.parse_signed(text, unit).ok()
     }
 
-    /// The running balance, if the row has one. It may end with a mark, as in `20.00 DR`.
+    /// Returns the running balance, if the row has one. It may end with a direction, as in `20.00
+    /// DR`.
     pub(super) fn balance(&self, row: &Row, unit: Unit) -> Result<Option<i64>, Mistake> {
         let text = self.text(row, Column::Balance).trim();
         if matches!(text, "" | "-") {
@@ -91,7 +92,7 @@ impl<'s> Reading<'s> {
         &self.header.cell(row, column).text
     }
 
-    /// A mistake in a cell. `what` continues a sentence about it.
+    /// Returns the mistake for a cell. `what` continues a sentence about the cell.
     pub(super) fn wrong(&self, row: &Row, column: Column, what: impl Display) -> Mistake {
         Mistake::at(row.line, format!("the {column} {} {what}", excerpt(self.text(row, column))))
     }
@@ -126,7 +127,8 @@ impl<'s> Reading<'s> {
             .map_err(|what| Mistake::at(row.line, format!("in the column {column}, {what}")))
     }
 
-    /// A key that differs from the one in an earlier import would move its money again.
+    /// Returns the row's idempotency key. It rejects a key that may have been altered, because a
+    /// key that differs from the one in an earlier import would move the money again.
     pub(super) fn key<'a>(&self, row: &'a Row) -> Result<&'a str, Mistake> {
         let key = self.required(row, Column::Key)?;
         let is_cut = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
@@ -141,11 +143,12 @@ impl<'s> Reading<'s> {
         Ok(key)
     }
 
-    /// The text of an amount or a limit.
+    /// Returns the text of an amount or a limit.
     fn number<'a>(&self, row: &'a Row, column: Column) -> Result<&'a str, Mistake> {
         let text = self.required(row, column)?;
         let next = self.header.place(column).and_then(|place| row.cells.get(place + 1));
-        // Where rows differ in length, their length does not show that a comma has split a number.
+        // If the rows differ in length, an extra cell does not reveal that a comma has split a
+        // number.
         if let Some(next) = next.filter(|next| may_continue(text, &next.text))
             && self.survey.is_ragged
             && self.header.separator == b','
@@ -185,7 +188,7 @@ impl<'s> Reading<'s> {
     }
 
     pub(super) fn date(&self, row: &Row) -> Result<Option<Date>, Mistake> {
-        // In a statement, the missing date may be all that tells a total from a payment.
+        // In a statement, the missing date may be all that distinguishes a total from a payment.
         let is_required = self.layout.is_one_sided() && self.header.has(Column::Date);
         if !is_required && self.text(row, Column::Date).trim().is_empty() {
             return Ok(None);
@@ -203,7 +206,7 @@ impl<'s> Reading<'s> {
         Ok(NamedTransfer { amount: self.amount(row, Column::Amount, &from)?, from, to })
     }
 
-    /// The account of a one-sided row.
+    /// The account to which a one-sided row belongs.
     pub(super) fn own_account(&self, row: &Row) -> Result<Account, Mistake> {
         match &self.layout.statement_of {
             Some(name) => account_in(name, self.currency(row)?.as_deref())
@@ -250,7 +253,8 @@ impl<'s> Reading<'s> {
             Some(_) => Ok((0, signed(column)?)),
             None => Err(self.wrong(row, Column::Direction, "is unknown; write debit or credit")),
         };
-        // A single column of debits or of credits gives its direction to the rows without a mark.
+        // A single column of debits or of credits determines the direction of the rows whose
+        // direction cell is empty.
         let has_mark = !self.text(row, Column::Direction).trim().is_empty();
         let (debit, credit) = match (self.header.has(Column::Debit), self.header.has(Column::Credit)) {
             (true, true) => (optional(Column::Debit)?, optional(Column::Credit)?),
@@ -272,7 +276,7 @@ impl<'s> Reading<'s> {
     }
 }
 
-/// Whether two cells may be the parts of one number before and behind a comma.
+/// Whether two adjacent cells may be the parts of one number before and after a comma.
 fn may_continue(start: &str, rest: &str) -> bool {
     match rest.split_once('.') {
         Some((thousands, _)) => is_digits(thousands) && thousands.len() == 3 && !start.contains('.'),
@@ -280,7 +284,7 @@ fn may_continue(start: &str, rest: &str) -> bool {
     }
 }
 
-/// Parses a name, and adds the currency if it has none.
+/// Parses an account name, and appends `currency` if the name has none.
 pub(super) fn account_in(name: &str, currency: Option<&str>) -> Result<Account, String> {
     let account: Result<Account, Invalid> = match currency {
         Some(currency) if !name.contains('/') || !Account::is_name(name.as_bytes()) => {

@@ -1,7 +1,8 @@
-//! Compares the transactions that the bank had already with their entries in its journal.
+//! Compares the duplicates, the transactions that the bank already had, with their entries in its
+//! journal.
 //!
-//! The bank takes a request with another date or memo for a repetition. In a file, that is more
-//! likely a new payment under an old key, which must not be dropped in silence.
+//! The bank treats a request that differs only in its date or memo as a retry. In a file, that is
+//! more likely a new payment under an old idempotency key, which must not be dropped silently.
 
 use super::mistake::{Mistake, Mistakes};
 use super::plan::{Plan, Step, stamp_in};
@@ -11,10 +12,11 @@ use crate::base::print::layout::count;
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::{Date, Entry, EntryKind, Selection, Stamp};
 
-/// The entries that one read asks for.
+/// The number of entries that one read requests.
 const PAGE: usize = 1000;
-/// Entries that lie far apart take a read each. To keep a large import fast, it gets so many reads,
-/// and one more for every [`REPETITIONS_PER_READ`].
+/// The number of reads that every import may make. Entries that are far apart take one read each,
+/// so to keep a large import fast, it gets only one more read for every [`DUPLICATES_PER_READ`]
+/// duplicates.
 const FREE_READS: usize = 1000;
 const REPETITIONS_PER_READ: usize = 200;
 
@@ -27,10 +29,10 @@ pub(super) struct Comparison {
     differences: Mistakes,
 }
 
-/// The fastest way of reading that has not failed yet.
+/// The fastest way of reading entries that has not failed yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
-    /// It needs all shards, and the right to all accounts.
+    /// Reading ranges of the journal, which needs all shards and the right to read all accounts.
     Journal,
     Keys,
     None,
@@ -48,7 +50,7 @@ impl Comparison {
         }
     }
 
-    /// Compares the payments among these steps that were repetitions.
+    /// Compares the payments among `steps` that the bank reported as duplicates.
     pub(super) fn add(&mut self, steps: &[Step], results: &[Result<Executed, Error>]) {
         let repeated = steps.iter().zip(results).filter_map(|(step, result)| match result {
             Ok(executed) if executed.is_repeated && step.request.kind.pays() => Some((executed.stamp, step)),
@@ -68,7 +70,8 @@ impl Comparison {
         }
     }
 
-    /// Reads the entry of the first of these steps, and of as many others as come with it.
+    /// Reads the entry of the first step in `wanted`, and of as many others as the same read
+    /// returns.
     fn read(&mut self, wanted: &[(Stamp, &Step)]) -> Vec<Entry> {
         let (first, Step { request, .. }) = wanted[0];
         let (last, _) = wanted[wanted.len() - 1];
@@ -99,7 +102,7 @@ impl Comparison {
             let shown = |date: Option<Date>| date.map_or("none".into(), |date| date.to_string());
             differences.push(format!("date ({}, here {})", shown(entry.date), shown(request.date)));
         }
-        // A `POST` without a memo shows that of its `HOLD`.
+        // A `POST` without a memo shows the memo of its `HOLD`.
         if entry.memo != request.memo && !(entry.kind == EntryKind::Post && request.memo.is_empty()) {
             differences.push(format!("memo ({:?}, here {:?})", entry.memo, request.memo));
         }
@@ -130,8 +133,9 @@ impl Comparison {
     }
 }
 
-/// The lines of an export that come from this very bank, or from the one whose backup it was
-/// restored from. Their changes of accounts may have no keys, and would take effect again.
+/// Returns the lines of an export that originate in the importing bank itself, or in the bank from
+/// whose backup it was restored. They must be skipped: their account changes may have no keys, and
+/// would take effect again.
 pub(super) fn own_lines(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandError> {
     let mut stamps = &plan.stamps[..];
     if stamps.is_empty() {
@@ -159,8 +163,9 @@ pub(super) fn own_lines(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandE
     Ok(lines)
 }
 
-/// The lines whose keys were made from stamps of this bank: by this import, or by an earlier one
-/// into the exported bank. The journal shows the former faster.
+/// Returns the lines whose keys were derived from stamps of this bank, either by this import or by
+/// an earlier import into the exported bank. If `may_read_journal`, the former are left out,
+/// because the journal finds them faster.
 fn lines_with_own_stamps(
     bank: &Bank,
     plan: &Plan,
@@ -174,7 +179,11 @@ fn lines_with_own_stamps(
         {
             match bank.statement(&step.request.account, Selection::ALL.from(stamp).to(stamp)) {
                 Err(Error::Declined { .. } | Error::Denied(_)) => {}
-                found => lines.extend(found.or_usage(UNREADABLE)?.first().map(|_| step.line)),
+                found => {
+                    if !found.or_usage(UNREADABLE)?.is_empty() {
+                        lines.push(step.line);
+                    }
+                }
             }
         }
     }

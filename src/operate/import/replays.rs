@@ -1,8 +1,10 @@
-//! Sends the requests of a journal with the mark of a replay, if the bank takes that (L9).
+//! Sends the requests of a journal marked as replays, if the bank accepts that. Limits, freezes and
+//! ended reservations do not stop a replay (L9).
 //!
 //! Without the mark they are still the same requests, so a later import can finish the work.
 //! Release 0.4.0 had no mark. It forced some payments instead, and gave a `POST` whose reservation
-//! had ended a key from its stamp. This module recognises both, so that nothing is paid twice.
+//! had ended a key derived from its stamp. This module recognises both cases, so that nothing is
+//! paid twice.
 
 use std::collections::HashSet;
 
@@ -30,15 +32,15 @@ pub(super) struct Post {
 pub(super) struct Replays<'a> {
     bank: &'a Bank,
     is_journal: bool,
-    /// Why the requests go without their mark, if they do.
+    /// The reason why the requests are sent without the replay mark, if they are.
     obstacle: Option<String>,
-    /// The payments that the bank has in another form.
+    /// The payments that the bank already has in another form.
     altered: Occurrences,
 }
 
 impl<'a> Replays<'a> {
-    /// Asks whether the bank takes replays, and takes the posts that it has as transfers out of the
-    /// plan.
+    /// Checks whether the bank accepts replays, and removes from the plan the posts that the bank
+    /// already has as transfers.
     pub(super) fn prepare(bank: &'a Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Replays<'a>, Error> {
         let is_journal = plan.contents == Contents::Journal;
         let mut replays = Replays { bank, is_journal, obstacle: None, altered: Occurrences::default() };
@@ -71,7 +73,7 @@ impl<'a> Replays<'a> {
                 }
                 Ok(_) => {}
                 Err(Error::Declined { .. }) => _ = unreadable.insert(account),
-                // A replay might pay a second time.
+                // Without that check, a replay might pay a second time.
                 Err(Error::Denied(_)) => {
                     self.obstacle.get_or_insert_with(|| format!("this user may not read {account}"));
                     unreadable.insert(account);
@@ -85,8 +87,9 @@ impl<'a> Replays<'a> {
         Ok(())
     }
 
-    /// Passes the requests to `call`, which may stop at a refusal. A request whose key is taken by
-    /// its own earlier copy counts as repeated.
+    /// Passes the requests to `call`, which may stop at a refusal. If a request is refused because
+    /// an earlier form of the same request has its key, it is treated as a duplicate, and the
+    /// remaining requests are sent again.
     pub(super) fn execute(
         &mut self,
         mut requests: Vec<Request>,
@@ -119,7 +122,7 @@ impl<'a> Replays<'a> {
         all
     }
 
-    /// The stamp of the entry under a request's key that has the effect of this request.
+    /// Returns the stamp of an entry that has the key of `request` and the same effect.
     fn find_copy(&mut self, request: &Request) -> Option<Stamp> {
         let key = request.key.as_deref()?;
         let lines = self.bank.lookup_key(&request.account, key).ok()?;
@@ -134,7 +137,8 @@ impl<'a> Replays<'a> {
 
     fn has_effect_of(&self, line: &Entry, request: &Request) -> bool {
         match request.kind {
-            // A line has only the transfers of its account.
+            // A statement line has only the transfers of its own account, so fetch the complete
+            // entry.
             Kind::Transfer | Kind::Post => {
                 line.kind.moves_money()
                     && self
@@ -144,7 +148,7 @@ impl<'a> Replays<'a> {
                         .flatten()
                         .is_some_and(|whole| whole.transfers == *request.transfers)
             }
-            // A block or a late `POST` has followed these.
+            // These two are refused if a block of their key or a late `POST` came after them.
             Kind::Hold { .. } => line.kind == EntryKind::Hold && line.transfers == *request.transfers,
             Kind::Void => matches!(line.kind, EntryKind::Void | EntryKind::Expire),
             // An export of release 0.4.0 has only the state after a freeze.
@@ -160,7 +164,8 @@ impl<'a> Replays<'a> {
     }
 }
 
-/// Says why the bank takes no replays. The question is a replay that has no effect.
+/// Returns the reason why the bank does not accept replays, or `None` if it does. It probes with a
+/// replay that has no effect.
 fn find_obstacle(bank: &Bank, account: &Account) -> Result<Option<String>, Error> {
     let unused_key = format!("{:032x}", bank.random());
     match bank.execute(Request::void(&unused_key, account).replayed()) {
@@ -173,7 +178,8 @@ fn find_obstacle(bank: &Bank, account: &Account) -> Result<Option<String>, Error
     }
 }
 
-/// Whether a request copies a part of a partial transaction, which only a replay can do.
+/// Whether a request recreates a part of a partially recovered transaction, which only a replay can
+/// do.
 fn needs_mark(request: &Request) -> bool {
     request.blocks_key()
         || request.is_replayed && request.key.as_ref().is_some_and(|key| is_partial_key(key.as_bytes()))

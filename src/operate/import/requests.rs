@@ -16,7 +16,8 @@ use crate::base::types::{Transfer, digits};
 use crate::ledger::{Amount, Invalid, Kind, NamedTransfer, Request, State};
 use crate::operate::csv::Row;
 
-/// Checks a whole file: every request for itself, and that no key stands for two of them.
+/// Checks a whole file and returns its plan. Each request must be valid, and no key may be used for
+/// two different requests.
 pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
     let reading = Reading::new(source, layout)?;
     let mut pass = Pass {
@@ -63,9 +64,10 @@ struct Transaction {
     step: Option<Step>,
     /// The line of each transfer.
     lines: Vec<usize>,
-    /// Whether all its rows have the number of their leg.
+    /// Whether all of the transaction's rows have a leg number.
     is_numbered: bool,
-    /// A row with a mistake may be a missing part, whose absence is no further mistake.
+    /// The line of the last row with a mistake. That row may belong to this transaction, so its
+    /// absence is not reported as a further mistake.
     last_mistake: Option<usize>,
 }
 
@@ -75,7 +77,7 @@ impl Transaction {
     }
 }
 
-/// The legs of one transaction that move no money, and are passed over.
+/// The legs of one transaction that are skipped, because they move no money or match `--skip-rows`.
 #[derive(Default)]
 struct SkippedLegs {
     account_and_key: [String; 2],
@@ -91,7 +93,7 @@ impl SkippedLegs {
         self.numbers.extend(digits::<usize>(leg_number(reading, row)));
     }
 
-    /// The number that the leg of a row has among those that remain.
+    /// Returns the number that `leg`, the leg of `row`, has among the legs that are not skipped.
     fn place(&self, reading: &Reading, row: &Row, leg: usize) -> usize {
         let is_same = self.account_and_key == account_and_key(reading, row);
         if is_same { leg - self.numbers.range(..leg).count() } else { leg }
@@ -106,16 +108,16 @@ fn leg_number<'a>(reading: &Reading, row: &'a Row) -> &'a str {
     reading.text(row, Column::Leg).trim_end_matches(".0")
 }
 
-/// The things that the user should know about a valid file.
+/// The notes and warnings for the user about a valid file.
 #[derive(Default)]
 struct Remarks {
-    /// How the first row was read, if flags have a say in that.
+    /// A note that shows how the first row was read, if flags affect that.
     example: Option<String>,
     copies: Occurrences,
     equal_rows: Occurrences,
     no_ops: Occurrences,
     skipped: Occurrences,
-    /// The numbers of the values of `--skip-rows` that some row has.
+    /// The indexes of the `--skip-rows` values that match at least one row.
     found_values: BTreeSet<usize>,
     suspects: Suspects,
     /// The accounts that are listed as frozen or closed.
@@ -142,12 +144,12 @@ impl Pass<'_> {
         Ok(self.plan.push(step)?)
     }
 
-    /// Leaves out a row that `--skip-rows` names.
+    /// Skips a row that matches `--skip-rows`.
     fn skip(&mut self, row: &Row) {
         self.remarks.skipped.add(|| format!("line {} is left out by --skip-rows", row.line));
         self.remarks.found_values.extend(self.reading.header.skips(row));
         self.skipped_legs.add(self.reading, row);
-        // A row with a balance of its own may have changed it.
+        // A skipped row that has a balance may have changed the balance.
         if !self.reading.text(row, Column::Balance).trim().is_empty() {
             self.balances.interrupt();
         }
@@ -168,7 +170,8 @@ impl Pass<'_> {
         self.push(&Step { line: row.line, request: Request::open(&account, limit) })
     }
 
-    /// Rows belong together only if they name the account of their key.
+    /// Adds a row of transfers. Rows form one transaction only if they have the same key, and name
+    /// that key's account in the column `account`.
     fn add_transfer(&mut self, row: &Row, header_line: usize) -> Result<(), Mistake> {
         let reading = self.reading;
         let Some(mut step) = self.single_transfer(row, header_line)? else { return Ok(()) };
@@ -186,7 +189,8 @@ impl Pass<'_> {
         self.add_leg(row, step)
     }
 
-    /// The transfer of one row, as if it were alone, or `None` if the row is passed over.
+    /// Returns the step for one row as if it were a transaction of its own, or `None` if the row is
+    /// skipped.
     fn single_transfer(&mut self, row: &Row, header_line: usize) -> Result<Option<Step>, Mistake> {
         let reading = self.reading;
         let layout = reading.layout;
@@ -226,7 +230,7 @@ impl Pass<'_> {
     }
 
     fn derive_key(&mut self, step: &mut Step, row: &Row, header_line: usize) -> Result<(), Mistake> {
-        let cell = |place: &usize| row.cells.get(*place).map_or("", |cell| cell.text.as_str());
+        let cell = |index: &usize| row.cells.get(*index).map_or("", |cell| cell.text.as_str());
         let (key, first) = self.derived_keys.derive(step, self.reading.header.key_places.iter().map(cell));
         step.request.key = Some(key);
         if first < header_line && !self.reading.layout.allows_equal_rows {
@@ -306,7 +310,8 @@ impl Pass<'_> {
         Ok(())
     }
 
-    /// Records a mistake of the transaction itself, so that the row behind it is still checked.
+    /// Checks the open transaction, and adds it to the plan. A mistake in it is recorded instead of
+    /// returned, so that the row after it is still checked.
     fn end_transaction(&mut self) -> Result<(), Mistake> {
         let Some(step) = self.transaction.step.take() else { return Ok(()) };
         let checked = match step.request.check() {
@@ -322,10 +327,17 @@ impl Pass<'_> {
             Err(invalid) => Err(Mistake::at(step.line, invalid)),
         };
         self.transaction.lines.clear();
-        self.mistakes.record(checked).map_or(Ok(()), |()| self.push(&step))
+        match checked {
+            Ok(()) => self.push(&step),
+            Err(mistake) => {
+                self.mistakes.add(mistake);
+                Ok(())
+            }
+        }
     }
 
-    /// Two equal legs without numbers may be meant, or may be one row that was pasted twice.
+    /// Checks for two equal legs without numbers, which may be intended, or may be one row that was
+    /// pasted twice.
     fn check_equal_legs(&mut self, transfers: &[NamedTransfer]) -> Result<(), Mistake> {
         if transfers.len() == 1 || self.transaction.is_numbered || self.reading.layout.allows_equal_rows {
             return Ok(());
@@ -338,7 +350,7 @@ impl Pass<'_> {
         else {
             return Ok(());
         };
-        // Exports hold whole transactions, so an overlap of two would repeat every leg.
+        // Exports contain complete transactions, so two overlapping exports would repeat every leg.
         if self.reading.header.is_export() && lines.values().any(|lines| lines.len() == 1) {
             self.remarks.equal_rows.add(|| pays_too(line, first));
             return Ok(());

@@ -1,7 +1,8 @@
-//! Lets the reversals of a journal name the stamps that their originals get in the importing bank.
+//! Rewrites the reversals of a journal so that they refer to the stamps that their originals get in
+//! the importing bank.
 //!
-//! A reversal whose original is in another file keeps the old stamp, which readers then leave out.
-//! Its key rules a second reversal out all the same (L8).
+//! A reversal whose original is in another file keeps the old stamp, which readers then omit. Its
+//! idempotency key still prevents a second reversal (L8).
 
 use std::collections::HashMap;
 
@@ -13,17 +14,18 @@ type Results = Vec<Result<Executed, Error>>;
 
 /// The steps that later steps reverse.
 pub(super) struct Originals {
-    /// The line of each, by its stamp in the file.
+    /// The line of each original, by its stamp in the file.
     lines: HashMap<Stamp, usize>,
-    /// The stamp of each in the bank, by its line. It is the old one until the step is executed.
+    /// The stamp of each original in the importing bank, by its line. It is the stamp from the file
+    /// until the step is executed.
     stamps: HashMap<usize, Stamp>,
 }
 
 impl Originals {
     pub(super) fn of(plan: &Plan) -> Originals {
-        let place = |stamp| plan.stamps.binary_search_by_key(stamp, |(stamp, _)| *stamp).ok();
+        let index_of = |stamp| plan.stamps.binary_search_by_key(stamp, |(stamp, _)| *stamp).ok();
         let lines: HashMap<_, _> =
-            plan.reversed.iter().filter_map(place).map(|place| plan.stamps[place]).collect();
+            plan.reversed.iter().filter_map(index_of).map(|index| plan.stamps[index]).collect();
         Originals { stamps: lines.iter().map(|(stamp, line)| (*line, *stamp)).collect(), lines }
     }
 
@@ -39,8 +41,8 @@ impl Originals {
         request
     }
 
-    /// Passes the steps to `call`, so that no reversal is in the same call as its original. It
-    /// stops after a call with an error that ends the import.
+    /// Passes the steps to `call` in batches, so that no reversal is in the same batch as its
+    /// original. Stops after a batch with an error for which `may_continue` is false.
     pub(super) fn execute(
         &mut self,
         mut steps: &[Step],

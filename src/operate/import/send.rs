@@ -13,16 +13,18 @@ use crate::client::window::Window;
 use crate::client::{Error, Executed};
 use crate::ledger::Cause;
 
-/// The transfers in a chunk at full speed.
+/// The number of transfers in a chunk at full speed.
 pub(super) const FULL_CHUNK: usize = 32_000;
-/// Chunks adapt to the rate, because the progress bar moves, and an interrupt is noticed, only
-/// between them.
+/// The size of the first chunk. Later sizes adapt to the bank's speed, because the progress bar
+/// moves, and an interrupt is noticed, only between chunks.
 const FIRST_CHUNK: usize = 4;
-/// The first chunk with `--keep-going`. A gateway of an earlier release takes a round for each row.
+/// The size of the first chunk with `--keep-going`. A gateway of an earlier release needs one round
+/// for each row.
 const FIRST_PIPELINED_CHUNK: usize = 500;
-/// An import is slow if it has run for this long, and is not half done.
+/// An import is considered slow if it has run for this long and is not half done.
 const SLOW_AFTER: Duration = Duration::from_secs(2);
-/// Up to so many requests, the import ends before a bar could be read.
+/// The number of requests up to which no progress bar is shown, because the import ends before it
+/// could be read.
 const FEW_REQUESTS: u64 = 100;
 const RUN_AGAIN: &str = "run the same command again, which does nothing twice";
 const TRIES_AGAIN: &str = "it tries every row that the bank lacks against the balances of that time, so first \
@@ -36,7 +38,7 @@ pub(super) struct Tally {
     pub new: u64,
     pub repeated: u64,
     pub refused: u64,
-    /// Those of the new and repeated ones that were booked out of their turn.
+    /// The number of new and repeated requests that were booked out of order.
     pub late: u64,
 }
 
@@ -64,8 +66,8 @@ impl fmt::Display for Tally {
     }
 }
 
-/// Passes the steps to `execute`, until an interrupt or an error. With `keeps_going`, a refusal is
-/// only listed. `now` reads the wall clock.
+/// Passes the steps to `execute` in chunks, until all are done, or an interrupt or an error occurs.
+/// With `keeps_going`, a refusal is only listed. `now` reads the wall clock.
 pub(super) fn send(
     now: impl Fn() -> SystemTime,
     plan: &Plan,
@@ -76,7 +78,8 @@ pub(super) fn send(
     let total = plan.contents.counted(plan.total());
     let template = "importing {wide_bar} {human_pos}/{human_len}, {per_sec:0}, {eta} left";
     let bar = bar(plan.total() > FEW_REQUESTS, plan.total(), template);
-    let stop = |line: usize, tally: Tally, behind: &str, (exit, cause, remedy): (Exit, String, &str)| {
+    let stop = |line: usize, tally: Tally, behind: &str, explanation: (Exit, String, &str)| {
+        let (exit, cause, remedy) = explanation;
         let state = format!("done before line {line}: {} of {total} ({tally})", tally.new + tally.repeated);
         let caveat = if keeps_going { format!("; {TRIES_AGAIN}") } else { String::new() };
         CommandError::new(
@@ -141,7 +144,8 @@ pub(super) fn send(
         let done = tally.new + tally.repeated + tally.refused;
         bar.set_position(done);
         window.adapt(window.size(), since(sent));
-        if since(began) > SLOW_AFTER && done < plan.total() / 2 && std::mem::take(&mut may_advise) {
+        if since(began) > SLOW_AFTER && done < plan.total() / 2 && may_advise {
+            may_advise = false;
             bar.suspend(|| print::note(
                 "note: this import waits between rows, so that it can stop at a refusal; --keep-going runs at full \
                  speed and lists the refused rows, and it is safe to interrupt the command and add that flag"
@@ -161,8 +165,8 @@ pub(super) fn send(
     Ok(tally)
 }
 
-/// Whether `--keep-going` goes on after this error. A journal stops at a missing right, because the
-/// next run would put an old limit over a newer one.
+/// Whether `--keep-going` continues after this error. The import of a journal stops at a missing
+/// right, because running it again would overwrite a newer limit with an old one.
 pub(super) fn may_pass(plan: &Plan, error: &Error) -> bool {
     match error {
         Error::Denied(_) => plan.contents != Contents::Journal,
@@ -170,7 +174,7 @@ pub(super) fn may_pass(plan: &Plan, error: &Error) -> bool {
     }
 }
 
-/// The exit code for an error, its cause, and the condition for another run.
+/// Returns (exit code, cause, condition for running the import again) for an error.
 pub(super) fn explain(error: &Error) -> (Exit, String, &'static str) {
     let cause = match error {
         Error::UnknownKey { refusal, .. } => {

@@ -1,7 +1,7 @@
 //! A private copy of the file in UTF-8.
 //!
 //! The copy can be read several times even if the file is a pipe, and nobody can change it between
-//! the check and the import. It has no name, so it disappears with the process.
+//! the check and the import. It is an anonymous file, so it disappears with the process.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
@@ -10,18 +10,20 @@ use std::path::Path;
 use super::mistake::Mistake;
 use crate::runner::set_file::text::{Utf16, not_text, utf16_of, windows_1252};
 
-/// The bytes that tell the format of a file.
+/// The number of leading bytes from which the format of a file is detected.
 const START_BYTES: u64 = 16;
-/// Western words have at most so many letters outside of ASCII in a row, and other scripts more.
+/// The maximum number of consecutive non-ASCII letters in a Western European word. Other scripts
+/// have more.
 const MAX_WESTERN_RUN: usize = 3;
-/// A longer run of bytes outside of ASCII fits into no row.
+/// The maximum number of consecutive non-ASCII bytes that are examined. More would not fit into a
+/// row.
 const MAX_RUN: usize = 1 << 20;
 pub(super) const BUFFER_BYTES: usize = 1 << 16;
 pub(super) const SAVE_AS_UTF8: &str = "save the file as CSV UTF-8";
 
 pub(super) struct Source {
     copy: File,
-    /// The first line that is not UTF-8, if the file was taken for Windows-1252.
+    /// The first line that is not UTF-8, if the file was therefore decoded as Windows-1252.
     pub guessed_at: Option<usize>,
 }
 
@@ -55,7 +57,8 @@ impl Source {
         Ok(Source { copy: written(text)?, guessed_at: Some(line) })
     }
 
-    /// Starts a pass over the text. Passes share their position, so one must end before the next.
+    /// Starts a pass over the text. All passes share one file position, so a pass must end before
+    /// the next one starts.
     pub(super) fn bytes(&self) -> io::Result<BufReader<&File>> {
         (&self.copy).rewind()?;
         Ok(BufReader::with_capacity(BUFFER_BYTES, &self.copy))
@@ -73,6 +76,7 @@ fn is_ascii(mut input: impl BufRead) -> io::Result<bool> {
     }
 }
 
+/// Writes `text` as UTF-8 to a new temporary file.
 fn written(text: impl Iterator<Item = Result<char, Mistake>>) -> Result<File, Mistake> {
     let mut copy = BufWriter::new(tempfile::tempfile()?);
     for c in text {
@@ -85,21 +89,30 @@ fn from_utf16(mut input: impl BufRead, unit: Utf16) -> Result<File, Mistake> {
     let mut failure = Ok(());
     let units = std::iter::from_fn(|| {
         let mut pair = [0; 2];
-        let read = input.fill_buf().map(<[u8]>::is_empty).and_then(|is_end| match is_end {
-            true => Ok(None),
-            false => input.read_exact(&mut pair).map(|()| Some(unit(pair))),
-        });
-        read.map_err(|e| failure = Err(e)).ok().flatten()
+        let read = match input.fill_buf() {
+            Ok([]) => return None,
+            Ok(_) => input.read_exact(&mut pair),
+            Err(e) => Err(e),
+        };
+        match read {
+            Ok(()) => Some(unit(pair)),
+            Err(e) => {
+                failure = Err(e);
+                None
+            }
+        }
     });
     let broken = || Mistake::File(format!("is damaged or incomplete UTF-16; {SAVE_AS_UTF8}"));
     let copy = written(char::decode_utf16(units).map(|c| c.map_err(|_| broken())))?;
     match failure {
         Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Err(broken()),
-        failure => Ok(failure.map(|()| copy)?),
+        Err(e) => Err(e.into()),
+        Ok(()) => Ok(copy),
     }
 }
 
-/// Returns the first line that is not UTF-8, provided that the whole file looks like Windows-1252.
+/// Returns the first line that is not UTF-8, if there is one. Fails if the file is not UTF-8 and
+/// does not consistently look like Windows-1252 either.
 fn first_legacy_line(input: impl BufRead) -> Result<Option<usize>, Mistake> {
     let mut line = 1;
     let mut previous = 0;

@@ -1,4 +1,4 @@
-//! The first pass over a CSV file, for the facts that only all rows together show.
+//! The first pass over a CSV file, which collects the facts that only all rows together reveal.
 
 use super::amount::{Amounts, sign_of};
 use super::date::Dates;
@@ -10,11 +10,12 @@ use super::unread::Unread;
 use crate::base::print::progress::counter;
 use crate::operate::csv::{EXACT_DIGITS, Row, is_digits};
 
-/// The words with which statements give an amount its direction.
+/// The words with which bank statements give an amount its direction.
 const DEBITS: [&str; 9] = ["debit", "dbit", "dr", "d", "withdrawal", "out", "soll", "s", "af"];
 const CREDITS: [&str; 9] = ["credit", "crdt", "cr", "c", "deposit", "in", "haben", "h", "bij"];
-/// These go on with the way of payment, as in `withdrawal in cash`. Other phrases may turn the
-/// direction round, as `credit card` and `deposit to savings` do.
+/// The prepositions that may follow a direction to introduce the payment method, as in `withdrawal
+/// in cash`. Other phrases are not accepted, because they may reverse the direction, as `credit
+/// card` and `deposit to savings` do.
 const PREPOSITIONS: [&str; 4] = ["in", "at", "by", "via"];
 
 #[derive(Default)]
@@ -28,24 +29,25 @@ pub(super) struct Survey {
     pub has_exact_long_key: bool,
     /// The line and text of the first number such as `25.0` that is read as minor units.
     pub round_number: Option<(usize, String)>,
-    /// Some banks write all debits with a minus sign, and others only their reversals.
+    /// Whether some debit has no minus sign. Some banks write all debits with a minus sign, and
+    /// others only the reversals of debits.
     pub has_positive_debit: bool,
     pub has_positive_fee: bool,
     pub has_negative_amount: bool,
     pub unread: Unread,
-    /// The places of the unread columns that have amounts.
+    /// The indexes of the ignored columns that contain amounts.
     pub unread_amounts: Vec<usize>,
 }
 
 impl Survey {
-    /// Leaves the mistakes of single rows to the next pass.
+    /// Surveys all rows of a file. Most mistakes of individual rows are left to the next pass.
     pub(super) fn of(source: &Source, header: &Header, layout: &Layout) -> Result<Survey, Mistake> {
         let mut survey = Survey {
             amounts: Amounts::new(layout.decimal_mark),
             dates: Dates::new(layout.date_order),
             ..Survey::default()
         };
-        // The bank's own files have no further columns that matter.
+        // The bank's own files have no extra columns that matter.
         if !layout.lists_accounts && !header.is_export() {
             survey.unread = Unread::new(header.unread());
         }
@@ -96,8 +98,8 @@ impl Survey {
     }
 }
 
-/// The mistake of a row whose only amount is positive, while an unread cell marks it with the other
-/// direction than the one in which it would be booked.
+/// Returns a mistake if the row's only amount is positive, and an ignored cell gives it the
+/// opposite direction to the one in which it would be booked.
 fn contradicting_mark(row: &Row, header: &Header, layout: &Layout) -> Option<Mistake> {
     if !layout.is_one_sided() || header.has(Column::Direction) || layout.name_of(Column::Direction).is_some()
     {
@@ -111,7 +113,10 @@ fn contradicting_mark(row: &Row, header: &Header, layout: &Layout) -> Option<Mis
     };
     let contradicts =
         |place: &usize| row.cells.get(*place).and_then(|cell| sign_of_direction(&cell.text)) == Some(-sign);
-    let place = header.unread().find(contradicts).filter(|_| sign_of(&header.cell(row, column).text) > 0)?;
+    let place = header.unread().find(contradicts)?;
+    if sign_of(&header.cell(row, column).text) <= 0 {
+        return None;
+    }
     let name = header.label(place);
     let what = format!(
         "the column {name:?} marks a {marked}, but the row would be booked as a {booked}; add --column direction={}, \
@@ -134,7 +139,8 @@ pub(super) fn sign_of_direction(text: &str) -> Option<i64> {
     if is_among(&DEBITS) { Some(-1) } else { is_among(&CREDITS).then_some(1) }
 }
 
-/// The digits of a number that a spreadsheet replaces with zeros.
+/// Returns the trailing digits of a numeric key that a spreadsheet would replace with zeros. The
+/// result is empty for any other key.
 pub(super) fn inexact_digits(key: &str) -> &str {
     key.get(EXACT_DIGITS..).filter(|_| is_digits(key)).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! Finds rows that are well-formed, but probably do not mean what they say: totals, and rows whose
-//! quotes have swallowed other rows. A clear case is a mistake, and any other gets a warning.
+//! Finds rows that are well-formed but probably not meant as written: totals, and rows whose quotes
+//! have swallowed other rows. A clear case is a mistake, and any other gets a warning.
 
 use super::layout::Column;
 use super::mistake::{Mistake, Occurrences};
@@ -25,14 +25,15 @@ const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
 #[derive(Default)]
 pub(super) struct Suspects {
-    /// The credits less the debits of all one-sided rows so far.
+    /// The credits minus the debits of all one-sided rows so far.
     sum: i128,
     totals: Occurrences,
     long_cells: Occurrences,
 }
 
 impl Suspects {
-    /// Looks for a cell with a line end and the separators of a whole row.
+    /// Looks for a quoted cell that has swallowed other rows: it contains a line ending, and as
+    /// many separators as a complete row.
     pub(super) fn check_quotes(&mut self, header: &Header, row: &Row) -> Result<(), Mistake> {
         let separator = char::from(header.separator);
         let mut texts =
@@ -40,7 +41,10 @@ impl Suspects {
         let long = texts.find(|text| {
             text.contains(LINE_ENDS) && text.split(separator).count() >= header.width().min(row.cells.len())
         });
-        let Some(text) = long.filter(|_| !header.is_export()) else { return Ok(()) };
+        let Some(text) = long else { return Ok(()) };
+        if header.is_export() {
+            return Ok(());
+        }
         let is_border = |c| c == separator || LINE_ENDS.contains(&c);
         if text.starts_with(is_border) && text.ends_with(is_border) {
             let what = "a quote that stands alone makes the next rows part of its cell; write the text instead of a ditto mark";
@@ -52,7 +56,8 @@ impl Suspects {
         Ok(())
     }
 
-    /// Looks for a total among one-sided rows. A merchant may have such a name, too.
+    /// Looks for a total among one-sided rows. Unclear cases only get a warning, because a merchant
+    /// may have such a name, too.
     pub(super) fn check_total(
         &mut self,
         reading: &Reading,

@@ -13,32 +13,34 @@ use crate::ledger::Account;
 use crate::operate::csv::{Cell, Row, RowError, Rows, SEPARATORS};
 use crate::runner::set_file::text::plain;
 
-/// The header is among so many rows at the top.
+/// The number of rows at the top of the file that are searched for the header.
 const HEADER_ROWS: usize = 100;
-/// It also begins within this many bytes, because the rows at the top are kept in memory.
+/// The number of bytes within which the header must begin, because the searched rows are kept in
+/// memory.
 const HEADER_BYTES: usize = 2 << 20;
-/// The header of exports up to release 0.3.0. Rows that were appended later also have `leg` and
-/// `ref`.
+/// The header of exports up to release 0.3.0. Rows that a later release has appended to such a file
+/// also have `leg` and `ref`.
 const OLD_EXPORT: [&str; 11] =
     ["stamp", "time", "type", "account", "key", "from", "to", "amount", "date", "memo", "user"];
 
-/// A row that may be the header.
+/// A row, interpreted as the header of a CSV file.
 pub(super) struct Header {
     pub separator: u8,
     line: usize,
-    /// The names of all columns, in small letters.
+    /// The names of all columns, in lower case.
     names: Vec<String>,
     /// The column names, spelled as in the file.
     spellings: Vec<String>,
-    /// The place of each [`Column`] that counts.
+    /// The index in the file of each [`Column`] that is read.
     places: [Option<usize>; Column::ALL.len()],
-    /// The places of the further columns from which keys are derived.
+    /// The indexes of the extra columns from which keys are derived.
     pub key_places: Vec<usize>,
-    /// For each value of `--skip-rows`: the places of its column, and its text in small letters.
+    /// For each value of `--skip-rows`: the indexes of the columns with its name, and its text in
+    /// lower case.
     skipped_values: Vec<(Vec<usize>, String)>,
 }
 
-/// The form in which the names of columns are compared.
+/// Returns the form in which column names are compared.
 pub(super) fn normalized(name: &str) -> String {
     plain(name).trim().to_lowercase()
 }
@@ -49,12 +51,12 @@ pub(super) fn shell_word(text: &str) -> String {
     if is_plain { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Whether a cell has this text, which is [`normalized`].
+/// Whether `cell` equals `text`, which must be [`normalized`] already.
 fn has_text(cell: &str, text: &str) -> bool {
     if cell.is_ascii() { cell.trim().eq_ignore_ascii_case(text) } else { normalized(cell) == text }
 }
 
-/// The rows among which the header is, if the file has this separator.
+/// Returns the rows at the top of the file that may be the header, assuming this `separator`.
 pub(super) fn top_rows(source: &Source, separator: u8) -> Result<Vec<Row>, RowError> {
     let mut rows = Rows::new(source.bytes()?, separator);
     let mut top = Vec::new();
@@ -76,7 +78,8 @@ impl Header {
         }
         let best = candidates.into_iter().min_by_key(|header| (header.missing(layout).len(), header.line));
         let Some(header) = best else {
-            // A first row beyond the limits hides all others.
+            // If the first row exceeds the size limits, no row is found, so report that error
+            // instead.
             Rows::new(source.bytes()?, SEPARATORS[0]).read()?;
             return Err(Mistake::File(format!(
                 "has no rows; begin it with a header that names {}",
@@ -109,39 +112,40 @@ impl Header {
                 Some(name) => header.named(name).pop(),
                 None if column == Column::Leg && header.names == OLD_EXPORT => Some(OLD_EXPORT.len()),
                 None if column == Column::Ref && header.names == OLD_EXPORT => Some(OLD_EXPORT.len() + 1),
-                // In the files of other programs, a column with this name often has the keys.
+                // In a file from another program, a column with this name often holds the keys.
                 None if column == Column::Ref && header.named(Column::Key.name()).is_empty() => None,
-                // Fees change amounts, and with them the keys that earlier imports have derived.
+                // Fees are read only with `--column`: they change the amounts, and thus the keys
+                // that earlier imports have derived.
                 None if column == Column::Fee => None,
                 None if column == Column::Balance => {
-                    header.place_of_balances().filter(|place| !renamed.contains(place))
+                    header.place_of_balances().filter(|index| !renamed.contains(index))
                 }
-                None => header.named(column.name()).pop().filter(|place| !renamed.contains(place)),
+                None => header.named(column.name()).pop().filter(|index| !renamed.contains(index)),
             };
         }
         header.key_places = layout.key_columns.iter().flatten().flat_map(|name| header.named(name)).collect();
         for skipped in &layout.skipped_rows {
-            let places = header.named(&skipped.name);
-            header.skipped_values.push((places, normalized(&skipped.value)));
+            let indexes = header.named(&skipped.name);
+            header.skipped_values.push((indexes, normalized(&skipped.value)));
         }
         header
     }
 
-    /// The column of running balances, if the names leave no doubt.
+    /// Returns the index of the column of running balances, if exactly one column has such a name.
     pub(super) fn place_of_balances(&self) -> Option<usize> {
-        let mut places = self.named(Column::Balance.name());
-        if places.is_empty() {
-            places.extend((0..self.width()).filter(|place| is_balance_name(&self.names[*place])));
+        let mut indexes = self.named(Column::Balance.name());
+        if indexes.is_empty() {
+            indexes.extend((0..self.width()).filter(|index| is_balance_name(&self.names[*index])));
         }
-        if let [only] = places[..] { Some(only) } else { None }
+        if let [only] = indexes[..] { Some(only) } else { None }
     }
 
-    /// The places of the columns with a name. `name#2` is the second of them, and `#2` is the
-    /// second of all columns.
+    /// Returns the indexes of the columns called `name`. `name#2` means the second column with that
+    /// name, and `#2` the second column of the file.
     fn named(&self, name: &str) -> Vec<usize> {
         let name = normalized(name);
-        let places: Vec<usize> =
-            (0..self.width()).filter(|place| !name.is_empty() && self.names[*place] == name).collect();
+        let indexes: Vec<usize> =
+            (0..self.width()).filter(|index| !name.is_empty() && self.names[*index] == name).collect();
         let numbered = || {
             let (name, number) = name.rsplit_once('#')?;
             let index = number.parse::<usize>().ok()?.checked_sub(1)?;
@@ -150,10 +154,10 @@ impl Header {
             }
             self.named(name).get(index).copied()
         };
-        if places.is_empty() { numbered().into_iter().collect() } else { places }
+        if indexes.is_empty() { numbered().into_iter().collect() } else { indexes }
     }
 
-    /// The names that the layout needs and the row lacks.
+    /// Returns the column names that the layout needs and this header lacks.
     pub(super) fn missing<'a>(&self, layout: &'a Layout) -> Vec<&'a str> {
         let is_present = |column| self.has(column) || column == Column::Amount && self.has_debit_or_credit();
         let is_renamed = |column| layout.name_of(column).is_some_and(|name| !name.is_empty());
@@ -206,7 +210,8 @@ impl Header {
         Err(Mistake::at(self.line, what))
     }
 
-    /// Sorting a sheet may move its header down, and the rows above must not pass for a title.
+    /// Checks that no data row is above the header, where it would be skipped as a title. Sorting a
+    /// sheet may move its header down.
     fn check_titles(&self, source: &Source, layout: &Layout) -> Result<(), Mistake> {
         let rows = top_rows(source, self.separator)?;
         let Some(row) = rows.iter().find(|row| row.line < self.line && self.looks_like_data(row, layout))
@@ -253,32 +258,32 @@ impl Header {
         self.names.len()
     }
 
-    /// The width without the nameless columns at the end, which a stray separator makes.
+    /// The width without trailing nameless columns, which a stray separator creates.
     pub(super) fn named_width(&self) -> usize {
         self.names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1)
     }
 
-    /// The name of a column, in small letters.
-    pub(super) fn name(&self, place: usize) -> &str {
-        self.names.get(place).map_or("", String::as_str)
+    /// The name of the column at `index`, in lower case.
+    pub(super) fn name(&self, index: usize) -> &str {
+        self.names.get(index).map_or("", String::as_str)
     }
 
-    /// The name by which flags find a column.
-    pub(super) fn label(&self, place: usize) -> String {
-        let twins = self.named(self.name(place));
-        match twins.iter().position(|twin| *twin == place) {
-            None => format!("#{}", place + 1),
-            Some(_) if twins.len() == 1 => self.spellings[place].clone(),
-            Some(index) => format!("{}#{}", self.spellings[place], index + 1),
+    /// Returns the name by which flags can refer to the column at `index`.
+    pub(super) fn label(&self, index: usize) -> String {
+        let twins = self.named(self.name(index));
+        match twins.iter().position(|twin| *twin == index) {
+            None => format!("#{}", index + 1),
+            Some(_) if twins.len() == 1 => self.spellings[index].clone(),
+            Some(rank) => format!("{}#{}", self.spellings[index], rank + 1),
         }
     }
 
-    /// The numbers of the values of `--skip-rows` that leave this row out.
+    /// Returns the indexes of the `--skip-rows` values that match `row`.
     pub(super) fn skips<'a>(&'a self, row: &'a Row) -> impl Iterator<Item = usize> {
-        let text = |place: &usize| row.cells.get(*place).map_or("", |cell| cell.text.as_str());
+        let text = |index: &usize| row.cells.get(*index).map_or("", |cell| cell.text.as_str());
         (0..self.skipped_values.len()).filter(move |number| {
-            let (places, value) = &self.skipped_values[*number];
-            places.iter().any(|place| has_text(text(place), value))
+            let (indexes, value) = &self.skipped_values[*number];
+            indexes.iter().any(|index| has_text(text(index), value))
         })
     }
 
@@ -286,29 +291,31 @@ impl Header {
         self.skips(row).next().is_some()
     }
 
-    /// The places of the columns that have no part in a transfer, with or without a name.
+    /// Returns the indexes of the columns, with or without a name, that are not read as any
+    /// [`Column`].
     pub(super) fn unread(&self) -> impl Iterator<Item = usize> {
-        (0..self.width()).filter(|place| !self.places.contains(&Some(*place)))
+        (0..self.width()).filter(|index| !self.places.contains(&Some(*index)))
     }
 
-    /// The cell of a row in a column. It is empty if the file or the row has no such column.
+    /// Returns the cell of `row` in `column`. It is empty if the file or the row has no such
+    /// column.
     pub(super) fn cell<'a>(&self, row: &'a Row, column: Column) -> &'a Cell {
         static EMPTY: Cell = Cell { text: String::new(), is_marked: false };
-        self.place(column).and_then(|place| row.cells.get(place)).unwrap_or(&EMPTY)
+        self.place(column).and_then(|index| row.cells.get(index)).unwrap_or(&EMPTY)
     }
 
-    /// The places and names of the columns that do not count.
+    /// Returns the indexes and names of the columns that have a name and are not used at all.
     pub(super) fn others(&self) -> impl Iterator<Item = (usize, &str)> {
-        let is_used = |place| {
-            self.places.contains(&Some(place))
-                || self.key_places.contains(&place)
-                || self.skipped_values.iter().any(|(places, _)| places.contains(&place))
+        let is_used = |index| {
+            self.places.contains(&Some(index))
+                || self.key_places.contains(&index)
+                || self.skipped_values.iter().any(|(indexes, _)| indexes.contains(&index))
         };
         self.names
             .iter()
             .map(String::as_str)
             .enumerate()
-            .filter(move |(place, name)| !name.is_empty() && !is_used(*place))
+            .filter(move |(index, name)| !name.is_empty() && !is_used(*index))
     }
 
     /// Starts a pass over the rows of data.
@@ -335,12 +342,13 @@ fn check_widths(source: &Source) -> Result<(), RowError> {
     Ok(())
 }
 
-/// The next well-formed row at the top of the file. A title may have quotes in any place.
+/// Returns the next well-formed row at the top of the file. Malformed rows are skipped, because a
+/// title may have quotes anywhere.
 fn next_title(rows: &mut Rows<BufReader<&File>>) -> Result<Option<Row>, RowError> {
     while rows.bytes_read() < HEADER_BYTES {
         match rows.read() {
             Err(RowError::BehindQuote(_) | RowError::OpenQuote(_) | RowError::TooWide(_)) => {}
-            // With a wrong separator, a closing quote may open a cell that has no end.
+            // With a wrong separator, a closing quote may open a cell that never ends.
             Err(RowError::TooLong(_)) => break,
             read => return read,
         }
@@ -352,18 +360,19 @@ fn next_title(rows: &mut Rows<BufReader<&File>>) -> Result<Option<Row>, RowError
 pub(super) struct Body<'a> {
     header: &'a Header,
     rows: Rows<BufReader<&'a File>>,
-    /// The line of the latest header. Files that were joined have several.
+    /// The line of the most recent header. Concatenated files have several.
     pub header_line: usize,
-    /// The cells of a whole row. Nameless columns at the end count once a row has had them.
+    /// The number of cells in a complete row. It includes trailing nameless columns once a row has
+    /// had them.
     full_width: usize,
 }
 
 impl Body<'_> {
-    /// Reads the next row of data, or returns `false` at the end. The pass can go on after a
-    /// [`Mistake::Line`].
+    /// Reads the next row of data, or returns `false` at the end. The pass can continue after an
+    /// [`ImportMistake::Line`].
     pub(super) fn read(&mut self, row: &mut Row) -> Result<bool, Mistake> {
         let width = self.header.width();
-        let max_width = self.header.places.iter().flatten().fold(width, |width, place| width.max(place + 1));
+        let max_width = self.header.places.iter().flatten().fold(width, |width, index| width.max(index + 1));
         while self.rows.read_into(row)? {
             if self.is_header(row) {
                 self.header_line = row.line;
@@ -396,7 +405,7 @@ impl Body<'_> {
     }
 }
 
-/// Whether a row is empty, or ends a block of code.
+/// Whether a row is empty, or is the closing fence of a Markdown code block.
 fn is_filler(row: &Row) -> bool {
     row.cells.iter().all(|cell| cell.text.trim().is_empty())
         || matches!(&row.cells[..], [only] if only.text == "```")

@@ -1,5 +1,5 @@
-//! Finds the columns that are not read, but may change what a row means: those with amounts, with
-//! marks of debits and credits, or with the states of payments.
+//! Finds the columns that the import ignores, but that may change what a row means: columns with
+//! amounts, with debit or credit indicators, or with the states of payments.
 
 use super::amount::{currency_of_symbol, sign_of};
 use super::balances::is_balance_name;
@@ -43,7 +43,7 @@ fn has_word(name: &str, words: &[&str]) -> bool {
     name.split(|c: char| !c.is_alphanumeric()).any(|word| words.contains(&word))
 }
 
-/// Whether this name, in small letters, is that of amounts after fees.
+/// Whether the lower-case `name` is that of a column of amounts after fees.
 pub(super) fn is_net_name(name: &str) -> bool {
     has_word(name, &NETS)
 }
@@ -52,7 +52,7 @@ pub(super) fn is_fee_name(name: &str) -> bool {
     has_word(name, &FEES)
 }
 
-/// A cell, and its line.
+/// An example cell, as (line, text).
 type Example = (usize, String);
 
 /// A summary of the non-empty cells of one column.
@@ -60,9 +60,10 @@ type Example = (usize, String);
 struct Seen {
     place: usize,
     first: Option<Example>,
-    /// The first cell that differs from that one.
+    /// The first cell that differs from `first`.
     second: Option<Example>,
     has_non_number: bool,
+    /// Whether some cell is not a word for a debit or a credit.
     has_non_mark: bool,
     has_decimals: bool,
     non_zero: Option<Example>,
@@ -95,7 +96,8 @@ impl Seen {
         }
     }
 
-    /// An amount of the column, if it has amounts. Whole numbers are ids unless the name says more.
+    /// Returns an example amount, if the column holds amounts. Integers are taken for ids, unless
+    /// the column's `name` suggests money.
     fn amount(&self, name: &str) -> Option<&Example> {
         let is_money = [&NETS[..], &FEES, &GROSSES, &OTHER_MONEY].iter().any(|words| has_word(name, words))
             || is_balance_name(name);
@@ -103,7 +105,8 @@ impl Seen {
     }
 }
 
-/// Whether a cell is a number, perhaps with a sign and a currency, or the dash for none.
+/// Whether a cell is a number, optionally with a sign and a currency, or a dash that stands for no
+/// amount.
 fn is_number(text: &str) -> bool {
     let text = plain(text);
     let bare = text.trim_matches(|c: char| c.is_ascii_uppercase());
@@ -121,7 +124,7 @@ fn has_decimals(text: &str) -> bool {
     number.rsplit_once(['.', ',']).is_some_and(|(_, decimals)| matches!(decimals.len(), 1 | 2))
 }
 
-/// The unread columns of a file.
+/// The summaries of the columns that the import ignores.
 #[derive(Default)]
 pub(super) struct Unread {
     columns: Vec<Seen>,
@@ -141,14 +144,14 @@ impl Unread {
         }
     }
 
-    /// The places of the columns with amounts.
+    /// Returns the indexes of the columns that hold amounts.
     pub(super) fn amounts(&self, header: &Header) -> Vec<usize> {
         let has_amounts = |seen: &&Seen| seen.amount(header.name(seen.place)).is_some();
         self.columns.iter().filter(has_amounts).map(|seen| seen.place).collect()
     }
 
-    /// The flags that leave out the rows whose state says that they have moved no money, each with
-    /// the place of its column.
+    /// Returns the flags that skip the rows whose state says that they have moved no money, each
+    /// with the index of its column.
     pub(super) fn skip_flags(&self, header: &Header) -> Vec<(usize, String)> {
         let mut flags = Vec::new();
         for seen in &self.columns {
@@ -157,7 +160,8 @@ impl Unread {
         flags
     }
 
-    /// A warning for each column that may matter. `amount` is the place of the read amounts.
+    /// Returns a warning for each column that may matter. `amount` is the index of the column from
+    /// which amounts are read.
     pub(super) fn warnings(&self, header: &Header, layout: &Layout, amount: Option<usize>) -> Vec<String> {
         let reads_net = amount.is_some_and(|place| is_net_name(header.name(place)));
         let is_dismissed = |column| layout.name_of(column) == Some("");
@@ -182,7 +186,9 @@ impl Unread {
                 if !is_explained {
                     warn("amounts", example, &remedy_for_amounts(name, &label, layout));
                 }
-            } else if let Some(example) = seen.first.as_ref().filter(|_| !seen.has_non_mark) {
+            } else if let Some(example) = &seen.first
+                && !seen.has_non_mark
+            {
                 if !is_dismissed(Column::Direction) {
                     warn(
                         "marks of debits or credits",
@@ -190,8 +196,8 @@ impl Unread {
                         "check the direction of such rows with --dry-run",
                     );
                 }
-            } else if let Some(example) =
-                seen.second.as_ref().filter(|_| has_word(name, &["status", "state"]))
+            } else if let Some(example) = &seen.second
+                && has_word(name, &["status", "state"])
             {
                 let flag = format!("--skip-rows {}=VALUE", shell_word(&label));
                 warn("several states,", example, &format!("all rows are booked, and {flag} leaves some out"));

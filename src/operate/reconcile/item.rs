@@ -5,38 +5,41 @@ use std::fmt;
 use crate::base::types::{AccountId, ShardId, Slot, Transfer, TxnId};
 use crate::ledger::{Request, Stamp};
 
-/// The key of the transaction that settles a partial one is this text and the stamp (R4).
+/// The prefix of the key of a transaction that settles a partially recovered one. The stamp of the
+/// partial transaction follows it (R4).
 pub(crate) const SETTLES: &str = "settles:";
 
-/// A change that makes the shards fit together. A shard is the one that lacks the transaction.
+/// A line of a recovery's report: a change that makes the shards consistent, or a warning. Unless a
+/// variant says otherwise, its `ShardId` is the shard that lacks the transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Item {
     Completed(ShardId, String),
     Undone {
         shard: ShardId,
         what: String,
-        /// Whether it has spent a reservation, which does not come back.
+        /// Whether the transaction spent a reservation, which is not restored.
         needs_hold: bool,
     },
-    /// The side was missing before the last restore or recovery, and stays so.
+    /// The shard's side was already missing before the last restore or recovery, and stays missing.
     Unmatched(ShardId, String),
-    /// All other participants hold a YES, so its client may have heard *committed*.
+    /// The transaction aborts, but all other participants voted YES, so its client may have
+    /// received *committed*.
     Aborted(ShardId, String),
-    /// Only these transfers of a transaction are left.
+    /// Only the transfers in this request are left of the transaction.
     Partial(Stamp, Box<Request>),
     /// A `POST` without a reference of its own has lost its `HOLD`.
     WithoutReference(String),
     Opened(String),
     Overdrawn(String, i128),
     Owes(AccountId, i128),
-    /// An account takes this part of the difference in the sum of all numbered accounts.
+    /// The account absorbs this part of the difference in the sum of all numbered accounts.
     Absorbs(AccountId, i128),
-    /// The log of a shard is without gaps only from this slot on.
+    /// The log of this shard has no gaps only from this slot on.
     Unchecked(ShardId, Slot),
 }
 
 impl Item {
-    /// The shard that has certainly lost this transaction.
+    /// The shard that has certainly lost the item's transaction, if any.
     pub(super) fn lacking_shard(&self) -> Option<ShardId> {
         match self {
             Item::Completed(shard, _) | Item::Undone { shard, .. } => Some(*shard),
@@ -45,12 +48,12 @@ impl Item {
     }
 }
 
-/// Names a transaction of numbered accounts.
+/// Describes a transaction of numbered accounts.
 pub(super) fn describe(id: TxnId, transfers: &[Transfer]) -> String {
     format!("{id} {}", transfers.iter().map(Transfer::to_string).collect::<Vec<_>>().join(", "))
 }
 
-/// Tells an operator how to settle a partial transaction.
+/// Returns the advice for an operator on how to settle a partial transaction.
 pub(crate) fn settling_advice(stamp: Stamp) -> String {
     format!(
         "make the missing transfers, or reverse the others, with one TRANSACT that has KEY {SETTLES}{stamp} and FORCE"

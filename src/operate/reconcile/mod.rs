@@ -1,9 +1,11 @@
-//! Makes the shards of a stopped bank fit together after some have lost decided slots.
+//! Makes the shards of a stopped bank consistent with each other after some of them have lost
+//! decided slots.
 //!
-//! `bank recover` and the simulator show a [`Reconciliation`] the last state, the journal and the
+//! `bank recover` and the simulator feed a [`Reconciliation`] the last state, the journal and the
 //! log of each shard. `named` and `numbered` find the transactions that only some participants
-//! have, and complete or undo them (R2 to R4). The result begins like a restored bank (R1).
-//! Before all that, `relatives` gives both sides of each split their cut (G10).
+//! have, and complete or undo them (R2 to R4). The result starts like a restored bank (R1). Before
+//! all that, `relatives` makes sure that both the parent and the child of each split have its
+//! *cut*, the event that moves the buckets (G10).
 
 mod item;
 mod named;
@@ -25,26 +27,28 @@ use crate::ledger::{Account, Stamp};
 pub(crate) use item::{Item, SETTLES, settling_advice};
 pub(crate) use relatives::{Extension, Journals, extend, extend_in_memory};
 
-/// The last state of a shard that is left.
+/// The last surviving state of a shard.
 pub(crate) struct Survivor {
-    /// Its last slots may be votes for values that were never decided.
+    /// The state. Its last slots may be votes for values that were never decided.
     pub bank: Bank,
-    /// Whether it has every decided slot, as far as anybody knows.
+    /// Whether the state has every decided slot, as far as is known.
     pub is_whole: bool,
 }
 
-/// The shards of a new bank, in order.
+/// The result of a reconciliation: the shards of the new bank, in order.
 pub(crate) struct Reconciled {
     pub banks: Vec<Bank>,
-    /// The events that follow each journal.
+    /// The events to append to each journal.
     pub events: Vec<Vec<u8>>,
     pub are_whole: Vec<bool>,
     pub items: Vec<Item>,
-    /// The units that the numbered accounts have too many (B2).
+    /// The amount by which the sum of the numbered accounts is too high (B2). It is negative if
+    /// money is missing.
     pub surplus: i128,
 }
 
-/// Why the shards cannot be made to fit. Another attempt without the last votes may succeed.
+/// The reason why the shards cannot be made consistent. Another attempt without the last votes may
+/// succeed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Irreconcilable {
     #[error("the accounts in {0} add up to {1} instead of 0, so these sources contradict each other")]
@@ -55,8 +59,8 @@ pub(crate) enum Irreconcilable {
     Diverged(ShardId, Stamp),
     #[error("{0} would have a balance beyond 64 bits without its lost transactions")]
     Overflow(Account),
-    /// The shard's journal is not the beginning of the donor's, or its time is beyond this one of
-    /// the next event.
+    /// The shard's journal is not a prefix of the donor's, or the shard's time is already later
+    /// than `time`, the time of the donor's next event.
     #[error("{shard} has run on without a split that the journal of {donor} has")]
     Forked { shard: ShardId, donor: ShardId, time: u64 },
     #[error("the journal of {donor} continues that of {shard}, but does not fit its accounts")]
@@ -83,7 +87,7 @@ pub(crate) struct Reconciliation {
 }
 
 impl Reconciliation {
-    /// Takes the shards in order, after [`extend`].
+    /// Starts a reconciliation. `survivors` are the shards in order, after [`extend`].
     pub(crate) fn new(topology: Topology, survivors: Vec<Survivor>) -> Reconciliation {
         let (banks, are_whole): (Vec<_>, _) =
             survivors.into_iter().map(|shard| (shard.bank, shard.is_whole)).unzip();
@@ -97,8 +101,9 @@ impl Reconciliation {
         }
     }
 
-    /// Looks at a part of a shard's journal, and returns the shard's time at its end. A side stays
-    /// in memory until the others are seen, so the journal that is furthest behind should be next.
+    /// Adds consecutive events of a shard's journal, and returns the shard's time after them. One
+    /// side of a transaction stays in memory until the other sides are seen, so the caller should
+    /// continue with the journal whose time is earliest.
     pub(crate) fn add_events(&mut self, shard: ShardId, events: &[u8]) -> u64 {
         let mut time = 0;
         for event in Event::all(events) {
@@ -108,7 +113,7 @@ impl Reconciliation {
         time
     }
 
-    /// Looks at consecutive slots of a shard's log, and at the transactions that commit in them.
+    /// Adds consecutive slots of a shard's log, and the transactions that commit in them.
     pub(crate) fn add_slots(&mut self, shard: ShardId, values: &[Value], committed: &[WithName]) {
         self.numbered.add(&self.banks, shard, values, committed);
     }
@@ -118,8 +123,8 @@ impl Reconciliation {
         self.numbered.has_commits || self.banks.iter().any(|bank| numbered::are_used(&self.topology, bank))
     }
 
-    /// Makes the new bank at `seconds` since 1970. The accounts of `difference_to` take a surplus
-    /// in turn.
+    /// Creates the new bank at the Unix time `seconds`. The accounts in `difference_to` absorb any
+    /// difference in the sum of the numbered accounts, one after the other.
     pub(crate) fn finish(
         self,
         seconds: u64,
@@ -130,7 +135,8 @@ impl Reconciliation {
         let mut items = Vec::new();
         let changes = numbered.judge(&banks, &mut items);
         let repairs = named.judge(&banks, &mut items)?;
-        // Old copies pass for whole ones if no witness remembers more.
+        // A stale copy looks complete if no witness remembers more, so correct that for each shard
+        // that has turned out to lack a transaction.
         for shard in repairs.lacking_shards().chain(items.iter().filter_map(Item::lacking_shard)) {
             are_whole[shard.index()] = false;
         }
@@ -152,7 +158,9 @@ impl Reconciliation {
             let mut surplus = shards.banks().iter().map(|bank| bank.total() as i128).sum::<i128>() - opened;
             for account in difference_to {
                 let change = shards.change_balance(*account, -surplus);
-                items.extend((change != 0).then_some(Item::Absorbs(*account, change)));
+                if change != 0 {
+                    items.push(Item::Absorbs(*account, change));
+                }
                 surplus += change;
             }
             Ok(surplus)
@@ -173,7 +181,8 @@ fn check_currencies(banks: &[Bank]) -> Result<(), Irreconcilable> {
     wrong.map_or(Ok(()), |(currency, sum)| Err(Irreconcilable::Imbalance(currency.into(), sum)))
 }
 
-/// The transactions in doubt that abort only because shards that are not whole have no vote.
+/// Returns the transactions in doubt that abort only because the votes of incomplete shards are
+/// missing.
 fn doubts(are_whole: &[bool], banks: &[Bank]) -> Vec<Item> {
     let mut items = Vec::new();
     let mut seen = BTreeSet::new();
@@ -188,7 +197,9 @@ fn doubts(are_whole: &[bool], banks: &[Bank]) -> Vec<Item> {
             are_whole.get(shard.index()) == Some(&false)
                 && matches!(status(shard), None | Some(Status::Expired))
         };
-        if let Some(first) = silent.first().filter(|_| silent.iter().all(may_have_lost)) {
+        if let Some(first) = silent.first()
+            && silent.iter().all(may_have_lost)
+        {
             let text = lock.ledger().map_or_else(
                 || item::describe(id, lock.transfers()),
                 |lock| lock.entry().to_request().to_string(),

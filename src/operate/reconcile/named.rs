@@ -1,8 +1,10 @@
-//! Finds the sides of transactions of named accounts that a shard lacks, and adds them (R2).
+//! Finds the transactions of named accounts of which a shard lacks its *side*, the event in its own
+//! journal, and adds the missing sides (R2).
 //!
-//! The sides are matched across the whole journals. A shard's time proves nothing, because old
+//! The sides are matched across the entire journals. A shard's time proves nothing, because stale
 //! directories that have run again are settled beyond the transactions that they lack. Below level
-//! 6, a journal has only the transfers that concern its shard, so some may be lost for good (R4).
+//! 6, a journal has only the transfers that concern its shard, so some transfers may be lost
+//! permanently (R4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +16,11 @@ use crate::base::config::BucketMap;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, Stamp, bucket_of, is_world};
 
-/// Lost accounts are opened this long before the first lost transaction.
+/// The time by which the reopening of lost accounts precedes the first lost transaction.
 const OPENING_LEAD_NANOS: u64 = 1_000_000_000;
 
-/// The shards that had the accounts in the transfers of an entry at its stamp (G9). `world` has a
-/// part in each of them.
+/// Returns the shards that held the accounts of an entry's transfers at `stamp` (G9). `world` is
+/// left out, because every shard has a part of it.
 fn homes<'a>(
     map: &'a BucketMap,
     stamp: Stamp,
@@ -32,37 +34,39 @@ fn decode(side: &Value) -> LedgerEntry<'_> {
     LedgerEntry::decode(&side.0).expect("J1: the entry of a verified event")
 }
 
-/// An entry with all transfers that these sides have.
+/// Returns an encoded entry with all transfers that `sides` have.
 fn join(sides: &[LedgerEntry<'_>]) -> Value {
     let mut bytes = Vec::new();
     command::put_joined_entry(&mut bytes, sides);
     Value(bytes.into())
 }
 
-/// The entries that the journals have of one transaction.
+/// The encoded entries of one transaction, by the shard in whose journal each was found.
 type Sides = BTreeMap<ShardId, Value>;
 
 /// The transactions that some shard may lack.
 pub(super) struct Evidence {
     map: BucketMap,
-    /// The time of the last restore or recovery, with which all shards began.
+    /// The time of the last restore or recovery, from which all shards started.
     restored: u64,
-    /// The locks of each [request](LedgerEntry::identity), with their votes.
+    /// The locks of each [request](LedgerEntry::identity), as (shard, stamp of its vote,
+    /// transaction).
     locks: BTreeMap<u128, Vec<(ShardId, Stamp, TxnId)>>,
-    /// The transactions that are not whole so far, by stamp and request.
+    /// The transactions whose sides are incomplete so far, by stamp and request.
     sides: BTreeMap<(Stamp, u128), Sides>,
 }
 
 /// A transaction that some participants have not applied.
 struct Unfinished {
     stamp: Stamp,
-    /// It has all transfers that any shard knows.
+    /// The encoded entry, with all transfers that any shard knows.
     entry: Value,
-    /// The locks that wait for its outcome.
+    /// The locks that are waiting for the transaction's outcome.
     locks: BTreeMap<ShardId, TxnId>,
-    /// The shards that have not even a lock.
+    /// The participants that have neither their side nor a lock.
     lacking: BTreeSet<ShardId>,
-    /// The shard of the key, if some transfers are lost.
+    /// The shard that owns the idempotency key, if some transfers are lost and the key must be
+    /// blocked.
     blocked_in: Option<ShardId>,
 }
 
@@ -86,9 +90,11 @@ impl Evidence {
         Evidence { map, restored: 0, locks, sides: BTreeMap::new() }
     }
 
-    /// Looks at an event in the journal of a shard, and forgets its transaction once that is whole.
+    /// Adds an event from the journal of `shard`. A transaction is dropped from the evidence once
+    /// it is complete.
     pub(super) fn add(&mut self, shard: ShardId, event: &Event<'_>) {
-        // G9: a copied event counts in the journal of the shard that wrote it.
+        // G9: an event that a child has copied is considered only in the journal of the shard that
+        // wrote it.
         if self.map.cut_for(shard).is_some_and(|cut| event.shard_time <= cut.nanos) {
             return;
         }
@@ -96,7 +102,8 @@ impl Evidence {
             self.restored = self.restored.max(event.stamp.nanos());
         }
         let Some(entry) = event.entry.filter(|entry| entry.kind.pays()) else { return };
-        // Any shard may take part in a list of which this is only a part.
+        // A complete entry within one shard needs no matching. If it has only some of the
+        // transfers, any shard may be a participant.
         if homes(&self.map, event.stamp, &entry).all(|home| home == shard) && entry.is_whole() {
             return;
         }
@@ -110,12 +117,13 @@ impl Evidence {
         }
     }
 
-    /// Decides about each transaction, in the order of their stamps.
+    /// Decides how to repair each transaction, in stamp order.
     pub(super) fn judge(self, banks: &[Bank], items: &mut Vec<Item>) -> Result<Repairs, Irreconcilable> {
         let mut repairs = Repairs { unfinished: Vec::new(), stamps: BTreeSet::new() };
         for (&(stamp, _), sides) in &self.sides {
             let txn = self.unfinished(banks, stamp, sides);
-            // No log reaches back there, and an earlier recovery has reported its partial ones.
+            // No log reaches back before the last restore, and an earlier recovery has already
+            // reported the partial transactions of that time.
             if stamp.nanos() <= self.restored {
                 items.extend(txn.lacking.iter().map(|shard| Item::Unmatched(*shard, txn.describe())));
                 continue;
@@ -125,7 +133,7 @@ impl Evidence {
             if let Some(shard) = txn.lacking.iter().find(has_passed) {
                 return Err(Irreconcilable::Diverged(*shard, stamp));
             }
-            // A shard from the past may have issued a stamp again.
+            // A shard that was started from a stale copy may have issued the same stamp again.
             if !repairs.stamps.insert(stamp) {
                 return Err(Irreconcilable::Contradicted(stamp.shard(), txn.describe()));
             }
@@ -140,7 +148,7 @@ impl Evidence {
         let lacks = |shard: &ShardId| !sides.contains_key(shard);
         let lock_entry =
             |shard: &ShardId, id: &TxnId| Some(banks[shard.index()].locks().get(id)?.ledger()?.entry());
-        // Repetitions may differ in these fields, and the sides of a transaction do not.
+        // Retries of a request may differ in these fields, but the sides of one transaction do not.
         let is_same = |other: LedgerEntry<'_>| {
             (other.memo, other.date, other.user) == (first.memo, first.date, first.user)
                 && other.is_replayed == first.is_replayed
@@ -149,8 +157,9 @@ impl Evidence {
         locks.retain(|(shard, vote, id)| {
             lacks(shard) && *vote <= stamp && lock_entry(shard, id).is_some_and(is_same)
         });
-        // A shard may hold locks of several attempts, and the last one in this order counts. If
-        // the others have forgotten which one committed, any will do, and the rest abort.
+        // A shard may hold locks of several attempts, and the last one in this sort order is used.
+        // If the other shards have forgotten which attempt committed, any will do, and the rest
+        // abort.
         let has_committed =
             |id| banks.iter().any(|bank| bank.sessions().status(id) == Some(Status::YesCommitted));
         locks.sort_unstable_by_key(|(_, vote, id)| (has_committed(*id), *vote));
@@ -161,13 +170,13 @@ impl Evidence {
         let lacking: BTreeSet<ShardId> = homes(&self.map, stamp, &joined)
             .filter(|shard| lacks(shard) && !locks.contains_key(shard))
             .collect();
-        // A repetition goes to the present owner of the key.
+        // A retry goes to the shard that currently owns the key.
         let blocked_in = (!joined.is_whole()).then(|| self.map.home(|| bucket_of(joined.account)));
         Unfinished { stamp, entry, locks, lacking, blocked_in }
     }
 }
 
-/// The changes that make the shards fit.
+/// The changes to named accounts that make the shards consistent.
 pub(super) struct Repairs {
     unfinished: Vec<Unfinished>,
     /// Stamps that a shard may have issued in its lost slots.
@@ -179,7 +188,7 @@ impl Repairs {
         self.unfinished.iter().flat_map(|txn| &txn.lacking).copied()
     }
 
-    /// Whether a shard gets events that follow from no lock.
+    /// Whether any shard gets events that do not result from committing a lock.
     pub(super) fn add_events(&self) -> bool {
         self.unfinished.iter().any(|txn| !txn.lacking.is_empty() || txn.blocked_in.is_some())
     }
@@ -187,7 +196,7 @@ impl Repairs {
     /// Commits the locks whose transactions another shard has committed.
     pub(super) fn commit_locks(&self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
         shards.await_lost(true);
-        // The openings come first, shortly before all these stamps.
+        // Lost accounts are reopened first, shortly before the stamps of all these transactions.
         let time =
             self.unfinished.first().map_or(0, |first| first.stamp.nanos().saturating_sub(OPENING_LEAD_NANOS));
         for Unfinished { entry, lacking, blocked_in, .. } in &self.unfinished {
@@ -204,8 +213,8 @@ impl Repairs {
         }
     }
 
-    /// Adds the lost sides once no lock is left, and names the accounts that are beyond their
-    /// limits afterwards.
+    /// Adds the lost sides, and reports the accounts that exceed their limits afterwards. It is
+    /// called once no lock is left.
     pub(super) fn adopt(
         self,
         shards: &mut StoppedShards<'_>,
@@ -222,9 +231,9 @@ impl Repairs {
                     }
                     Unadoptable::Overflow(account) => Irreconcilable::Overflow(account),
                 })?;
-                items.extend(
-                    blocked_in.is_none().then(|| Item::Completed(shard, format!("{stamp} {request}"))),
-                );
+                if blocked_in.is_none() {
+                    items.push(Item::Completed(shard, format!("{stamp} {request}")));
+                }
                 if lacks_hold && entry.reference.is_empty() {
                     items.push(Item::WithoutReference(format!("{stamp} {request}")));
                 }

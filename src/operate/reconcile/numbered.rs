@@ -1,9 +1,11 @@
-//! Finds the transactions of numbered accounts that a shard lacks, and settles them (R3).
+//! Finds the transactions of numbered accounts that a shard lacks, and completes or undoes them
+//! (R3).
 //!
-//! Only the paying shard knows the key of such a transaction. If that shard lacks it, a client that
-//! repeats the request would pay again. So it is completed if all payers have paid, and otherwise
-//! undone, which frees its key. A shard has only the transfers that concern it, so a list is also
-//! undone unless its hash shows that none of them is lost.
+//! Only the paying shard knows the idempotency key of such a transaction. If that shard lacks the
+//! transaction, a client that retries the request would pay again. The transaction is therefore
+//! completed if all payers have paid, and is otherwise undone, which frees its key. A shard has
+//! only the transfers that concern it, so a transaction with several transfers is also undone
+//! unless its hash shows that none of them is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +17,15 @@ use crate::bank::{Bank, Fingerprint, Lock, Status, StoppedShards};
 use crate::base::config::{Placement, Topology};
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
-/// A client may have given one id to several transactions, whose names then differ.
+/// Identifies a transaction. The id alone is not enough: a client may have given one id to several
+/// transactions, whose fingerprints then differ.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Identity {
     id: TxnId,
     name: Option<Fingerprint>,
 }
 
-/// How far a shard has got with a transaction that another one has committed.
+/// The state, in one shard, of a transaction that another shard has committed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
     Applied,
@@ -31,10 +34,10 @@ enum Side {
 }
 
 fn side(bank: &Bank, shard: ShardId, Identity { id, name }: Identity) -> Side {
-    // An issuer takes a session that it has never opened for an expired one.
+    // An issuer reports a session that it has never opened as expired, so ignore that status.
     let is_unopened = id.session.shard() == shard && !bank.sessions().has_opened(id.session);
     match bank.sessions().status(id).filter(|_| !is_unopened) {
-        // A vote that was never decided may be for a rival with the same id.
+        // A vote that was never decided may be for a different transaction with the same id.
         Some(Status::Yes | Status::YesCommitted) if bank.sessions().name(id) != name => Side::Lost,
         Some(Status::YesCommitted | Status::Finished | Status::Expired) => Side::Applied,
         Some(Status::Yes) => Side::Locked,
@@ -49,8 +52,8 @@ fn have_applied(banks: &[Bank], txn: Identity, mut shards: impl Iterator<Item = 
 /// The transfers that each shard knows of one transaction.
 type Known = BTreeMap<ShardId, Vec<Transfer>>;
 
-/// Whether the numbered accounts of a shard are no longer as they were founded. The clock of its
-/// keys runs only while it has some, so it shows those that are forgotten.
+/// Whether the numbered accounts of a shard have changed since the bank was created. The clock of
+/// its keys runs only while there are keys, so it also reveals keys that have been forgotten.
 pub(super) fn are_used(topology: &Topology, bank: &Bank) -> bool {
     !bank.keys().table.is_empty()
         || bank.keys().clock().ticks > 0
@@ -63,11 +66,11 @@ struct Prepare {
     shard: ShardId,
     transfers: Vec<Transfer>,
     participants: Vec<ShardId>,
-    /// The hash of the key, if the shard remembers that.
+    /// The hash of the idempotency key, if this shard remembers the key.
     key: Option<u128>,
-    /// Whether it spends a reservation under that key.
+    /// Whether the transaction spends a reservation under that key.
     is_post: bool,
-    /// Whether these are certainly all transfers of the transaction.
+    /// Whether `transfers` are known to be all transfers of the transaction.
     is_whole: bool,
 }
 
@@ -80,13 +83,14 @@ pub(super) struct Evidence {
     pub has_commits: bool,
 }
 
-/// The changes that make the shards fit.
+/// The changes to numbered accounts that make the shards consistent.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// Each with whether it commits.
+    /// The locks to end, as (shard, transaction, whether it commits).
     locks: Vec<(ShardId, TxnId, bool)>,
     balances: BTreeMap<AccountId, i128>,
-    /// The sessions whose registers no longer tell the outcome of some transaction.
+    /// The sessions to expire, because their registers no longer show the outcome of some
+    /// transaction.
     sessions: BTreeSet<Session>,
     /// The keys of the transactions that are undone.
     keys: Vec<(ShardId, u128)>,
@@ -97,7 +101,8 @@ impl Evidence {
         Evidence { placement, transactions: BTreeMap::new(), prepares: BTreeMap::new(), has_commits: false }
     }
 
-    /// Looks at a slot in the log of a shard, before the transactions that commit in it.
+    /// Records the prepares in one slot of a shard's log. This must happen before the transactions
+    /// that commit in that slot are added.
     fn add_prepares(&mut self, banks: &[Bank], shard: ShardId, value: &Value) {
         for block in command::blocks(&value.0).flatten() {
             let Command::Transaction { id, transaction, name } = block else { continue };
@@ -124,7 +129,7 @@ impl Evidence {
         }
     }
 
-    /// The request with which a shard got these transfers.
+    /// Returns the prepare with which `shard` received `transfers`.
     fn prepare(&self, txn: Identity, shard: ShardId, transfers: &[Transfer]) -> Option<&Prepare> {
         self.prepares
             .get(&txn)?
@@ -132,7 +137,7 @@ impl Evidence {
             .find(|prepare| prepare.shard == shard && prepare.transfers == transfers)
     }
 
-    /// The participants that a shard with these transfers knows of.
+    /// Returns the participants that are known to `shard`, which has `transfers`.
     fn participants(&self, txn: Identity, shard: ShardId, transfers: &[Transfer]) -> Vec<ShardId> {
         match self.prepare(txn, shard, transfers) {
             Some(prepare) => prepare.participants.clone(),
@@ -144,7 +149,7 @@ impl Evidence {
         }
     }
 
-    /// Looks at consecutive slots in the log of a shard, and the transactions that commit in them.
+    /// Adds consecutive slots of a shard's log, and the transactions that commit in them.
     pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, values: &[Value], committed: &[WithName]) {
         for value in values {
             self.add_prepares(banks, shard, value);
@@ -162,14 +167,15 @@ impl Evidence {
         }
     }
 
-    /// Decides about each transaction. The banks must not have begun anew, which would hide the
-    /// sessions that they never opened.
+    /// Decides whether to complete or undo each transaction. `banks` must not have been turned into
+    /// a new bank yet, because that would hide which sessions they never opened.
     pub(super) fn judge(mut self, banks: &[Bank], items: &mut Vec<Item>) -> Changes {
         let mut changes = Changes::default();
         for (txn, mut known) in std::mem::take(&mut self.transactions) {
             let sides = self.follow_locks(banks, txn, &mut known);
             let side_of = |account| self.placement.home_of(account).map(|home| sides[&home]);
-            // Both shards of a transfer may list it.
+            // Both shards of a transfer may list it, so take it only once, preferably from the
+            // payer's shard.
             let listed =
                 known.iter().flat_map(|(shard, transfers)| transfers.iter().map(move |one| (*shard, *one)));
             let is_first = |(shard, one): &(ShardId, Transfer)| {
@@ -194,7 +200,9 @@ impl Evidence {
                     }
                 }
             }
-            changes.sessions.extend(is_lost.then_some(txn.id.session));
+            if is_lost {
+                changes.sessions.insert(txn.id.session);
+            }
             for (shard, side) in sides {
                 let text = || describe(txn.id, &transfers);
                 match side {
@@ -208,8 +216,8 @@ impl Evidence {
         changes
     }
 
-    /// Adds the transfers in the locks of a transaction, which may name further shards. Returns the
-    /// sides of all shards that are named.
+    /// Adds the transfers in the transaction's locks to `known`; they may involve further shards.
+    /// Returns the state of the transaction in every shard that is involved.
     fn follow_locks(&self, banks: &[Bank], txn: Identity, known: &mut Known) -> BTreeMap<ShardId, Side> {
         let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, Side::Applied)).collect();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
@@ -243,8 +251,8 @@ impl Changes {
         }
     }
 
-    /// Makes the changes, and names the accounts that have spent the money which they should
-    /// return.
+    /// Applies the changes, and reports the accounts that have already spent the money that they
+    /// should return.
     pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
         for session in self.sessions {
             shards.expire(session);
@@ -254,7 +262,9 @@ impl Changes {
         }
         for (account, change) in self.balances {
             let owed = shards.change_balance(account, change) - change;
-            items.extend((owed > 0).then_some(Item::Owes(account, owed)));
+            if owed > 0 {
+                items.push(Item::Owes(account, owed));
+            }
         }
     }
 }

@@ -1,8 +1,10 @@
-//! Gives each shard the events that it has lost and a relative has kept, its cuts included (G10).
+//! Gives each shard the events that it has lost and that a relative has kept, including its cuts
+//! (G10). *Relatives* are shards that descend from the same founding shard by splits, and a *cut*
+//! is the event at which a split moves buckets from the parent to the child.
 //!
-//! The journal of a shard is the history of whoever owned its first bucket. So two journals are
-//! equal up to the cut that parts their first buckets, and that of a child before its cut is the
-//! beginning of its parent's.
+//! The journal of a shard is the history of all successive owners of its first bucket. Two journals
+//! are therefore equal up to the cut that separates their first buckets, and the journal of a child
+//! before its cut is a prefix of its parent's.
 
 use std::cmp::Reverse;
 
@@ -14,24 +16,26 @@ use crate::base::types::ShardId;
 
 /// The journals of all survivors.
 pub(crate) trait Journals {
-    /// Whether the journal of a shard begins with the one that ends at this place.
+    /// Whether the journal that ends at `anchor` is a prefix of the journal of `shard`.
     fn continues(&mut self, shard: ShardId, place: Anchor) -> Result<bool, Irreconcilable>;
 
-    /// Passes the journal from the event at a position on to `take`, in runs of whole events.
+    /// Passes the journal of `shard` to `take` in batches of complete events, starting with the
+    /// event at position `from`.
     fn read(&mut self, shard: ShardId, from: u64, take: impl FnMut(&[u8])) -> Result<(), Irreconcilable>;
 }
 
-/// The journal of a shard has become the beginning of a relative's.
+/// A record that the journal of `shard` has been extended, so that it is now a prefix of the
+/// journal of `donor`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Extension {
     pub shard: ShardId,
     pub donor: ShardId,
 }
 
-/// A shard as it has survived.
+/// A shard as it survived, before any extension, seen as a source of events for its relatives.
 struct Donor {
     shard: ShardId,
-    /// The bucket whose history its journal is.
+    /// The bucket whose history the shard's journal is.
     bucket: u16,
     cuts: Vec<Cut>,
     length: u64,
@@ -51,31 +55,34 @@ impl Donor {
         }
     }
 
-    /// The cuts that the owner of a related bucket must have, too.
+    /// Returns the donor's cuts that the owner of the related `bucket` must have, too.
     fn shared_cuts(&self, bucket: u16) -> &[Cut] {
         let parting = self.cuts.iter().position(|cut| self.parts_from(bucket, cut));
         parting.map_or(&self.cuts[..], |last| &self.cuts[..=last])
     }
 
+    /// Whether `cut` separates `bucket` from the donor's bucket.
     fn parts_from(&self, bucket: u16, cut: &Cut) -> bool {
         cut.buckets.contains(bucket) != cut.buckets.contains(self.bucket)
     }
 
-    /// Applies the shared events that a shard with this first bucket lacks. Returns whether there
-    /// are any.
+    /// Applies the shared events that `shard` lacks to its state `bank`. `bucket` is the shard's
+    /// first bucket. Returns whether there were any.
     fn give(
         &self,
-        (shard, bucket): (ShardId, u16),
+        shard: ShardId,
+        bucket: u16,
         bank: &mut Bank,
         journals: &mut (impl Journals + ?Sized),
     ) -> Result<bool, Irreconcilable> {
         let head = bank.ledger().head();
         let time = bank.ledger().time();
-        let own = bank.ledger().map().cuts();
+        let shard_cuts = bank.ledger().map().cuts();
         let has_parted =
             |bank: &Bank| bank.ledger().map().cuts().iter().any(|cut| self.parts_from(bucket, cut));
-        // Unless a cut depends on the relative's history, the shard keeps its own.
-        let lacks_cut = !own.starts_with(self.shared_cuts(bucket));
+        // If the histories differ, the shard keeps its own, unless it lacks a cut that depends on
+        // the relative's history.
+        let lacks_cut = !shard_cuts.starts_with(self.shared_cuts(bucket));
         let forked = |time| {
             if lacks_cut { Err(Irreconcilable::Forked { shard, donor: self.shard, time }) } else { Ok(false) }
         };
@@ -88,8 +95,8 @@ impl Donor {
                 && matches!(result, Ok(true))
                 && !has_parted(bank)
             {
-                let run;
-                (run, events) = events.split_at(length_through_cut(events));
+                let (run, rest) = events.split_at(length_through_cut(events));
+                events = rest;
                 if first.shard_time < time {
                     result = forked(first.shard_time);
                 } else if bank.extend(run, bucket, self.forgotten).is_err() {
@@ -101,14 +108,14 @@ impl Donor {
     }
 }
 
-/// The number of bytes up to the end of the first cut, or else of all events.
+/// Returns the number of bytes up to the end of the first cut, or of all events if there is no cut.
 fn length_through_cut(events: &[u8]) -> usize {
     let before: usize =
         Event::all(events).take_while(|event| event.cut().is_none()).map(|event| event.bytes.len()).sum();
     before + Event::length(&events[before..]).unwrap_or(0)
 }
 
-/// Joins the cuts in all journals, and checks that one bank can have made them.
+/// Merges the cuts of all journals, and checks that a single bank can have made them.
 fn join_cuts(mut map: BucketMap, donors: &[Donor]) -> Result<BucketMap, Irreconcilable> {
     for donor in donors {
         map.learn(&donor.cuts);
@@ -126,23 +133,27 @@ fn join_cuts(mut map: BucketMap, donors: &[Donor]) -> Result<BucketMap, Irreconc
     }
 }
 
-/// Extends the ledgers of all shards in order, and empties those of children whose cut nobody has.
+/// Extends the ledgers of all `survivors`, which are the shards in order, and empties the ledgers
+/// of children whose cut no shard has.
 ///
 /// # Errors
 ///
-/// The journals are of different histories, or cannot be read.
+/// The journals have different histories, or cannot be read.
 pub(crate) fn extend(
     survivors: &mut [Survivor],
     journals: &mut (impl Journals + ?Sized),
 ) -> Result<Vec<Extension>, Irreconcilable> {
     let shards = (1..).map(ShardId);
-    let donors: Vec<Donor> =
-        shards.clone().zip(&*survivors).map(|(shard, own)| Donor::of(shard, own.bank.ledger())).collect();
+    let donors: Vec<Donor> = shards
+        .clone()
+        .zip(&*survivors)
+        .map(|(shard, survivor)| Donor::of(shard, survivor.bank.ledger()))
+        .collect();
     let map = join_cuts(survivors[0].bank.ledger().map().clone(), &donors)?;
     let founder = |bucket| map.home_at(0, || bucket);
     let mut extensions = Vec::new();
     for (shard, Survivor { bank, is_whole }) in shards.zip(survivors) {
-        // A child that merely had not finished its copy has lost nothing.
+        // A child that merely had not finished copying has lost nothing.
         let was_copying = bank.ledger().copy_status().is_some_and(|copy| copy.fault.is_none());
         bank.drop_copy();
         if map.buckets(shard).is_empty() {
@@ -156,7 +167,7 @@ pub(crate) fn extend(
         relatives.sort_by_key(|donor| Reverse(donor.shared_cuts(bucket).len()));
         let mut last = None;
         for donor in relatives {
-            if donor.give((shard, bucket), bank, journals)? {
+            if donor.give(shard, bucket, bank, journals)? {
                 last = Some(Extension { shard, donor: donor.shard });
                 *is_whole &= was_copying;
             }
@@ -177,7 +188,8 @@ impl Journals for [Vec<u8>] {
     }
 }
 
-/// Like [`extend`], for whole journals in memory, which become those of the new ledgers.
+/// Like [`extend`], but for complete journals in memory, which are updated to match the new
+/// ledgers.
 pub(crate) fn extend_in_memory(
     survivors: &mut [Survivor],
     journals: &mut [Vec<u8>],

@@ -1,10 +1,10 @@
-//! `bank recover`: makes a bank anew from what is left of it, when a cluster has lost a majority of
-//! its disks or has come back from the past.
+//! `bank recover`: rebuilds a bank from what is left of it, when a cluster has lost a majority of
+//! its disks or was started from stale copies.
 //!
-//! The result is a new bank, like a restored one, so no disk, server or vote of the old bank counts
-//! in it (R1). A shard with a majority of its directories loses nothing. Any other shard continues
-//! from the last state that a disk or a backup has, and `bank::reconcile` settles the
-//! transactions that it shares with other shards. The old directories are only read.
+//! The result is a new bank, like a restored one, so no disk, server or vote of the old bank is
+//! valid in it (R1). A shard with a majority of its directories loses nothing. Any other shard
+//! continues from the last state that a disk or a backup has, and `operate::reconcile` completes or
+//! undoes the transactions that it shares with other shards. The old directories are only read.
 
 mod report;
 mod shorten;
@@ -39,10 +39,11 @@ use survivors::Survivors;
 /// The arguments of `bank recover`.
 pub struct RecoverArgs {
     pub config: PathBuf,
-    /// The servers' directories that are left, directories that contain them, and backups.
+    /// The surviving data directories of servers, directories that contain them, and backups.
     pub dirs: Vec<PathBuf>,
     pub to: PathBuf,
-    /// The numbered accounts that take a difference in the sum of all balances, in turn.
+    /// The numbered accounts that absorb a difference in the sum of all balances, one after the
+    /// other.
     pub difference_to: Vec<u64>,
     pub is_confirmed: bool,
 }
@@ -57,13 +58,14 @@ struct Recovered {
     items: Vec<Item>,
 }
 
-/// Says what a recovery loses, asks for confirmation, and writes the directories of all servers.
+/// Prints what a recovery loses, asks for confirmation, and writes the directories of all servers.
 ///
 /// # Errors
 ///
 /// A server still runs, the directories do not suffice, or the operator does not confirm.
 pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
-    // The surviving host has no certificate of an operator.
+    // Load the file without checking certificates, because the surviving host has no operator's
+    // certificate.
     let config = config_file::load(&args.config).map_err(CommandError::usage)?;
     let (dirs, backups) = sort_arguments(&args.dirs)?;
     target::check(&args.to).map_err(CommandError::usage)?;
@@ -75,7 +77,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
             joined(running)
         )));
     }
-    // A disk that has failed may be mounted read-only, and then has no lock.
+    // A failed disk may be mounted read-only, in which case it cannot be locked.
     let lock = |dir: &PathBuf| match FileDisk::open(dir) {
         Err(e) if e.kind() == io::ErrorKind::ResourceBusy => Err(CommandError::usage(e)),
         locked => Ok(locked.ok()),
@@ -119,7 +121,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     Ok(Exit::Success)
 }
 
-/// Returns the directories of servers among these, and the backups.
+/// Separates the arguments into data directories of servers, and backups.
 fn sort_arguments(given: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<GivenBackup>), CommandError> {
     let (backups, dirs): (Vec<_>, Vec<_>) = given.iter().partition(|dir| find_manifest(dir).is_ok());
     if dirs.is_empty() {
@@ -140,10 +142,11 @@ fn confirm(banks: &[Bank]) -> Result<(), CommandError> {
     }
 }
 
-/// Finds the journal of a shard up to a state, given its last events.
+/// A function that finds and verifies the journal of a shard up to a state, given the journal's
+/// last events.
 type FindJournal<'a> = &'a dyn Fn(ShardId, &Bank, Vec<Piece>) -> Result<Verified, NoJournal>;
 
-/// Why the journal of a shard cannot be verified.
+/// The reason why the journal of a shard cannot be verified.
 struct NoJournal {
     error: CommandError,
     /// Whether the missing bytes may be on a cold volume that is not mounted.
@@ -163,7 +166,8 @@ impl From<NoJournal> for CommandError {
     }
 }
 
-/// Recovers the bank in memory.
+/// Recovers the bank in memory. If the shards cannot be made consistent, this truncates a log and
+/// tries again.
 fn plan<D: Disk, F: Fn() -> D>(
     identity: &Identity,
     sources: &[Source<F>],
@@ -184,12 +188,17 @@ fn plan<D: Disk, F: Fn() -> D>(
     let times: Vec<u64> = survivors.iter().map(|survivor| survivor.bank.ledger().time()).collect();
     let mut short_logs = Vec::new();
     let mut reconciliation = Reconciliation::new(identity.topology, survivors);
-    // Only the founders have numbered accounts.
+    // Only the founding shards have numbered accounts, and a single one has nothing to reconcile.
     let founders = usize::from(identity.topology.clusters);
-    for shard in remains[..founders].iter().filter(|_| founders > 1) {
-        let id = shard.shard();
-        let first = shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
-        short_logs.extend((first.0 > 1).then_some((id, first)));
+    if founders > 1 {
+        for shard in &remains[..founders] {
+            let id = shard.shard();
+            let first =
+                shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
+            if first.0 > 1 {
+                short_logs.push((id, first));
+            }
+        }
     }
     if journals.len() > 1 {
         Verified::read_together(&mut journals, |shard, events| reconciliation.add_events(shard, events))?;
@@ -224,7 +233,8 @@ fn plan<D: Disk, F: Fn() -> D>(
     Ok(Recovered { banks, journals, events, summary, items })
 }
 
-/// The refusal of a bank whose numbered accounts have `surplus` units too many (B2).
+/// Returns the error for a bank whose numbered accounts have `surplus` units too many, or too few
+/// if it is negative (B2).
 fn unbalanced(surplus: i128, items: &[Item]) -> CommandError {
     let debts = items.iter().filter(|item| matches!(item, Item::Owes(..) | Item::Absorbs(..)));
     let debts: String = debts.map(|item| format!("\n{item}")).collect();

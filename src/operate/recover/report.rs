@@ -1,4 +1,4 @@
-//! Says how much is left of each shard, and whether a backup may have more.
+//! Reports how much is left of each shard, and whether a backup may have more.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -15,10 +15,12 @@ use crate::operate::backup::copy::slots;
 use crate::operate::reconcile::Extension;
 use crate::wal::FileDisk;
 
-/// Servers date a backup by their own clocks, in whole seconds.
+/// The tolerance for comparing the times of backups. Servers record them by their own clocks, in
+/// whole seconds.
 const DATING_ERROR: Duration = Duration::from_secs(1);
 
-/// Says how much is left of a shard, whose named accounts have reached this time.
+/// Describes how much is left of a shard. `time` is the time, in nanoseconds, that its named
+/// accounts have reached.
 pub(super) fn describe(remains: &Remains, time: u64) -> String {
     let shard = remains.shard();
     let last = remains.last();
@@ -48,7 +50,7 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
     text
 }
 
-/// Names the slots of a shard that the recovery leaves out, or cannot verify.
+/// Returns warnings about the slots of a shard that the recovery leaves out, or cannot verify.
 pub(super) fn warnings(remains: &Remains) -> impl Iterator<Item = String> + '_ {
     let shard = remains.shard();
     let cut = remains.cut.as_ref().map(|(last, reason)| {
@@ -74,7 +76,7 @@ pub(super) fn warnings(remains: &Remains) -> impl Iterator<Item = String> + '_ {
     cut.into_iter().chain(differing).chain(bridged)
 }
 
-/// Says what the recovery has made of splits that were unfinished or lost.
+/// Describes what the recovery has done about splits that were unfinished or lost.
 pub(super) fn splits(extensions: &[Extension], banks: &[Bank]) -> Vec<String> {
     let extended = extensions.iter().map(|Extension { shard, donor }| {
         format!("extended: {shard} takes the events that it lacks from the journal of {donor}")
@@ -84,7 +86,8 @@ pub(super) fn splits(extensions: &[Extension], banks: &[Bank]) -> Vec<String> {
     extended.chain(idle).collect()
 }
 
-/// Says by how much each shard has prolonged its reservations, given the events that it has added.
+/// Describes by how much each shard has prolonged its reservations. `events` are the events that
+/// the recovery adds to each shard.
 pub(super) fn prolongations(banks: &[Bank], events: &[Vec<u8>]) -> Vec<String> {
     let mut lines = Vec::new();
     for ((number, bank), events) in (1..).zip(banks).zip(events) {
@@ -100,7 +103,8 @@ pub(super) fn prolongations(banks: &[Bank], events: &[Vec<u8>]) -> Vec<String> {
     lines
 }
 
-/// Names the last backup that these servers have heard of, if it is newer than all that were given.
+/// Returns a note about the last backup that the servers of `dirs` have recorded, if it is newer
+/// than all `given` backups.
 pub(super) fn newer_backup(dirs: &[PathBuf], given: &[GivenBackup]) -> Option<String> {
     let seconds =
         dirs.iter().map(|dir| last_backup(&FileDisk::look(dir))).max().filter(|seconds| *seconds > 0)?;

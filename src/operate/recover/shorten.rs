@@ -1,6 +1,8 @@
-//! Drops the slots that keep the shards from fitting, or says which other sources a recovery needs.
+//! Drops the slots that keep the shards from being consistent, or reports which other sources a
+//! recovery needs.
 //!
-//! The last votes of a lone disk go first, because they may be for values that were never decided.
+//! The last votes of a single disk are dropped first, because they may be for values that were
+//! never decided.
 
 use crate::base::exit::CommandError;
 use crate::base::types::ShardId;
@@ -9,19 +11,18 @@ use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::journal::Verified;
 use crate::operate::reconcile::{Extension, Irreconcilable};
 
-/// Prepares another attempt after one that had these journals and extensions.
+/// Truncates a log, so that another attempt may succeed. `journals` and `extensions` are those of
+/// the attempt that failed with `why`.
 ///
 /// # Errors
 ///
-/// No log can be shortened so that it helps.
+/// Truncating a log cannot help.
 pub(super) fn shorten(
     remains: &mut [Remains],
     mut journals: Vec<Verified>,
     extensions: &[Extension],
     why: &Irreconcilable,
 ) -> Result<(), CommandError> {
-    let mut drop_votes =
-        || remains.iter_mut().filter_map(|shard| shard.drop_votes().then_some(())).count() > 0;
     let (is_shorter, remedy) = match *why {
         Irreconcilable::Diverged(shard, stamp) => cut_before(remains, extensions, shard, stamp),
         Irreconcilable::Forked { shard, donor, time } => {
@@ -32,7 +33,7 @@ pub(super) fn shorten(
             )
         }
         Irreconcilable::RivalCuts(_) => {
-            (drop_votes(), "leave out the sources of the split that you give up".into())
+            (drop_all_votes(remains), "leave out the sources of the split that you give up".into())
         }
         Irreconcilable::LostCut { child, .. } => (
             false,
@@ -41,14 +42,14 @@ pub(super) fn shorten(
             ),
         ),
         Irreconcilable::Unreadable(_) => (false, "check the disk, and try again".into()),
-        _ => (drop_votes(), "restore a backup".into()),
+        _ => (drop_all_votes(remains), "restore a backup".into()),
     };
     if is_shorter { Ok(()) } else { Err(CommandError::failure(format!("{why}; {remedy}"))) }
 }
 
-/// Drops the slots in which a shard's time has reached the stamp of a transaction that it lacks
-/// (R2), and then those in which a relative has copied them (G10). Returns whether that was
-/// possible, and the remedy if not.
+/// Drops the slots in which the time of `shard` has reached `stamp`, the stamp of a transaction
+/// that it lacks (R2). If these slots are gone already, drops those in which a relative has copied
+/// them (G10). Returns whether that was possible, and the remedy to show if it was not.
 fn cut_before(
     remains: &mut [Remains],
     extensions: &[Extension],
@@ -66,7 +67,8 @@ fn cut_before(
     (own.drop_votes() || own.cut_back(own.ledger_ends().partition_point(precedes), reason), remedy)
 }
 
-/// Keeps the states up to a time whose journals that of a relative continues (G10).
+/// Truncates a shard's log to the states up to the time `until` whose journals are a prefix of
+/// `journal`, the journal of the relative `donor` (G10). Returns whether that was possible.
 fn cut_to_fork(
     own: &mut Remains,
     donor: ShardId,
@@ -75,12 +77,19 @@ fn cut_to_fork(
 ) -> Result<bool, CommandError> {
     let mut failure = None;
     let kept = own.ledger_ends().partition_point(|(time, head)| {
-        *time <= until && journal.continues(*head).map_err(|e| failure = Some(e)) == Ok(true)
+        *time <= until
+            && journal.continues(*head).unwrap_or_else(|e| {
+                failure = Some(e);
+                false
+            })
     });
-    failure
-        .map_or_else(|| Ok(own.cut_back(kept, format!("has run on without a split that {donor} has"))), Err)
+    match failure {
+        Some(e) => Err(e),
+        None => Ok(own.cut_back(kept, format!("has run on without a split that {donor} has"))),
+    }
 }
 
+/// Returns the remedy for a log that cannot be truncated far enough.
 fn older_sources(remains: &Remains, restarted: ShardId) -> String {
     format!(
         "the snapshot of {} is too recent to go back, so instead of {}, name directories or a backup from before \
@@ -88,4 +97,13 @@ fn older_sources(remains: &Remains, restarted: ShardId) -> String {
         remains.shard(),
         remains.source()
     )
+}
+
+/// Drops the votes for which no majority vouches from every shard. Returns whether there were any.
+fn drop_all_votes(remains: &mut [Remains]) -> bool {
+    let mut has_dropped = false;
+    for shard in remains {
+        has_dropped |= shard.drop_votes();
+    }
+    has_dropped
 }

@@ -1,4 +1,5 @@
-//! The last state and the journal of each shard, before and after its relatives extend them (G10).
+//! The last state and the journal of each shard, before and after it is extended with the events
+//! that its relatives, the shards related to it by splits, have kept (G10).
 
 use super::FindJournal;
 use crate::bank::named::Anchor;
@@ -10,19 +11,21 @@ use crate::operate::reconcile::{Extension, Irreconcilable, Journals, Survivor};
 use crate::shard::Piece;
 use crate::wal::Identity;
 
-/// All shards in order, including those that nobody counts.
+/// All shards in order, including those that have not joined the bank.
 #[derive(Default)]
 pub(super) struct Survivors {
     pub states: Vec<Survivor>,
     pub journals: Vec<Verified>,
-    /// The last events of each journal, which may be in no file.
+    /// The last events of each journal, which may be in no journal file yet.
     logged: Vec<Vec<Piece>>,
-    /// The children before their cuts, each with its parent and the end of its copy.
+    /// The children that have not reached their cuts, as (child, parent, end of the child's copy of
+    /// the parent's journal).
     copies: Vec<(ShardId, ShardId, Anchor)>,
 }
 
 impl Survivors {
-    /// Reads all remains, and adds blank ones for the counted clusters of which nothing is left.
+    /// Reads the state and the journal of each of `remains`. Appends blank remains for the clusters
+    /// that have joined, but of which nothing is left.
     pub(super) fn read(
         identity: &Identity,
         remains: &mut Vec<Remains>,
@@ -35,8 +38,12 @@ impl Survivors {
             let ledger = state.bank.ledger();
             all.copies.extend(ledger.copy_status().map(|copy| (shard, copy.parent.shard, ledger.head())));
             let journal = match find(shard, &state.bank, logged.clone()) {
-                Ok(mut journal) => own.compare_journal(&mut journal).map(|()| journal)?,
-                // A damaged copy is given up, and reported if it had more than its parent.
+                Ok(mut journal) => {
+                    own.compare_journal(&mut journal)?;
+                    journal
+                }
+                // A child's damaged copy of its parent's journal is discarded. It is reported later
+                // if it had more events than the parent.
                 Err(e) if !ledger.has_buckets() && !e.is_unavailable => {
                     state.bank.drop_copy();
                     find(shard, &state.bank, Vec::new())?
@@ -52,8 +59,8 @@ impl Survivors {
         Ok(all)
     }
 
-    /// Returns the counted shards with the journals that their ledgers have now. Notes the copies
-    /// whose events are given up.
+    /// Returns the shards that have joined, with the journals that match their extended ledgers.
+    /// Records in `remains` the children's copies whose events are discarded.
     pub(super) fn extended(
         self,
         extensions: &[Extension],
@@ -71,7 +78,8 @@ impl Survivors {
             if !bank.ledger().has_buckets() {
                 journals[child.index()] = find(child, bank, Vec::new())?;
             }
-            // An earlier attempt may have had another journal of the parent.
+            // The entry may also have to be removed, because an earlier attempt may have had a
+            // different journal for the parent.
             let differing = &mut remains[parent.index()].differing;
             match journals[parent.index()].continues(end)? {
                 true => differing.remove(&name),

@@ -17,18 +17,21 @@ use crate::operate::configuration::{advise_start, argument};
 use crate::operate::health::poll;
 use crate::wal::DiskSpace;
 
-/// How long servers that have just started may take to elect leaders and to follow new rules.
+/// The time that servers which have just started may take to elect leaders and to raise their
+/// level.
 const SETTLING: Duration = Duration::from_secs(5);
-/// The space of a copy, in percent of the journal. Its bytes stay in the log, too, and it gets an
-/// index.
+/// The space that the child's copy needs, in percent of the journal's size. The copied bytes also
+/// stay in the log, and they get an index.
 const COPY_PERCENT: u64 = 250;
-/// The space that a server needs after the cut for its next segments of log and files of journal.
+/// The space that a server needs after the cut for its next log segments and journal files.
 const WORKING_BYTES: u64 = 32 * 1024 * 1024;
-/// Upper estimates of the sizes in a snapshot.
+/// Upper estimates of the size of an account, a key and a reservation in a snapshot.
 const ACCOUNT_BYTES: u64 = 128;
 const KEY_BYTES: u64 = 64;
 const RESERVATION_BYTES: u64 = 256;
 
+/// Checks that the child is an added cluster in the configuration, with a higher number than the
+/// parent.
 pub(super) fn check_names(args: &SplitArgs, context: &Context) -> Result<(), CommandError> {
     let roster = context.roster();
     let add = format!("`bank add {} C{}` adds a cluster", argument(&args.config), roster.clusters() + 1);
@@ -46,7 +49,8 @@ pub(super) fn check_names(args: &SplitArgs, context: &Context) -> Result<(), Com
     }))
 }
 
-/// Waits a moment until the servers allow the split. Returns the statuses of those that answer.
+/// Waits until the servers are ready for the split, or a timeout expires. Returns the statuses of
+/// the servers that answer.
 pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<Status>, CommandError> {
     let begun = Instant::now();
     let mut has_told = false;
@@ -67,7 +71,7 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
         {
             return Err(CommandError::failure(why));
         }
-        // A child that copies is busy, and may need longer to be ready than one that idles.
+        // A child that is copying is busy, and may need longer to become ready than an idle one.
         let is_begun =
             statuses.iter().flat_map(|status| &status.growth).any(|growth| growth.split.copy.is_some());
         let timeout = if is_begun { args.timeout } else { SETTLING.min(args.timeout) };
@@ -76,15 +80,17 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
             Some(why) if begun.elapsed() > timeout => {
                 return Err(CommandError::failure(why));
             }
-            Some(why) if begun.elapsed() > SETTLING && !std::mem::replace(&mut has_told, true) => {
-                print::note(format_args!("waiting, because {why}"))
+            Some(why) if begun.elapsed() > SETTLING && !has_told => {
+                has_told = true;
+                print::note(format_args!("waiting, because {why}"));
             }
             Some(_) => std::thread::park_timeout(POLL_INTERVAL),
         }
     }
 }
 
-/// Names the servers that would stop when the child counts (G2).
+/// Returns an error message if some servers do not list the child, because they would stop when it
+/// joins (G2).
 fn outdated_servers(args: &SplitArgs, statuses: &[Status]) -> Option<String> {
     let lacks_child =
         |status: &&Status| status.growth.as_ref().is_none_or(|growth| growth.listed_clusters < args.child.0);
@@ -99,15 +105,16 @@ fn outdated_servers(args: &SplitArgs, statuses: &[Status]) -> Option<String> {
     })
 }
 
-/// Says which cluster is in the way. Until the child counts, all of its servers have to be ready.
+/// Describes the first cluster that is not ready for the split, if any. Until the child has joined,
+/// all of its servers must be ready.
 fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> Option<String> {
     let answers: Answers<'_> = statuses.iter().map(|status| (status.server, status)).collect();
     (1..=args.child.0).map(ShardId).find_map(|shard| {
         let health = Cluster::new(shard, &context.topology, &answers);
-        if let Some(what) = health.unreadiness().filter(|_| !health.works() || !health.is_counted) {
+        if let Some(what) = health.unreadiness() && (!health.works() || !health.is_counted) {
             return Some(format!("{what}; a split needs a leader in every cluster, and all servers of the new one"));
         }
-        // The child could not read the events of a parent with newer rules.
+        // The child could not read the events of a parent at a higher level.
         if shard == args.child && Feature::Splits.is_in(health.level) && statuses.iter().any(|other| other.level > health.level) {
             return Some(format!(
                 "{} follows older rules than other clusters; all of its servers must be up with this release first",
@@ -124,8 +131,8 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
     })
 }
 
-/// The space that each server of the child must have left after its copy: enough to go on working,
-/// and to write a snapshot of the parent's ledger.
+/// Returns the space that each server of the child must have left after its copy: enough to keep
+/// working, and to write a snapshot of the parent's ledger.
 pub(super) fn reserve(parent: &LedgerStatus) -> u64 {
     WORKING_BYTES
         + parent.accounts * ACCOUNT_BYTES
@@ -133,8 +140,8 @@ pub(super) fn reserve(parent: &LedgerStatus) -> u64 {
         + parent.reservations * RESERVATION_BYTES
 }
 
-/// Checks that these disks have room for the `missing` bytes of journal, and a `reserve` beyond
-/// them. Servers may share a disk.
+/// Checks that each of `disks` has space for the `missing` bytes of journal, plus `reserve` bytes.
+/// Servers that share a disk each need that much.
 pub(super) fn check_space(
     context: &Context,
     disks: &[(NodeId, DiskSpace)],

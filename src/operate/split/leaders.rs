@@ -1,4 +1,4 @@
-//! Finds the leaders of the shards that a split concerns, and talks to them.
+//! Finds the leaders of the shards that a split involves, and sends requests to them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ pub(super) struct Leaders<'a> {
     context: &'a Context,
     child: ShardId,
     connections: AdminConnections,
-    /// The server of each shard that has led last.
+    /// The last known leader of each shard.
     known: BTreeMap<ShardId, NodeId>,
 }
 
@@ -36,12 +36,13 @@ impl Leaders<'_> {
         Leaders { context, child, connections: AdminConnections::default(), known: BTreeMap::new() }
     }
 
-    /// The state of each shard at its leader.
+    /// Queries the leader of each shard for its state.
     pub(super) fn states(&mut self) -> Result<Vec<SplitStatus>, Leaderless> {
         (1..=self.child.0).map(|shard| self.state(ShardId(shard))).collect()
     }
 
-    /// Like [`Leaders::states`], and waits for elections, unless a server refuses this user.
+    /// Like [`Leaders::states`], but waits up to `timeout` for elections, unless a server refuses
+    /// this user.
     pub(super) fn await_states(&mut self, timeout: Duration) -> Result<Vec<SplitStatus>, CommandError> {
         let begun = Instant::now();
         loop {
@@ -53,12 +54,13 @@ impl Leaders<'_> {
         }
     }
 
-    /// Sends a step to the leader that has told the last state. The next state shows its fate.
+    /// Sends a step to the leader that reported the shard's last state. The answer is ignored: the
+    /// next state shows whether the step took effect.
     pub(super) fn propose(&mut self, shard: ShardId, step: SplitStep) {
         let _ = self.ask(self.known[&shard], Some(step));
     }
 
-    /// The disks of those servers of the child that answer.
+    /// Returns the disk space of each server of the child that answers.
     pub(super) fn spaces_of_child(&mut self) -> Vec<(NodeId, DiskSpace)> {
         let servers = self.context.roster().servers_of(self.child);
         servers.filter_map(|server| Some((server, self.ask(server, None).ok()?.space?))).collect()

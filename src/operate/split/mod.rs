@@ -1,7 +1,10 @@
-//! `bank split`: gives half of a shard's named accounts to an added cluster.
+//! `bank split`: moves half of the named accounts of a shard, the *parent*, to an added cluster,
+//! the *child*. The child copies the parent's journal, all shards record that the child has joined
+//! (the *count*), and then the parent gives the accounts away (the *cut*).
 //!
-//! The command asks the leaders for their states, and passes on the step that [`split_plan`]
-//! chooses. All progress is in the logs of the shards, so a repetition continues the split.
+//! The command queries the leaders for their states, and sends them the step that [`split_plan`]
+//! chooses. All progress is stored in the logs of the shards, so running the command again
+//! continues the split.
 
 mod checks;
 mod leaders;
@@ -25,13 +28,14 @@ use crate::operate::{configuration, grow};
 use leaders::Leaders;
 use progress::Progress;
 
-/// The time between two looks at the shards.
+/// The time between two polls of the shards.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time between two attempts to cut. Transfers between shards wait meanwhile (G3).
 const CUT_INTERVAL: Duration = Duration::from_millis(5);
-/// The time between two checks of the child's space, while the split counts or cuts.
+/// The time between two checks of the child's free space, during the count and the cut.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
-/// A step that was sent may still take effect, so no message says that there was no cut.
+/// The advice after a split has stopped early. It does not claim that there was no cut, because a
+/// step that was sent may still take effect.
 const UNFINISHED: &str = "`bank status` shows how far the split has got, and the same command continues it";
 
 /// Arguments of `bank split`.
@@ -39,11 +43,11 @@ pub struct SplitArgs {
     pub config: PathBuf,
     pub parent: ShardId,
     pub child: ShardId,
-    /// The user knows that a cut is final.
+    /// Whether the user has already confirmed, with `--yes`, that a cut is final.
     pub is_confirmed: bool,
-    /// Whether the child's data directories must have room for the whole copy.
+    /// Whether to check that the child's data directories have space for the entire copy.
     pub checks_space: bool,
-    /// How long the split may make no progress.
+    /// The time after which the command fails if the split makes no progress.
     pub timeout: Duration,
 }
 
@@ -51,7 +55,8 @@ pub struct SplitArgs {
 ///
 /// # Errors
 ///
-/// The bank is not ready for the split, the user declines or interrupts, or it makes no progress.
+/// The bank is not ready for the split, the user declines or interrupts, or the split makes no
+/// progress.
 pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
     let context = &configuration::load(&args.config)?.context;
     checks::check_names(args, context)?;
@@ -67,7 +72,7 @@ pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
             checks::check_space(context, &leaders.spaces_of_child(), missing, reserve)?;
         }
         confirm(args, missing)?;
-        // The child gets no numbered accounts, but its servers tell clients how many there are.
+        // The child gets no numbered accounts, but its servers report their number to clients.
         let accounts = statuses.iter().map(|status| status.accounts).max();
         if let Some(accounts) = accounts.filter(|accounts| *accounts > context.topology.accounts) {
             grow::add(context, args.child, accounts)?;
@@ -79,7 +84,7 @@ pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
     Ok(format!("The split is complete: {parent} of the names, and {child}"))
 }
 
-/// The bytes of the parent's journal that the child has yet to copy.
+/// Returns the number of bytes of the parent's journal that the child has yet to copy.
 fn missing_bytes(args: &SplitArgs, shards: &[SplitStatus]) -> u64 {
     shards[args.parent.index()].position.saturating_sub(shards[args.child.index()].position)
 }
@@ -91,7 +96,8 @@ fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next, Com
     })
 }
 
-/// Says what cannot be undone, and asks a user at a terminal.
+/// Prints what cannot be undone, and prompts for confirmation if needed and if the user is at a
+/// terminal.
 fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
     let [parent, child] = [args.parent, args.child].map(cluster);
     let copy = match missing {
@@ -110,8 +116,8 @@ fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
     Err(CommandError::usage("not confirmed, so nothing was changed; --yes confirms the split"))
 }
 
-/// Takes steps until the child has its buckets. Returns the states of the shards after that.
-/// `reserve` is the space that the child's servers must have left.
+/// Proposes steps until the child has its buckets. Returns the states of the shards after that.
+/// `reserve` is the number of bytes that each of the child's servers must have free after the copy.
 fn run(
     args: &SplitArgs,
     context: &Context,
@@ -128,11 +134,13 @@ fn run(
             Err(leaderless) => leaderless.to_string(),
             Ok(shards) => {
                 let next = plan(&shards, args.parent, token)?;
-                // The parent was asked before the child, and may have cut in between.
+                // The parent was queried before the child, and may have cut in between, so wait for
+                // a state that shows the cut.
                 if next == Next::Done && shards[args.parent.index()].map.cut_for(args.child).is_some() {
                     return Ok(shards);
                 }
-                // The first check was an estimate, and neither a count nor a cut can be undone.
+                // Check the space again: the first check was an estimate, and neither a count nor a
+                // cut can be undone.
                 let is_final = matches!(next, Next::Propose(_, SplitStep::Count(_) | SplitStep::Cut { .. }));
                 if is_final && args.checks_space && space_due <= Instant::now() {
                     space_due = Instant::now() + SPACE_INTERVAL;

@@ -12,10 +12,10 @@ use crate::base::print::layout::{bytes, cluster};
 use crate::base::print::progress::bar;
 use crate::base::types::ShardId;
 
-/// The time between two lines about the copy, where no bar can be shown.
+/// The time between two progress lines about the copy, if no progress bar can be shown.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How far a split has got. Later stages are greater.
+/// The stage that a split has reached. Later stages compare greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Following,
@@ -52,7 +52,7 @@ impl Progress {
         Progress { parent, child, furthest: Stage::Following, last_gain: now, next_line: now, bar: None }
     }
 
-    /// When the split last got further than it had ever been.
+    /// The time at which the split last advanced beyond its furthest stage.
     pub(super) fn last_gain(&self) -> Instant {
         self.last_gain
     }
@@ -64,6 +64,7 @@ impl Progress {
         }
         let stage = Stage::of(next);
         // A count that an earlier command began is finished first, however far the child lags.
+        // Returning from it to copying is therefore progress.
         let resumes =
             matches!((self.furthest, stage), (Stage::Counting(ShardId(2..)), Stage::Copying { .. }));
         if stage > self.furthest || resumes {
@@ -86,7 +87,7 @@ impl Progress {
         }
     }
 
-    /// The cause and the remedy, if the split stays at this step.
+    /// Returns the cause and the remedy to report if the split is stuck at the step `next`.
     pub(super) fn obstacle(&self, next: Next) -> String {
         let Progress { parent, child, .. } = self;
         let stores_nothing = |name: &str| {

@@ -70,7 +70,7 @@ impl Growing {
         bank
     }
 
-    /// Continues with these shards, and with new ones behind them.
+    /// Continues with these shards, and with new ones after them.
     pub(crate) fn from_states(banks: Vec<Bank>, mut journals: Vec<Vec<u8>>) -> Growing {
         journals.resize(4, Vec::new());
         let wall = banks.first().map_or(1_700_000_000_000_000_000, |bank| bank.ledger().time());
@@ -135,7 +135,7 @@ impl Growing {
         Voted { range, shards, stamp, commits: votes.iter().all(|vote| vote.has(Status::Yes)) }
     }
 
-    /// Tells one participant the outcome.
+    /// Delivers the outcome to one participant.
     pub(crate) fn tell(&mut self, shard: u16, voted: &Voted) {
         self.apply(shard, |out| {
             command::put_stamped_outcome(out, voted.range, &[voted.stamp.filter(|_| voted.commits)])
@@ -190,7 +190,7 @@ impl Growing {
         }
     }
 
-    /// Lets the parent cut. The child does not hear of that.
+    /// Lets the parent cut. The child does not receive the cut.
     pub(crate) fn cut(&mut self, parent: u16, child: u16) {
         self.count(child);
         assert!(self.step(parent, SplitStep::Cut { child: ShardId(child), token: 7 }));
@@ -202,7 +202,7 @@ impl Growing {
         self.copy(child);
     }
 
-    /// The bank with some shards as they are in another one.
+    /// This bank, with some shards replaced by those of another bank.
     pub(crate) fn with(&self, shards: &[u16], other: &Growing) -> Growing {
         let mut mixed = self.clone();
         for index in shards.iter().map(|shard| ShardId(*shard).index()) {

@@ -90,7 +90,8 @@ impl Story {
         self.commit_in(shards, shards, request);
     }
 
-    /// All `shards` vote on a request, one second after the last one. Some hear the outcome.
+    /// All `shards` vote on a request, one second after the last one. Only some receive the
+    /// outcome.
     fn commit_in(&mut self, told: &[u16], shards: &[u16], request: &Request) {
         self.seq += 1;
         let range = Range { session: Session::new(ShardId(1), 1), first: self.seq, count: 1 };
@@ -169,7 +170,7 @@ impl Story {
         forged
     }
 
-    /// The words with which a difference names the deposit at a server.
+    /// The text with which a difference locates the deposit on a server.
     fn place_of_deposit(&self, server: &str) -> String {
         let (before, rest) = self.events[0].split_at(self.find(1, "in"));
         let offset = HEADER_BYTES + before.concat().len();
@@ -178,7 +179,7 @@ impl Story {
     }
 }
 
-/// One stopped server for each of these states, with its whole journal.
+/// One stopped server for each of these states, with its complete journal.
 pub(super) fn stopped(topology: Topology, banks: &[Bank], journals: &[Vec<u8>]) -> Sources {
     let found = (1..).zip(banks).zip(journals).map(|((shard, bank), journal)| {
         let mut source =

@@ -1,4 +1,5 @@
-//! The state with which a log begins. It waits on disk, so memory has one state for each shard.
+//! The state from which a log starts. It is spooled to disk, so that only one state of each shard
+//! is in memory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +12,8 @@ use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
 use crate::net::admin::backup_log::LogHash;
 use crate::operate::backup::spool::{Spool, Spooled};
 
-/// Says how a state came about. Any disk with that snapshot and those values leads to it (J6).
+/// Identifies the snapshot and the log values from which a state was built. Any disk with the same
+/// snapshot and values leads to the same state (J6).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Lineage {
     pub snapshot: Slot,
@@ -20,14 +22,16 @@ pub(crate) struct Lineage {
 }
 
 impl Lineage {
-    /// The lineage of a snapshot itself. A log without one begins at slot 0.
+    /// Returns the lineage of a snapshot without later values. For a log without a snapshot,
+    /// `snapshot` is slot 0.
     pub(super) fn of(snapshot: Slot, digest: u64) -> Lineage {
         let digest = if snapshot == Slot::ZERO { 0 } else { digest };
         Lineage { snapshot, hash: LogHash::default().after(&Value::from_slice(&digest.to_le_bytes())) }
     }
 }
 
-/// A snapshot or the state in a backup, with the facts that are needed without loading it.
+/// A snapshot, or the state in a backup, together with the facts that must be available without
+/// loading it.
 #[derive(Debug)]
 pub(crate) struct Base {
     applied: Slot,
@@ -37,7 +41,7 @@ pub(crate) struct Base {
     pub(super) counted_clusters: u16,
     pub(super) founders: u16,
     pub lineage: Lineage,
-    /// Its last slot that is known as decided, and the end of the journal there.
+    /// The state's last slot that is known to be decided, and the end of the journal at that slot.
     pub decided: (Slot, Anchor),
     content: Content,
 }
@@ -63,7 +67,7 @@ impl Base {
         }
     }
 
-    /// Moves the state to a temporary file, if there is a directory for that.
+    /// Moves the state to a temporary file in `dir`. Without a directory, it stays in memory.
     pub(crate) fn spool(
         self,
         topology: Topology,

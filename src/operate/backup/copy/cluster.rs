@@ -1,12 +1,13 @@
-//! Reads the log of one shard from the disks of its cluster, as a candidate does in phase 1.
+//! Reads the log of one shard from the disks of its cluster, as a Paxos candidate does in phase 1.
 //!
-//! A decided value counts from whichever disk has it intact. For any other slot, each disk stands
-//! for the promise that its server would make, and [`choose`] finds the value by the servers' own
-//! rules: the vote of the highest ballot (P2), if a majority of the disks that count (W3) vouches
-//! for the slot (P3, W2). Votes matter even without damage, because decisions are written later
-//! than votes, so that no disk knows the last ones after `kill -9` of all servers.
+//! A decided value is taken from any disk that has it intact. For any other slot, each disk
+//! represents the promise that its server would make, and [`choose`] finds the value by the
+//! servers' own rules: it is the vote of the highest ballot (P2), provided that a majority of the
+//! voting disks (W3) *vouches* for the slot, that is, knows for certain how it voted there (P3,
+//! W2). Votes matter even without damage: decisions are written later than votes, so after `kill
+//! -9` of all servers no disk has the last decisions.
 //!
-//! Disks that contradict each other give no log, because nothing says which of them is right.
+//! If disks contradict each other, reading fails, because nothing shows which of them is right.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -29,10 +30,10 @@ use crate::shard::drive;
 use crate::shard::witness::Memory;
 use crate::wal::{Disk, Identity, StorageError};
 
-/// The most runs of lost slots that a message names.
+/// The maximum number of ranges of lost slots that a message lists.
 const NAMED_RUNS: usize = 10;
 
-/// The directory of a server.
+/// The data directory of a server, with the identity that is stored in it.
 pub(super) type Directory<'a, F> = (Identity, &'a Source<F>);
 
 /// The opened disks of one cluster.
@@ -40,16 +41,16 @@ pub(super) struct Cluster<'a, D: Disk> {
     topology: Topology,
     shard: ShardId,
     disks: Vec<ServerLog<'a, D>>,
-    /// Whether a single disk suffices, whether it has a vote or not. Decided slots may then be
-    /// missing.
+    /// Whether any single disk is accepted as a quorum, even one that may not vote. Decided slots
+    /// may then be missing.
     pub trusts_any: bool,
-    /// The faults of single disks, including those that cannot be opened.
+    /// The faults of individual disks, including disks that cannot be opened.
     pub faults: Vec<String>,
     pub fetched: Fetched,
 }
 
-/// The snapshots and decided values that were read. They never change, so the next reading of the
-/// cluster only compares them.
+/// The snapshots and decided values that have been read. They never change, so the next pass over
+/// the cluster only compares them.
 #[derive(Default)]
 pub(super) struct Fetched {
     spool: Spool,
@@ -61,16 +62,16 @@ pub(super) struct Fetched {
 pub(super) struct Decided {
     /// The newest state that a disk can start from.
     base: Rc<Base>,
-    /// The last states of the disks whose logs do not reach `base`. Only its journal can show that
-    /// they belong to the same history.
+    /// The last states of the disks whose logs do not reach `base`. Only the journal of `base` can
+    /// show whether they belong to the same history.
     pub behind: Vec<JournalEnd>,
 }
 
-/// The end of the journal in some state of a source.
+/// The end of the journal in one state of a disk or backup.
 pub(super) struct JournalEnd {
     pub source: String,
     pub head: Anchor,
-    /// The slot of that state, if the source knows it as decided.
+    /// The slot of that state, if the source knows it to be decided.
     pub decided: Option<Slot>,
 }
 
@@ -85,7 +86,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
         )
     }
 
-    /// `opened` has the disk of each directory.
+    /// Like [`ClusterDisks::open`], but takes the disks in `opened`, one for each element of
+    /// `dirs`.
     pub(super) fn on_disks<F>(
         topology: Topology,
         shard: ShardId,
@@ -109,8 +111,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
         Cluster { topology, shard, disks, trusts_any: false, faults, fetched }
     }
 
-    /// Skips the slots that are in the state of the previous backup, if each disk leads to that
-    /// state or has a newer snapshot (J6). Returns `false` if none does.
+    /// Skips the slots that the state of the previous backup covers, if every disk either leads to
+    /// that state or has a newer snapshot (J6). Returns `false` if no disk does either.
     pub(super) fn continue_from(&mut self, previous: &Rc<Base>) -> bool {
         let has_newer = |disk: &ServerLog<'_, D>| disk.snapshot_slot() > previous.lineage.snapshot;
         let mut leading = Vec::new();
@@ -129,18 +131,19 @@ impl<'a, D: Disk> Cluster<'a, D> {
         !leading.is_empty() || others.into_iter().any(has_newer)
     }
 
-    /// Reads the log from a snapshot of the slot `newest` or an earlier one.
+    /// Reads the log, starting from a snapshot at or before the slot `newest`.
     ///
     /// # Errors
     ///
-    /// The disks contradict each other, or those that vote are no majority.
+    /// The disks contradict each other, or the voting disks are not a majority.
     pub(crate) fn read(&mut self, newest: Slot) -> Result<ShardLog, CommandError> {
         self.check_majority(self.disks.len())?;
         let decided = self.compare(newest)?;
         self.follow(decided.base, newest)
     }
 
-    /// Reads the slots that any disk has behind a state from elsewhere.
+    /// Returns a log that starts from `base`, a state from elsewhere, and continues with the later
+    /// slots that any disk has.
     pub(super) fn read_behind(&mut self, base: Bank) -> Result<ShardLog, CommandError> {
         if self.disks.is_empty() {
             return Ok(ShardLog::of(self.shard, base, Slot::ZERO));
@@ -150,7 +153,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
         self.follow(Base::new(base).into(), Slot(u64::MAX))
     }
 
-    /// Continues a state with decided values and votes, as far as they have no gap.
+    /// Builds the log after `base` from decided values and votes, up to the first gap.
     fn follow(&self, base: Rc<Base>, newest: Slot) -> Result<ShardLog, CommandError> {
         let decided = &self.fetched.values;
         let mut members = base.members.clone();
@@ -193,18 +196,19 @@ impl<'a, D: Disk> Cluster<'a, D> {
         if self.trusts_any { 1 } else { self.topology.roster().majority() }
     }
 
-    /// The last slot that any disk knows as decided.
+    /// The last slot that any disk knows to be decided.
     pub(super) fn known(&self) -> Slot {
         self.disks.iter().map(|disk| disk.promise.known()).max().unwrap_or_default()
     }
 
-    /// The memories of the servers as witnesses (W4).
+    /// The servers' witness records of how far other servers have got (W4).
     pub(super) fn memories(&self) -> impl Iterator<Item = Memory> + '_ {
         self.disks.iter().map(|disk| Memory::decode(None, &disk.memory))
     }
 
-    /// The promises of the disks that count for the slots after `decided`. A vote may show that a
-    /// disk was replaced, although no disk knows that as decided (W3).
+    /// Returns the promises of the disks that may vote on the slots after `decided`. A disk is
+    /// excluded if a vote shows that it was replaced, even if no disk knows that slot to be decided
+    /// (W3).
     fn counted_promises(
         &self,
         members: &BTreeMap<NodeId, Rejoined>,
@@ -221,11 +225,11 @@ impl<'a, D: Disk> Cluster<'a, D> {
         promises
     }
 
-    /// Names the decided slots from `first` on that no disk has.
+    /// Describes the decided slots from `first` to `known` that no disk has.
     ///
     /// # Errors
     ///
-    /// They are not lost, but in a snapshot that was taken during the reading.
+    /// The slots are not lost, but are in a snapshot that was taken during the read.
     fn describe_lost(&self, first: Slot, known: Slot, newest: Slot) -> Result<String, CommandError> {
         let shard = self.shard;
         if self.disks.iter().any(|disk| disk.snapshot_slot() > newest) {
@@ -259,23 +263,23 @@ impl<'a, D: Disk> Cluster<'a, D> {
         )
     }
 
-    /// Checks that the disks tell the same story, and returns what they know as decided. Snapshots
-    /// after the slot `newest` are passed over.
+    /// Checks that the disks agree with each other, and returns their decided states. Snapshots
+    /// after the slot `newest` are skipped.
     ///
     /// # Errors
     ///
-    /// Two disks contradict each other, or need a later release.
+    /// Two disks contradict each other, or a disk needs a later release.
     pub(crate) fn compare(&mut self, newest: Slot) -> Result<Decided, CommandError> {
         self.compare_votes()?;
         self.fetch_values()?;
         self.disks.sort_by_key(|disk| std::cmp::Reverse(disk.start()));
         let mut base: Option<(&str, Rc<Base>)> = None;
         let mut compared = Vec::new();
-        let mut behind = Vec::new();
+        let mut lagging = Vec::new();
         for index in 0..self.disks.len() {
             let disk = &self.disks[index];
             let ServerLog { name, snapshot, .. } = *disk;
-            // A disk that waits for its first snapshot, or has lost it, holds no state.
+            // A disk that is waiting for its first snapshot, or has lost it, holds no state.
             let is_blank = disk.start() == Slot::ZERO && disk.promise.decided == Slot::ZERO;
             if disk.snapshot_slot() > newest || is_blank || compared.contains(&snapshot) {
                 continue;
@@ -291,7 +295,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
                 return Err(contradict(self.shard, other, name, what));
             }
             if bank.applied() < later.applied() {
-                behind.push(JournalEnd {
+                lagging.push(JournalEnd {
                     source: name.into(),
                     head: bank.ledger().head(),
                     decided: Some(bank.applied()),
@@ -299,10 +303,11 @@ impl<'a, D: Disk> Cluster<'a, D> {
             }
         }
         let blank = || Base::new(Bank::new(self.topology, self.shard)).into();
-        Ok(Decided { base: base.map_or_else(blank, |(_, base)| base), behind })
+        Ok(Decided { base: base.map_or_else(blank, |(_, base)| base), behind: lagging })
     }
 
-    /// The state from which the log of a disk continues, unless it is damaged.
+    /// Returns the state from which the log of the disk at `index` continues, or `None` if it is
+    /// damaged.
     fn fetch_base(&mut self, index: usize) -> Result<Option<Rc<Base>>, CommandError> {
         let Cluster { topology, shard, .. } = *self;
         let disk = &mut self.disks[index];
@@ -324,7 +329,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
         }
     }
 
-    /// P2: a ballot has one value for each slot.
+    /// Checks that all votes for the same slot and ballot have the same value (P2).
     fn compare_votes(&self) -> Result<(), CommandError> {
         let mut votes = BTreeMap::new();
         for disk in &self.disks {
@@ -339,8 +344,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
         Ok(())
     }
 
-    /// Fetches each decided value from the first disk that has it intact, also behind its damage.
-    /// The other disks send their values only if their hash differs.
+    /// Fetches each decided value from the first disk that has it intact, including values after a
+    /// damaged slot. The other disks send their values only if their hash differs.
     fn fetch_values(&mut self) -> Result<(), CommandError> {
         let Fetched { spool, values, .. } = &mut self.fetched;
         for disk in &mut self.disks {
@@ -362,9 +367,11 @@ impl<'a, D: Disk> Cluster<'a, D> {
                     continue;
                 }
                 let own = match disk.values(next, last) {
-                    Ok(own) => own
-                        .inspect_err(|e| self.faults.push(format!("{}/{e}", disk.name)))
-                        .unwrap_or_default(),
+                    Ok(Ok(own)) => own,
+                    Ok(Err(e)) => {
+                        self.faults.push(format!("{}/{e}", disk.name));
+                        Vec::new()
+                    }
                     Err(e) => {
                         self.faults.push(e.to_string());
                         break;
@@ -386,8 +393,9 @@ impl<'a, D: Disk> Cluster<'a, D> {
     }
 }
 
-/// Says why `later` is no state that `bank` leads to, if the values show that. It applies them
-/// up to their first gap.
+/// Applies `values` to `bank` up to the slot of `later`, and describes the mismatch if the two
+/// states then differ. Returns `None` if they agree, or if a gap in `values` prevents the
+/// comparison.
 fn difference(
     shard: ShardId,
     bank: &mut Bank,
@@ -417,7 +425,8 @@ fn contradict(shard: ShardId, one: &str, other: &str, what: impl Display) -> Com
     ))
 }
 
-/// Checks that `found` disks are a majority. `faults` may explain why there are no more.
+/// Checks that `found` disks are a majority of the cluster. `faults` go into the error, to explain
+/// why there are not more.
 pub(super) fn enough(
     topology: &Topology,
     shard: ShardId,

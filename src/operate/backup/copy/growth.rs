@@ -1,9 +1,10 @@
-//! Checks that the states of a copy have got equally far with their splits (G10).
+//! Checks that the states in a backup agree on the progress of each split (G10).
 //!
-//! The steps of a split follow each other across shards: all count the child, the parent cuts, and
-//! the child copies the cut. Only then is the next cluster counted. A copy has no step without the
-//! earlier ones. It has no cut without the child's side either, because nobody would own the
-//! child's accounts.
+//! The steps of a split happen in a fixed order across shards: all shards record that the child has
+//! joined (they *count* it), the parent writes the *cut* that gives half of its buckets away, and
+//! the child copies the cut. Only then can the next cluster join. A backup must not contain a step
+//! without the earlier ones. Nor may it contain a cut without the child's side, because no shard
+//! would own the child's accounts.
 
 use crate::bank::Bank;
 use crate::base::config::{BucketMap, Cut};
@@ -32,7 +33,8 @@ impl Stage {
         Stage { clusters: bank.ledger().counted_clusters(), map: bank.ledger().map().clone() }
     }
 
-    /// Returns a step that this stage needs of the others. `all` has the stage of each shard.
+    /// Returns a step that this stage requires and that some shard lacks. `all` has the stage of
+    /// each shard.
     pub(super) fn missing_step(&self, all: &[Stage]) -> Option<MissingStep> {
         let cut_in = |shard: ShardId, child| all.get(shard.index())?.map.cut_for(child).copied();
         for &cut in self.map.cuts() {
@@ -50,13 +52,14 @@ impl Stage {
     }
 }
 
-/// Returns a step that any of the states of all shards needs of another one.
+/// Returns a step that one of the states requires and that another one lacks. `banks` are the
+/// states of all shards, in order.
 pub(super) fn missing_step<'a>(banks: impl Iterator<Item = &'a Bank>) -> Option<MissingStep> {
     let all: Vec<Stage> = banks.map(Stage::of).collect();
     all.iter().find_map(|stage| stage.missing_step(&all))
 }
 
-/// The number of clusters that any of these states counts (G2).
+/// Returns the highest number of clusters that have joined according to any of these states (G2).
 pub(in crate::operate::backup) fn counted_clusters(banks: &[Bank]) -> usize {
     banks.iter().map(|bank| bank.ledger().counted_clusters().into()).max().unwrap_or(0)
 }

@@ -1,22 +1,24 @@
-//! Reads a consistent state of a whole bank from the disks of its servers, whether they run or not.
+//! Reads a consistent state of a whole bank from the disks of its servers, whether they are running
+//! or not.
 //!
-//! Every prefix of a shard's log is a state that the shard was in. Prefixes of several shards form
-//! a state of the bank only if none of them contains an effect whose cause is missing elsewhere: a
-//! credit without its debit is money from nowhere. The disks of running servers are read one after
-//! the other, so the logs that are read last may be too long. They are shortened until no
-//! contradiction is left. This finds a consistent cut as in Chandy and Lamport's snapshots, but
-//! afterwards instead of by messages. In-doubt transactions are part of the state, and the servers
-//! that start from it finish them (T4).
+//! Every prefix of a shard's log gives a state that the shard was in. Prefixes of several shards
+//! form a state of the bank only if none of them contains an effect whose cause is missing
+//! elsewhere: a credit without its debit would create money. The disks of running servers are read
+//! one after the other, so the logs that are read last may be too long. They are truncated until no
+//! contradiction is left. This finds a consistent global state as Chandy and Lamport's snapshots
+//! do, but after the fact instead of with marker messages. In-doubt transactions are part of the
+//! state, and the servers that start from it finish them (T4).
 //!
-//! The copy contains everything that clients were told before the reading began, because a majority
-//! of the shard's disks holds each decided slot (see `cluster`). Everything that is cut off was
-//! decided after the reading began. That fails if damage destroyed a slot on too many disks, or if
-//! the disks of a shard are from the past. So a reading that cuts something off is repeated: it
-//! must then keep all that the reading before it found, or the copy is incomplete and says so.
+//! The backup contains everything that was acknowledged to clients before the read began, because a
+//! majority of the shard's disks holds each decided slot (see `cluster`). Everything that is
+//! truncated was decided after the read began. That guarantee fails if damage destroyed a slot on
+//! too many disks, or if the disks of a shard are stale. A pass over the logs that truncates
+//! anything is therefore repeated: the next pass must keep everything that the previous one found,
+//! or else the backup is reported as incomplete.
 //!
-//! Snapshots cannot be shortened. So the newest snapshot of each shard is determined first, and
-//! newer ones are not used: the state in an accepted snapshot precedes the reading of every log.
-//! So does a state of the previous backup, which may take the place of a snapshot.
+//! Snapshots cannot be truncated. The newest snapshot of each shard is therefore determined first,
+//! and newer ones are not used, so every snapshot that is used predates the reading of all logs.
+//! The same holds for a state of the previous backup, which may be used instead of a snapshot.
 
 mod base;
 mod cluster;
@@ -49,7 +51,7 @@ use crate::operate::backup::logged_events::LoggedEvents;
 use crate::shard::witness::Memory;
 use crate::wal::{Disk, Identity, newest_snapshot, read_identity};
 
-/// How often to start again if the servers advance too fast.
+/// The maximum number of passes over the logs. Passes are repeated if the servers advance too fast.
 const ATTEMPTS: usize = 10;
 
 /// The disk of one server, which can be opened repeatedly. Writes to an opened disk are discarded.
@@ -59,34 +61,37 @@ pub struct Source<F> {
     pub open: F,
 }
 
-/// The means by which a reading saves memory and traffic. It needs none of them.
+/// Optional settings with which [`read`] saves memory and network traffic.
 #[derive(Default)]
 pub(super) struct Options {
     /// The directory for temporary files. Without one, the logs stay in memory.
     pub scratch: Option<PathBuf>,
-    /// The servers that open their own logs, as these were at the last opening of their sources.
+    /// The servers that read their logs themselves, each with a function that queries it. The
+    /// answers describe the log as it was when the server's source was last opened.
     pub servers: BTreeMap<NodeId, AskLog>,
     /// The states of the previous backup.
     pub previous: BTreeMap<ShardId, Rc<Base>>,
-    /// The least time between further readings of running servers, if two have not sufficed.
+    /// The minimum time between the passes over running servers that follow the first two.
     pub pause: Duration,
 }
 
-/// The states of all counted clusters in order, and the identity of their bank.
+/// A consistent state of a bank: its identity, and the states of all clusters that have joined, in
+/// shard order.
 #[derive(Debug)]
 pub struct Backup {
     pub cluster_id: u128,
     pub topology: Topology,
     pub banks: Vec<Bank>,
-    /// The events that each shard's log adds between its snapshot and that state.
+    /// For each shard, the events that its log adds between its snapshot and its state in `banks`.
     pub(super) events: Vec<LoggedEvents>,
     pub(super) lineages: Vec<Lineage>,
-    /// The last slot of each state that a disk knows as decided, and the end of the journal there.
+    /// For each shard, the last slot that a disk knows to be decided, and the end of the journal at
+    /// that slot.
     pub decided: Vec<(Slot, Anchor)>,
-    /// Names the slots that the state lacks although clients may have been told of them. The copy
-    /// is complete only if this is empty.
+    /// Descriptions of the slots that the states lack although they may have been acknowledged to
+    /// clients. The backup is complete only if this is empty.
     pub left_out: Vec<String>,
-    /// The faults of single disks.
+    /// Descriptions of the faults of individual disks.
     pub faults: Vec<String>,
 }
 
@@ -107,9 +112,10 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
     let pause = options.pause;
     let polls = crossbeam::channel::tick(pause);
     let mut reader = Reader { topology, shards, options, fetched: BTreeMap::new() };
-    // The ends of the logs and the faults in the previous reading.
+    // The ends of the logs and the faults in the previous pass.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
-    // Witnesses may be ahead of a log that is read with them, but not of one that is read later.
+    // The witness marks of the first pass are kept: a witness may be ahead of a log that is read in
+    // the same pass, but not of a log that is read later.
     let mut attempt = 0;
     let mut earlier_marks = None;
     loop {
@@ -129,18 +135,22 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
             earlier_marks.get_or_insert_with(|| logs.iter().map(|log| log.remembered).collect());
         let mut left_out = left_out(&logs, &banks, before.as_ref().map_or(&ends, |(ends, _)| ends));
         left_out.extend(logs.iter().zip(marks).filter_map(|(log, mark)| log.behind(*mark)));
-        if let Some(step) = unfinished.filter(|_| !left_out.is_empty()) {
+        if let Some(step) = unfinished
+            && !left_out.is_empty()
+        {
             left_out
                 .push(format!("{step}; if a split is under way, let the servers finish it, and try again"));
         }
-        // A child copies its cut without any help, although no log may grow until then.
+        // A child copies its cut from its parent on its own, so another pass may succeed even if no
+        // log has grown since the last one.
         let may_finish = unfinished.is_some() && !pause.is_zero();
         let is_final = match &before {
             None => left_out.is_empty() && faults.is_empty(),
             Some((earlier, _)) => left_out.is_empty() || *earlier == ends && !may_finish,
         };
         if is_final || attempt == ATTEMPTS {
-            // A write that overtakes the reading looks like damage, but only once.
+            // A write that races with the read looks like damage, but not twice, so keep only the
+            // faults that both passes saw.
             faults.retain(|fault| before.as_ref().is_none_or(|(_, earlier)| earlier.contains(fault)));
             let (events, decided) = traces.into_iter().map(|trace| (trace.events, trace.decided)).unzip();
             let lineages = logs.iter().zip(&banks).map(|(log, bank)| log.lineage(bank.applied()));
@@ -152,8 +162,8 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
     }
 }
 
-/// Compares the disks of each cluster, of whichever bank, and describes those that contradict each
-/// other.
+/// Compares the disks within each cluster, and returns an error for each cluster whose disks
+/// contradict each other. The sources may belong to different banks.
 pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Vec<CommandError> {
     let mut clusters: BTreeMap<_, Vec<Directory<'_, F>>> = BTreeMap::new();
     for source in sources {
@@ -172,12 +182,12 @@ pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Ve
 
 type Shards<'a, F> = BTreeMap<ShardId, Vec<Directory<'a, F>>>;
 
-/// The directories of one bank.
+/// The directories of one bank, grouped by shard.
 struct Sorted<'a, F> {
-    /// The identity of any of them.
+    /// The identity of any one of the directories.
     identity: Identity,
     shards: Shards<'a, F>,
-    /// Why other directories do not say whose they are.
+    /// The errors of the directories whose identity cannot be read.
     nameless: Vec<String>,
 }
 
@@ -220,15 +230,16 @@ struct Reader<'a, F> {
 }
 
 impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
-    /// Reads the log of each counted cluster, and returns the faults of single disks, too.
+    /// Reads the log of each cluster that has joined. Also returns the faults of individual disks.
     fn read_logs(&mut self) -> Result<(Vec<ShardLog>, Vec<String>), CommandError> {
         let Reader { topology, shards, options, fetched } = self;
-        // A directory that cannot be listed is named when it is opened.
+        // A directory that cannot be listed is reported later, when it is opened.
         let snapshot = |(_, source): &Directory<'_, F>| newest_snapshot(&(source.open)()).ok();
         let newest: Vec<Slot> =
             shards.values().map(|dirs| dirs.iter().filter_map(snapshot).max().unwrap_or_default()).collect();
 
-        // A remote disk stays as it is opened, so the logs end at nearly the same moment.
+        // Opening a remote disk freezes it, so open all disks first: the logs then end at nearly
+        // the same time.
         let open = |dirs: &Vec<Directory<'_, F>>| dirs.iter().map(|(_, source)| (source.open)()).collect();
         let opened: Vec<Vec<D>> = shards.values().map(open).collect();
         let mut counted = topology.clusters;
@@ -236,7 +247,8 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
         for (((shard, dirs), newest), disks) in shards.iter().zip(newest).zip(opened) {
             let mut cluster = Cluster::on_disks(*topology, *shard, dirs, disks, options);
             if options.previous.get(shard).is_some_and(|previous| !cluster.continue_from(previous)) {
-                // If this shard is from the past, the skipped slots of the others show it.
+                // This shard does not continue the previous backup. Read all shards in full: if it
+                // is stale, the slots that the others would skip reveal that.
                 options.previous.clear();
                 return self.read_logs();
             }
@@ -244,7 +256,8 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
                 cluster.fetched = earlier;
             }
             let log = cluster.read(newest);
-            // G2: if the founders are from the past, only an added cluster knows that it counts.
+            // G2: if the founding shards are stale, only an added cluster itself knows that it has
+            // joined.
             counted = counted.max(log.as_ref().map_or(Ok(0), ShardLog::counted_clusters)?);
             let memories: Vec<Memory> = cluster.memories().collect();
             readings.insert(*shard, log.map(|log| (log, cluster.faults, memories)));
@@ -256,7 +269,7 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
         for shard in topology.roster().with_clusters(counted).shards() {
             let reading = readings.remove(&shard).unwrap_or_else(|| Err(not_here(shard)));
             let (log, own_faults, own_memories) = match reading {
-                // Only the last cluster that counts can be without buckets.
+                // Only the cluster that joined last can be without buckets.
                 Err(e) if shard.0 == counted && counted > topology.clusters => {
                     let empty = ShardLog::of(shard, Bank::new(*topology, shard), Slot::ZERO);
                     let fault =
@@ -283,15 +296,15 @@ fn not_here(shard: ShardId) -> CommandError {
     ))
 }
 
-/// The last slot of a shard that a witness remembers as decided (W4).
+/// Returns the last slot of `shard` that any witness remembers as decided (W4).
 fn remembered(shard: ShardId, memories: &[Memory]) -> Slot {
     memories.iter().map(|memory| memory.shard(shard).decided).max().unwrap_or_default()
 }
 
-/// Checks that no log is from before a restoration of the others.
+/// Checks that no log predates a restore that the other logs have been through.
 fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result<(), CommandError> {
     for (log, other) in logs.clone().flat_map(|log| logs.clone().map(move |other| (log, other))) {
-        // A restoration tells all shards where the session numbers of each continue.
+        // A restore records in every shard where the session numbers of each shard continue.
         let floor = |at: &ShardLog, of: &ShardLog| at.base.sessions().floor(of.shard);
         let is_added_later = floor(log, other) == 0 && other.shard.0 > other.base.founders;
         if floor(other, log) < floor(log, log) && !is_added_later {
@@ -305,12 +318,15 @@ fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result
     Ok(())
 }
 
-/// The latest consistent state that the logs lead to.
+/// Returns the latest consistent state that the logs lead to.
 fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
     if let Some(ShardLog { unread: Some(why), remembered, .. }) = logs.last() {
-        // G12: nothing may show that the shard has got buckets.
-        let state = state_of_all(topology, logs).ok().filter(|state| state.unfinished.is_none());
-        return state.filter(|_| *remembered == Slot::ZERO).ok_or_else(|| CommandError::failure(why));
+        // G12: an empty log may replace an unreadable one only if nothing indicates that the shard
+        // has received buckets.
+        return match state_of_all(topology, logs) {
+            Ok(state) if state.unfinished.is_none() && *remembered == Slot::ZERO => Ok(state),
+            _ => Err(CommandError::failure(why)),
+        };
     }
     state_of_all(topology, logs)
 }
@@ -328,8 +344,8 @@ fn state_of_all(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, Co
     })
 }
 
-/// Names the slots that `banks` lack although they were in the logs when those ended at `ends`, or
-/// should have been.
+/// Describes the slots that `banks` lack although they were in the logs when those ended at `ends`,
+/// or would have been without damage.
 fn left_out(logs: &[ShardLog], banks: &[Bank], ends: &[Slot]) -> Vec<String> {
     let lost = logs.iter().filter_map(|log| log.lost.clone());
     let cut = logs.iter().zip(banks).zip(ends).filter_map(|((log, bank), end)| {
@@ -347,31 +363,32 @@ fn left_out(logs: &[ShardLog], banks: &[Bank], ends: &[Slot]) -> Vec<String> {
     lost.chain(cut).collect()
 }
 
-/// A run of slots in words.
+/// Formats a range of slots for a message.
 pub(crate) fn slots(first: Slot, last: Slot) -> String {
     if first == last { format!("slot {first}") } else { format!("slots {first} to {last}") }
 }
 
-/// States that fit together.
+/// States of all shards that are consistent with each other.
 struct Consistent {
     banks: Vec<Bank>,
     traces: Vec<Trace>,
-    /// A step of a split that the logs lacked before they were shortened.
+    /// A step of a split that the logs lacked before they were truncated.
     unfinished: Option<MissingStep>,
 }
 
-/// Shortens logs until none contains an effect without its cause.
+/// Truncates the logs until none contains an effect without its cause, and returns the resulting
+/// states.
 fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
     let states: Result<Vec<_>, CommandError> = logs.iter().map(|log| log.at(topology, log.last())).collect();
     let mut states = states?;
     let unfinished = growth::missing_step(states.iter().map(|(bank, _)| bank));
     while let Some((index, slot)) = contradiction(logs, &states)? {
-        // The longer state frees its memory first.
+        // Drop the old state first, so that its memory is freed before the new one is built.
         states.remove(index);
         states.insert(index, logs[index].at(topology, Slot(slot.0 - 1))?);
     }
     let (mut banks, mut traces): (Vec<_>, Vec<_>) = states.into_iter().unzip();
-    // A step in a snapshot cannot be cut off.
+    // A step that is in a snapshot cannot be truncated.
     if let Some(step) = growth::missing_step(banks.iter()) {
         return Err(CommandError::failure(format!(
             "{step}; let the servers finish the split, or use directories of one moment"
@@ -392,8 +409,8 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
         let is_here = |account| topology.placement().home_of(account) == Some(shard);
         for (id, lock) in bank.locks().iter() {
             let mut others = lock.participants().iter().filter_map(|shard| banks.get(shard.index()));
-            // The other shard's register may belong to another transfer to which a client gave the
-            // same id.
+            // The other shard's register may belong to a different transfer to which a client gave
+            // the same id, so compare the fingerprints too.
             let done = |other: &Bank| {
                 other.sessions().status(id) == Some(Status::YesCommitted)
                     && other.sessions().name(id) == lock.name()
@@ -420,18 +437,19 @@ fn from_different_moments(sign: impl Display) -> CommandError {
     ))
 }
 
-/// Finds a log that is too long, and the first slot that it must lose.
+/// Finds a log that is too long. Returns its index in `logs`, and the first slot to drop from it.
 fn contradiction(logs: &[ShardLog], states: &[State]) -> Result<Option<(usize, Slot)>, CommandError> {
     let stages: Vec<Stage> = states.iter().map(|(bank, _)| Stage::of(bank)).collect();
     for (index, (bank, trace)) in states.iter().enumerate() {
-        // G10: shortening a log for another reason may have removed one side of a cut.
+        // G10: truncating a log for another reason may have removed one side of a split's cut.
         if let Some((slot, _)) = trace.stages.iter().find(|(_, stage)| stage.missing_step(&stages).is_some())
         {
             return Ok(Some((index, *slot)));
         }
-        // B2, T2: the other half of a committed transfer is missing. If the issuing shard has not
-        // opened a session, it would treat it as expired. It is no contradiction that another shard
-        // knows such a session, because a restored bank drops it.
+        // B2, T2: look for a committed transfer whose other half is missing. That includes a
+        // session that its issuing shard has not opened yet, because that shard would treat it as
+        // expired. It is not a contradiction if another shard merely knows such a session, because
+        // a restored bank drops it.
         let missing = |other: &ShardId, id: TxnId| {
             let Some((there, _)) = states.get(other.index()) else { return true };
             let unopened = id.session.shard() == *other && !there.sessions().has_opened(id.session);
@@ -440,8 +458,9 @@ fn contradiction(logs: &[ShardLog], states: &[State]) -> Result<Option<(usize, S
         if let Some(slot) = trace.first_commit(missing)? {
             return Ok(Some((index, slot)));
         }
-        // T4: if one shard still holds a transfer in doubt, it would read *finished* in another
-        // shard as a NO.
+        // T4: if one shard still holds a transfer in doubt, it would read the status *finished* in
+        // another shard as a NO. Collect the lowest such sequence number for each other shard and
+        // session.
         let mut passed: BTreeMap<usize, BTreeMap<Session, u64>> = BTreeMap::new();
         for (id, lock) in bank.locks().iter() {
             for other in lock.participants().iter().map(|shard| shard.index()) {

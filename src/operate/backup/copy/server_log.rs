@@ -1,4 +1,4 @@
-//! The log of one server, which is opened here or by that server.
+//! The log of one server, which is read either by this process or remotely by the server itself.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ pub(super) struct ServerLog<'a, D: Disk> {
     /// The state of the previous backup, if it replaces the snapshot and the slots that lead to it.
     pub previous: Option<Rc<Base>>,
     pub promise: Promise,
-    /// The encoded memory of the server as a witness (W4).
+    /// The server's encoded witness record of how far other servers have got (W4).
     pub memory: Vec<u8>,
     access: Access<D>,
 }
@@ -39,7 +39,8 @@ impl<D: Disk> Access<D> {
 }
 
 impl<'a, D: Disk> ServerLog<'a, D> {
-    /// Opens a disk, or lets its server do so. Returns its damage, too.
+    /// Opens the log on `disk`, or has the server open it if `remote` is given. Also returns
+    /// descriptions of the log's damage.
     pub(super) fn open(
         name: &'a str,
         identity: Identity,
@@ -47,8 +48,12 @@ impl<'a, D: Disk> ServerLog<'a, D> {
         remote: Option<&AskLog>,
     ) -> io::Result<(Self, Vec<String>)> {
         let mut access = match remote {
-            // A server that has failed to freeze its log may still have an earlier one.
-            Some(ask) => disk.list().map(|_| Access::Remote(ask.clone()))?,
+            // Check that freezing the log succeeded, because otherwise the server may answer from
+            // an earlier frozen log.
+            Some(ask) => {
+                disk.list()?;
+                Access::Remote(ask.clone())
+            }
             None => Access::Local(OpenLog::open(disk, identity)?.into()),
         };
         let LogAnswer::Summary(summary) = access.ask(LogQuestion::Summary)? else {
@@ -70,14 +75,15 @@ impl<'a, D: Disk> ServerLog<'a, D> {
         self.previous.as_ref().map_or(self.snapshot_slot(), |previous| previous.applied())
     }
 
-    /// Whether the snapshot and the values on this disk are those from which a state came.
+    /// Whether `state` was built from the same snapshot and values that this disk has.
     pub(super) fn leads_to(&mut self, state: &Base) -> bool {
         let own = Lineage::of(self.snapshot_slot(), self.snapshot.map_or(0, |snapshot| snapshot.digest));
         own.snapshot == state.lineage.snapshot
             && self.hash(own.snapshot.next(), state.applied(), own.hash) == Some(state.lineage.hash)
     }
 
-    /// Continues a hash with the values of these slots, if all of them can be read.
+    /// Extends `hash` with the values of the slots `first..=last`. Returns `None` unless all of
+    /// them can be read.
     pub(super) fn hash(&mut self, mut first: Slot, last: Slot, mut hash: LogHash) -> Option<LogHash> {
         while first <= last {
             (first, hash) = match self.access.ask(LogQuestion::Hash { first, last, hash }) {
@@ -88,7 +94,8 @@ impl<'a, D: Disk> ServerLog<'a, D> {
         Some(hash)
     }
 
-    /// The first few values of these slots. The inner error concerns only the first slot.
+    /// Returns the values of the first few slots of `first..=last`. An inner error concerns only
+    /// the slot `first`.
     pub(super) fn values(&mut self, first: Slot, last: Slot) -> io::Result<Result<Vec<Value>, String>> {
         match self.access.ask(LogQuestion::Values { first, last })? {
             LogAnswer::Values(values) => Ok(values),
@@ -103,15 +110,16 @@ impl<'a, D: Disk> ServerLog<'a, D> {
         }
     }
 
-    /// The next slot worth asking for, if this one has no value (W2).
+    /// Returns the next slot worth requesting if `slot` has no value: the first slot after its gap
+    /// (W2).
     pub(super) fn behind_gap(&self, slot: Slot) -> Slot {
         let mut gaps = self.promise.loss.iter().flat_map(|loss| &loss.gaps);
         gaps.find(|(first, last)| (*first..=*last).contains(&slot)).map_or(slot, |(_, last)| *last).next()
     }
 
-    /// Whether the disk has a vote in a cluster with these members (W3). A disk that was never
-    /// admitted has none, and a replaced disk has lost it. For a disk that founds the bank, its own
-    /// vote may be the only evidence.
+    /// Whether the disk may vote in a cluster with these `members` (W3). A disk that was never
+    /// admitted may not, and neither may one that was replaced. For a disk that founds the bank,
+    /// its own vote for slot 1 may be the only evidence.
     pub(super) fn votes(&self, members: &BTreeMap<NodeId, Rejoined>) -> bool {
         let is_mine = |known: &Rejoined| known.incarnation == self.promise.incarnation;
         let founds = || {

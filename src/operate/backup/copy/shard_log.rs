@@ -1,4 +1,4 @@
-//! The log of one shard, and the states to which it leads.
+//! The log of one shard, and the states that result from replaying it.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -20,24 +20,26 @@ use crate::shard::Piece;
 
 pub(super) type State = (Bank, Trace);
 
-/// Another participant of a transaction that committed in a slot.
+/// A cross-shard commit: (another participant, the slot of the commit in this log, the
+/// transaction).
 type Across = (ShardId, Slot, TxnId);
 
-/// What has happened between the base of a log and one of its states.
+/// The facts that are collected while a log is replayed from its base to some slot.
 #[derive(Default, Debug)]
 pub(super) struct Trace {
-    /// The transactions across shards, of which `across` has the latest.
+    /// The earlier cross-shard commits, in spooled chunks. `across` has the latest ones.
     earlier_across: Vec<Spooled<Vec<Across>>>,
     across: Vec<Across>,
-    /// The slots in which a split has advanced.
+    /// The slots in which a split advanced, each with the resulting stage.
     pub stages: Vec<(Slot, Stage)>,
     pub events: LoggedEvents,
-    /// The last slot that is known as decided, and the end of the journal there.
+    /// The last slot that is known to be decided, and the end of the journal at that slot.
     pub decided: (Slot, Anchor),
 }
 
 impl Trace {
-    /// The first slot that has committed a transaction which another participant lacks.
+    /// Returns the first slot that commits a transaction which another participant lacks, according
+    /// to `lacks`.
     pub(super) fn first_commit(
         &self,
         lacks: impl Fn(&ShardId, TxnId) -> bool,
@@ -53,27 +55,28 @@ impl Trace {
     }
 }
 
-/// The decided values of one shard since its snapshot.
+/// The log of one shard since its snapshot, as assembled from the disks of its cluster.
 #[derive(Debug)]
 pub(super) struct ShardLog {
     pub shard: ShardId,
     pub base: Rc<Base>,
     /// The values of the slots after the snapshot.
     pub values: Values,
-    /// The last slot that a disk knows as decided. The values of later ones are votes.
+    /// The last slot that a disk knows to be decided. The values of later slots are only votes.
     pub known: Slot,
-    /// Why the values end too early, if damage is the cause.
+    /// A description of the damage, if that is why the values end too early.
     pub lost: Option<String>,
     /// The last slot that a witness remembers as decided (W4).
     pub remembered: Slot,
-    /// Why the shard cannot be read, if this empty log stands in for that of an added one (G12).
+    /// The error with which reading an added shard failed, if this empty log is a placeholder for
+    /// it (G12).
     pub unread: Option<String>,
     /// The directory for temporary files.
     pub scratch: Option<PathBuf>,
 }
 
 impl ShardLog {
-    /// A log without values behind its snapshot.
+    /// Creates a log that has no values after its snapshot.
     pub(super) fn of(shard: ShardId, base: Bank, known: Slot) -> ShardLog {
         ShardLog::new(shard, Base::new(base).into(), known)
     }
@@ -91,7 +94,8 @@ impl ShardLog {
         }
     }
 
-    /// Says so if the log ends before a decided slot, and damage is not the cause.
+    /// Describes the missing slots if the log ends before the slot `decided`, and damage is not the
+    /// cause.
     pub(super) fn behind(&self, decided: Slot) -> Option<String> {
         (self.lost.is_none() && self.last() < decided).then(|| {
             let shard = self.shard;
@@ -104,6 +108,7 @@ let lacking = slots(self.last().next(), decided);
         Slot(self.base.applied().0 + self.values.len() as u64)
     }
 
+    /// Returns the slots after the base, up to and including `upto`, with their values.
     pub(super) fn behind_base(
         &self,
         upto: Slot,
@@ -112,11 +117,12 @@ let lacking = slots(self.last().next(), decided);
         slots.zip(self.values.iter()).map(|(slot, value)| Ok((slot, value?)))
     }
 
-    /// The state after `slot`, and what has led to it.
+    /// Replays the log up to and including `slot`. Returns the state, and the facts collected on
+    /// the way.
     ///
     /// # Errors
     ///
-    /// The log needs a later release, or a temporary file has failed.
+    /// The log needs a later release, or a temporary file cannot be read or written.
     pub(super) fn at(&self, topology: &Topology, slot: Slot) -> Result<State, CommandError> {
         let mut bank = self.base.load()?;
         let mut spool = Spool::new(self.scratch.as_deref());
@@ -141,8 +147,9 @@ let lacking = slots(self.last().next(), decided);
                     trace.across.push((other, slot, committed.id));
                 }
             }
-            // The transfers that concern this shard do not name all participants of a payroll.
-            // Transactions of named accounts are in this list, too.
+            // The transfers that concern this shard need not reveal all participants of a
+            // transaction with many transfers, such as a payroll. This list has all of them, and
+            // also covers transactions of named accounts.
             for (id, participants) in &effects.tally.transactions {
                 let others = participants.iter().filter(|shard| **shard != self.shard);
                 trace.across.extend(others.map(|shard| (*shard, slot, *id)));
@@ -150,7 +157,10 @@ let lacking = slots(self.last().next(), decided);
             if size_of_val(&trace.across[..]) >= CHUNK_BYTES {
                 trace.earlier_across.push(spool.put(std::mem::take(&mut trace.across))?);
             }
-            trace.stages.extend(Some((slot, Stage::of(&bank))).filter(|(_, now)| *now != stage));
+            let new_stage = Stage::of(&bank);
+            if new_stage != stage {
+                trace.stages.push((slot, new_stage));
+            }
             let end = bank.ledger().head();
             if end != start {
                 trace.events.push(
@@ -165,24 +175,26 @@ let lacking = slots(self.last().next(), decided);
         Ok((bank, trace))
     }
 
-    /// The lineage of the state after a slot.
+    /// Returns the lineage of the state after `slot`.
     pub(super) fn lineage(&self, slot: Slot) -> Result<Lineage, CommandError> {
         self.behind_base(slot).try_fold(self.base.lineage, |lineage, entry| {
             Ok(Lineage { hash: lineage.hash.after(&entry?.1), ..lineage })
         })
     }
 
-    /// The number of clusters that the last state counts (G2).
+    /// Returns the number of clusters that have joined according to the last state (G2).
     pub(super) fn counted_clusters(&self) -> Result<u16, CommandError> {
-        self.values.iter().try_fold(self.base.counted_clusters, |counted, value| {
-            Ok(command::blocks(&value?.0).fold(counted, |counted, block| match block {
+        let mut counted = self.base.counted_clusters;
+        for value in self.values.iter() {
+            counted = command::blocks(&value?.0).fold(counted, |counted, block| match block {
                 Ok(Command::Split { step: SplitStep::Count(clusters), .. }) => counted.max(clusters),
                 _ => counted,
-            }))
-        })
+            });
+        }
+        Ok(counted)
     }
 
-    /// The first slot, up to `upto`, that holds a matching command.
+    /// Returns the first slot, up to `upto`, that holds a command for which `found` is true.
     pub(super) fn find(
         &self,
         upto: Slot,

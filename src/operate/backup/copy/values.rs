@@ -1,4 +1,5 @@
-//! The values of a log, in runs that may wait on disk. Memory has nothing for each single slot.
+//! The values of a log, stored in chunks that may be spooled to disk, so that memory use does not
+//! grow with each slot.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -62,12 +63,13 @@ impl Values {
     }
 }
 
-/// Decided values, which may have gaps. Each run has the name of the disk from which it came.
+/// Decided values, which may have gaps. Each chunk is keyed by its first slot, and has the name of
+/// the disk from which it came.
 #[derive(Default)]
 pub(super) struct DecidedValues(BTreeMap<Slot, (String, Run)>);
 
 impl DecidedValues {
-    /// Adds the values of slots that have none yet.
+    /// Adds `values` for the slots from `first` on, which must not have values yet.
     pub(super) fn insert(
         &mut self,
         first: Slot,
@@ -81,14 +83,14 @@ impl DecidedValues {
         Ok(())
     }
 
-    /// The value of a slot, with those that follow it in its run.
+    /// Returns the value of `slot` and the rest of its chunk, with the name of their disk.
     pub(super) fn run_from(&self, slot: Slot) -> Option<(&str, Run)> {
         let (first, (disk, run)) = self.0.range(..=slot).next_back()?;
         let range = (slot.0 - first.0) as usize..run.range.end;
         (!range.is_empty()).then(|| (disk.as_str(), Run { chunk: run.chunk.clone(), range }))
     }
 
-    /// The slots of each run that begins at this slot or later.
+    /// Returns the slot range of each chunk that begins at or after `slot`.
     pub(super) fn later_runs(&self, slot: Slot) -> impl Iterator<Item = Range<Slot>> + '_ {
         self.0.range(slot..).map(|(first, (_, run))| *first..Slot(first.0 + run.range.len() as u64))
     }

@@ -1,4 +1,4 @@
-//! Random histories of three shards, whose logs are cut at random slots.
+//! Random histories of three shards, whose logs are truncated at random slots.
 
 mod cuts;
 mod sources;
@@ -190,8 +190,8 @@ impl History {
         history
     }
 
-    /// Recovers from one disk of each shard that has only so many slots, and from all disks of the
-    /// others. No disk knows its last slot as decided.
+    /// Recovers from one disk of each shard that has only the given number of slots, and from all
+    /// disks of the others. No disk knows its last slot as decided.
     fn recover(&self, lengths: [Option<usize>; 3], difference_to: &[u64]) -> Result<Recovered, CommandError> {
         let mut disks = Vec::new();
         for ((shard, log), length) in SHARDS.into_iter().zip(&self.logs).zip(lengths) {
@@ -243,7 +243,7 @@ impl Recovered {
     }
 }
 
-/// The report of a recovery of a bank that has just begun anew.
+/// The report of a recovery of a bank that was just restored.
 fn recover_again(banks: &[Bank], journals: &[Vec<u8>]) -> Vec<Item> {
     let survivors = banks.iter().map(|bank| Survivor { bank: bank.clone(), is_whole: false }).collect();
     let mut again = Reconciliation::new(TOPOLOGY, survivors);
@@ -253,7 +253,7 @@ fn recover_again(banks: &[Bank], journals: &[Vec<u8>]) -> Vec<Item> {
     again.finish(seconds_now(), &[]).expect("nothing more is lost").items
 }
 
-/// The stamp that a repetition of each paying request gets from the shard that has its key.
+/// The stamp that a retry of each paying request gets from the shard that has its key.
 fn assert_keys_are_known(banks: Vec<Bank>, journals: &[Vec<u8>], partial: &[Stamp], seed: u64) {
     let mut after = History { banks, ..History::new() };
     let BlockResult::Opened(session) = after.apply(SHARDS[0], command::put_open) else {
@@ -390,7 +390,7 @@ fn a_vote_that_contradicts_the_other_shards_is_dropped() {
     assert_eq!(recovered.banks[1].ledger().account(&two).map(|info| info.balance), Some(5));
 }
 
-/// The client has repeated its request, and the payee holds locks of both attempts.
+/// The client has retried its request, and the payee holds locks of both attempts.
 #[test]
 fn the_lock_of_the_attempt_that_committed_is_the_one_that_commits() {
     let mut history = History::new();

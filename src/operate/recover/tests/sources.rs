@@ -1,4 +1,4 @@
-//! Sources of D2 that have run again from the past, have gaps, or differ from a backup.
+//! Sources of D2 that have run again from stale copies, have gaps, or differ from a backup.
 
 use super::*;
 use crate::bank::begin_anew;
@@ -29,7 +29,7 @@ impl History {
         next
     }
 
-    /// The state and the journal of a shard after so many slots.
+    /// The state and the journal of a shard after the given number of slots.
     fn replay(&self, shard: ShardId, slots: usize) -> (Bank, Piece) {
         let mut bank = Bank::new(TOPOLOGY, shard);
         let mut effects = Effects::default();
@@ -71,7 +71,7 @@ impl History {
         disk
     }
 
-    /// A backup whose states end with so many votes.
+    /// A backup whose states end with the given number of votes.
     fn backup(&self, votes: usize) -> GivenBackup {
         let decided = SHARDS.map(|shard| self.replay(shard, self.logs[shard.index()].len() - votes).0);
         GivenBackup {

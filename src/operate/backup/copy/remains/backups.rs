@@ -1,7 +1,7 @@
 //! Compares the backups of a shard with its directories, and continues from the newest (R1).
 //!
-//! Sources that differ in decided slots are refused. A backup may also end with votes, which a new
-//! leader can overrule, so a difference that these may explain is only reported.
+//! Sources that differ in decided slots are rejected. A backup may also end with votes, which a new
+//! leader can overrule, so a difference that such votes may explain is only reported.
 
 use super::Remains;
 use crate::bank::Bank;
@@ -17,7 +17,7 @@ use crate::wal::Disk;
 const REMEDY: &str = "leave out the source whose transactions you give up";
 
 impl Remains {
-    /// Considers all backups, the oldest first.
+    /// Takes all backups into account, the oldest first.
     pub(super) fn add_backups<D: Disk>(
         &mut self,
         topology: &Topology,
@@ -33,7 +33,8 @@ impl Remains {
         Ok(())
     }
 
-    /// Continues from the state in a backup, unless the log has that state or a later one.
+    /// Compares a backup with the log, and continues from the backup's state unless the log has
+    /// that state or a later one.
     fn consider<D: Disk>(
         &mut self,
         topology: &Topology,
@@ -61,7 +62,8 @@ impl Remains {
         for (head, decided) in [(decided_head, Some(decided)), (bank.ledger().head(), None)] {
             self.journal_ends.push(JournalEnd { source: name.clone(), head, decided });
         }
-        // Votes of a lone disk count for less than the backup, for which a majority has vouched.
+        // The votes of a single disk have less weight than the backup, for which a majority has
+        // vouched.
         let outranks_backup = slot <= self.certain || self.is_whole && decided < slot;
         if slot > self.last() || differs && !outranks_backup {
             self.continue_from(topology, cluster, bank, decided)?;
@@ -75,7 +77,8 @@ impl Remains {
         Ok(())
     }
 
-    /// Replaces the log by a state that is decided up to a slot, and what the disks have behind it.
+    /// Replaces the log with one that starts from `bank`, whose slots are known to be decided up to
+    /// `decided`, and continues with the later slots that the disks have.
     fn continue_from<D: Disk>(
         &mut self,
         topology: &Topology,
@@ -93,21 +96,21 @@ impl Remains {
             true => ShardLog::of(self.shard(), bank.clone(), slot),
             false => cluster.read_behind(bank.clone())?,
         };
-        // Slots that follow the backup's votes are no more certain than these.
+        // Slots that follow the backup's undecided votes are no more certain than those votes.
         self.certain = if decided < slot { decided } else { cluster.known().clamp(slot, self.last()) };
         self.known = self.certain.max(slot);
         self.is_whole = false;
         Ok(())
     }
 
-    /// The state after a slot, if the log has it.
+    /// Returns the state after `slot`, if the log covers that slot.
     fn state_at(&self, topology: &Topology, slot: Slot) -> Result<Option<Bank>, CommandError> {
         let is_reached = (self.log.base.applied()..=self.last()).contains(&slot);
         is_reached.then(|| self.log.at(topology, slot).map(|(bank, _)| bank)).transpose()
     }
 
-    /// Checks that the journal of the last state continues those of all sources. Only the first
-    /// call does so, because the log may be shortened afterwards.
+    /// Checks that the journal of the last state continues the journals of all sources. Later calls
+    /// do nothing, because the log may have been truncated since.
     pub(crate) fn compare_journal(&mut self, journal: &mut Verified) -> Result<(), CommandError> {
         if self.journal_ends.is_empty() {
             return Ok(());
@@ -121,8 +124,8 @@ impl Remains {
             }
             self.differing.insert(source);
         }
-        // Behind a damaged slot, only the files of the journal can show that a disk has another
-        // history. They lag behind its log, so their silence proves nothing.
+        // After a damaged slot, only the journal files can show that a disk has a different
+        // history. They lag behind the disk's log, so finding no difference proves nothing.
         if let Some(backup) = &self.backup
             && let Some(server) = journal.differing_server()?
         {

@@ -1,7 +1,7 @@
 //! Reads whatever is left of each shard of a stopped bank, even from a single disk or a backup.
 //!
-//! Unlike those of a copy, these states need not fit together: one shard may have committed a
-//! transaction whose vote another one has lost.
+//! Unlike the states in a backup, these states need not be consistent with each other: one shard
+//! may have committed a transaction whose vote another shard has lost.
 
 mod backups;
 
@@ -22,31 +22,33 @@ use crate::operate::reconcile::Survivor;
 use crate::shard::Piece;
 use crate::wal::{DecidedReader, Disk, Entry, Identity};
 
-/// The remains of one shard.
+/// The longest log of one shard that can be assembled from its surviving disks and backups.
 pub(crate) struct Remains {
     log: ShardLog,
     /// The servers whose directories were found.
     servers: Vec<NodeId>,
-    /// The backup with whose state the log begins, if the directories do not lead to that.
+    /// The name of the backup from whose state the log starts, if the directories do not lead to
+    /// that state.
     backup: Option<String>,
-    /// Whether a majority of the disks vouches for every slot, and no witness remembers more.
+    /// Whether the log is known to be complete: a majority of the disks vouches for every slot, and
+    /// no witness remembers a later one.
     pub is_whole: bool,
-    /// The last slot that a disk knows as decided. Later ones are votes.
+    /// The last slot that a disk knows to be decided. Later slots are only votes.
     pub known: Slot,
     /// The last slot that any server remembers as decided (W4).
     pub remembered: Slot,
-    /// The last slot up to which the log depends on no vote, not even on one in a backup.
+    /// The last slot up to which the log depends on no undecided vote, not even on one in a backup.
     certain: Slot,
-    /// The ends of the sources' journals that are still to be compared with that of the log.
+    /// The ends of the sources' journals that have yet to be compared with the journal of this log.
     journal_ends: Vec<JournalEnd>,
     /// The sources that differ from the log, but perhaps only by votes that were overruled.
     pub differing: BTreeSet<String>,
-    /// The last slot before the log was cut back, and the reason.
+    /// If the log was truncated: its last slot before that, and the reason.
     pub cut: Option<(Slot, String)>,
 }
 
 impl Remains {
-    /// A shard of which nothing is left.
+    /// Returns the remains of a shard of which nothing is left.
     pub(crate) fn blank(topology: Topology, shard: ShardId) -> Remains {
         Remains {
             log: ShardLog::of(shard, Bank::new(topology, shard), Slot::ZERO),
@@ -70,19 +72,20 @@ impl Remains {
         self.log.last()
     }
 
-    /// The last state, and the events since the snapshot.
+    /// Returns the last state, and the events since the snapshot.
     pub(crate) fn state(&self, identity: &Identity) -> Result<(Survivor, Vec<Piece>), CommandError> {
         let (bank, trace) = self.log.at(&identity.topology, self.last())?;
         let events = trace.events.tail;
         Ok((Survivor { bank, is_whole: self.is_whole }, events))
     }
 
-    /// The first slot that the disks add to a backup to which their own log does not lead.
+    /// Returns the first slot that the disks add after a backup, if the log starts from a backup
+    /// that the disks' own log does not lead to.
     pub(crate) fn first_bridged(&self) -> Option<Slot> {
         (self.backup.is_some() && !self.log.values.is_empty()).then(|| self.log.base.applied().next())
     }
 
-    /// The state with which the log begins, and its later slots.
+    /// Returns the state from which the log starts, and its later slots with their values.
     fn unpack(&self) -> (Bank, Vec<(Slot, Value)>) {
         let values = self.log.behind_base(self.last()).collect::<Result<_, _>>();
         self.log
@@ -92,7 +95,7 @@ impl Remains {
             .expect("a recovery keeps its logs in memory")
     }
 
-    /// Names the sources of the log.
+    /// Describes the sources of the log, for messages.
     pub(crate) fn source(&self) -> String {
         match &self.backup {
             None => joined(&self.servers),
@@ -101,7 +104,8 @@ impl Remains {
         }
     }
 
-    /// The time of the ledger and the end of its journal in the snapshot, and after each slot.
+    /// Returns the time of the ledger and the end of its journal for each state: first that of the
+    /// snapshot, and then that after each slot.
     pub(crate) fn ledger_ends(&self) -> Vec<(u64, Anchor)> {
         let (mut bank, values) = self.unpack();
         let mut effects = Effects::default();
@@ -113,8 +117,9 @@ impl Remains {
         ends
     }
 
-    /// Keeps only so many of these states (R2). Returns `false` if that drops no slot, or the
-    /// snapshot, too.
+    /// Truncates the log to the first `states` of the states that [`Remains::ledger_ends`] lists
+    /// (R2). Returns `false`, and changes nothing, if that would drop no slot or would drop the
+    /// snapshot too.
     pub(crate) fn cut_back(&mut self, states: usize, reason: String) -> bool {
         let is_possible = (1..=self.log.values.len()).contains(&states);
         if is_possible {
@@ -125,8 +130,8 @@ impl Remains {
         is_possible
     }
 
-    /// Drops the votes for which no majority vouches, since other values may have been decided.
-    /// Returns whether there were any.
+    /// Drops the votes for which no majority vouches, since other values may have been decided in
+    /// those slots. Returns whether there were any.
     pub(crate) fn drop_votes(&mut self) -> bool {
         let decided = self.known.0.saturating_sub(self.log.base.applied().0) as usize;
         let has_votes = !self.is_whole && self.log.values.len() > decided;
@@ -136,21 +141,21 @@ impl Remains {
         has_votes
     }
 
-    /// Passes slots with their committed transactions of numbered accounts to `take`, as far as the
-    /// logs reach back. Each disk passes them again. Returns the slot from which on none is
-    /// missing.
+    /// Passes the values of slots, with their committed transactions of numbered accounts, to
+    /// `take`, as far back as the logs reach. A slot is passed once for each disk that has it.
+    /// Returns the first slot from which on no slot is missing.
     pub(crate) fn list<D: Disk, F: Fn() -> D>(
         &self,
         sources: &[Source<F>],
         mut take: impl FnMut(&[Value], &[WithName]),
     ) -> Slot {
-        // Each run of slots has its first one, and the one behind its last.
+        // The ranges of slots that were passed to `take`, as (first slot, slot after the last).
         let mut runs: Vec<(Slot, Slot)> = Vec::new();
         for disk in sources.iter().map(|source| (source.open)()) {
-            let own = DecidedReader::open(&disk)
-                .ok()
-                .filter(|(_, identity)| self.servers.contains(&identity.server));
-            let Some((mut audit, _)) = own else { continue };
+            let Ok((mut audit, identity)) = DecidedReader::open(&disk) else { continue };
+            if !self.servers.contains(&identity.server) {
+                continue;
+            }
             while let Ok(Some(entries)) = audit.advance(&disk) {
                 for entry in entries {
                     let Entry::History { from, values, bytes } = entry else { continue };
@@ -178,8 +183,8 @@ impl Remains {
     }
 }
 
-/// Returns the identity of any directory, the remains of all shards, and the faults of single
-/// disks.
+/// Returns the identity of any one directory, the remains of all shards, and the faults of
+/// individual disks.
 ///
 /// # Errors
 ///
@@ -215,7 +220,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         faults.append(&mut cluster.faults);
         faults.dedup();
         memories.extend(cluster.memories());
-        let servers = dirs.iter().map(|(own, _)| own.server).collect();
+        let servers = dirs.iter().map(|(identity, _)| identity.server).collect();
         let known = cluster.known();
         all.push(Remains {
             certain: known.clamp(log.base.applied(), log.last()),
@@ -233,7 +238,8 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         remains.remembered = remains.remembered.max(remembered(remains.shard(), &memories));
         remains.is_whole &= remains.remembered <= remains.last();
         remains.add_backups(&topology, &mut cluster, backups)?;
-        // G10: an added shard has nothing before its cut that its parent's journal lacks.
+        // G10: only a founding shard must have a state. Before its cut, an added shard has nothing
+        // that its parent's journal lacks.
         if remains.last() == Slot::ZERO && topology.roster().has_shard(remains.shard()) {
             return Err(nothing_left(remains.shard(), &faults));
         }

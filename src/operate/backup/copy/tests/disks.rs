@@ -1,4 +1,4 @@
-//! Disks that are damaged, from the past, or at odds with each other.
+//! Disks that are damaged, stale, or in conflict with each other.
 
 use super::*;
 use crate::bank::begin_anew;
@@ -101,7 +101,7 @@ pub(super) fn assert_whole(copy: &Backup, values: &[Value]) {
 }
 
 /// No disk records what is decided, but values with a majority of votes must be in the copy: for
-/// each slot the vote of the highest ballot. An older vote for a decided slot does not count.
+/// each slot the vote of the highest ballot. An older vote for a decided slot is ignored.
 #[test]
 fn votes_of_a_majority_are_taken_in_by_the_rule_of_phase_1() {
     let two = [open(), mark(1, 5)];
@@ -174,7 +174,7 @@ fn assert_contradiction(disks: &[MemDisk], what: &str) {
     assert_eq!(contradictions(&sources(disks)), [refused]);
 }
 
-/// S2 came back from an older copy, and decided slots with S3 that S1 had decided before.
+/// S2 was restored from an older copy, and decided slots with S3 that S1 had decided before.
 #[test]
 fn disks_with_different_pasts_give_no_copy() {
     let other = [open(), mark(1, 2), mark(1, 9)];
@@ -216,8 +216,8 @@ fn a_restored_shard_does_not_mix_with_those_of_the_copied_bank() {
     assert!(refused.message.starts_with("the directories of D2 stem from a `bank restore`"), "{refused}");
 }
 
-/// D2 has committed a transfer for which D1 has no vote. If D1 has it at the next reading, it was
-/// only read too early. Otherwise its disk is from the past.
+/// D2 has committed a transfer for which D1 has no vote. If D1 has it in the next pass, it was only
+/// read too early. Otherwise its disk is stale.
 #[test]
 fn a_cut_that_stays_is_a_loss() {
     let disk =

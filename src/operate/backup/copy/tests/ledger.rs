@@ -1,4 +1,4 @@
-//! Copies and restorations of banks with named accounts.
+//! Backups and restores of banks with named accounts.
 
 use std::time::Duration;
 
@@ -185,7 +185,7 @@ fn a_restored_reservation_ends_by_the_wall_clock() {
     }
 }
 
-/// The log of D2 is cut before the commit, and so is its journal.
+/// The log of D2 is truncated before the commit, and so is its journal.
 #[test]
 fn a_copy_has_the_events_up_to_its_state() {
     let logs = Logs::new().vote(&[1, 2]).commit(&[2]);

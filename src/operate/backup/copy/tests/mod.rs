@@ -1,4 +1,4 @@
-//! Logs that were read at different moments, built by hand. `tests/e2e/backup.rs` copies whole
+//! Logs that were read at different times, built by hand. `tests/e2e/backup.rs` copies whole
 //! running banks.
 
 mod disks;
@@ -84,9 +84,9 @@ fn no_half_of_a_transfer_is_without_the_other() {
     // The second log was read after the outcome was known, and the first one before.
     assert_eq!(lengths(&both, &done), (2, 2));
     assert_eq!(lengths(&[open()], &done), (1, 1), "its debit is not there");
-    // A shard that never heard of the transfer votes NO, and the other one still asks.
+    // A shard that never received the transfer votes NO, and the other one still asks.
     assert_eq!(lengths(&[open()], &done[..1]), (1, 1));
-    // Later slots are cut off as well, and so is everything that depends on them.
+    // Later slots are truncated as well, and so is everything that depends on them.
     let then = [prepare(1), outcome(1, true), prepare(2)];
     assert_eq!(lengths(&[open(), prepare(2), outcome(2, true)], &then), (2, 1));
 }
@@ -115,7 +115,7 @@ fn a_session_that_was_never_issued_shortens_no_log() {
     assert_eq!(lengths(&[], &[prepare(1), outcome(1, true), prepare(2)]), (0, 1));
 }
 
-/// The directories are copies from different moments, with snapshots between them.
+/// The directories are copies from different times, with snapshots between them.
 #[test]
 fn money_that_is_not_there_is_missed() {
     let paid = compacted(&TOPOLOGY, &log(2, &[prepare(1), outcome(1, true)]));
@@ -127,7 +127,7 @@ fn money_that_is_not_there_is_missed() {
 }
 
 /// A client gave the same id to two transfers. One is in doubt in the first shard, and the other
-/// has committed in the other shards. It must not count as the second half of the first.
+/// has committed in the other shards. It must not be taken for the second half of the first.
 #[test]
 fn another_transfer_with_the_same_id_is_no_half_of_this_one() {
     let topology = Topology { clusters: 3, accounts: 12, ..TOPOLOGY };

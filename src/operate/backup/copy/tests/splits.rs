@@ -1,4 +1,4 @@
-//! Copies of a bank that splits (G2, G10).
+//! Backups of a bank that splits (G2, G10).
 
 use super::disks::{TWO_ALONE, copy_of, disk_from, sources, votes};
 use super::*;
@@ -21,7 +21,7 @@ fn count(clusters: u16) -> Value {
     step(SplitStep::Count(clusters))
 }
 
-/// All count D3. Then D1 pays an account of D2, and splits into D3.
+/// All shards record that D3 has joined. Then D1 pays an account of D2, and splits into D3.
 fn split() -> [Vec<Value>; 3] {
     let cut = step(SplitStep::Cut { child: ShardId(3), token: 7 });
     let parent = vec![level(), count(3), open(), prepare(1), outcome(1, true), cut];
@@ -108,7 +108,7 @@ fn a_running_child_gets_time_to_copy_its_cut() {
     let [parent, other, child] = split();
     let [early, late] = [3, 4].map(|slots| disks(&[&parent, &other, &child[..slots]]));
     assert!(copy_of(&early).left_out.concat().contains("let the servers finish it"));
-    // Each disk is opened once for its identity, and twice for each reading.
+    // Each disk is opened once for its identity, and twice for each pass.
     let opened = std::cell::Cell::new(0);
     let now = &|| if opened.replace(opened.get() + 1) < 3 * 7 { &early } else { &late };
     let sources =

@@ -1,4 +1,5 @@
-//! What a backup fetches from servers, and when it continues from the previous one (J6).
+//! The data that a backup fetches from servers, and the cases in which it continues from the
+//! previous backup (J6).
 
 use std::cell::{Cell, RefCell};
 
@@ -64,7 +65,7 @@ fn each_decided_slot_is_fetched_once() {
     assert_eq!(traffic(&cluster([&votes(&six(), 4), &votes(&six(), 6), &votes(&six(), 5)]), None), 6);
     let disks = [1, 2, 3].map(|server| with_snapshot(server, 2));
     assert_eq!(traffic(&disks, None), 1 + 4);
-    // Damage causes a second reading.
+    // Damage causes a second pass.
     damage(&disks[0], 4, VALUE);
     assert_eq!(traffic(&disks, None), 1 + 4);
 }
