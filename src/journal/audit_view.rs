@@ -1,4 +1,5 @@
-//! The things that a server shows to an auditor: one state, and the files of its journal.
+//! The data that a server sends to an auditor: one state of its shard, in pages, and the files of
+//! its journal.
 
 use std::io;
 use std::iter::{from_fn, once};
@@ -21,27 +22,31 @@ const PAGE_ITEMS: usize = 8192;
 /// A request of an auditor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum AuditQuestion {
-    /// Takes the present state, and asks for its first page.
+    /// Captures the current state, and requests its first page.
     Begin,
-    /// Asks for the next page of the state that this connection has taken.
+    /// Requests the next page of the state that this connection has captured.
     Continue,
+    /// Requests bytes of a journal file.
     Read(Extent),
     /// Like `Begin`, with the votes among the pages. It needs version 14 of the wire format.
     BeginWithVotes,
-    /// Lets the server verify the file that has this position, and repair it. It needs version 15.
+    /// Makes the server verify the file that contains this journal position, and repair it. It
+    /// needs version 15 of the wire format.
     Verify(u64),
 }
 
 /// A page of a state, or the bytes of an extent.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum AuditAnswer {
-    /// The end of the journal, and the time up to which the shard is settled.
+    /// The end of the journal, and the time in nanoseconds up to which the shard is settled.
     Head(Anchor, u64),
-    /// Accounts in the order of their positions.
+    /// Accounts with their balances, in the order in which they were opened.
     Balances(Vec<(Account, i128)>),
-    /// Events that may be in no file yet, between two places each.
+    /// Events that may not be in a file yet. Each element is a start, an end, and the events
+    /// between them.
     Tail(Vec<(Anchor, Anchor, Value)>),
     Files(Vec<StoredFile>),
+    /// The names of the files that the server has set aside as invalid.
     Rejected(Vec<String>),
     /// The state has no further page.
     End,
@@ -49,21 +54,23 @@ pub enum AuditAnswer {
     /// The [requests](command::LedgerEntry::identity) on which the shard has an undecided YES, or
     /// may have one in a slot that this server has not applied.
     Votes(Vec<u128>),
-    /// The counted clusters and the cuts, if the shard counts an added cluster or is one.
+    /// The clusters that have joined and the cuts of splits. It is sent only by a shard that was
+    /// added, or that knows of an added cluster that has joined.
     Growth(Box<SplitStatus>),
 }
 
 /// The pages of one state.
 pub(crate) type Pages = Box<dyn Iterator<Item = AuditAnswer>>;
 
-/// One state of a shard. It shares its memory with the living state, so an event loop can take it.
+/// One state of a shard, captured for an audit. It shares its memory with the live state, so the
+/// capture is cheap enough for the event loop.
 pub(crate) struct Disclosure {
     head: Anchor,
     settled: u64,
     rows: Rows,
     tail: Vec<Piece>,
     locks: Vec<Lock>,
-    /// The values that the server has accepted behind its state.
+    /// The log values that the server has accepted but not applied yet.
     unapplied: Vec<Value>,
     growth: Option<Box<SplitStatus>>,
 }
@@ -76,7 +83,7 @@ impl Disclosure {
         Disclosure { tail, unapplied, ..Disclosure::of_bank(shard.bank()) }
     }
 
-    /// A state whose whole journal is in files.
+    /// Captures the state of a `bank` whose journal is entirely in files.
     pub(crate) fn of_bank(bank: &Bank) -> Disclosure {
         let ledger = bank.ledger();
         let head = ledger.head();
@@ -99,6 +106,7 @@ impl Disclosure {
         Disclosure { locks: Vec::new(), unapplied: Vec::new(), growth: None, ..self }
     }
 
+    /// Returns the contents of [`AuditAnswer::Votes`].
     fn votes(&self) -> Vec<u128> {
         let mut votes: Vec<u128> =
             self.locks.iter().filter_map(Lock::ledger).map(|lock| lock.entry().identity()).collect();
@@ -112,7 +120,8 @@ impl Disclosure {
         votes
     }
 
-    /// Lists the files. By now they have all events of the state that its tail lacks.
+    /// Lists the journal files on `disk`, and returns all pages. At this point, the files have
+    /// every event of the state that is not in its tail.
     ///
     /// # Errors
     ///
@@ -126,8 +135,9 @@ impl Disclosure {
             listed => listed?,
         };
         let balances = (0..).step_by(PAGE_ITEMS).map_while(move |first| {
-            let page = rows.iter_from(first).take(PAGE_ITEMS).map(|row| (row.name.clone(), row.balance));
-            Some(page.collect::<Vec<_>>()).filter(|page| !page.is_empty()).map(AuditAnswer::Balances)
+            let page: Vec<_> =
+                rows.iter_from(first).take(PAGE_ITEMS).map(|row| (row.name.clone(), row.balance)).collect();
+            (!page.is_empty()).then_some(AuditAnswer::Balances(page))
         });
         let mut tail = tail.into_iter();
         let pieces = from_fn(move || {

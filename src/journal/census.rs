@@ -1,30 +1,31 @@
-//! Walks through a journal's files every few seconds, to compare their names and sizes (J10).
+//! A *census* checks every few seconds that all files of a journal exist and are long enough (J10).
 //!
-//! The check of their contents takes up to 36 hours for a round. In that time, an operator could
-//! lose the same file at all servers.
+//! One round of checking their contents takes up to 36 hours. In that time, an operator could lose
+//! the same file on all servers.
 
 use std::time::Duration;
 
 use super::files::Span;
 use crate::base::types::Time;
 
-/// The number of files that are compared in one step.
+/// The number of files that one step checks.
 const BATCH_FILES: usize = 256;
-/// The time between two steps. The first round has none, because readiness waits for it.
+/// The time between two steps. The first round does not wait, because the server is not ready until
+/// that round ends.
 const STEP_PAUSE: Duration = Duration::from_millis(25);
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-/// The progress of the comparison in one directory. Each round goes from new files to old ones.
+/// The progress of the census in one directory. Each round goes from new files to old ones.
 #[derive(Default)]
 pub(super) struct Census {
-    /// The position of the last file that this round has compared.
+    /// The start position of the file that this round has checked last. `None` between rounds.
     reached: Option<u64>,
     due: Time,
     has_finished_a_round: bool,
 }
 
 impl Census {
-    /// When the next step is due.
+    /// The time at which the next step is due.
     pub(super) fn due(&self) -> Time {
         self.due
     }
@@ -33,13 +34,13 @@ impl Census {
         self.has_finished_a_round
     }
 
-    /// Selects the files of the next step from all files, which are in order.
+    /// Selects the files of the next step from `files`, which are all files in ascending order.
     pub(super) fn next_batch(&self, files: impl DoubleEndedIterator<Item = Span>) -> Vec<Span> {
         let limit = self.reached.unwrap_or(u64::MAX);
         files.rev().skip_while(|file| file.start.position >= limit).take(BATCH_FILES).collect()
     }
 
-    /// Notes that the files of [`Census::next_batch`] have been compared.
+    /// Records that the files from [`Census::next_batch`] have been checked.
     pub(super) fn advance(&mut self, now: Time, batch: &[Span]) {
         self.reached = batch.get(BATCH_FILES - 1).map(|last| last.start.position);
         if self.reached.is_none() {

@@ -1,7 +1,8 @@
-//! Reads one journal from several copies, of which none has to be whole or honest.
+//! Reads one journal from several copies, each of which may be incomplete or wrong.
 //!
-//! [`trace`] goes backwards from the hash in a state, and finds the *parts* whose events lead to it
-//! (J1). A reader then goes forwards, with one [`Stretch`] at a time in memory.
+//! [`trace`] goes backwards from the journal hash in a state, and finds the *parts* (ranges of
+//! events) that lead to it (J1). The caller then goes forwards with a [`PartReader`], and has one
+//! part at a time in memory.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -18,15 +19,17 @@ use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::shard::Piece;
 use crate::wal::Disk;
 
-/// No file is longer, and no longer part is read.
+/// The maximum size of a part that is read. No journal file is longer.
 const MAX_PART_BYTES: u64 = 2 * JOURNAL_FILE_BYTES;
-/// The size of the parts into which the events from a log are divided.
+/// The size of the parts into which the tail of a copy is divided.
 const TAIL_PART_BYTES: u64 = 1024 * 1024;
 
-/// Consecutive bytes among the events of the file that begins at a position.
+/// A range of bytes among the events of one journal file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Extent {
+    /// The journal position at which the file begins.
     pub file: u64,
+    /// The number of event bytes in the file before the range.
     pub skip: u64,
     pub length: u64,
 }
@@ -46,20 +49,20 @@ impl Extent {
     }
 }
 
-/// The journal as one server or backup has it.
+/// The copy of a journal on one server or in one backup.
 pub(crate) struct JournalCopy {
-    /// The server or the directory, for messages.
+    /// The name of the server or the directory, for messages.
     pub name: String,
     pub inventory: Inventory,
-    /// The events that follow from a log, in order. The files may lack these.
+    /// The newest events, computed from the log, in order. They may be missing from the files.
     pub tail: Vec<Piece>,
-    /// Why the files, or some of the cold ones, cannot be read any more.
+    /// The error that keeps the files, or some of the cold ones, from being read.
     pub failure: Option<io::Error>,
     read: Box<dyn FnMut(Extent) -> io::Result<Vec<u8>>>,
 }
 
 impl JournalCopy {
-    /// A copy whose inventory and tail are still empty.
+    /// Creates a copy whose inventory and tail are still empty.
     pub(crate) fn new(
         name: String,
         read: impl FnMut(Extent) -> io::Result<Vec<u8>> + 'static,
@@ -73,48 +76,48 @@ impl JournalCopy {
         }
     }
 
-    /// The files in a directory. A missing directory has none.
+    /// Creates a copy from the files in a directory. A missing directory is treated as empty.
     pub(crate) fn on_disk(name: String, disk: impl Disk + 'static) -> JournalCopy {
         let inventory = Inventory::of(&disk);
         let copy = JournalCopy::new(name, move |extent| extent.read(&disk));
         match inventory {
             Ok(inventory) => JournalCopy { inventory, ..copy },
-            Err(e) => {
-                JournalCopy { failure: Some(e).filter(|e| e.kind() != io::ErrorKind::NotFound), ..copy }
-            }
+            Err(e) if e.kind() == io::ErrorKind::NotFound => copy,
+            Err(e) => JournalCopy { failure: Some(e), ..copy },
         }
     }
 
-    /// The files that begin near enough to have some of these positions.
+    /// Returns the files that begin close enough to `positions` to overlap them.
     pub(crate) fn files_near(&self, positions: &Range<u64>) -> &[StoredFile] {
         let files = &self.inventory.files;
         let before = |limit: u64| files.partition_point(|file| file.position < limit);
         &files[before(positions.start.saturating_sub(MAX_PART_BYTES))..before(positions.end)]
     }
 
-    /// The file from which this position is read.
+    /// Returns the file from which `position` is read.
     pub(crate) fn file_at(&self, position: u64) -> Option<&StoredFile> {
         self.files_near(&(position..position + 1)).iter().rfind(|file| file.positions().contains(&position))
     }
 
-    /// The pieces of the tail that have some of these positions.
+    /// Returns the pieces of the tail that overlap `positions`.
     pub(crate) fn tail_within(&self, positions: &Range<u64>) -> &[Piece] {
         let later = &self.tail[self.tail.partition_point(|piece| piece.end.position <= positions.start)..];
         &later[..later.partition_point(|piece| piece.start.position < positions.end)]
     }
 
-    /// The places at which a part may begin.
+    /// Returns the anchors (positions with their running hashes) at which a part may begin.
     fn anchors(&self) -> impl Iterator<Item = Anchor> + '_ {
         let headers = self.inventory.files.iter().flat_map(|file| file.start.into_iter().chain(file.end));
         let mut last_end = None;
         let begins_part = move |piece: &&Piece| {
-            last_end.replace(piece.end) != Some(piece.start)
-                || piece.start.position / TAIL_PART_BYTES != piece.end.position / TAIL_PART_BYTES
+            let continues_last = last_end == Some(piece.start);
+            last_end = Some(piece.end);
+            !continues_last || piece.start.position / TAIL_PART_BYTES != piece.end.position / TAIL_PART_BYTES
         };
         headers.chain(self.tail.iter().filter(begins_part).map(|piece| piece.start))
     }
 
-    /// The bytes that the files have at these positions. Zeros stand for missing ones.
+    /// Reads the bytes at `positions` from the files. Missing bytes are returned as zeros.
     pub(super) fn stored(&mut self, positions: &Range<u64>) -> Vec<u8> {
         let mut bytes = vec![0; (positions.end - positions.start) as usize];
         for file in self.files_near(positions).to_vec() {
@@ -135,7 +138,8 @@ impl JournalCopy {
     }
 }
 
-/// Copies the bytes at the position `source_at` over those at `target_at`, as far as they overlap.
+/// Copies `source` over `target` as far as they overlap. `source_at` and `target_at` are the
+/// journal positions of their first bytes.
 pub(super) fn overlay(target: &mut [u8], target_at: u64, source: &[u8], source_at: u64) {
     let first = target_at.max(source_at);
     let target = target.get_mut((first - target_at) as usize..).unwrap_or_default();
@@ -159,8 +163,9 @@ impl Part {
     }
 }
 
-/// Divides the journal up to `head` into parts, and returns them in order. The state vouches for
-/// all of them if all are intact. `progress` hears the size of each.
+/// Divides the journal up to `head` into parts, and returns them in order. If all parts are intact,
+/// their events are verified by the hash in `head`. `progress` is called with the size of each part
+/// in bytes.
 pub(crate) fn trace(copies: &mut [JournalCopy], head: Anchor, mut progress: impl FnMut(u64)) -> Vec<Part> {
     let found = trace_back(copies, head).map(|(part, _)| part);
     let mut parts: Vec<Part> = found.inspect(|part| progress(part.bytes())).collect();
@@ -168,14 +173,14 @@ pub(crate) fn trace(copies: &mut [JournalCopy], head: Anchor, mut progress: impl
     parts
 }
 
-/// The parts of [`trace`] from the last one to the first, each with its events if it is intact.
+/// Returns the parts of [`trace`] from the last to the first, each with its events if it is intact.
 pub(crate) fn trace_back(
     copies: &mut [JournalCopy],
     head: Anchor,
 ) -> impl Iterator<Item = (Part, Option<Vec<u8>>)> + '_ {
     let claimed = copies.iter().flat_map(JournalCopy::anchors).filter(|anchor| anchor.position > 0);
     let anchors: BTreeSet<_> =
-        claimed.chain([Anchor::default()]).map(|one| (one.position, one.hash)).collect();
+        claimed.chain([Anchor::default()]).map(|anchor| (anchor.position, anchor.hash)).collect();
     let mut end = head;
     std::iter::from_fn(move || {
         let starts = anchors.range(..(end.position, [0; 32])).rev();
@@ -185,19 +190,23 @@ pub(crate) fn trace_back(
             is_intact: true,
         });
         let nearest = possible.clone().next()?;
-        let mut near = possible.take_while(|part| part.bytes() <= MAX_PART_BYTES);
-        let intact = near.find_map(|part| Some((part, Some(Stretch::new(copies, part).verified()?))));
-        let (part, events) = intact.unwrap_or((Part { is_intact: false, ..nearest }, None));
-        end = part.start;
-        Some((part, events))
+        for part in possible.take_while(|part| part.bytes() <= MAX_PART_BYTES) {
+            if let Some(events) = Stretch::new(copies, part).verified() {
+                end = part.start;
+                return Some((part, Some(events)));
+            }
+        }
+        end = nearest.start;
+        Some((Part { is_intact: false, ..nearest }, None))
     })
 }
 
-/// One part in all copies. A copy is read only if it is needed.
+/// Reads one part from all copies. A copy is read only when it is needed.
 pub(crate) struct Stretch<'a> {
     copies: &'a mut [JournalCopy],
     part: Part,
     positions: Range<u64>,
+    /// For each copy, the bytes of the part in its files, once they have been read.
     stored: Vec<Option<Vec<u8>>>,
 }
 
@@ -207,21 +216,23 @@ impl<'a> Stretch<'a> {
         Stretch { stored: vec![None; copies.len()], copies, part, positions }
     }
 
-    /// A copy, and the bytes that its files have. Zeros stand for missing ones.
+    /// Returns the copy with the index `copy`, and the bytes of the part in its files. Missing
+    /// bytes are returned as zeros.
     pub(crate) fn stored(&mut self, copy: usize) -> (&JournalCopy, &[u8]) {
         let bytes = self.stored[copy].get_or_insert_with(|| self.copies[copy].stored(&self.positions));
         (&self.copies[copy], bytes)
     }
 
-    /// The events of the part, if the copies have some that lead to its end.
+    /// Returns the events of the part, if the copies have events that lead to the hash at its end.
     pub(crate) fn verified(&mut self) -> Option<Vec<u8>> {
         let Part { start, end, .. } = self.part;
         let mut assembled = (0..self.copies.len()).map(|first| self.assemble(first));
         assembled.find(|events| start.follow(events, end.position) == end)
     }
 
-    /// Takes events that have their checksums from the copy `first`, and turns to the next copy
-    /// wherever one is damaged. The result ends where all are.
+    /// Collects events with valid checksums, starting with the copy `first` and switching to the
+    /// next copy at each damaged event. The result ends at the first event that is damaged in all
+    /// copies.
     pub(crate) fn assemble(&mut self, first: usize) -> Vec<u8> {
         let positions = self.positions.clone();
         let count = self.copies.len();

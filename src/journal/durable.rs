@@ -1,4 +1,4 @@
-//! Finds out how far a majority of a cluster has synced its journal (J2).
+//! Tracks the position up to which a majority of a cluster has synced its journal (J2).
 //!
 //! A server that continues from a snapshot never computes the events before it. A snapshot
 //! therefore waits until these events would survive the loss of any minority of the disks.
@@ -14,7 +14,7 @@ pub(super) struct Durable {
     pub own: u64,
     /// The position that a waiting snapshot needs.
     pub wanted: u64,
-    /// The last report of each peer.
+    /// The highest synced position that each peer has reported.
     peers: BTreeMap<NodeId, u64>,
     interval: Duration,
     due: Time,
@@ -33,16 +33,17 @@ impl Durable {
         reports.get(reports.len() / 2).map_or(self.own, |report| self.own.min(*report))
     }
 
+    /// Records that `peer` has synced its journal up to the position `synced`.
     pub(super) fn hear(&mut self, peer: NodeId, synced: u64) {
         self.peers.entry(peer).and_modify(|known| *known = synced.max(*known));
     }
 
-    /// When the peers have to be asked next.
+    /// The time of the next sync request to the peers, if one is needed.
     pub(super) fn next_deadline(&self) -> Option<Time> {
         (self.position() < self.wanted).then_some(self.due)
     }
 
-    /// Asks the peers that lag, if that is due.
+    /// Sends a sync request to each peer that lags, if the requests are due.
     pub(super) fn ask(&mut self, now: Time, outbox: &mut Vec<(NodeId, Message)>) {
         if self.next_deadline().is_some_and(|due| due <= now) {
             self.due = now + self.interval;

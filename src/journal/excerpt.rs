@@ -1,4 +1,5 @@
-//! Reads the confirmed bytes for which the child of this shard has asked (G1).
+//! Reads an *excerpt*: confirmed bytes of the journal that the child shard of a split has requested
+//! (G1).
 
 use super::view::{Doubt, Source, View};
 use crate::bank::command::MAX_COPY_BYTES;
@@ -7,8 +8,8 @@ use crate::shard::Excerpt;
 use crate::two_phase::message::Response;
 use crate::wal::Disk;
 
-/// Reads as much as one block can copy. Every event is checked, so the child need not sort out
-/// damage.
+/// Reads as many bytes as the child can copy in one block of its log. Every event is checked, so
+/// the child does not have to handle damage.
 pub(super) fn read<D: Disk>(disk: &D, view: &View<D::File>, excerpt: &Excerpt) -> Result<Response, Doubt> {
     let mut source = Source::new(disk, view, &excerpt.tail);
     let mut bytes = Vec::new();

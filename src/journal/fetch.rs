@@ -1,8 +1,8 @@
-//! Fetches the parts of a journal that a server lacks from its peers, one file at a time.
+//! Fetches the missing or damaged parts of a journal from the server's peers, one file at a time.
 //!
-//! It works backwards, because the hash at the end of a gap is the one that the state vouches for.
-//! A file is stored only after its events have led to that hash (J1). If a peer's copy is damaged,
-//! too, the next peer continues at the damaged event.
+//! It works backwards, because only the hash at the end of a gap can be traced to the replicated
+//! state. A file is stored only after its events have led to that hash (J1). If a peer's copy is
+//! damaged too, the next peer continues at the damaged event.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,36 +17,27 @@ use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Notice;
 use crate::wal::Disk;
 
-/// The pause after a round in which all servers have failed, in election time-outs.
+/// The backoff after a round in which all servers have failed, in election timeouts.
 const ROUND_PAUSE: u32 = 3;
 
 /// A message between the keepers of one cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum Message {
-    /// Asks for bytes of the file that has the event before `end`: from a position on, or from the
-    /// start of that file if it has no such position. A server without that file sends what it has
-    /// at the position.
-    Want {
-        end: u64,
-        from: Option<u64>,
-    },
-    /// The bytes at `from`, of a file that begins at `start`.
-    Part {
-        end: u64,
-        start: Anchor,
-        from: u64,
-        bytes: Value,
-    },
-    Lack {
-        end: u64,
-    },
+    /// Requests bytes of the file that contains the event before `end`. They begin at `from`, or at
+    /// the start of that file if `from` is absent or outside of it. A server without that file
+    /// sends the bytes that it has at `from`.
+    Want { end: u64, from: Option<u64> },
+    /// The answer to the request for `end`: the bytes at `from`, of a file that begins at `start`.
+    Part { end: u64, start: Anchor, from: u64, bytes: Value },
+    /// The sender cannot provide the bytes that were requested for `end`.
+    Lack { end: u64 },
     /// Asks a keeper to make its events up to this position durable.
     Sync(u64),
     /// The sender's events are durable up to this position.
     Synced(u64),
 }
 
-/// The piece of a file that answers a [`Message::Want`].
+/// The chunk of a file that answers a [`KeeperMessage::Want`].
 #[derive(Clone, Copy)]
 pub(super) struct Wanted {
     end: u64,
@@ -56,7 +47,7 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// The number of bytes before it among the events of its file.
+    /// The offset of the chunk among the events of its file.
     pub(super) fn skip(self) -> u64 {
         self.from - self.start.position
     }
@@ -71,31 +62,33 @@ impl Wanted {
     }
 }
 
-/// The events that have arrived for the end of a lacking part.
+/// The bytes that have arrived so far of the last file of a gap.
 struct Received {
     start: Anchor,
-    /// The end of the intact events among the bytes.
+    /// The end of the intact events in `bytes`.
     reached: Anchor,
     bytes: Vec<u8>,
 }
 
+/// Requests missing files from peers, and answers their requests.
 pub(super) struct Fetcher {
-    /// All servers of the cluster. The first one is asked.
+    /// All servers of the cluster. Requests go to the first one.
     sources: VecDeque<NodeId>,
-    /// The number of questions that have failed since the last intact event arrived.
+    /// The number of requests that have failed since the last intact event arrived.
     failures: usize,
-    /// The number of rounds in which all servers have failed. It selects the lacking part.
+    /// The number of rounds in which all servers have failed. It selects the gap to fetch.
     rounds: usize,
-    /// The end of the part that was asked for, and what has arrived.
+    /// The end of the gap that is being fetched, and the bytes that have arrived.
     open: Option<(Anchor, Option<Received>)>,
     is_asking: bool,
     pub due: Time,
     patience: Duration,
+    /// The delay between a useless answer and the next request.
     pause: Duration,
     piece_bytes: u64,
     max_file_bytes: u64,
     pub outbox: Vec<(NodeId, Message)>,
-    /// The requests for pieces of cold files, which the keeper passes on.
+    /// The peers' requests for chunks of cold files, which the keeper passes on to a worker.
     pub for_cold_files: Vec<(Span, NodeId, Wanted)>,
 }
 
@@ -117,9 +110,9 @@ impl Fetcher {
         }
     }
 
-    /// Asks for one of the lacking parts if that is due. When all servers have failed, it pauses,
-    /// and begins anew with another part and another server. The first bytes may have been foreign
-    /// ones.
+    /// Requests bytes of one of the `gaps` if a request is due. When all servers have failed, it
+    /// backs off, and starts over with another gap and another server, because the first bytes may
+    /// have come from a different journal.
     pub(super) fn ask(&mut self, now: Time, lacking: &[(u64, Anchor)]) {
         if lacking.is_empty() {
             self.open = None;
@@ -148,7 +141,7 @@ impl Fetcher {
         self.due = now + self.patience;
     }
 
-    /// Handles a message of a peer.
+    /// Handles a message from `peer`.
     pub(super) fn hear<D: Disk>(
         &mut self,
         now: Time,
@@ -181,6 +174,8 @@ impl Fetcher {
         Ok(())
     }
 
+    /// Returns the answer to a [`KeeperMessage::Want`], or `None` if the file is cold and a worker
+    /// has to read it.
     fn serve<D: Disk>(
         &mut self,
         peer: NodeId,
@@ -202,8 +197,9 @@ impl Fetcher {
         Ok(Some(wanted.answer(files.read(start.position, wanted.skip(), wanted.length)?)))
     }
 
-    /// Adds bytes to those that have arrived, and returns the file once it is whole and verified. A
-    /// failure leaves the question open, so that the next one goes to another peer.
+    /// Appends `bytes` to those that have arrived. Once the file is complete and verified, returns
+    /// its end and the file. After a failure the request stays pending, so that the next one goes
+    /// to another peer.
     fn receive(&mut self, now: Time, start: Anchor, from: u64, bytes: &[u8]) -> Option<(Anchor, Received)> {
         let (end, received) = self.open.as_mut()?;
         let follows = |got: &Received| got.start.position + got.bytes.len() as u64 == from;
@@ -218,25 +214,31 @@ impl Fetcher {
         got.bytes.extend_from_slice(&bytes[..bytes.len().min((end.position - from) as usize)]);
         let intact = |got: &Received| (got.reached.position - got.start.position) as usize;
         let reached = got.reached.follow(&got.bytes[intact(got)..], end.position);
-        if std::mem::replace(&mut got.reached, reached) != reached {
+        if reached != got.reached {
+            got.reached = reached;
             self.failures = 0;
         }
         let rest = &got.bytes[intact(got)..];
         let left = (end.position - got.reached.position) as usize;
-        let may_grow = Event::length(rest)
-            .map_or(rest.len() < size_of::<u32>().min(left), |length| rest.len() < length && length <= left);
+        // Whether `rest` may be the beginning of an intact event.
+        let may_grow = match Event::length(rest) {
+            Some(length) => rest.len() < length && length <= left,
+            None => rest.len() < size_of::<u32>().min(left),
+        };
         if got.reached == *end {
             self.is_asking = false;
             self.due = now;
-            return self.open.take().and_then(|(end, received)| Some((end, received?)));
+            let (end, received) = self.open.take()?;
+            return Some((end, received?));
         } else if may_grow {
             self.is_asking = false;
             self.due = now;
             return None;
         }
         got.bytes.truncate(intact(got));
-        // Intact events that lead to another hash may be wrong anywhere.
-        if received.take_if(|_| left == 0).is_some() {
+        // If intact events lead to the wrong hash, any of them may be the wrong one.
+        if left == 0 {
+            *received = None;
             self.failures = self.sources.len();
         }
         self.due = now + self.pause;

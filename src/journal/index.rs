@@ -1,9 +1,10 @@
-//! The index of a journal, by key, by account, by reference and by time.
+//! The index of a journal, by idempotency key, by account, by reference and by time.
 //!
-//! Each sealed file of the journal gets a [`Run`], and eight runs of one tier are merged into one
-//! of the next. The runs cover the journal from its beginning without a gap. They follow from the
-//! journal alone, so a run that is missing or damaged is built again, with all later ones. Until
-//! then it covers nothing, because a wrong "not found" would pay twice (J3).
+//! Each sealed file of the journal gets a [`SortedRun`], and eight runs of one tier are merged into
+//! one run of the next tier. The runs cover the journal from its beginning without a gap. They are
+//! derived from the journal alone, so a missing or damaged run is rebuilt, together with all later
+//! ones. Until then their range is not indexed, because a wrong "not found" for a key would execute
+//! a payment twice (J3).
 
 use std::hint::select_unpredictable;
 use std::io;
@@ -17,18 +18,19 @@ use crate::base::types::Time;
 use crate::shard::Notice;
 use crate::wal::{Disk, DiskFile};
 
-/// An event is *late* if the shard's time had passed its stamp by more than these nanoseconds.
+/// An event is *late* if it was applied more than this many nanoseconds after its stamp, by the
+/// shard's time.
 pub(super) const LATE_NANOS: u64 = 100_000_000;
-/// One event in each stretch of so many bytes is listed by its time.
+/// One event in each interval of this many journal bytes is indexed by its time.
 const STRETCH_BYTES: u64 = 8 * 1024;
-/// [`Merge::step`] holds a tournament among exactly so many.
+/// The number of runs in a merge. The tournament in [`Merge::step`] is written for exactly eight.
 const MERGED_RUNS: usize = 8;
-/// A merge takes so many records at a time, and lets the keeper write in between.
+/// The number of records in one step of a merge. The keeper writes events between steps.
 const STEP_RECORDS: usize = 128 * 1024;
-/// Merges into this tier and higher ones write hundreds of megabytes, and pause between steps.
+/// Merges into this tier and higher ones write hundreds of megabytes, so they are rate-limited.
 const PACED_TIER: u32 = 2;
 
-/// Adds the records of the event at this position.
+/// Appends the index records of `event`, which begins at `position`, to `records`.
 pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Record>) {
     let mut list = |topic| records.push(Record::new(topic, position));
     if let Some(key) = event.details.key {
@@ -82,7 +84,8 @@ struct Merge<F> {
 }
 
 impl<F: DiskFile> Merge<F> {
-    /// Takes the next records in order. There are fewer than a step has only at the end.
+    /// Fills `records` with the next [`STEP_RECORDS`] records in order. Only the last step yields
+    /// fewer.
     fn step(&mut self, records: &mut Vec<Record>) -> Result<(), BadRun> {
         let mut heads = self.heads.unwrap_or([Record::END; MERGED_RUNS]);
         if self.heads.is_none() {
@@ -104,16 +107,19 @@ impl<F: DiskFile> Merge<F> {
     }
 }
 
-/// The runs of one server, and their only writer. Its errors are like those of [`Files`].
+/// The sorted runs of one server, and their only writer. As with [`Files`], a call may be retried
+/// after a full disk, and any other error is fatal.
 pub(super) struct Index<D: Disk> {
     disk: D,
     runs: Vec<Arc<Run<D::File>>>,
-    /// The last merge comes first, so that small runs do not pile up behind a large merge.
+    /// The merges in progress. The newest one advances first, so that small runs do not pile up
+    /// while a large merge runs.
     merges: Vec<Merge<D::File>>,
     pace: MergePace,
-    /// Merges that found no space, each with the end of the index from which it is tried again.
+    /// Merges that ran out of space, each with the position that the index must reach before a
+    /// retry.
     postponed: Vec<(Summary, u64)>,
-    /// Runs whose files are removed when no reader has them any more.
+    /// Runs whose files are removed once no reader uses them.
     retired: Vec<Arc<Run<D::File>>>,
     records: Vec<Record>,
     pub notices: Vec<Notice>,
@@ -122,8 +128,16 @@ pub(super) struct Index<D: Disk> {
 impl<D: Disk> Index<D> {
     /// Loads the longest intact runs that follow each other, and removes all others.
     pub(super) fn open(disk: D) -> io::Result<Index<D>> {
-        let (runs, merges, pace, postponed, retired, records, notices) = Default::default();
-        let mut index = Index { disk, runs, merges, pace, postponed, retired, records, notices };
+        let mut index = Index {
+            disk,
+            runs: Vec::new(),
+            merges: Vec::new(),
+            pace: MergePace::default(),
+            postponed: Vec::new(),
+            retired: Vec::new(),
+            records: Vec::new(),
+            notices: Vec::new(),
+        };
         let mut names = index.disk.list()?;
         names.retain(|name| name.starts_with(run::PREFIX));
         loop {
@@ -154,12 +168,13 @@ impl<D: Disk> Index<D> {
         self.runs.last().map_or(Anchor::default(), |run| run.summary.end)
     }
 
-    /// The runs, if the state vouches for the journal that they were built from.
+    /// Returns the runs if the journal that they were built from leads to the hash in the state,
+    /// and none otherwise.
     pub(super) fn trusted(&self, files: &Files<D>) -> Vec<Arc<Run<D::File>>> {
         if files.vouches_for(self.end()) { self.runs.clone() } else { Vec::new() }
     }
 
-    /// Gives a run up, and all later ones.
+    /// Discards the damaged run and all later ones.
     pub(super) fn distrust(&mut self, bad: BadRun) {
         let is_bad = |run: &Arc<Run<D::File>>| {
             (run.summary.start.position, run.summary.end.position) == (bad.start, bad.end)
@@ -170,24 +185,31 @@ impl<D: Disk> Index<D> {
         }
     }
 
-    /// Does the next piece of work, and returns whether there was any.
+    /// Does the next step of work, and returns whether there was any.
     pub(super) fn work(&mut self, now: Time, files: &mut Files<D>) -> io::Result<bool> {
-        // Only a journal without gaps shows that a run belongs to other files.
+        // Only a journal without gaps proves that a run was built from a different journal.
         let has_no_gap = files.vouches_for(Anchor::default());
         let is_foreign = has_no_gap && !files.vouches_for(self.end());
-        self.retired.extend(self.runs.pop_if(|_| is_foreign));
+        if is_foreign {
+            self.retired.extend(self.runs.pop());
+            self.tidy()?;
+            return Ok(true);
+        }
         self.tidy()?;
-        Ok(is_foreign || self.add_run(files)? | self.merge(now)?)
+        let has_added = self.add_run(files)?;
+        let has_merged = self.merge(now)?;
+        Ok(has_added || has_merged)
     }
 
-    /// Removes the files of merges that have lost an input, and those that nobody reads any more.
+    /// Removes the files of merges that have lost an input, and of retired runs that no reader
+    /// uses.
     fn tidy(&mut self) -> io::Result<()> {
         let end = self.end().position;
         for merge in self.merges.extract_if(.., |merge| merge.summary.end.position > end) {
             files::remove(&self.disk, &files::unfinished(&merge.summary.file_name()))?;
         }
         for old in self.retired.extract_if(.., |run| Arc::strong_count(run) == 1) {
-            // A run that was built again has taken over its name.
+            // A rebuilt run may have the same file name, and its file must stay.
             let name = old.summary.file_name();
             if self.runs.iter().all(|run| run.summary.file_name() != name) {
                 files::remove(&self.disk, &name)?;
@@ -196,12 +218,13 @@ impl<D: Disk> Index<D> {
         Ok(())
     }
 
-    /// Whether files wait to be removed.
+    /// Whether the files of retired runs wait to be removed.
     pub(super) fn has_retired(&self) -> bool {
         !self.retired.is_empty()
     }
 
-    /// Builds the run of the next sealed file. Its events are verified on the way.
+    /// Builds the run of the next sealed file, and verifies its events on the way. Returns whether
+    /// there was a file to work on.
     fn add_run(&mut self, files: &mut Files<D>) -> io::Result<bool> {
         let start = self.end();
         let sealed = files.sealed();
@@ -212,8 +235,10 @@ impl<D: Disk> Index<D> {
         if !files.prepare_for_index(span) {
             return Ok(false);
         }
-        let own = files.has_written(span).then(|| files.read(start.position, 0, span.bytes())).transpose()?;
-        if own.is_none_or(|bytes| !self.list_file(span, &bytes)) {
+        // Checksums suffice for a file that this process has written. Others need the running hash.
+        let is_listed =
+            files.has_written(span) && self.list_file(span, &files.read(start.position, 0, span.bytes())?);
+        if !is_listed {
             let Some(bytes) = files.check(span)? else { return Ok(true) };
             assert!(self.list_file(span, &bytes), "J1: the events that the state vouches for can be decoded");
         }
@@ -235,7 +260,7 @@ impl<D: Disk> Index<D> {
         Ok(true)
     }
 
-    /// Makes the records of a file. Returns whether all its events are intact.
+    /// Fills `self.records` with the records of a file. Returns whether all its events are intact.
     fn list_file(&mut self, span: Span, bytes: &[u8]) -> bool {
         let mut position = span.start.position;
         self.records.clear();
@@ -246,11 +271,14 @@ impl<D: Disk> Index<D> {
         position == span.end.position
     }
 
-    /// Frees the space of a run that could not be written. A merge waits until the index has grown
-    /// by one of its inputs. Otherwise it would take the last space from the log again and again.
+    /// Frees the space of a run that could not be written, and returns `error`. A failed merge
+    /// waits until the index has grown by the size of one of its inputs. Otherwise it would take
+    /// the last free space from the log again and again.
     fn abandon<T>(&mut self, summary: Summary, error: io::Error) -> io::Result<T> {
         let input_bytes = (summary.end.position - summary.start.position) / MERGED_RUNS as u64;
-        self.postponed.extend((summary.tier > 0).then_some((summary, self.end().position + input_bytes)));
+        if summary.tier > 0 {
+            self.postponed.push((summary, self.end().position + input_bytes));
+        }
         files::remove(&self.disk, &files::unfinished(&summary.file_name())).and(Err(error))
     }
 
@@ -292,7 +320,7 @@ impl<D: Disk> Index<D> {
         Ok(())
     }
 
-    /// When the next step of a merge is due.
+    /// The time at which the next step of a merge is due.
     pub(super) fn next_step(&self) -> Option<Time> {
         let is_paced = self.merges.last()?.summary.tier >= PACED_TIER;
         Some(if is_paced { self.pace.next_step() } else { Time::default() })
@@ -307,12 +335,14 @@ impl<D: Disk> Index<D> {
         if let Err(bad) = merge.step(&mut self.records) {
             self.distrust(bad);
             self.merges.push(merge);
-            return self.tidy().map(|()| true);
+            self.tidy()?;
+            return Ok(true);
         }
-        self.records
-            .iter()
-            .try_for_each(|record| merge.writer.push(*record))
-            .or_else(|e| self.abandon(summary, e))?;
+        for &record in &self.records {
+            if let Err(e) = merge.writer.push(record) {
+                return self.abandon(summary, e);
+            }
+        }
         if self.records.len() == STEP_RECORDS {
             if summary.tier >= PACED_TIER {
                 self.pace.merged(now, STEP_RECORDS as u64);

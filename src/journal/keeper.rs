@@ -1,5 +1,5 @@
 //! The keeper does all work on a journal's files that may take long: writing, indexing, checking in
-//! the background, and repairing. It does one bounded piece of each at a time.
+//! the background, and repairing. It does one bounded step of each at a time.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -23,25 +23,26 @@ use crate::shard::{Notice, Piece, Progress, Shard};
 use crate::two_phase::message::Response;
 use crate::wal::{Disk, is_full};
 
-/// The pause after a lack of space.
+/// The backoff after running out of disk space.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// A request to the keeper.
 pub(super) enum Job {
     Write(Piece),
-    /// Make the earlier pieces durable, here and in a majority of the cluster.
+    /// Make the earlier writes durable, on this server and on a majority of the cluster.
     Sync,
     Message(NodeId, Value),
     Check(Doubt),
-    /// A worker has finished the mover's order.
+    /// A worker for the cold directory has finished the mover's job.
     Cold(Outcome),
-    /// A worker has read the answer to a peer.
+    /// Send this answer, which a worker has read from a cold file, to a peer.
     Send(NodeId, Message),
-    /// The server has ended. A worker that hangs would keep the channel open.
+    /// The server has stopped. Closing the channel would not signal this, because a hung worker
+    /// keeps it open.
     Stop,
 }
 
-/// A message to the event loop.
+/// A message from the keeper or a reader to the event loop.
 pub(super) enum News<F> {
     View(Arc<View<F>>),
     Message(NodeId, Value),
@@ -49,6 +50,13 @@ pub(super) enum News<F> {
     Notice(Notice),
     /// The disk has failed, and the keeper has ended.
     Failed(io::Error),
+}
+
+/// The kinds of work that back off independently when the disk is full.
+#[derive(Clone, Copy)]
+enum WorkKind {
+    Journal,
+    Index,
 }
 
 /// The only writer of a server's journal and index.
@@ -60,22 +68,25 @@ pub struct Keeper<D: Disk> {
     pub(super) mover: Option<Mover>,
     jobs: Receiver<Job>,
     news: Sender<News<D::File>>,
-    /// The pieces that wait, and `None` for each sync between them.
+    /// The pieces (batches of events) that wait to be written. `None` stands for a sync between
+    /// them.
     writes: VecDeque<Option<Piece>>,
     messages: Vec<(NodeId, Value)>,
     /// The positions of events that a reader could not read.
     doubts: BTreeSet<u64>,
     durable: Durable,
-    /// The last view that the event loop has got.
+    /// The last view that was sent to the event loop.
     shown: Option<Arc<View<D::File>>>,
     census: Census,
-    /// The background check goes from new files to old ones. The last one began at this position.
+    /// The start position of the file that the background check has checked last. The check goes
+    /// from new files to old ones.
     checked: u64,
     check_due: Time,
-    /// Whether it has been through all files since the server started.
+    /// Whether the background check has been through all files since the server started.
     is_rechecking: bool,
-    /// The times until which the journal and the index wait for space.
-    pauses: [Option<Time>; 2],
+    /// For each [`WorkKind`], the time until which it backs off because the disk is full.
+    backoffs: [Option<Time>; 2],
+    /// Whether the last call of [`Keeper::work`] has left work to do.
     is_busy: bool,
     has_failed: bool,
     is_stopped: bool,
@@ -88,7 +99,8 @@ impl<D: Disk + Clone> Keeper<D> {
         jobs: Receiver<Job>,
         news: Sender<News<D::File>>,
     ) -> io::Result<Keeper<D>> {
-        // Its own damaged copy may have the very events that the others lack.
+        // The server also asks itself: its damaged copy may have exactly the events that the others
+        // are missing.
         let sources = shard.topology().roster().peers_of(shard.id()).chain([shard.id()]).collect();
         files::remove_unfinished(disk)?;
         Ok(Keeper {
@@ -111,7 +123,7 @@ impl<D: Disk + Clone> Keeper<D> {
             checked: u64::MAX,
             check_due: Time::default(),
             is_rechecking: false,
-            pauses: [None; 2],
+            backoffs: [None; 2],
             is_busy: true,
             has_failed: false,
             is_stopped: false,
@@ -128,7 +140,7 @@ impl<D: Disk + Clone> Keeper<D> {
             is_uncompared: self.has_uncompared_files(),
             lacks_cold_files: false,
         };
-        // Nothing vouches for the files before the first piece.
+        // The files cannot be verified until the first piece brings a hash from the state.
         let sealed = if self.files.head().is_some() { self.files.sealed().clone() } else { Arc::default() };
         View { sealed, active: self.files.active(), runs, progress, cold: None }
     }
@@ -142,7 +154,8 @@ impl<D: Disk + Clone> Keeper<D> {
         self.files.moved_bytes() > 0
     }
 
-    /// When [`Keeper::work`] has something to do, unless a job arrives before.
+    /// Returns the time at which [`Keeper::work`] has something to do, unless a job arrives
+    /// earlier.
     pub fn next_deadline(&self, now: Time) -> Option<Time> {
         if self.has_failed {
             return None;
@@ -150,27 +163,34 @@ impl<D: Disk + Clone> Keeper<D> {
             return Some(now);
         }
         let lacks = self.shown.as_ref().is_some_and(|view| view.progress.lacking > 0);
-        let fetch = (lacks).then_some(self.fetcher.due);
+        let fetch = lacks.then_some(self.fetcher.due);
         let has_files = self.files.spans().next().is_some() || self.index.has_retired();
-        let check =
-            has_files.then(|| self.check_due.min(self.census.due()).max(self.pauses[0].unwrap_or_default()));
-        let merge = self.index.next_step().filter(|_| self.pauses[1].is_none());
+        let backoff_end = self.backoffs[WorkKind::Journal as usize].unwrap_or_default();
+        let check = has_files.then(|| self.check_due.min(self.census.due()).max(backoff_end));
+        let is_index_waiting = self.backoffs[WorkKind::Index as usize].is_some();
+        let merge = if is_index_waiting { None } else { self.index.next_step() };
         let cold = self.mover.as_ref().and_then(Mover::next_deadline);
         [fetch, check, merge, cold, self.durable.next_deadline()]
             .into_iter()
-            .chain(self.pauses)
+            .chain(self.backoffs)
             .flatten()
             .min()
     }
 
-    /// Waits for a job, at most for so long. Returns `false` once the server has ended.
+    /// Waits up to `timeout` for a job. Returns `false` once the server has stopped.
     pub fn wait(&mut self, patience: Duration) -> bool {
-        !self.is_stopped
-            && self.jobs.recv_timeout(patience).map(|job| self.take(job))
-                != Err(RecvTimeoutError::Disconnected)
+        if self.is_stopped {
+            return false;
+        }
+        match self.jobs.recv_timeout(patience) {
+            Ok(job) => self.take(job),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return false,
+        }
+        true
     }
 
-    /// Whether the event loop has to look at its end of the journal.
+    /// Whether updates wait for the event loop, which then has to call [`super::Journal::poll`].
     pub fn has_news(&self) -> bool {
         !self.news.is_empty()
     }
@@ -192,7 +212,7 @@ impl<D: Disk + Clone> Keeper<D> {
         }
     }
 
-    /// Takes all jobs, and does the next piece of work.
+    /// Takes all queued jobs, and does the next step of each kind of work.
     pub fn work(&mut self, now: Time) {
         while let Ok(job) = self.jobs.try_recv() {
             self.take(job);
@@ -201,18 +221,22 @@ impl<D: Disk + Clone> Keeper<D> {
             return;
         }
         self.is_busy = false;
-        let done = self.attempt(now, 0, |keeper| {
-            keeper.compare_sizes(now)?;
-            keeper.write()?;
-            keeper.check(now)
-        });
-        let done = done.and_then(|()| self.talk(now));
-        let done =
-            done.and_then(|()| self.attempt(now, 1, |keeper| keeper.index.work(now, &mut keeper.files)));
-        let done = done.and_then(|()| self.tend_cold_files(now));
+        let done = self.work_on_disk(now);
         self.fetch(now);
         self.durable.ask(now, &mut self.fetcher.outbox);
         self.report(done);
+    }
+
+    /// Does the steps of [`Keeper::work`] that can fail, up to the first failure.
+    fn work_on_disk(&mut self, now: Time) -> io::Result<()> {
+        self.attempt(now, WorkKind::Journal, |keeper| {
+            keeper.compare_sizes(now)?;
+            keeper.write()?;
+            keeper.check(now)
+        })?;
+        self.talk(now)?;
+        self.attempt(now, WorkKind::Index, |keeper| keeper.index.work(now, &mut keeper.files))?;
+        self.tend_cold_files(now)
     }
 
     fn tend_cold_files(&mut self, now: Time) -> io::Result<()> {
@@ -229,7 +253,9 @@ impl<D: Disk + Clone> Keeper<D> {
 
     fn fetch(&mut self, now: Time) {
         let mut lacking = self.files.lacking();
-        if let Some(mover) = self.mover.as_ref().filter(|_| !lacking.is_empty()) {
+        if let Some(mover) = &self.mover
+            && !lacking.is_empty()
+        {
             lacking.retain(|(_, end)| mover.may_fetch(*end));
             if lacking.is_empty() {
                 self.fetcher.due = now + PAUSE;
@@ -238,27 +264,29 @@ impl<D: Disk + Clone> Keeper<D> {
         self.fetcher.ask(now, &lacking);
     }
 
-    /// Runs one kind of work unless it is paused. It returns whether more is left, and a lack of
-    /// space pauses it.
+    /// Runs `work` unless its `kind` is backing off. `work` returns whether more is left to do. If
+    /// it runs out of disk space, its kind backs off.
     fn attempt(
         &mut self,
         now: Time,
-        kind: usize,
+        kind: WorkKind,
         work: impl FnOnce(&mut Self) -> io::Result<bool>,
     ) -> io::Result<()> {
-        if self.pauses[kind].is_some_and(|end| end > now) {
+        if self.backoffs[kind as usize].is_some_and(|end| end > now) {
             return Ok(());
         }
         match work(self) {
             Ok(is_busy) => {
                 self.is_busy = self.is_busy || is_busy;
-                self.pauses[kind] = None;
+                self.backoffs[kind as usize] = None;
             }
             Err(e) if !is_full(&e) => return Err(e),
-            Err(e) if self.pauses[kind].replace(now + PAUSE).is_none() => {
-                self.files.notices.push(Notice::Blocked(e.to_string()))
+            Err(e) => {
+                if self.backoffs[kind as usize].is_none() {
+                    self.files.notices.push(Notice::Blocked(e.to_string()));
+                }
+                self.backoffs[kind as usize] = Some(now + PAUSE);
             }
-            Err(_) => {}
         }
         Ok(())
     }
@@ -274,7 +302,8 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(())
     }
 
-    /// Syncs the files unless they are durable up to `end`. Returns how far they are durable.
+    /// Syncs the files unless they are durable up to `end`. Returns the position up to which they
+    /// are durable.
     fn sync(&mut self, end: u64) -> io::Result<u64> {
         let written = self.files.head().map_or(0, |head| head.position);
         if self.durable.own < end.min(written) {
@@ -284,7 +313,8 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(self.durable.own)
     }
 
-    /// Verifies those of the next files that are missing or too short (J10).
+    /// Checks the sizes of the next batch of files, and verifies each file that is missing or too
+    /// short (J10).
     fn compare_sizes(&mut self, now: Time) -> io::Result<()> {
         if self.census.due() > now {
             return Ok(());
@@ -299,31 +329,38 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(())
     }
 
-    /// Verifies a file that a reader doubts, or the next one in turn. Returns whether doubts
-    /// remain.
+    /// Verifies a file at which a reader has failed, or else the next file of the background check.
+    /// Returns whether more read failures wait.
     fn check(&mut self, now: Time) -> io::Result<bool> {
-        let mut spans = self.files.spans().rev();
         let span = match self.doubts.pop_first() {
             Some(position) => {
-                spans.find(|span| span.start.position <= position).filter(|span| !span.is_damaged)
+                let span = self.files.spans().rfind(|span| span.start.position <= position);
+                span.filter(|span| !span.is_damaged)
             }
-            None if self.check_due <= now => {
-                let older = spans.find(|span| span.start.position < self.checked);
-                self.is_rechecking |= older.is_none();
-                let next = older.or(self.files.spans().next_back());
-                let pause = |span: Span| pause_after_check(span.bytes(), self.files.sealed().len());
-                self.check_due = now + next.filter(|_| self.is_rechecking).map_or(CHECK_INTERVAL, pause);
-                next.inspect(|span| self.checked = span.start.position)
-                    .filter(|span| !self.files.has_cold_backlog(*span))
-            }
+            None if self.check_due <= now => self.advance_background_check(now),
             None => None,
         };
-        drop(spans);
         if let Some(span) = span {
             self.doubts.retain(|position| !(span.start.position..span.end.position).contains(position));
             self.files.check(span)?;
         }
         Ok(!self.doubts.is_empty())
+    }
+
+    /// Returns the next file of the background check, unless it is skipped, and schedules the
+    /// following check.
+    fn advance_background_check(&mut self, now: Time) -> Option<Span> {
+        let older = self.files.spans().rfind(|span| span.start.position < self.checked);
+        self.is_rechecking |= older.is_none();
+        let next = older.or(self.files.spans().next_back());
+        let delay = match next {
+            Some(span) if self.is_rechecking => pause_after_check(span.bytes(), self.files.sealed().len()),
+            _ => CHECK_INTERVAL,
+        };
+        self.check_due = now + delay;
+        let span = next?;
+        self.checked = span.start.position;
+        (!self.files.has_cold_backlog(span)).then_some(span)
     }
 
     /// Handles the messages of peers. If there is no space for a file, it is fetched again later.
@@ -345,16 +382,21 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(())
     }
 
-    /// Tells the event loop what has changed. A server that is ending listens no more.
+    /// Sends all changes to the event loop. Errors in sending are ignored, because they mean that
+    /// the server is stopping.
     fn report(&mut self, done: io::Result<()>) {
         let mut news = Vec::new();
-        // A disk that has failed vouches for nothing.
-        for (to, message) in self.fetcher.outbox.drain(..).filter(|_| done.is_ok()) {
+        // After a disk failure no message is sent, because its contents cannot be trusted.
+        if done.is_err() {
+            self.fetcher.outbox.clear();
+        }
+        for (to, message) in self.fetcher.outbox.drain(..) {
             let mut bytes = Vec::new();
             codec::encode(&message, &mut bytes);
-            match to == self.me {
-                true => self.messages.push((to, Value(bytes.into()))),
-                false => news.push(News::Message(to, Value(bytes.into()))),
+            if to == self.me {
+                self.messages.push((to, Value(bytes.into())));
+            } else {
+                news.push(News::Message(to, Value(bytes.into())));
             }
         }
         news.extend(self.files.notices.drain(..).chain(self.index.notices.drain(..)).map(News::Notice));
@@ -365,8 +407,8 @@ impl<D: Disk + Clone> Keeper<D> {
         } else if self.shown.as_ref().is_none_or(|shown| !shown.is_same(&view)) {
             news.push(News::View(self.shown.insert(Arc::new(view)).clone()));
         }
-        for news in news {
-            let _ = self.news.send(news);
+        for update in news {
+            let _ = self.news.send(update);
         }
     }
 }

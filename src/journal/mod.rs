@@ -1,31 +1,37 @@
-//! A server's journal on disk: every event of its shard's named accounts, for ever.
+//! A server's journal on disk: every event of its shard's named accounts, kept permanently.
+//!
+//! A *position* is a byte offset in the journal, and an *anchor* is a position with the running
+//! hash of the events before it. The *state* is the shard's replicated state. A *key* is an
+//! idempotency key. An account is *settled* up to a time if no transaction on it can get a stamp up
+//! to that time any more.
 //!
 //! ```text
 //!  event loop                          keeper                       reader
-//!  Shard ─ Journal::tend ─ events ───► files/    writes, checks
+//!  Shard ─ Journal::poll ─ events ───► files/    writes, checks
 //!            │  ▲                      fetch.rs  repairs from peers
-//!            │  └───────── View ────── index.rs  builds, merges
+//!            │  └───────── view ────── index.rs  builds, merges
 //!            ├─ search.rs: old keys
-//!            └─ questions, each with a View ──────────────────────► reader.rs, order.rs
+//!            └─ queries, each with a view ────────────────────────► reader.rs, order.rs
 //! ```
 //!
-//! The three parts talk through channels. A server gives the [`Keeper`] and the [`Reader`] a thread
-//! each, and the simulator calls them between its turns.
+//! The three parts communicate through channels. A server runs the [`Keeper`] and the
+//! [`JournalReader`] on a thread each, and the simulator calls them between its turns.
 //!
 //! # Invariants
 //!
-//! * **J1** The state has the length and the running hash of the journal. A file counts only if its
-//!   events lead to that hash.
+//! * **J1** The state has the length and the running hash of the journal. A file is valid only if
+//!   its events lead to that hash.
 //! * **J2** Events are written only after a majority has confirmed their slot, and are synced
-//!   before a snapshot that follows them. A server that lacks some is not ready, and fetches them.
-//! * **J3** A key leaves the state only through the log, and a request that misses it there takes
-//!   effect only if its leader has searched an intact index up to that point.
-//! * **J4** A read answers only for a time up to which its accounts are settled, from the journal
-//!   of the very state that says so.
-//! * **J9** A file leaves for the [`cold`] directory only when its copy is durable. None of the
-//!   three parts waits for that directory, and its absence is no gap.
-//! * **J10** The names and sizes of all files are compared before a server is ready, and every few
-//!   seconds. Only their contents are checked slowly.
+//!   before a snapshot that follows them. A server with missing events is not ready, and fetches
+//!   them.
+//! * **J3** Only a log entry removes a key from the state. A request whose key is not in the state
+//!   takes effect only if the leader has searched an intact index that covers all removed keys.
+//! * **J4** A read answers only for a time up to which its accounts are settled. That time and the
+//!   end of the journal come from the same state.
+//! * **J9** A file moves to the [`cold`] directory only when its copy there is durable. None of the
+//!   three parts waits for that directory, and its absence is not a gap in the journal.
+//! * **J10** The names and sizes of all files are checked before a server is ready, and then every
+//!   few seconds. Only their contents are checked slowly.
 //!
 //! Deliberately absent: clocks and threads, except to time the cold directory.
 
@@ -79,13 +85,14 @@ use cold::events::EventCache;
 use keeper::{Job, News};
 use view::{Doubt, View};
 
-/// The number of questions that may wait for the reader. Further ones are answered *busy*.
+/// The number of queries that may wait for the reader. Further ones are answered *busy*.
 const MAX_QUEUED_TASKS: usize = 256;
 
-/// The same for the requests of a child, which sends one at a time.
+/// The number of requests for journal bytes that may wait for the reader. They come from the child
+/// shard of a split, which sends one at a time.
 const MAX_QUEUED_EXCERPTS: usize = 2;
 
-/// The event loop's end of a journal.
+/// The event loop's handle to a journal.
 pub struct Journal<D: Disk> {
     disk: D,
     view: Arc<View<D::File>>,
@@ -105,7 +112,7 @@ impl<D: Disk> Drop for Journal<D> {
     }
 }
 
-/// Opens the journal of a server that was just restored from this disk.
+/// Opens the journal of a server whose state was just loaded from `disk`.
 ///
 /// # Errors
 ///
@@ -118,7 +125,8 @@ pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>,
     let reader = Reader::new(
         disk.clone(),
         shard.shard(),
-        (waiting, wanted),
+        waiting,
+        wanted,
         told.clone(),
         jobs.clone(),
         shard.limits().journal_file_bytes,
@@ -143,14 +151,15 @@ pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>,
 }
 
 impl<D: Disk> Journal<D> {
-    /// Connects the core with the keeper and the reader. Drivers call this after each turn.
+    /// Passes work from the core to the keeper and the reader, delivers their results, and
+    /// continues the searches for keys. Drivers call this after each turn.
     ///
     /// # Errors
     ///
     /// The disk failed, and the server must stop.
     pub fn tend(&mut self, shard: &mut Shard, ports: &mut impl Ports) -> io::Result<()> {
-        for news in self.news.try_iter() {
-            match news {
+        for update in self.news.try_iter() {
+            match update {
                 News::View(view) => self.view = view,
                 News::Message(to, bytes) => ports.peer(to, &NamedMessage::Journal(bytes).into()),
                 News::Answer(client, response) => ports.client(client, response),
@@ -161,15 +170,16 @@ impl<D: Disk> Journal<D> {
         let lacks_cold_files = self.volume.as_deref().is_some_and(Volume::withholds_files);
         let orders = shard.journal_orders(Progress { lacks_cold_files, ..self.view.progress });
         let mut doubts = Vec::new();
-        if let Some(event) = &mut self.cold_events {
-            EventCache::receive(event);
+        if let Some(cache) = &mut self.cold_events {
+            cache.receive();
         }
         self.is_searching =
             !search::search_keys(&self.disk, &self.view, self.cold_events.as_mut(), shard, &mut doubts);
         let writes = orders.pieces.into_iter().map(Job::Write).chain(orders.syncs.then_some(Job::Sync));
         let messages = orders.messages.into_iter().map(|(from, bytes)| Job::Message(from, bytes));
         for job in writes.chain(messages).chain(doubts.into_iter().map(Job::Check)) {
-            // A keeper that ends after a failure has said so.
+            // A keeper that ended after a failure has queued its error, which the next call
+            // returns.
             if self.jobs.send(job).is_err() && self.news.is_empty() {
                 return Err(io::Error::other("the keeper of the journal has ended; see its message above"));
             }
@@ -191,13 +201,13 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Lets the keeper verify the file that has this position, and repair it if it is damaged.
+    /// Makes the keeper verify the file that contains `position`, and repair it if it is damaged.
     pub(crate) fn verify(&self, position: u64) {
-        // A keeper that has ended stops the server in the next turn.
+        // If the keeper has ended, the server stops in the next turn.
         let _ = self.jobs.send(Job::Check(Doubt::Event(position)));
     }
 
-    /// Whether [`Journal::tend`] has something to do, even if the core has not.
+    /// Whether [`Journal::poll`] has work to do, even if the core has none.
     pub fn has_work(&self) -> bool {
         self.is_searching || !self.news.is_empty()
     }

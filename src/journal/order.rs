@@ -1,31 +1,32 @@
-//! Reads a journal in the order of stamps.
+//! Reads a journal in the order of stamps (the times and numbers of transactions).
 //!
-//! The journal is in the order of application, where the outcome of a transaction across shards
-//! comes after events with higher stamps. Two times in each event make up for that:
+//! The journal is in the order of application, in which the outcome of a cross-shard transaction
+//! comes after events with higher stamps. Each event has two times that make up for that:
 //!
-//! * The *shard's time* never falls, and no stamp up to that event is above it. So it tells where
-//!   the events of a range begin.
-//! * No later event has a stamp up to the *settled time*. So it tells how far to look ahead.
+//! * The *shard's time* never decreases, and no stamp up to that event is above it. It therefore
+//!   shows where the events of a range begin.
+//! * All later events have stamps above the *settled time*. It therefore shows how far to look
+//!   ahead.
 //!
-//! A lock that waits for a dead shard keeps the settled time back for hours. A reader therefore
-//! looks only a short time ahead, and then at the events that the index lists as late.
+//! A lock that waits for a dead shard holds the settled time back for hours. A reader therefore
+//! looks only a short time ahead, and after that only at the events that the index lists as late.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::index::LATE_NANOS;
-use super::run::{self, PageCache, Probe, Record, Topic};
+use super::run::{self, Neighbours, PageCache, Probe, Record, Topic};
 use super::view::{Doubt, Source, View};
 use crate::bank::named::{Event, Line, index_hash};
 use crate::ledger::{Entry, EntryKind, Page, Scope, Selection, Stamp, reversal};
 use crate::wal::Disk;
 
-/// The events that a reader follows.
+/// Selects the events that a reader visits.
 #[derive(Clone, Copy)]
 pub(super) enum Track<'a> {
     All,
-    /// Those of the account with this position and name.
+    /// The events of the account with this position (its index in the shard) and this name.
     Account(u32, &'a [u8]),
-    /// Those with a reference, as far as a user may see them.
+    /// The events with a reference, as far as `scope` lets a user see them.
     Reference {
         hash: u64,
         text: &'a [u8],
@@ -34,7 +35,7 @@ pub(super) enum Track<'a> {
 }
 
 impl Track<'_> {
-    /// The topic under which the index lists the events, unless the track has all.
+    /// Returns the topic under which the index lists the events, or `None` for all events.
     fn topic(self) -> Option<Topic> {
         match self {
             Track::All => None,
@@ -45,7 +46,7 @@ impl Track<'_> {
 
     fn has(self, event: &Event<'_>, line: Option<Line>) -> bool {
         match self {
-            // G9: a cut is no entry.
+            // G9: the cut of a split is an event, but not an entry.
             Track::All => event.cut().is_none(),
             Track::Account(..) => line.is_some(),
             Track::Reference { hash, text, .. } => {
@@ -55,17 +56,18 @@ impl Track<'_> {
         }
     }
 
+    /// Returns the account's line in `event`, if the filter selects an account.
     fn line(self, event: &Event<'_>) -> Option<Line> {
         let Track::Account(account, _) = self else { return None };
         event.lines().find(|line| line.position == account)
     }
 }
 
-/// A journal up to the end that one state has, with an index of all of it.
+/// Reads a journal up to the end that one state has, with an index that covers all of it.
 pub(super) struct Ordered<'a, D: Disk> {
     pub source: Source<'a, D>,
     view: &'a View<D::File>,
-    /// The sorted records of the events behind the runs.
+    /// The sorted index records of the events after the last sorted run.
     recent: &'a [Record],
     pub head: u64,
     cache: PageCache,
@@ -81,11 +83,11 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ordered { source, view, recent, head, cache: PageCache::default() }
     }
 
-    /// The first event with this topic at or behind a position.
+    /// Returns the position of the first event with `topic` at or after `from`.
     pub(super) fn next(&mut self, topic: Topic, from: u64) -> Result<Option<u64>, Doubt> {
         let record = Record::new(topic, from);
         let mut found = None;
-        let under = |[_, next]: [Option<Record>; 2]| next.and_then(|next| next.position_under(topic));
+        let under = |neighbours: Neighbours| neighbours.at_or_above?.position_under(topic);
         for run in self.view.runs.iter().filter(|run| run.summary.end.position > from) {
             found = under(run.around(record, &mut self.cache)?);
             if found.is_some() {
@@ -95,14 +97,16 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(found.or_else(|| under(run::around(self.recent, record))).filter(|position| *position < self.head))
     }
 
-    /// The last event with this topic before a position.
+    /// Returns the position of the last event with `topic` before `end`.
     pub(super) fn previous(&mut self, topic: Topic, end: u64) -> Result<Option<u64>, Doubt> {
         self.last_between(Record::new(topic, 0), Record::new(topic, end), end)
     }
 
-    /// The position of the last record from `low` on and below `high`. It lies before `end`.
+    /// Returns the event position in the last record of `low..high`. The caller guarantees that it
+    /// is before `end`, so later runs are skipped.
     fn last_between(&mut self, low: Record, high: Record, end: u64) -> Result<Option<u64>, Doubt> {
-        let within = |[last, _]: [Option<Record>; 2]| last.filter(|last| *last >= low).map(Record::position);
+        let within =
+            |neighbours: Neighbours| neighbours.below.filter(|last| *last >= low).map(Record::position);
         let mut found = within(run::around(self.recent, high));
         let key = low.key().map(Probe::new);
         for run in self.view.runs.iter().rev().filter(|run| run.summary.start.position < end) {
@@ -113,10 +117,11 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(found)
     }
 
-    /// The position of the first event at which the shard's time had reached this one. All earlier
-    /// events have lower stamps.
+    /// Returns the position of the first event at which the shard's time had reached `time`. All
+    /// earlier events have lower stamps.
     pub(super) fn start_of(&mut self, time: u64) -> Result<u64, Doubt> {
-        let [low, high] = [0, time].map(|time| Record::new(Topic::Time(time), 0));
+        let low = Record::new(Topic::Time(0), 0);
+        let high = Record::new(Topic::Time(time), 0);
         let mut position = self.last_between(low, high, self.head)?.unwrap_or(0).min(self.head);
         while position < self.head {
             let event = self.source.event(position)?;
@@ -128,12 +133,14 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(position)
     }
 
-    /// Visits the events of a track from a position on, until no later one can have a stamp up to
-    /// `limit`. Each visit may lower that.
+    /// Visits the events that match `filter`, starting at the position `from`, until no later one
+    /// can have a stamp up to `limit`. `visit` returns the new limit, or `None` if the event is
+    /// malformed.
     fn look_ahead(
         &mut self,
         track: Track<'_>,
-        (mut from, mut limit): (u64, Stamp),
+        mut from: u64,
+        mut limit: Stamp,
         mut visit: impl FnMut(&Event<'_>, Option<Line>) -> Option<Stamp>,
     ) -> Result<(), Doubt> {
         let mut is_late = false;
@@ -157,13 +164,14 @@ impl<'a, D: Disk> Ordered<'a, D> {
         }
     }
 
-    /// The balance of an account after all stamps up to `at`, whose time has the `start`.
+    /// Returns the balance of `account` after all stamps up to `at`. `start` is the result of
+    /// [`Self::start_of`] for the time of `at`.
     pub(super) fn balance(&mut self, account: u32, at: Stamp, start: u64) -> Result<i128, Doubt> {
         self.balance_since(0, account, at, start)
     }
 
-    /// The same for an account that began at 0 when the shard had the time `since`, whatever the
-    /// earlier events say.
+    /// Like [`Self::balance`], for an account whose balance was 0 at the shard's time `since`,
+    /// whatever the earlier events say.
     pub(super) fn balance_since(
         &mut self,
         since: u64,
@@ -182,14 +190,15 @@ impl<'a, D: Disk> Ordered<'a, D> {
                 balance = track.line(&event).ok_or(Doubt::Event(position))?.balance;
             }
         }
-        self.look_ahead(track, (start, at), |event, line| {
+        self.look_ahead(track, start, at, |event, line| {
             balance += if event.stamp <= at { line?.change } else { 0 };
             Some(at)
         })?;
         Ok(balance)
     }
 
-    /// The entry of the `HOLD` under a key, if its account is in this shard.
+    /// Returns the entry of the `HOLD` with the idempotency key `key`, if `account` is in this
+    /// shard.
     pub(super) fn hold(&mut self, account: &[u8], key: &[u8]) -> Result<Option<Entry>, Doubt> {
         let topic = Topic::Key(index_hash(account, key));
         let mut end = self.head;
@@ -205,12 +214,13 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(None)
     }
 
-    /// Gives the end of a reservation the texts of its `HOLD` if it `inherits` them, and a `VOID`
-    /// the transfer that it has released.
+    /// Completes `end`, an entry that ends a reservation, from its `HOLD`. It gets the texts of the
+    /// `HOLD` if `inherits` is set, and a `VOID` gets the transfer that it has released.
     fn add_reservation(&mut self, end: &mut Entry, inherits: bool) -> Result<(), Doubt> {
-        let Some(owner) = end.account.as_ref().filter(|_| inherits || end.kind == EntryKind::Void) else {
+        if !inherits && end.kind != EntryKind::Void {
             return Ok(());
-        };
+        }
+        let Some(owner) = &end.account else { return Ok(()) };
         let Some(hold) = self.hold(owner.as_bytes(), end.key.as_bytes())? else { return Ok(()) };
         if inherits {
             end.inherit(&hold);
@@ -222,21 +232,20 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(())
     }
 
-    /// Whether the transaction with this key undoes the entry with that stamp (L8). Each
-    /// participant of the one has the other in its journal, if only as a copy.
+    /// Whether the transaction with `key` undoes the entry with the stamp `original` (L8). Each
+    /// participant of a reversal has the original in its journal, if only as a copy.
     fn is_reversal(&mut self, key: &str, original: Stamp) -> Result<bool, Doubt> {
         self.inspect(original, |event| {
             Some(reversal::is_key_of(key, &event.to_entry(None)?, event.entry?.is_whole()))
         })
     }
 
-    /// The hash of the request with this stamp, if the shard has only some of its transfers. A copy
-    /// of a partial transaction has lost that hash, and gets 0 instead (L9).
+    /// Returns the hash of the request with `stamp`, if the shard has only some of its transfers. A
+    /// copy of a partial transaction has lost that hash, so the result is 0 instead (L9).
     pub(super) fn hash_if_partial(&mut self, stamp: Stamp) -> Result<Option<u128>, Doubt> {
         let replayed = self.inspect(stamp, |event| {
-            event
-                .entry
-                .map(|request| request.is_replayed.then(|| (request.account.to_vec(), request.key.to_vec())))
+            let request = event.entry?;
+            Some(request.is_replayed.then(|| (request.account.to_vec(), request.key.to_vec())))
         })?;
         if let Some((account, key)) = replayed
             && (reversal::is_partial_key(&key) || self.is_blocked(&account, &key)?)
@@ -244,7 +253,8 @@ impl<'a, D: Disk> Ordered<'a, D> {
             return Ok(Some(0));
         }
         self.inspect(stamp, |event| {
-            event.entry.map(|request| (!request.is_whole()).then(|| request.contents()))
+            let request = event.entry?;
+            Some((!request.is_whole()).then(|| request.contents()))
         })
     }
 
@@ -262,7 +272,8 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(false)
     }
 
-    /// Looks at the event of the request with this stamp. `look` returns `None` if it is malformed.
+    /// Returns the result of `look` for the event of the request with `stamp`, or the default if
+    /// there is no such event. `look` returns `None` if the event is malformed.
     fn inspect<T: Default>(
         &mut self,
         stamp: Stamp,
@@ -270,7 +281,7 @@ impl<'a, D: Disk> Ordered<'a, D> {
     ) -> Result<T, Doubt> {
         let start = self.start_of(stamp.nanos())?;
         let mut found = T::default();
-        self.look_ahead(Track::All, (start, stamp), |event, _| {
+        self.look_ahead(Track::All, start, stamp, |event, _| {
             if event.stamp != stamp || event.entry.is_none() {
                 return Some(stamp);
             }
@@ -280,7 +291,8 @@ impl<'a, D: Disk> Ordered<'a, D> {
         Ok(found)
     }
 
-    /// The first entries of a selection. The track is settled up to `settled`.
+    /// Returns the first entries of `selection`. The accounts of `filter` are settled up to
+    /// `settled`.
     pub(super) fn page(
         &mut self,
         track: Track<'_>,
@@ -299,8 +311,9 @@ impl<'a, D: Disk> Ordered<'a, D> {
         };
         let origin = if is_reversed { to } else { from.previous() };
         let start = self.start_of(origin.nanos())?;
-        self.look_ahead(track, (start, to), |event, line| {
-            best.offer(event, line).map(|()| best.selection.to)
+        self.look_ahead(track, start, to, |event, line| {
+            best.offer(event, line)?;
+            Some(best.selection.to)
         })?;
         let mut end = if is_reversed { start } else { 0 };
         while end > 0 {
@@ -326,8 +339,11 @@ impl<'a, D: Disk> Ordered<'a, D> {
         if is_reversed {
             entries.reverse();
         }
-        if let (Track::Account(account, _), false) = (track, entries.is_empty()) {
-            // The events have the balances in the order of application.
+        if let Track::Account(account, _) = track
+            && !entries.is_empty()
+        {
+            // The balances in the events follow the order of application, so they are recomputed in
+            // the order of stamps.
             let mut balance = self.balance(account, origin, start)?;
             for entry in &mut entries {
                 let change = entry.change.unwrap_or_default();
@@ -339,20 +355,22 @@ impl<'a, D: Disk> Ordered<'a, D> {
     }
 }
 
-/// The first entries of a selection among the events so far.
+/// Keeps the first entries of a selection among the events that it has been offered.
 struct Best<'a> {
-    /// Its range shrinks once the page is full.
+    /// The selection, whose range shrinks once the page is full.
     selection: Selection,
     track: Track<'a>,
     entries: BTreeMap<Stamp, Entry>,
-    /// The entries that show texts of their `HOLD`.
+    /// The stamps of the entries that inherit texts from their `HOLD`.
     heirs: BTreeSet<Stamp>,
     bytes: usize,
+    /// Whether entries were dropped because the page would be too large.
     is_cut: bool,
 }
 
 impl Best<'_> {
-    /// Returns `None` if no bank writes such an event.
+    /// Adds the entry of `event` if it belongs on the page. Returns `None` if the event is
+    /// malformed.
     fn offer(&mut self, event: &Event<'_>, line: Option<Line>) -> Option<()> {
         let Selection { from, to, count, is_reversed } = self.selection;
         if !(from..=to).contains(&event.stamp) || !self.track.has(event, line) {

@@ -1,8 +1,8 @@
-//! The part of an answer about the whole bank that one shard has to give (G9).
+//! Decides which part of an answer about the whole bank one shard has to give (G9).
 //!
-//! Both sides of a cut have all rows and all events from before it. The parent answers for that
-//! time, and each side for its own accounts afterwards. A question about one account needs none
-//! of this, because its present owner has its whole past.
+//! After the *cut* of a split, parent and child both have all rows and all events from before it.
+//! The parent answers for that time, and each shard for its own accounts afterwards. A query about
+//! one account needs none of this, because its current owner has its whole history.
 
 use crate::bank::named::Row;
 use crate::base::config::{BucketMap, Buckets};
@@ -10,12 +10,12 @@ use crate::base::types::ShardId;
 use crate::ledger::{Account, Selection, Stamp, bucket_of};
 use crate::shard::Task;
 
-/// What a shard owned at the moment of a question.
+/// The accounts that a shard owned at the stamp for which a query is answered.
 pub(super) struct Ownership<'a> {
     map: &'a BucketMap,
     at: Stamp,
     buckets: Buckets,
-    /// The time of the cut at which the shard began, or 0 for a founder.
+    /// The time of the cut at which the shard began, in nanoseconds, or 0 for a founding shard.
     began: u64,
 }
 
@@ -26,27 +26,28 @@ impl Ownership<'_> {
         Ownership { map, at, buckets: map.buckets_at(at.nanos(), shard), began }
     }
 
-    /// Whether the shard answers for its row with this name.
+    /// Whether the shard answers for its account `name`.
     pub(super) fn includes(&self, name: &Account) -> bool {
         self.map.cuts().is_empty()
             || !self.buckets.is_empty()
                 && (name.is_world() || self.buckets.contains(bucket_of(name.as_bytes())))
     }
 
-    /// `world` has no stamp of its own, and counts as open at any time.
+    /// Whether the account had been opened by the stamp of the query. `world` has no opening stamp,
+    /// and is treated as open at any time.
     pub(super) fn was_open(&self, row: &Row) -> bool {
         let opener = || self.map.home_at(row.opened, || bucket_of(row.name.as_bytes()));
         row.opened < self.at.nanos() || Stamp::new(row.opened, opener()) <= self.at
     }
 
-    /// The time from which the lines of an account count. A child's parts of `world` begin at its
-    /// cut (G5).
+    /// Returns the time from which the lines of the account `name` are included in its balance. A
+    /// child's parts of `world` begin at its cut (G5).
     pub(super) fn counts_since(&self, name: &Account) -> u64 {
         if name.is_world() { self.began } else { 0 }
     }
 
-    /// Leaves out the copied entries. The coordinator gets them from an ancestor, so reading them
-    /// again would only take time.
+    /// Narrows `selection` to exclude the entries that the shard has copied from its parent. The
+    /// coordinator gets them from an ancestor, so reading them again would only take time.
     pub(super) fn narrow(&self, selection: Selection) -> Selection {
         selection.from(selection.from.max(Stamp::new(self.began, ShardId(0))))
     }

@@ -1,4 +1,5 @@
-//! Paces the background work on a journal, so that it leaves the processor and the disk to the log.
+//! Limits the rate of background work on a journal, so that it leaves the CPU and the disk to the
+//! log.
 
 use std::time::Duration;
 
@@ -6,30 +7,33 @@ use crate::base::types::Time;
 
 /// The shortest time between the checks of two files.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The time for a round of checks over a large journal. One beyond a terabyte takes longer.
+/// The duration of one round of checks over a large journal. A journal beyond a terabyte takes
+/// longer.
 const ROUND: Duration = Duration::from_secs(36 * 3600);
-/// A smaller journal is checked at this rate.
+/// The rate at which a journal is checked if that finishes a round in less than [`ROUND`].
 const CHECKED_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// The time between two steps of a large merge while the index does not grow.
 const MERGE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause after checking one of so many files again. The first round after a start is faster.
+/// Returns the delay after rechecking a file of `bytes` in a journal of `files` files. The first
+/// round after a start is faster, and does not use this.
 pub(super) fn pause_after_check(bytes: u64, files: usize) -> Duration {
     let share_of_round = ROUND.div_f64(files.max(1) as f64);
     Duration::from_secs(bytes / CHECKED_BYTES_PER_SECOND).min(share_of_round).max(CHECK_INTERVAL)
 }
 
-/// Lets large merges advance as the index grows. All servers of a cluster begin them at the same
-/// position, and at full speed they would delay the syncs of a majority.
+/// Lets large merges advance in proportion to the growth of the index. All servers of a cluster
+/// begin them at the same position, and at full speed they would delay the syncs of a majority.
 #[derive(Default)]
 pub(super) struct MergePace {
-    /// The number of records that may be merged without a pause.
+    /// The number of records that may be merged without waiting.
     credit: u64,
     due: Time,
 }
 
 impl MergePace {
-    /// Notes new records. Each is merged once in every tier, so twice that lets merges catch up.
+    /// Adds credit for `records` new records. Each is merged once in each of the `tiers`, so twice
+    /// that credit lets the merges catch up.
     pub(super) fn indexed(&mut self, records: u64, tiers: u32) {
         self.credit += 2 * records * u64::from(tiers);
     }

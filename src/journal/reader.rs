@@ -1,8 +1,9 @@
-//! Answers the questions about the past for which the core has found a settled time (J4).
+//! Answers queries about the past from the journal, once the core has found a time up to which
+//! their accounts are settled (J4).
 //!
-//! A sum of the distant past may take longer than any time-out. Cheaper questions therefore go
-//! first, before each answer and during its breaks (Q3). The answer of a long sum is kept for the
-//! copies that clients and coordinators send meanwhile.
+//! A sum of balances in the distant past may take longer than any timeout. Cheaper queries
+//! therefore go first: before each answer, and during the *breaks* that a sum takes (Q3). The
+//! result of a long sum is cached for the retries that clients and coordinators send meanwhile.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,32 +29,34 @@ use crate::shard::{Excerpt, Task};
 use crate::two_phase::message::{Refusal, Response, Told};
 use crate::wal::Disk;
 
-/// The most bytes behind the runs that a reader indexes by itself. An index that lags further is
-/// being built anew, and questions have to wait for it.
+/// The maximum number of bytes after the last sorted run that a reader indexes by itself. An index
+/// that lags further is being rebuilt, and queries have to wait for it.
 const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
 
 /// The number of breaks that a sum takes for each file that it reads.
 const BREAKS_PER_FILE: u64 = 64;
 
+/// A query, with the view of the journal in which it is answered.
 type Question<D> = (Task, Arc<View<<D as Disk>::File>>);
 type Excerpts<D> = Receiver<(Excerpt, Arc<View<<D as Disk>::File>>)>;
 
-/// The index of the events behind the runs. It is built when a question needs it, so a bank without
-/// readers pays nothing for it.
+/// An in-memory index of the events after the last sorted run. It is built when a query needs it,
+/// so a bank without readers pays nothing for it.
 #[derive(Default)]
 struct Recent {
     start: u64,
     end: u64,
-    /// A sum keeps its version while the questions of its breaks extend the index.
+    /// Copied on write: a sum keeps its version while the queries in its breaks extend the index.
     records: Arc<Vec<Record>>,
 }
 
 impl Recent {
-    /// Covers the events from `start` to `end`, and possibly later ones.
+    /// Extends the index to cover the events from `start` to `end`. It may cover later ones too.
     fn cover<D: Disk>(&mut self, start: u64, end: u64, source: &mut Source<'_, D>) -> Result<(), Doubt> {
         if !(self.start..=self.end).contains(&start) {
             *self = Recent { start, end: start, records: Arc::default() };
-        } else if start > std::mem::replace(&mut self.start, start) {
+        } else if start > self.start {
+            self.start = start;
             Arc::make_mut(&mut self.records).retain(|record| record.position() >= start);
         }
         if self.end >= end {
@@ -62,11 +65,17 @@ impl Recent {
         let records = Arc::make_mut(&mut self.records);
         let known = records.len();
         let mut read = Ok(());
-        while self.end < end && read.is_ok() {
-            read = source.event(self.end).map(|event| {
-                list_event(self.end, &event, records);
-                self.end += event.bytes.len() as u64;
-            });
+        while self.end < end {
+            match source.event(self.end) {
+                Ok(event) => {
+                    list_event(self.end, &event, records);
+                    self.end += event.bytes.len() as u64;
+                }
+                Err(doubt) => {
+                    read = Err(doubt);
+                    break;
+                }
+            }
         }
         if records.len() > known {
             // The second sort finds two sorted parts, and only merges them.
@@ -77,7 +86,7 @@ impl Recent {
     }
 }
 
-/// Reads the answers to a server's questions, one after the other.
+/// Answers a server's queries from its journal, one after the other.
 pub struct Reader<D: Disk> {
     disk: D,
     shard: ShardId,
@@ -86,11 +95,12 @@ pub struct Reader<D: Disk> {
     news: Sender<News<D::File>>,
     jobs: Sender<Job>,
     recent: Recent,
+    /// The number of bytes that a sum reads between two breaks.
     break_bytes: u64,
     pub(super) handover: Option<Handover<D::File>>,
-    /// The questions that cheaper ones have overtaken, oldest first.
+    /// The queries that cheaper ones have overtaken, oldest first.
     postponed: VecDeque<Question<D>>,
-    /// The answers to the last sums that took a break, with their questions and moments.
+    /// The results of the last sums that took a break, each with its query and its stamp.
     sums: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
 }
 
@@ -98,7 +108,8 @@ impl<D: Disk + Clone> Reader<D> {
     pub(super) fn new(
         disk: D,
         shard: ShardId,
-        (tasks, excerpts): (Receiver<Question<D>>, Excerpts<D>),
+        tasks: Receiver<Question<D>>,
+        excerpts: Excerpts<D>,
         news: Sender<News<D::File>>,
         jobs: Sender<Job>,
         file_bytes: u64,
@@ -118,18 +129,26 @@ impl<D: Disk + Clone> Reader<D> {
         }
     }
 
-    /// Another reader of the same journal, with its own queues.
-    pub(super) fn sibling(&self, queues: (Receiver<Question<D>>, Excerpts<D>)) -> Reader<D> {
+    /// Creates another reader of the same journal, with its own queues.
+    pub(super) fn sibling(&self, tasks: Receiver<Question<D>>, excerpts: Excerpts<D>) -> Reader<D> {
         let file_bytes = self.break_bytes * BREAKS_PER_FILE;
-        Reader::new(self.disk.clone(), self.shard, queues, self.news.clone(), self.jobs.clone(), file_bytes)
+        Reader::new(
+            self.disk.clone(),
+            self.shard,
+            tasks,
+            excerpts,
+            self.news.clone(),
+            self.jobs.clone(),
+            file_bytes,
+        )
     }
 
-    /// Whether a question waits.
+    /// Whether a query or a request for an excerpt waits.
     pub fn has_work(&self) -> bool {
         !self.tasks.is_empty() || !self.postponed.is_empty() || !self.excerpts.is_empty()
     }
 
-    /// Waits for a question, and answers it. Returns `false` once the server has ended.
+    /// Waits for a query, and answers it. Returns `false` once the server has stopped.
     pub fn work(&mut self) -> bool {
         self.work_and_wake(&|| {})
     }
@@ -143,13 +162,17 @@ impl<D: Disk + Clone> Reader<D> {
             either.ready();
         }
         self.send_excerpt(wake);
-        match self.postponed.pop_front().map_or_else(|| self.tasks.try_recv(), Ok) {
+        if let Some(question) = self.postponed.pop_front() {
+            return self.serve(&question, wake);
+        }
+        match self.tasks.try_recv() {
             Ok(question) => self.serve(&question, wake),
             Err(error) => error.is_empty(),
         }
     }
 
-    /// Answers a question after all cheaper ones. Returns `false` if the server has ended.
+    /// Answers a query, after answering all cheaper ones. Returns `false` if the server has
+    /// stopped.
     fn serve(&mut self, (task, view): &Question<D>, wake: &dyn Fn()) -> bool {
         let answer = self.kept_sum(task).or_else(|| {
             self.take_break(task.query.cost(), wake);
@@ -158,6 +181,7 @@ impl<D: Disk + Clone> Reader<D> {
         answer.is_none_or(|answer| self.tell(task, answer, wake))
     }
 
+    /// Sends `answer` to the event loop. Returns `false` if the server has stopped.
     fn tell(&self, task: &Task, answer: Result<Reading, Unread>, wake: &dyn Fn()) -> bool {
         let told = Box::new(answer.map(Told::Reading));
         let sent = self.news.send(News::Answer(task.client, Response::Books { request: task.request, told }));
@@ -165,8 +189,8 @@ impl<D: Disk + Clone> Reader<D> {
         sent.is_ok()
     }
 
-    /// Answers a child, if one waits. It overtakes other questions, because its accounts may be
-    /// waiting.
+    /// Answers the request of a child shard, if one waits. It overtakes the queries, because the
+    /// child's accounts may be waiting for these bytes.
     fn send_excerpt(&self, wake: &dyn Fn()) {
         let Ok((wanted, view)) = self.excerpts.try_recv() else { return };
         let read = excerpt::read(&self.disk, &view, &wanted);
@@ -189,7 +213,7 @@ impl<D: Disk + Clone> Reader<D> {
         Some(answer.clone())
     }
 
-    /// Answers the waiting questions that are cheaper than `cost`.
+    /// Answers the waiting queries that are cheaper than `cost`.
     fn take_break(&mut self, cost: Cost, wake: &dyn Fn()) {
         if cost == Cost::Page {
             return;
@@ -200,13 +224,7 @@ impl<D: Disk + Clone> Reader<D> {
             let (task, _) = &question;
             if task.query.cost() == Cost::Page || self.kept_sum(task).is_some() {
                 self.serve(&question, wake);
-            } else if self
-                .postponed
-                .iter()
-                .filter(|(other, _)| other.query.cost() == task.query.cost())
-                .count()
-                < MAX_QUEUED_TASKS
-            {
+            } else if self.count_postponed(task.query.cost()) < MAX_QUEUED_TASKS {
                 self.postponed.push_back(question);
             } else {
                 self.tell(task, Err(Unread::Busy(self.shard)), wake);
@@ -220,7 +238,12 @@ impl<D: Disk + Clone> Reader<D> {
         }
     }
 
-    /// Returns `None` if the reader of the cold directory will answer.
+    fn count_postponed(&self, cost: Cost) -> usize {
+        self.postponed.iter().filter(|(task, _)| task.query.cost() == cost).count()
+    }
+
+    /// Computes the answer to `task`. Returns `None` if the reader of the cold directory will
+    /// answer.
     fn answer(
         &mut self,
         task: &Task,
@@ -264,7 +287,7 @@ impl<D: Disk + Clone> Reader<D> {
                 if let Some(is_queued) =
                     self.handover.as_ref().and_then(|cold| cold.task(&disk, view, doubt, task))
                 {
-                    return (!is_queued).then_some(Err(Unread::Busy(self.shard)));
+                    return if is_queued { None } else { Some(Err(Unread::Busy(self.shard))) };
                 }
                 // The keeper outlives the reader.
                 let _ = self.jobs.send(Job::Check(doubt));
@@ -293,7 +316,7 @@ fn read<D: Disk>(
             Reading::Page(journal.page(Track::Account(position, account.as_bytes()), *selection, at)?)
         }
         (Query::Lookup { account, key }, Some(position)) => {
-            Reading::Page(look_up(journal, (position, account), key, at)?)
+            Reading::Page(look_up(journal, position, account, key, at)?)
         }
         // The account is in another shard.
         (Query::Statement { .. } | Query::Lookup { .. }, None) => {
@@ -321,7 +344,7 @@ fn read<D: Disk>(
         (Query::Books, _) => Reading::Books(scans::add_up(journal, task, shard, progress, |_| true)?),
         (Query::Accounts { first, .. }, _) => {
             let List { accounts, next, .. } =
-                scans::accounts(journal, task, shard, (first.position, Query::MAX_ACCOUNTS), |_| true)?;
+                scans::accounts(journal, task, shard, first.position, Query::MAX_ACCOUNTS, |_| true)?;
             let next = next
                 .and_then(|next| next.item)
                 .map(|position| ListCursor { shard, position: position as u32 });
@@ -343,10 +366,10 @@ fn search<D: Disk>(
         Subject::Accounts { cursor, count } => {
             let first = cursor.next.item.unwrap_or(0).try_into().unwrap_or(u32::MAX);
             let selects = |name: &Account| cursor.filter.selects(name) && scope.covers(name);
-            Reading::List(scans::accounts(journal, task, shard, (first, *count), selects)?)
+            Reading::List(scans::accounts(journal, task, shard, first, *count, selects)?)
         }
         Subject::Holds { cursor, count } => {
-            Reading::List(scans::holds(journal, task, shard, (cursor.next.item.unwrap_or(0), *count), scope)?)
+            Reading::List(scans::holds(journal, task, shard, cursor.next.item.unwrap_or(0), *count, scope)?)
         }
         Subject::Books(filter) => {
             Reading::Books(scans::add_up(journal, task, shard, progress, |name| filter.selects(name))?)
@@ -364,11 +387,12 @@ fn search<D: Disk>(
             )?)
         }
         Subject::HeldTexts(keys) => Reading::Page(held_texts(journal, keys, task.at)?),
-        // The coordinator applies the scope, once it has the transfers of all shards.
+        // The coordinator applies the user's scope, once it has the transfers of all shards.
         Subject::Entry(stamp) | Subject::Original(stamp) => {
             let page = journal.page(Track::All, Selection::ALL.from(*stamp).to(*stamp), task.at)?;
             let needs_all = matches!(subject, Subject::Original(_)) && !page.entries.is_empty();
-            match if needs_all { journal.hash_if_partial(*stamp)? } else { None } {
+            let partial_hash = if needs_all { journal.hash_if_partial(*stamp)? } else { None };
+            match partial_hash {
                 Some(hash) => Reading::Partial(page, hash),
                 None => Reading::Page(page),
             }
@@ -376,8 +400,9 @@ fn search<D: Disk>(
     })
 }
 
-/// The last restore, if it precedes the time of a cursor that is no stamp of this journal (J5).
-/// A child looks at its copy, too, because a restore counts only if all shards report it.
+/// Returns the entry of the last restore, if it precedes the time `cursor` and no entry of this
+/// journal has that time (J5). A child shard also searches the events copied from its parent,
+/// because a restore applies only if all shards report it.
 fn missed_restore<D: Disk>(
     journal: &mut Ordered<'_, D>,
     cursor: u64,
@@ -391,7 +416,8 @@ fn missed_restore<D: Disk>(
     Ok(is_missed.then_some(restore))
 }
 
-/// The `HOLD`s under these keys that have a reference, each with only its key and its texts.
+/// Returns the `HOLD` entries under `keys` that have a reference, each reduced to its key and its
+/// texts.
 fn held_texts<D: Disk>(
     journal: &mut Ordered<'_, D>,
     keys: &[(Account, String)],
@@ -409,10 +435,12 @@ fn held_texts<D: Disk>(
     Ok(Page { entries, settled: at, is_cut: false })
 }
 
-/// The lines under one key of an account.
+/// Returns the statement lines of `account` that have the idempotency key `key`. `account_position`
+/// is the index of the account in the shard.
 fn look_up<D: Disk>(
     journal: &mut Ordered<'_, D>,
-    (own, account): (u32, &Account),
+    account_position: u32,
+    account: &Account,
     key: &str,
     at: Stamp,
 ) -> Result<Page, Doubt> {
@@ -426,7 +454,9 @@ fn look_up<D: Disk>(
         let has_key = event.entry.is_some_and(|entry| (entry.account, entry.key) == (name, key));
         if has_key && stamp <= at {
             entries.extend(
-                journal.page(Track::Account(own, name), Selection::ALL.from(stamp).to(stamp), at)?.entries,
+                journal
+                    .page(Track::Account(account_position, name), Selection::ALL.from(stamp).to(stamp), at)?
+                    .entries,
             );
         }
         from = position + 1;

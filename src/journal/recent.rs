@@ -13,15 +13,15 @@ use crate::wal::SharedDisk;
 /// Consecutive, intact events.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RecentEvents {
-    /// The position of the first one in the journal.
+    /// The position of the first event in the journal.
     pub start: u64,
     bytes: Value,
 }
 
 impl RecentEvents {
-    /// Reads backwards from the position `end`, or from the end of a shorter journal. It stops
-    /// after [`Extent::MAX_BYTES`], and at events that this server lacks. The event loop calls
-    /// this, so it also stops at cold files (J9).
+    /// Reads backwards from the position `end`, or from the end of the journal if that is earlier.
+    /// It stops after [`Extent::MAX_BYTES`], and at events that are missing on this server. The
+    /// event loop calls this, so it also stops at cold files (J9).
     pub(crate) fn read(shard: &Shard, disk: &impl SharedDisk, end: u64) -> RecentEvents {
         let end = end.min(shard.bank().ledger().head().position);
         let first = end.saturating_sub(Extent::MAX_BYTES);
@@ -45,7 +45,7 @@ impl RecentEvents {
         self.start > 0 && self.bytes.len() + Event::MAX_BYTES < Extent::MAX_BYTES as usize
     }
 
-    /// The events, each with its position.
+    /// Returns the events, each with its position.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Event<'_>)> {
         Event::all(&self.bytes.0).scan(self.start, |next, event| {
             let position = *next;
@@ -55,7 +55,7 @@ impl RecentEvents {
     }
 }
 
-/// The offset of the event with which these bytes end, if it is whole and intact.
+/// Returns the offset of the event with which `bytes` end, if that event is complete and intact.
 fn start_of_last(bytes: &[u8]) -> Option<usize> {
     let trailer = &bytes[bytes.len().checked_sub(Event::TRAILER_BYTES)?..];
     let start = bytes.len().checked_sub(Event::length(trailer)?)?;

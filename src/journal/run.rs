@@ -1,13 +1,13 @@
-//! A *run*: one file of the index, with the sorted records of a range of the journal.
+//! A *sorted run*: one file of the index, with the sorted records of a range of the journal.
 //!
 //! ```text
 //! run    pages, the first record of each page, the filter, the summary, CRC-32C of the last three
 //! page   up to 256 records of 16 bytes, CRC-32C
 //! ```
 //!
-//! Everything but the pages stays in memory. The filter is a Bloom filter of the keys, in which
-//! each key sets eight bits of one cache line. It takes two bytes for a key, and lets about one
-//! search in a thousand read a page in vain.
+//! Everything but the pages stays in memory. The filter is a Bloom filter of the idempotency keys,
+//! in which each key sets eight bits of one cache line. It takes two bytes per key, and has about
+//! one false positive in a thousand searches.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
@@ -30,22 +30,23 @@ const KEYS_PER_LINE: u64 = 32;
 /// Pages are written in portions of this size.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// The reasons for which the index lists an event.
+/// The kinds of values under which the index lists an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Topic {
-    /// It has a key with this hash.
+    /// The event has an idempotency key with this hash.
     Key(u64),
-    /// It has a line of the account at this position.
+    /// The event has a line of the account at this position.
     Account(u32),
-    /// It sets the limit or the state of that account.
+    /// The event sets the limit or the state of the account at this position.
     Terms(u32),
-    /// It was applied long after its stamp.
+    /// The event was applied long after its stamp.
     Late,
-    /// It is a restore.
+    /// The event is a restore from a backup.
     Restore,
-    /// It is one of those from which a search by the shard's time begins.
+    /// The event is a starting point for searches by time. The value is the shard's time at the
+    /// event.
     Time(u64),
-    /// It has or inherits a reference with this hash.
+    /// The event has or inherits a reference with this hash.
     Reference(u64),
 }
 
@@ -57,7 +58,7 @@ impl Record {
     const POSITION_BITS: u32 = 62;
     const KIND_SHIFT: u32 = Record::POSITION_BITS + u64::BITS;
     pub(super) const MAX_POSITION: u64 = (1 << Record::POSITION_BITS) - 1;
-    /// It follows every real record.
+    /// A sentinel that sorts after every real record.
     pub(super) const END: Record = Record(u128::MAX);
 
     pub(super) fn new(topic: Topic, position: u64) -> Record {
@@ -79,21 +80,22 @@ impl Record {
         self.0 as u64 & Record::MAX_POSITION
     }
 
-    /// The position, if the record has this topic.
+    /// Returns the position, if the record has `topic`.
     pub(super) fn position_under(self, topic: Topic) -> Option<u64> {
         (self == Record::new(topic, self.position())).then(|| self.position())
     }
 
-    /// The hash, if the topic is a key.
+    /// Returns the hash of the key, if the topic is a key.
     pub(super) fn key(self) -> Option<u64> {
         (self.0 >> Record::KIND_SHIFT == 0).then_some((self.0 >> Record::POSITION_BITS) as u64)
     }
 }
 
-/// Sorts the records of a file, which come in the order of their positions.
+/// Sorts the records of one journal file, which arrive in the order of their positions.
 ///
-/// They are first dealt into piles by their topics. A pile then has a few keys, or the records of a
-/// few accounts, which are in order already if there is only one.
+/// This is a bucket sort: the records are first distributed into piles by their topics. A pile then
+/// has a few keys, or the records of a few accounts, which are already in order if there is only
+/// one account.
 pub(super) fn sort(records: &mut Vec<Record>) {
     let bits = (records.len() / 4).max(2).ilog2();
     let account = |record: &Record| {
@@ -111,17 +113,24 @@ pub(super) fn sort(records: &mut Vec<Record>) {
     for record in records.iter() {
         ends[pile(record)] += 1;
     }
-    ends.iter_mut().fold(0, |start, count| start + std::mem::replace(count, start));
+    // Each pile's count becomes its start, which advances to its end as the pile is filled.
+    let mut total = 0;
+    for end in &mut ends {
+        let count = *end;
+        *end = total;
+        total += count;
+    }
     let mut sorted = vec![Record(0); records.len()];
     for record in records.iter() {
         let end = &mut ends[pile(record)];
         sorted[*end as usize] = *record;
         *end += 1;
     }
-    ends.into_iter().fold(0, |start, end| {
+    let mut start = 0;
+    for end in ends {
         sorted[start..end as usize].sort_unstable();
-        end as usize
-    });
+        start = end as usize;
+    }
     *records = sorted;
 }
 
@@ -129,10 +138,10 @@ pub(super) fn sort(records: &mut Vec<Record>) {
 #[repr(C, align(64))]
 struct FilterLine([u64; 8]);
 
-/// The places of a key in all filters.
+/// The bits that a key sets in a Bloom filter, computed once for the filters of all runs.
 pub(super) struct Probe {
     pub hash: u64,
-    /// Its bit in each word of its line.
+    /// The key's bit in each word of its cache line.
     bits: [u64; 8],
 }
 
@@ -147,16 +156,16 @@ impl Probe {
     }
 }
 
-/// The contents of a run.
+/// Describes the contents of a run.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Summary {
-    /// The part of the journal that it covers.
+    /// The run covers the journal from `start` to `end`.
     pub start: Anchor,
     pub end: Anchor,
-    /// The number of merges that its records have been through.
+    /// The number of merges that the run's records have been through.
     pub tier: u32,
     pub records: u64,
-    /// How many of these have a key.
+    /// The number of records whose topic is a key.
     pub keys: u64,
 }
 
@@ -177,7 +186,8 @@ impl Summary {
         vec![FilterLine::new_zeroed(); (self.keys / KEYS_PER_LINE + 1) as usize]
     }
 
-    /// A page of another run or from another place has another checksum.
+    /// Computes the checksum of a page. It covers the run's range and the page number, so a page
+    /// from another run or another offset fails the check.
     fn checksum(&self, page: usize, bytes: &[u8]) -> [u8; CHECKSUM] {
         let place = [self.start.position, self.end.position, page as u64].map(u64::to_le);
         crc32c::crc32c_append(crc32c::crc32c(place.as_bytes()), bytes).to_le_bytes()
@@ -188,23 +198,31 @@ fn decode(bytes: &[u8]) -> Vec<Record> {
     bytes.as_chunks().0.iter().map(|record| Record(u128::from_le_bytes(*record))).collect()
 }
 
-/// A finished run.
+/// A finished sorted run.
 pub(super) struct Run<F> {
     pub summary: Summary,
     file: F,
+    /// The first record of each page.
     firsts: Vec<Record>,
     filter: Vec<FilterLine>,
 }
 
-/// A page of a run cannot be read, or does not have its checksum.
+/// Identifies a run, by its range of the journal, that has a page which cannot be read or fails its
+/// checksum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct BadRun {
     pub start: u64,
     pub end: u64,
 }
 
-/// The pages that were read lately, by the start of their run and their number. Consecutive
-/// accounts need the same few pages of each run.
+/// The records on either side of a searched record.
+pub(super) struct Neighbours {
+    pub below: Option<Record>,
+    pub at_or_above: Option<Record>,
+}
+
+/// The recently read pages, by the start of their run and their page number. Consecutive accounts
+/// need the same few pages of each run.
 #[derive(Default)]
 pub(super) struct PageCache(BTreeMap<(u64, usize), Vec<Record>>);
 
@@ -213,7 +231,7 @@ impl PageCache {
 }
 
 impl<F: DiskFile> Run<F> {
-    /// Reads everything but the pages. `None` if that fails or does not have its checksum.
+    /// Reads everything but the pages. Returns `None` if the read or the checksum fails.
     pub(super) fn load(file: F) -> Option<Run<F>> {
         let length = file.len().ok()?;
         let summary_bytes = codec::encoded_len(&Summary::default());
@@ -233,18 +251,18 @@ impl<F: DiskFile> Run<F> {
         end.ends_with(&checksum.to_le_bytes()).then(|| Run { summary, file, firsts: decode(&firsts), filter })
     }
 
-    /// Whether the run may have a key. It certainly has not otherwise.
+    /// Whether the run may contain `key`. `false` means that it certainly does not.
     pub(super) fn may_have(&self, key: &Probe) -> bool {
         let words = self.filter[key.line(&self.filter)].0.iter();
         words.zip(key.bits).fold(0, |missing, (word, bit)| missing | bit & !word) == 0
     }
 
-    /// Requests the memory that [`Run::may_have`] will need.
+    /// Prefetches the cache line that [`SortedRun::may_have`] will need.
     pub(super) fn prefetch(&self, key: &Probe) {
         prefetch(&self.filter[key.line(&self.filter)]);
     }
 
-    /// The records of a page, or none behind the last one.
+    /// Reads the records of a page. A page after the last one is empty.
     pub(super) fn page(&self, page: usize) -> Result<Vec<Record>, BadRun> {
         let offset = (page * PAGE_BYTES) as u64;
         let mut bytes = vec![0; PAGE_BYTES.min(self.summary.pages_bytes().saturating_sub(offset) as usize)];
@@ -257,39 +275,37 @@ impl<F: DiskFile> Run<F> {
         }
     }
 
-    /// The records on either side of the place at which this one would be: the last one below it,
-    /// and the first one that is not.
-    pub(super) fn around(
-        &self,
-        record: Record,
-        cache: &mut PageCache,
-    ) -> Result<[Option<Record>; 2], BadRun> {
+    /// Returns the last record below `record`, and the first record at or above it.
+    pub(super) fn around(&self, record: Record, cache: &mut PageCache) -> Result<Neighbours, BadRun> {
         let later = self.firsts.partition_point(|first| *first < record);
-        let Some(page) = later.checked_sub(1) else { return Ok([None, self.firsts.first().copied()]) };
+        let Some(page) = later.checked_sub(1) else {
+            return Ok(Neighbours { below: None, at_or_above: self.firsts.first().copied() });
+        };
         if cache.0.len() == PageCache::MAX_PAGES {
             cache.0.clear();
         }
         let records = match cache.0.entry((self.summary.start.position, page)) {
             Entry::Occupied(cached) => cached.into_mut(),
-            Entry::Vacant(place) => place.insert(self.page(page)?),
+            Entry::Vacant(vacant) => vacant.insert(self.page(page)?),
         };
-        let [below, next] = around(records, record);
-        Ok([below, next.or(self.firsts.get(later).copied())])
+        let Neighbours { below, at_or_above } = around(records, record);
+        Ok(Neighbours { below, at_or_above: at_or_above.or(self.firsts.get(later).copied()) })
     }
 }
 
-/// Like [`Run::around`], for sorted records in memory.
-pub(super) fn around(records: &[Record], record: Record) -> [Option<Record>; 2] {
+/// Like [`SortedRun::around`], for sorted records in memory.
+pub(super) fn around(records: &[Record], record: Record) -> Neighbours {
     let (below, rest) = records.split_at(records.partition_point(|other| *other < record));
-    [below.last().copied(), rest.first().copied()]
+    Neighbours { below: below.last().copied(), at_or_above: rest.first().copied() }
 }
 
-/// A run that is being written. It gets its name when it is finished and synced.
+/// Writes a run. The file gets its final name when it is finished and synced.
 pub(super) struct Writer<F> {
     run: Run<F>,
-    /// The bytes that are not written yet, and the number of those before them.
+    /// The bytes that are not written yet. They follow the `written` bytes in the file.
     buffer: Vec<u8>,
     written: u64,
+    /// The number of records that have been pushed.
     count: usize,
 }
 
@@ -301,7 +317,7 @@ impl<F: DiskFile> Writer<F> {
         Ok(Writer { run, buffer: Vec::new(), written: 0, count: 0 })
     }
 
-    /// Adds the next of the records that the summary has announced.
+    /// Appends a record. The caller pushes exactly the number of records in the summary, in order.
     #[inline]
     pub(super) fn push(&mut self, record: Record) -> io::Result<()> {
         if self.count.is_multiple_of(PAGE_RECORDS) {
@@ -328,7 +344,7 @@ impl<F: DiskFile> Writer<F> {
         self.buffer.extend_from_slice(&checksum);
         if self.buffer.len() >= WRITE_BYTES {
             self.run.file.write_at(&self.buffer, self.written)?;
-            // One large sync at the end would delay those of the log.
+            // One large sync at the end would delay the syncs of the log.
             self.run.file.begin_writeback(self.written, self.buffer.len() as u64);
             self.written += self.buffer.len() as u64;
             self.buffer.clear();

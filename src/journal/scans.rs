@@ -1,4 +1,4 @@
-//! The answers for which the reader goes through the accounts or the reservations of a state.
+//! The queries that scan the accounts or the reservations of a state.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,11 @@ const BYTES_PER_BALANCE: u64 = 8 * 1024;
 /// Adding one row to a sum takes about as long as reading this many bytes.
 const BYTES_PER_ROW: u64 = 32;
 
-/// Adds up the live balances, and takes back the events behind the moment of the question. If
-/// those are many, it finds each past balance instead. Running totals would prove nothing.
-/// `progress` hears of the bytes that were read.
+/// Computes the totals of the accounts that `selects` accepts, as of the stamp of the query.
+///
+/// It adds up the live balances, and undoes the events after that stamp. If there are many such
+/// events, it looks up each past balance instead. Stored running totals would prove nothing about
+/// the balances. `progress` is called with the work done, in bytes read.
 pub(super) fn add_up<D: Disk>(
     journal: &mut Ordered<'_, D>,
     task: &Task,
@@ -33,7 +35,7 @@ pub(super) fn add_up<D: Disk>(
     let start = journal.start_of(task.at.nanos())?;
     let selected =
         || task.rows.iter_from(0).zip(0..).filter(|(row, _)| selects(&row.name) && owned.includes(&row.name));
-    // The totals of each currency, and whether it had an account by then.
+    // The totals of each currency, and whether the currency had an account at that stamp.
     let mut sums: BTreeMap<&str, (Totals, bool)> = BTreeMap::new();
     let mut add = |account: u32, amount: i128| {
         let row = task.rows.get(account);
@@ -45,13 +47,16 @@ pub(super) fn add_up<D: Disk>(
             *has_account |= owned.was_open(row);
         }
     };
-    if selected().nth(((journal.head - start) / BYTES_PER_BALANCE) as usize).is_none() {
+    // Up to this number of accounts, looking up each balance is cheaper than reading the events.
+    let max_lookups = ((journal.head - start) / BYTES_PER_BALANCE) as usize;
+    if selected().nth(max_lookups).is_none() {
         for (row, account) in selected() {
             add(account, journal.balance_since(owned.counts_since(&row.name), account, at, start)?);
             progress(BYTES_PER_BALANCE);
         }
     } else {
-        // A list of changes stays in the cache, while the rows would not.
+        // The later changes, by account position. This list fits in the CPU cache, while the rows
+        // would not.
         let mut later: Vec<i128> = Vec::new();
         let mut position = start;
         while position < journal.head {
@@ -72,13 +77,14 @@ pub(super) fn add_up<D: Disk>(
     Ok(Books { at, currencies: sums.into_iter().map(|(name, (totals, _))| (name.into(), totals)).collect() })
 }
 
-/// At most `count` accounts from the position `first` on, as they were at the moment of the
-/// question.
+/// Lists at most `count` accounts from the position `first` on, as they were at the stamp of the
+/// query.
 pub(super) fn accounts<D: Disk>(
     journal: &mut Ordered<'_, D>,
     task: &Task,
     shard: ShardId,
-    (first, count): (u32, usize),
+    first: u32,
+    count: usize,
     selects: impl Fn(&Account) -> bool,
 ) -> Result<List, Doubt> {
     let owned = Ownership::of(task, shard);
@@ -97,9 +103,11 @@ pub(super) fn accounts<D: Disk>(
     Ok(list)
 }
 
-/// The limit and the state of an account after all stamps up to `at`, whose time has the `start`.
-/// An event that sets them has the shard's time as its stamp, so only the one at `start` can have
-/// `at`.
+/// Returns the limit and the state of `account` after all stamps up to `at`. `start` is the result
+/// of [`OrderedReader::start_of`] for the time of `at`.
+///
+/// An event that sets them has the shard's time as its stamp, so only the event at `start` can have
+/// the stamp `at`.
 fn terms<D: Disk>(
     journal: &mut Ordered<'_, D>,
     account: u32,
@@ -109,7 +117,9 @@ fn terms<D: Disk>(
     let mut end = journal.head.min(start + 1);
     while let Some(position) = journal.previous(Topic::Terms(account), end)? {
         let event = journal.source.event(position)?;
-        if let Some(terms) = event.details.terms.filter(|_| event.stamp <= at) {
+        if let Some(terms) = event.details.terms
+            && event.stamp <= at
+        {
             return Ok(terms);
         }
         end = position;
@@ -117,12 +127,14 @@ fn terms<D: Disk>(
     Err(Doubt::Event(start))
 }
 
-/// At most `count` open reservations from the hash `first` on, as many as fit into one message.
+/// Lists at most `count` open reservations from the key hash `first` on, as many as fit into one
+/// message.
 pub(super) fn holds<D: Disk>(
     journal: &mut Ordered<'_, D>,
     task: &Task,
     shard: ShardId,
-    (first, count): (u128, usize),
+    first: u128,
+    count: usize,
     scope: &Scope,
 ) -> Result<List, Doubt> {
     let selects = |owner, payer| {
@@ -137,7 +149,7 @@ pub(super) fn holds<D: Disk>(
         }
         // Only the event has the stamp.
         let mut entry = journal.hold(hold.account, hold.key)?.ok_or(Doubt::Event(task.head))?;
-        // R5: a recovery may have prolonged it.
+        // R5: a recovery may have extended the reservation.
         entry.until = task.holds.end_of(key);
         bytes += entry.bytes();
         list.holds.push(entry);

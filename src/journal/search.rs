@@ -1,7 +1,8 @@
-//! A leader's search of the index for the keys of the requests that it is about to propose (J3).
+//! A leader's search of the index for the idempotency keys of the requests that it is about to
+//! propose (J3).
 //!
-//! The filters in memory rule out nearly every new key. The others need the disk, and each turn
-//! reads only a few of them, so a flood of old keys cannot stall the event loop.
+//! The Bloom filters in memory exclude nearly every new key. The other keys need a disk read, and
+//! each turn of the event loop reads only a few of them, so a flood of old keys cannot stall it.
 
 use super::cold::events::EventCache;
 use super::run::{PageCache, Probe, Record, Topic};
@@ -14,9 +15,9 @@ use crate::ledger::bucket_of;
 use crate::shard::{KeySearch, Shard};
 use crate::wal::Disk;
 
-/// The most keys for which one turn reads the disk.
+/// The maximum number of keys for which one turn reads the disk.
 const READS_PER_TURN: usize = 64;
-/// The number of keys whose cache misses overlap.
+/// The number of keys that are prefetched together, so that their cache misses overlap.
 const BATCH: usize = 16;
 
 struct Searcher<'a, D: Disk> {
@@ -24,7 +25,7 @@ struct Searcher<'a, D: Disk> {
     source: Source<'a, D>,
     disk: &'a D,
     cold_events: Option<&'a mut EventCache>,
-    /// The buckets whose keys are searched, unless all are.
+    /// The buckets whose keys are searched. `None` searches all keys.
     buckets: Option<Buckets>,
     reads_left: usize,
     doubts: &'a mut Vec<Doubt>,
@@ -44,7 +45,8 @@ pub(super) fn search_keys<D: Disk>(
         source: Source::new(disk, view, &[]),
         disk,
         cold_events,
-        // G1: a child may get its buckets between the search and the slot.
+        // G1: a child shard without buckets searches all keys, because it may get its buckets
+        // between the search and the slot.
         buckets: Some(own).filter(|own| (1..Placement::BUCKETS).contains(&own.len())),
         reads_left: READS_PER_TURN,
         doubts,
@@ -53,7 +55,7 @@ pub(super) fn search_keys<D: Disk>(
 }
 
 impl<D: Disk> Searcher<'_, D> {
-    /// Returns whether the search is finished.
+    /// Continues the search for the keys in `blocks`. Returns whether it is finished.
     fn search(&mut self, blocks: &Value, search: &mut KeySearch) -> bool {
         let reach = self.view.progress.indexed;
         search.reach = Some(search.reach.map_or(reach, |earlier| earlier.min(reach)));
@@ -97,18 +99,22 @@ impl<D: Disk> Searcher<'_, D> {
         }
     }
 
-    /// Only the shard of its owner remembers a key (L5).
+    /// Whether this shard has to search the key of `entry`. Only the shard of the account that owns
+    /// a key remembers it (L5).
     fn owns_key(&self, entry: &LedgerEntry<'_>) -> bool {
         !entry.key.is_empty() && self.buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
     }
 
-    /// Looks at the events with this hash, latest first. One counts only if it has the very key.
+    /// Examines the events with the hash of `key`, latest first. An event matches only if it has
+    /// the key itself, not just its hash.
     fn find(&mut self, request: &LedgerEntry<'_>, key: &Probe) -> Result<Option<Finding>, Doubt> {
         let topic = Topic::Key(key.hash);
         let mut cache = PageCache::default();
         for run in self.view.runs.iter().rev().filter(|run| run.may_have(key)) {
             let mut end = Record::MAX_POSITION;
-            while let Some(position) = run.around(Record::new(topic, end), &mut cache)?[0]
+            while let Some(position) = run
+                .around(Record::new(topic, end), &mut cache)?
+                .below
                 .and_then(|last| last.position_under(topic))
             {
                 if let Some(finding) = self.examine(request, position)? {

@@ -11,11 +11,13 @@ use super::run::{self, Run};
 use crate::bank::named::Anchor;
 use crate::wal::{Disk, DiskFile};
 
-/// A file of a journal, as its name and its header describe it. Nothing of this is verified.
+/// A file of a journal, as its name and its header describe it. None of this is verified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredFile {
+    /// The journal position of the file's first event.
     pub position: u64,
-    /// The number of bytes behind its header, as far as its seal covers them.
+    /// The number of bytes after the header. In a sealed file, only those up to the seal are
+    /// included.
     pub bytes: u64,
     /// `None` if the header is damaged.
     pub start: Option<Anchor>,
@@ -33,7 +35,7 @@ impl StoredFile {
         self.position..self.position.saturating_add(self.bytes)
     }
 
-    /// The offset in the file of one of its positions.
+    /// Converts a journal position in this file to a file offset.
     pub fn offset_of(&self, position: u64) -> u64 {
         HEADER_BYTES + (position - self.position)
     }
@@ -44,7 +46,8 @@ impl StoredFile {
 pub struct Inventory {
     /// In the order of their positions.
     pub files: Vec<StoredFile>,
-    /// The names of the files that the server has set aside, because they do not lead to its hash.
+    /// The names of the files that the server has set aside, because they do not lead to its
+    /// journal hash.
     pub rejected: Vec<String>,
 }
 
@@ -76,17 +79,18 @@ impl Inventory {
     }
 }
 
-/// The result of verifying each file of a journal and of its index by itself.
+/// The result of verifying each file of a journal and of its index, without the state.
 #[derive(Default, Debug)]
 pub(crate) struct Survey {
     pub inventory: Inventory,
     pub index_files: u64,
-    /// Each begins with the name of a file.
+    /// One message for each fault. It begins with the name of a file.
     pub faults: Vec<String>,
 }
 
 impl Survey {
-    /// Only the state can vouch for the last hash, and for the end of a file without a seal.
+    /// Verifies the files on `disk`. The last hash, and the end of an unsealed file, cannot be
+    /// verified without the state.
     pub(crate) fn of(disk: &impl Disk) -> io::Result<Survey> {
         let mut survey = Survey { inventory: Inventory::of(disk)?, ..Survey::default() };
         let mut before = Anchor::default();
@@ -127,14 +131,16 @@ impl Survey {
             let end = file.end.unwrap_or(reached);
             before = if end.position >= before.position { end } else { before };
         }
-        survey.faults.extend(unavailable.first().map(|first| match unavailable.len() {
-            1 => first.to_string(),
-            all => format!("{first}; {all} cold files cannot be read in all"),
-        }));
+        if let Some(first) = unavailable.first() {
+            survey.faults.push(match unavailable.len() {
+                1 => first.to_string(),
+                all => format!("{first}; {all} cold files cannot be read in all"),
+            });
+        }
         for name in disk.list()?.iter().filter(|name| name.starts_with(run::PREFIX) && !name.contains('.')) {
             let Some(file) = files::open(disk, name)? else { continue };
             let is_intact = Run::load(file).is_some_and(|run| is_intact(&run));
-            // A running server shortens the runs that it has merged and removed.
+            // A running server truncates the runs that it has merged and removed.
             if !is_intact && disk.list()?.contains(name) {
                 survey.faults.push(format!("{name}: damaged; the server builds its index again"));
             }
@@ -145,6 +151,12 @@ impl Survey {
 }
 
 fn is_intact<F: DiskFile>(run: &Run<F>) -> bool {
-    let mut pages = (0..).map(|page| run.page(page));
-    pages.find(|page| !page.as_ref().is_ok_and(|records| !records.is_empty())).is_some_and(|end| end.is_ok())
+    let mut page = 0;
+    loop {
+        match run.page(page) {
+            Ok(records) if records.is_empty() => return true,
+            Ok(_) => page += 1,
+            Err(_) => return false,
+        }
+    }
 }

@@ -1,4 +1,5 @@
-//! The files and runs of a journal at one moment, and access to its events by position.
+//! The files and index runs of a journal at one point in time, and access to its events by
+//! position.
 
 use std::sync::Arc;
 
@@ -9,17 +10,18 @@ use crate::bank::named::Event;
 use crate::shard::{Piece, Progress};
 use crate::wal::{Disk, DiskFile};
 
-/// The size of a read for a single event, and of one that continues the previous read.
+/// The size of a read for a single event.
 pub(super) const SMALL_READ: u64 = 1024;
+/// The size of a read that continues the previous one.
 const LARGE_READ: u64 = 64 * 1024;
 
-/// The files and runs that the keeper has made available. Nothing in it changes.
+/// An immutable list of the files and index runs that the keeper has made available.
 pub(super) struct View<F> {
     pub sealed: Arc<Vec<Span>>,
     pub active: Option<Span>,
     pub runs: Vec<Arc<Run<F>>>,
     pub progress: Progress,
-    /// Only the views of the reader that may wait for the cold directory have it.
+    /// The cold directory. It is set only in the views of the reader that may wait for it.
     pub cold: Option<Arc<Volume>>,
 }
 
@@ -30,7 +32,8 @@ impl<F> View<F> {
             && self.runs.iter().map(Arc::as_ptr).eq(other.runs.iter().map(Arc::as_ptr))
     }
 
-    /// The file in the cold directory that has this position. It may have moved after this view.
+    /// Returns the file in the cold directory that contains `position`. It reads the stub from
+    /// `disk`, because the file may have moved after this view was taken.
     pub(super) fn cold_file(&self, disk: &impl Disk, position: u64) -> Option<Span> {
         Header::read(disk, self.span_at(position)?.start.position).ok()?.cold_file()
     }
@@ -44,7 +47,7 @@ impl<F> View<F> {
     }
 }
 
-/// Something that a reader could not read. The keeper looks into it.
+/// Something that a reader could not read. The keeper checks it, and repairs it if it is damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Doubt {
     /// The event at this position.
@@ -63,9 +66,9 @@ pub(super) struct Source<'a, D: Disk> {
     disk: &'a D,
     view: &'a View<D::File>,
     tail: &'a [Piece],
-    /// The open file, with its position.
+    /// The open file, with the journal position at which it begins.
     file: Option<(u64, D::File)>,
-    /// The bytes that were read last, and their position.
+    /// The bytes that were read last. They begin at the journal position `window_at`.
     window: Vec<u8>,
     window_at: u64,
 }
@@ -75,7 +78,7 @@ impl<'a, D: Disk> Source<'a, D> {
         Source { disk, view, tail, file: None, window: Vec::new(), window_at: 0 }
     }
 
-    /// The event that begins at this position, if it has its checksum.
+    /// Returns the event that begins at `position`, if its checksum is valid.
     pub(super) fn event(&mut self, position: u64) -> Result<Event<'_>, Doubt> {
         let length = self.bytes(position, size_of::<u32>()).and_then(Event::length);
         length
@@ -84,7 +87,7 @@ impl<'a, D: Disk> Source<'a, D> {
             .ok_or(Doubt::Event(position))
     }
 
-    /// The position of the event that ends at this one.
+    /// Returns the position of the event that ends at `end`.
     pub(super) fn before(&mut self, end: u64) -> Result<u64, Doubt> {
         let trailer = end.saturating_sub(Event::TRAILER_BYTES as u64);
         let length =
@@ -110,21 +113,22 @@ impl<'a, D: Disk> Source<'a, D> {
                 }
                 _ => (position, position + SMALL_READ),
             };
-            // A bad sector beside the event does not make it unreadable.
+            // The second read covers only the event, so that a bad sector beside it does not make
+            // it unreadable.
             self.fill(position, from, to.max(end)).or_else(|| self.fill(position, position, end))?;
         }
         self.window[(position - self.window_at) as usize..].get(..length)
     }
 
-    /// Reads as much of a range as lies in the file that has `position`.
+    /// Reads `from..to` into the window, as far as it lies in the file that contains `position`.
     fn fill(&mut self, position: u64, from: u64, to: u64) -> Option<()> {
         let span = self.view.span_at(position)?;
         let start = span.start.position;
-        let open = self.file.take();
-        let open = open
-            .filter(|(at, _)| *at == start)
-            .or_else(|| Some((start, self.disk.open(&span.file_name()).ok()?)));
-        let (_, file) = self.file.insert(open?);
+        let file = match self.file.take().filter(|(at, _)| *at == start) {
+            Some((_, file)) => file,
+            None => self.disk.open(&span.file_name()).ok()?,
+        };
+        let (_, file) = self.file.insert((start, file));
         self.window_at = from.max(start);
         self.window.resize((to.min(span.end.position) - self.window_at) as usize, 0);
         if let Some(volume) = &self.view.cold
@@ -135,8 +139,10 @@ impl<'a, D: Disk> Source<'a, D> {
             self.window = read.ok().filter(|bytes| bytes.len() == length).unwrap_or_default();
             return (!self.window.is_empty()).then_some(());
         }
-        file.read_at(&mut self.window, HEADER_BYTES + self.window_at - start)
-            .inspect_err(|_| self.window.clear())
-            .ok()
+        if file.read_at(&mut self.window, HEADER_BYTES + self.window_at - start).is_err() {
+            self.window.clear();
+            return None;
+        }
+        Some(())
     }
 }

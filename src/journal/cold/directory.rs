@@ -1,5 +1,5 @@
-//! The files in a cold directory: ordinary sealed files of one journal, and an empty file whose
-//! name says which server owns them. Any call may wait for ever.
+//! The files in a cold directory: ordinary sealed files of one journal, and an empty marker file
+//! whose name says which server owns them. Any call may block forever.
 
 use std::io::{self, ErrorKind};
 
@@ -8,12 +8,13 @@ use crate::wal::{Disk, DiskFile, Identity};
 
 const OWNER: &str = "owner-";
 
-/// How a reader knows that bytes belong to its journal.
+/// The way in which a reader verifies that bytes belong to its journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::journal) enum Proof {
-    /// It checks only the checksums of events, so the file must have the seal of the stub (J9).
+    /// The reader checks only the checksums of events, so the file must have the same seal (end
+    /// hash) as the stub (J9).
     Seal,
-    /// It follows the running hash, so it can use a file whose seal is damaged.
+    /// The reader verifies the running hash, so it can use a file whose seal is damaged.
     Hash,
 }
 
@@ -21,7 +22,7 @@ pub(in crate::journal) enum Proof {
 ///
 /// # Errors
 ///
-/// The file cannot be opened. Another file in its place counts as a missing one.
+/// The file cannot be opened. A different file under its name is reported as a missing file.
 pub(super) fn read(
     disk: &impl Disk,
     file: Span,
@@ -40,28 +41,30 @@ pub(super) fn read(
 
 /// The cold directory of one server, on any kind of disk.
 pub(super) trait Directory: Send + Sync {
-    /// Fails unless the directory is there, and belongs to this server.
+    /// Fails unless the directory exists and belongs to this server.
     fn check_owner(&self) -> io::Result<()>;
-    /// Makes an empty directory this server's.
+    /// Marks the directory as this server's if it is empty. Fails unless it then belongs to this
+    /// server.
     fn claim(&self) -> io::Result<()>;
     /// See [`read`].
     fn read(&self, file: Span, skip: u64, length: u64, proof: Proof) -> io::Result<Vec<u8>>;
     /// The length of a file, its header included.
     fn size(&self, file: Span) -> io::Result<u64>;
-    /// Makes a sealed file durable, and reads it back.
+    /// Writes a sealed file, makes it durable, and reads it back.
     fn store(&self, file: Span, bytes: &[u8]) -> io::Result<()>;
 }
 
-/// Opens the directory anew for each call, because another volume may have been mounted.
+/// A cold directory with the name of its owner's marker file. It is opened again for each call,
+/// because another volume may have been mounted.
 pub(super) struct Owned<F> {
-    /// Its argument says whether the caller writes.
+    /// Opens the directory, for writing if the argument is `true`.
     open: F,
     marker: String,
 }
 
 impl<F> Owned<F> {
-    /// The incarnation does not count, so a server keeps the directory when its own disk is
-    /// replaced.
+    /// The marker does not include the disk's incarnation, so a server keeps the directory when its
+    /// own disk is replaced.
     pub(super) fn new(owner: &Identity, open: F) -> Owned<F> {
         Owned { open, marker: format!("{OWNER}{}-{:032x}", owner.server, owner.cluster_id) }
     }

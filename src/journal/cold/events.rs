@@ -1,7 +1,8 @@
-//! The cold events that a leader's search for keys has asked for.
+//! A cache of the cold events that a leader's search for idempotency keys has requested.
 //!
-//! The search never waits for one, because all later requests would wait with it. It is *uncertain*
-//! instead (J3), and finds the event here when the coordinator repeats the request.
+//! The search never waits for an event, because all later requests would wait with it. Its result
+//! is *uncertain* instead (J3), and it finds the event here when the coordinator retries the
+//! request.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +12,7 @@ use super::worker::Order;
 use crate::bank::named::Event;
 use crate::journal::files::Span;
 
-/// The oldest events leave the cache beyond this size.
+/// The oldest events are evicted when the cache exceeds this size.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// The position of an event, and its bytes unless they could not be read.
@@ -21,10 +22,11 @@ pub(in crate::journal) struct EventCache {
     reads: Sender<Order>,
     reply: Sender<Arrival>,
     arrivals: Receiver<Arrival>,
-    /// By position. `None` while the event is being read.
+    /// The events by position. `None` while the event is being read.
     events: BTreeMap<u64, Option<Vec<u8>>>,
-    /// The positions of those that have arrived, oldest first, and their size.
+    /// The positions of the events that have arrived, oldest first.
     order: VecDeque<u64>,
+    /// The total size of the cached events.
     bytes: usize,
 }
 
@@ -34,7 +36,7 @@ impl EventCache {
         EventCache { reads, reply, arrivals, events: BTreeMap::new(), order: VecDeque::new(), bytes: 0 }
     }
 
-    /// Takes the events that have been read.
+    /// Adds the events that the worker has read, and evicts the oldest ones.
     pub(in crate::journal) fn receive(&mut self) {
         for (position, event) in self.arrivals.try_iter() {
             let Some(event) = event else {
@@ -52,7 +54,8 @@ impl EventCache {
         }
     }
 
-    /// The event at a position of a cold file, if it has arrived. Otherwise it is ordered.
+    /// Returns the event at `position` in the cold `file`, if it has arrived. Otherwise requests it
+    /// from the worker.
     pub(in crate::journal) fn get(&mut self, file: Span, position: u64) -> Option<Event<'_>> {
         if !self.events.contains_key(&position) {
             self.reads.try_send(Order::Event { file, position, reply: self.reply.clone() }).ok()?;

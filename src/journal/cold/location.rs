@@ -14,7 +14,8 @@ use super::directory::{self, Directory, Owned, Proof};
 use crate::journal::files::{self, HEADER_BYTES, Header, Span};
 use crate::wal::{Disk, DiskFile, FileDisk, Identity, read_identity};
 
-/// It has one line of text, so that an operator can point a copied directory elsewhere.
+/// The name of the file. It has one line of text, so that an operator can point a copied directory
+/// elsewhere.
 const FILE: &str = "cold-dir";
 const MAX_PATH_BYTES: u64 = 4096;
 /// Shorter than the time for which a backup waits for a server.
@@ -22,13 +23,15 @@ const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 type PendingRead = Receiver<io::Result<Vec<u8>>>;
 
-/// The reads that have timed out. Their directories get no further ones until they have ended.
+/// The reads that have timed out. A directory gets no further reads until its stuck ones have
+/// ended.
 static STUCK: Mutex<Vec<(PathBuf, PendingRead)>> = Mutex::new(Vec::new());
 
 /// Servers of all releases send their errors as text, so these words are part of the protocol.
 const UNAVAILABLE: &str = "it has moved to the cold directory, and cannot be read there";
 
-/// A cold file cannot be read, which says nothing about the other files of its journal.
+/// The error for a cold file that cannot be read. It says nothing about the other files of the
+/// journal.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {UNAVAILABLE} ({cause}); mount that volume, or correct its path in the file {FILE}")]
 struct Unavailable {
@@ -36,12 +39,12 @@ struct Unavailable {
     cause: io::Error,
 }
 
-/// Whether an error is that of a cold file that cannot be read, here or at another server.
+/// Whether `error` reports an unreadable cold file, on this server or another one.
 pub(crate) fn is_unavailable(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<Unavailable>() || cause.is::<ReportedUnavailable>())
 }
 
-/// Another server cannot read a cold file, and has said so in these words.
+/// The message with which another server has reported an unreadable cold file.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct ReportedUnavailable(String);
@@ -55,13 +58,14 @@ pub(crate) fn reported_error(message: String) -> io::Error {
     }
 }
 
+/// Returns the error for a data directory that does not name its cold directory.
 pub(super) fn unknown() -> io::Error {
     io::Error::other(format!(
         "the file {FILE} is missing from the data directory; --cold-dir tells the server where its old journal files are"
     ))
 }
 
-/// The cold directory that the server of this data directory has used last.
+/// Returns the cold directory that the server of this data directory has used last.
 pub(super) fn recorded(disk: &impl Disk) -> Option<PathBuf> {
     let file = disk.open(FILE).ok()?;
     let mut bytes = vec![0; file.len().ok()?.min(MAX_PATH_BYTES) as usize];
@@ -84,7 +88,7 @@ pub(in crate::journal) fn read_events(
     if opened.len().is_ok_and(|bytes| bytes == HEADER_BYTES)
         && let Some(file) = Header::of(&opened, position).cold_file()
     {
-        // A recovery also reads directories that have lost their identity.
+        // A recovery also reads directories whose identity file is lost.
         let owner = read_identity(disk).ok().map(|(identity, _)| identity);
         let read =
             recorded(disk).ok_or_else(unknown).and_then(|dir| read_in_time(dir, owner, file, skip, length));
@@ -93,7 +97,7 @@ pub(in crate::journal) fn read_events(
     Ok(files::read_from(&opened, skip, length))
 }
 
-/// A read from a file cannot be cancelled, so a thread makes it.
+/// Reads a cold file with a timeout. A file read cannot be cancelled, so it runs on its own thread.
 fn read_in_time(
     dir: PathBuf,
     owner: Option<Identity>,

@@ -1,13 +1,14 @@
 //! A second, cheaper directory for the old files of a journal (J9).
 //!
-//! A file that has moved there leaves a *stub* under its name, which has only its header. So a
-//! server knows its whole journal without the volume, and an absent volume is no gap.
+//! A file that has moved there leaves a *stub* under its name, which has only its header. A server
+//! therefore knows all files of its journal without the cold volume, and an absent volume is not a
+//! gap.
 //!
 //! ```text
 //!  keeper ────── mover.rs ── moves, checks ───► worker.rs ───────┐
 //!     └───────── mover.rs ── peers' requests ─┬► worker.rs ──────┼─► volume.rs ─► directory.rs
 //!  event loop ── events.rs ─ old keys ────────┘                  │
-//!  reader ────── questions that meet a stub ──► a second reader ─┘
+//!  reader ────── queries that meet a stub ────► a second reader ─┘
 //! ```
 //!
 //! Only the two workers and the second reader wait for the volume. Audits, backups and the tools
@@ -39,23 +40,23 @@ use events::EventCache;
 use mover::Mover;
 use worker::Worker;
 
-/// The number of small reads that may wait for the volume. Further ones are repeated later.
+/// The number of small reads that may wait for the volume. Further ones are retried later.
 const MAX_QUEUED_READS: usize = 4096;
 
-/// The parts of a journal that wait for the volume. Each needs a thread of its own.
+/// The components of a journal that wait for the volume. Each needs a thread of its own.
 pub(crate) struct Workers<D: Disk> {
     /// Moves and verifies whole files.
     pub files: Worker<D>,
-    /// Reads the events of old keys, and the pieces that peers ask for.
+    /// Reads the events of old idempotency keys, and the chunks that peers request.
     pub reads: Worker<D>,
     pub reader: Reader<D>,
 }
 
-/// Gives a journal that was just opened its cold directory, if it has one.
+/// Connects a journal that was just opened to its cold directory, if it has one.
 ///
 /// # Errors
 ///
-/// Files have moved, and nothing says where to.
+/// Files have moved, but the location of the cold directory is unknown.
 pub(crate) fn attach<D: Disk + Clone>(
     volume: Option<&Arc<Volume>>,
     journal: &mut Journal<D>,
@@ -74,11 +75,11 @@ pub(crate) fn attach<D: Disk + Clone>(
     keeper.mover = Some(Mover::new(volume.clone(), files, reads));
     reader.handover = Some(Handover { volume: volume.clone(), tasks, excerpts });
     let worker = |orders| Worker::new(journal.disk.clone(), volume.clone(), orders, journal.jobs.clone());
-    let reader = reader.sibling((queued_tasks, queued_excerpts));
+    let reader = reader.sibling(queued_tasks, queued_excerpts);
     Ok(Some(Workers { files: worker(queued_files), reads: worker(queued_reads), reader }))
 }
 
-/// Passes the questions that need a cold file to the second reader, so that they delay no others.
+/// Passes the queries that need a cold file to the second reader, so that they delay no others.
 pub(super) struct Handover<F> {
     volume: Arc<Volume>,
     tasks: Sender<(Task, Arc<View<F>>)>,
@@ -86,13 +87,13 @@ pub(super) struct Handover<F> {
 }
 
 impl<F> Handover<F> {
-    /// Passes on a question that has failed with this doubt. Returns whether the queue had room, or
+    /// Forwards a query that has failed with `failure`. Returns whether the queue had space, or
     /// `None` if the second reader could not answer either.
     pub(super) fn task(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt, task: &Task) -> Option<bool> {
         Some(self.tasks.try_send((task.clone(), self.view(disk, view, doubt)?)).is_ok())
     }
 
-    /// Like [`Handover::task`], for the request of a child.
+    /// Like [`ColdForwarder::forward_task`], for the request of a child shard.
     pub(super) fn excerpt(
         &self,
         disk: &impl Disk,
@@ -103,9 +104,13 @@ impl<F> Handover<F> {
         Some(self.excerpts.try_send((excerpt.clone(), self.view(disk, view, doubt)?)).is_ok())
     }
 
+    /// Returns a view that can read cold files, if `failure` is in one and the volume does not
+    /// hang.
     fn view(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt) -> Option<Arc<View<F>>> {
         let Doubt::Event(position) = doubt else { return None };
-        view.cold_file(disk, position).filter(|_| !self.volume.hangs())?;
+        if view.cold_file(disk, position).is_none() || self.volume.hangs() {
+            return None;
+        }
         let cold = Some(self.volume.clone());
         Some(Arc::new(View { sealed: view.sealed.clone(), runs: view.runs.clone(), cold, ..*view }))
     }

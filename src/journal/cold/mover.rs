@@ -1,5 +1,5 @@
 //! The keeper's side of the cold directory. It decides which file moves or is verified next, gives
-//! a worker one order at a time, and never waits for the outcome.
+//! a worker one job at a time, and never waits for the result.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,17 +18,19 @@ use crate::journal::files::{Files, Span};
 use crate::shard::Notice;
 use crate::wal::{Disk, is_full};
 
-/// The time between two probes, and between two looks for a file that is old enough.
+/// The time between two probes of the volume, and between two searches for a file that is old
+/// enough to move.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after an order that has failed.
+/// The backoff after a job has failed.
 const RETRY: Duration = Duration::from_secs(5);
-/// A server fetches no further old files while so many wait for their move.
+/// A server fetches no further old files while this many wait for their move.
 pub(in crate::journal) const MAX_FETCHED_FILES: usize = 16;
 
 pub(in crate::journal) struct Mover {
     volume: Arc<Volume>,
     orders: Sender<Order>,
     reads: Sender<Order>,
+    /// Whether the worker has a job whose result has not been handled yet.
     is_waiting: bool,
     pub outcome: Option<Outcome>,
     /// Whether the last probe has succeeded.
@@ -64,24 +66,26 @@ impl Mover {
         (!self.is_waiting).then_some(due)
     }
 
-    /// Whether files have moved, and have not been looked for since the volume appeared (J10).
+    /// Whether there are cold files, and the census has not checked all their names and sizes since
+    /// the volume appeared (J10).
     pub(in crate::journal) fn has_uncompared_files<D: Disk>(&self, files: &Files<D>) -> bool {
         !self.census.has_finished_a_round() && files.intact_cold_spans().next().is_some()
     }
 
-    /// Returns whether a worker will answer a peer's request for a piece of a cold file.
+    /// Passes a peer's request for a chunk of a cold file to a worker. Returns whether the worker
+    /// will answer it.
     pub(in crate::journal) fn serve(&self, file: Span, peer: NodeId, wanted: Wanted) -> bool {
         !self.volume.hangs() && self.reads.try_send(Order::Serve { file, peer, wanted }).is_ok()
     }
 
-    /// Whether the lacking part with this end may be fetched. The data directory is too small for
-    /// the whole journal, so old parts wait for the moves (J9).
+    /// Whether the gap that ends at `end` may be fetched. The data directory is too small for the
+    /// whole journal, so old gaps wait until fetched files have moved (J9).
     pub(in crate::journal) fn may_fetch(&self, end: Anchor) -> bool {
         self.fetched.len() < MAX_FETCHED_FILES || self.fetched.last().is_some_and(|old| *old < end.position)
     }
 
-    /// Takes the outcome of the last order, and gives the next one. `indexed` is the end of the
-    /// index. Returns whether the index can go on.
+    /// Handles the result of the last job, and issues the next job. `indexed` is the end of the
+    /// index. Returns whether files may have been loaded, so that indexing can continue.
     pub(in crate::journal) fn work<D: Disk>(
         &mut self,
         now: Time,
@@ -119,7 +123,7 @@ impl Mover {
     fn conclude<D: Disk>(&mut self, now: Time, outcome: Outcome, files: &mut Files<D>) -> io::Result<()> {
         match outcome {
             Outcome::Probed { is_present } => {
-                // It may come back without its files, or with other contents.
+                // The volume may come back without its files, or with other contents.
                 if !is_present {
                     self.census = Census::default();
                 } else if !self.is_present {
@@ -146,7 +150,7 @@ impl Mover {
             Outcome::Compared { batch, loads } => {
                 for load in loads {
                     match load {
-                        // Each round meets this file again, so a pause would never end.
+                        // Each round meets this file again, so a backoff would never end.
                         Outcome::LoadFailed(span) => files.load_failed(span.start.position),
                         load => self.conclude(now, load, files)?,
                     }
@@ -171,6 +175,7 @@ impl Mover {
             let with_file = |span: Span| Some((files.cold_file(span.start.position)?, span));
             return Some(Order::Compare(batch.into_iter().filter_map(with_file).collect()));
         }
+        // Until the first events arrive from the state, the files cannot be verified.
         files.head()?;
         let may_load = self.load_due <= now;
         if self.copy_due <= now && !(may_load && files.index_waits()) {
@@ -179,11 +184,16 @@ impl Mover {
                 None => self.copy_due = now + INTERVAL,
             }
         }
-        may_load.then(|| files.next_to_load())?.map(|(file, span)| Order::Load { file, span })
+        if !may_load {
+            return None;
+        }
+        let (file, span) = files.next_to_load()?;
+        Some(Order::Load { file, span })
     }
 
-    /// A file stays until it is indexed, so that new keys do not depend on the volume (J9). Fetched
-    /// ones cannot wait for that, because they arrive backwards, and the index is built forwards.
+    /// Selects the next file to move. A file stays until it is indexed, so that the search for new
+    /// keys does not depend on the volume (J9). Fetched files cannot wait for that, because they
+    /// arrive backwards, and the index is built forwards.
     fn next_to_move<D: Disk>(&self, files: &Files<D>, indexed: u64) -> Option<Span> {
         let oldest =
             files.oldest_hot_span().filter(|span| span.end.position <= indexed && self.is_old(files, *span));
@@ -191,7 +201,8 @@ impl Mover {
         fetched.into_iter().chain(oldest).find(|span| files.vouches_for(span.end))
     }
 
-    /// A file whose time cannot be read counts as old, and the attempt to move it finds its damage.
+    /// Whether a file is old enough to move. A file whose time cannot be read is treated as old,
+    /// and the attempt to move it finds its damage.
     fn is_old<D: Disk>(&self, files: &Files<D>, span: Span) -> bool {
         self.volume.is_old(files.time_at_end(span).unwrap_or(0))
     }

@@ -17,23 +17,23 @@ use crate::journal::files::{HEADER_BYTES, Span};
 use crate::net::security::keep_private;
 use crate::wal::{Disk, FileDisk, Identity};
 
-/// A call is slow if it takes longer than this, and as long again for each MiB.
+/// A call is *slow* if it takes longer than this, plus the same again for each MiB.
 const SLOW: Duration = Duration::from_secs(1);
-/// A slow call hangs after this further time.
+/// A call *hangs* once it has been slow for this long.
 const HANGING: Duration = Duration::from_secs(3);
-/// A slow call is reported for so long after its end.
+/// A slow call is reported for this long after its end.
 const SLOW_REPORTED: Duration = Duration::from_secs(30);
 
-/// Where and when the full files of a journal move.
+/// The destination of the full files of a journal, and the age at which they move.
 #[derive(Clone, Debug)]
 pub struct ColdOptions {
     /// An absolute path.
     pub dir: PathBuf,
-    /// The age of a file's last event.
+    /// A file moves when its last event has reached this age.
     pub after: Duration,
 }
 
-/// What is wrong with a volume.
+/// A problem of the cold volume. The strings are error messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Trouble {
     Unreadable(String),
@@ -49,18 +49,20 @@ enum Access {
 
 #[derive(Default)]
 struct Health {
-    /// For each call in progress, the time from which it is slow.
+    /// For each call in progress, its kind and the time from which it is slow.
     calls: HashMap<ThreadId, (Access, Instant)>,
     last_slow: Option<Instant>,
-    /// The errors of the last call of each kind.
+    /// The error of the last probe. `load` and `store` have those of the last load and the last
+    /// store.
     probe: Option<String>,
     load: Option<String>,
     store: Option<String>,
+    /// See [`Volume::space`].
     space: Option<(u64, u64)>,
     moved_bytes: u64,
 }
 
-/// The cold directory of a running server. Its lock is never held during a call to the disk.
+/// The cold directory of a running server. The mutex is never held during a call to the disk.
 pub(crate) struct Volume {
     options: ColdOptions,
     directory: Box<dyn Directory>,
@@ -70,8 +72,9 @@ pub(crate) struct Volume {
 }
 
 impl Volume {
-    /// The volume of the server with the data directory `hot`, which this does not touch yet.
-    /// Without options, a server reads the files that have moved earlier, and moves no more.
+    /// Creates the volume of the server whose data directory is `hot`, without touching the volume
+    /// yet. Without `options`, a server reads the files that have moved earlier, and moves no more.
+    /// Returns `None` if the server has no cold directory.
     pub(crate) fn of(
         hot: &impl Disk,
         hot_path: PathBuf,
@@ -119,7 +122,7 @@ impl Volume {
         &self.options.dir
     }
 
-    /// The available and the total bytes of its file system, at the last probe.
+    /// The available and the total bytes of the volume's file system, at the last probe.
     pub(crate) fn space(&self) -> Option<(u64, u64)> {
         self.health.lock().space
     }
@@ -141,12 +144,11 @@ impl Volume {
         let health = self.health.lock();
         let is_slow = health.last_slow.is_some_and(|end| end.elapsed() < SLOW_REPORTED);
         let unreadable = health.probe.clone().or(health.load.clone()).map(Trouble::Unreadable);
-        unreadable
-            .or(stuck.or(health.store.clone()).map(Trouble::Unwritable))
-            .or(is_slow.then_some(Trouble::Slow))
+        let unwritable = stuck.or(health.store.clone()).map(Trouble::Unwritable);
+        unreadable.or(unwritable).or(is_slow.then_some(Trouble::Slow))
     }
 
-    /// Whether files have moved there, and it cannot be read.
+    /// Whether files have moved to the volume, and it cannot be read.
     pub(in crate::journal) fn withholds_files(&self) -> bool {
         self.moved_bytes() > 0 && matches!(self.trouble(), Some(Trouble::Unreadable(_)))
     }
@@ -164,7 +166,7 @@ impl Volume {
             .any(|(kind, slow_from)| *kind == access && slow_from.elapsed() > HANGING)
     }
 
-    /// Whether a file that ends at this time of its shard is old enough to move.
+    /// Whether a file whose last event has the shard's time `nanos` is old enough to move.
     pub(super) fn is_old(&self, nanos: u64) -> bool {
         Duration::from_nanos((self.clock)().saturating_sub(nanos)) >= self.options.after
     }
@@ -176,24 +178,22 @@ impl Volume {
         self.health.lock().calls.insert(thread::current().id(), (access, slow_from));
         let result = call();
         let mut health = self.health.lock();
-        if health
-            .calls
-            .remove(&thread::current().id())
-            .is_some_and(|(_, slow_from)| slow_from < Instant::now())
-        {
+        let finished = health.calls.remove(&thread::current().id());
+        if finished.is_some_and(|(_, slow_from)| slow_from < Instant::now()) {
             health.last_slow = Some(Instant::now());
         }
         result
     }
 
-    /// Returns whether the directory is this server's, and the data directory names it.
+    /// Checks that the directory belongs to this server, claims it on first use, and records its
+    /// path in the data directory `hot`. Returns whether all of that succeeded.
     pub(in crate::journal) fn probe(&self, hot: &impl Disk, has_moved_files: bool) -> bool {
         let is_recorded = location::recorded(hot).is_some_and(|path| path == self.path());
         // J9: once a directory has been in use, an empty one is a mount point without its volume.
         let may_claim = !is_recorded && !has_moved_files;
         let found = self.timed(Access::Read, 0, || {
-            if may_claim { self.directory.claim() } else { self.directory.check_owner() }
-                .map(|()| os::disk_space(self.path()))
+            let owned = if may_claim { self.directory.claim() } else { self.directory.check_owner() };
+            owned.map(|()| os::disk_space(self.path()))
         });
         let space = found.as_ref().ok().copied().flatten();
         let done = found.and_then(|_| if is_recorded { Ok(()) } else { location::record(hot, self.path()) });
@@ -214,14 +214,14 @@ impl Volume {
         self.timed(Access::Read, length, || self.directory.read(file, skip, length, proof))
     }
 
-    /// Whether the directory is known to have a file that is long enough for these events.
+    /// Whether the directory is known to have a file that is long enough for the events of `span`.
     pub(super) fn has_file_for(&self, span: Span) -> bool {
         let size = self.timed(Access::Read, 0, || self.directory.size(span));
         size.is_ok_and(|bytes| bytes >= HEADER_BYTES + span.bytes())
     }
 
-    /// The verified events of `span`, which `file` begins with. `None` if they are damaged or
-    /// missing.
+    /// Reads and verifies the events of `span`, with which `file` begins. Returns `None` if they
+    /// are damaged or missing.
     ///
     /// # Errors
     ///
@@ -238,7 +238,7 @@ impl Volume {
         loaded
     }
 
-    /// Returns whether the file is durable in the directory.
+    /// Writes a file to the directory. Returns whether it is durable there.
     pub(in crate::journal) fn store(&self, file: Span, bytes: &[u8]) -> bool {
         let stored = self.timed(Access::Write, file.bytes(), || self.directory.store(file, bytes));
         self.health.lock().store = stored.as_ref().err().map(io::Error::to_string);
@@ -248,7 +248,7 @@ impl Volume {
 
 #[cfg(test)]
 impl Volume {
-    /// Lets the calls in progress seem to have begun long ago.
+    /// Makes the calls in progress appear to have begun long ago.
     pub(in crate::journal) fn age_calls(&self) {
         for (_, slow_from) in self.health.lock().calls.values_mut() {
             *slow_from -= 2 * HANGING;

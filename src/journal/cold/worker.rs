@@ -14,7 +14,7 @@ use crate::journal::keeper::Job;
 use crate::journal::view::{Doubt, SMALL_READ};
 use crate::wal::Disk;
 
-/// A request to a worker. Each `file` is the span in a stub.
+/// A job for a worker. `file` is always the span of a whole cold file, as its stub records it.
 pub(in crate::journal) enum Order {
     Probe {
         has_moved_files: bool,
@@ -26,13 +26,16 @@ pub(in crate::journal) enum Order {
         file: Span,
         span: Span,
     },
-    /// Compare the names and sizes of these files, each with the part of it that counts (J10).
+    /// Check that these files exist and are long enough (J10). Each pair is a whole file and the
+    /// part of it that is in use.
     Compare(Vec<(Span, Span)>),
+    /// Read the chunk that a peer has requested.
     Serve {
         file: Span,
         peer: NodeId,
         wanted: Wanted,
     },
+    /// Read the event at `position`, for the search for idempotency keys.
     Event {
         file: Span,
         position: u64,
@@ -40,7 +43,7 @@ pub(in crate::journal) enum Order {
     },
 }
 
-/// The result of an order about the volume or a whole file.
+/// The result of a job that concerns the volume or a whole file.
 pub(in crate::journal) enum Outcome {
     Probed {
         is_present: bool,
@@ -50,7 +53,7 @@ pub(in crate::journal) enum Outcome {
     /// The file in the data directory could not be verified.
     Suspect(Span),
     CopyFailed,
-    /// Without bytes, the file is damaged or missing.
+    /// The verified events, or `None` if the file is damaged or missing.
     Loaded(Span, Option<Vec<u8>>),
     LoadFailed(Span),
     /// The worker has tried to load each file of the batch that seemed missing or short.
@@ -60,8 +63,9 @@ pub(in crate::journal) enum Outcome {
     },
 }
 
-/// Carries out orders, one after the other.
+/// Executes jobs, one after the other.
 pub(crate) struct Worker<D> {
+    /// The data directory.
     hot: D,
     volume: Arc<Volume>,
     pub(in crate::journal) orders: Receiver<Order>,
@@ -78,7 +82,7 @@ impl<D: Disk> Worker<D> {
         Worker { hot, volume, orders, keeper }
     }
 
-    /// Waits for an order, and carries it out. Returns `false` once the server has ended.
+    /// Waits for a job, and executes it. Returns `false` once the server has stopped.
     pub(crate) fn work(&self) -> bool {
         let Ok(order) = self.orders.recv() else { return false };
         let job = match order {
@@ -115,7 +119,8 @@ impl<D: Disk> Worker<D> {
         self.volume.load(file, span).map_or(Outcome::LoadFailed(span), |bytes| Outcome::Loaded(span, bytes))
     }
 
-    /// Only a load tells a missing file from a missing volume (J9).
+    /// Loads each file that seems missing or short, because only a load distinguishes a missing
+    /// file from a missing volume (J9).
     fn compare(&self, files: &[(Span, Span)]) -> Outcome {
         let mut loads = Vec::new();
         for &(file, span) in files {

@@ -1,14 +1,16 @@
 //! The files of a journal.
 //!
 //! A file has consecutive events, and is named after the position of the first one. Its header has
-//! the running hash at its start, so writing goes on behind a gap. When the events reach the end of
-//! a fixed range, the file is synced and *sealed*: its header gets the hash at its end.
+//! the *anchor* (position and running hash) of its start, so writing can continue after a gap. When
+//! the events reach the end of a fixed range, the file is synced and *sealed*: its header gets the
+//! anchor of its end.
 //!
-//! Trust runs backwards. The state vouches for the end of the last file, and the start of each file
-//! for the end of the one before (J1).
+//! Verification runs backwards. The hash in the replicated state verifies the end of the last file,
+//! and the start of each file verifies the end of the one before (J1).
 //!
-//! After a restart, the state may lag behind the files. The events ahead of it stay on the disk,
-//! because the server may continue from a snapshot and never compute them again (J2).
+//! The core hands over new events in batches called *pieces*, and the *head* is the end of the last
+//! piece. After a restart, the state may lag behind the files. The events ahead of the state stay
+//! on the disk, because the server may continue from a snapshot and never compute them again (J2).
 
 mod stubs;
 
@@ -23,7 +25,7 @@ use crate::shard::{Notice, Piece};
 use crate::wal::{Disk, DiskFile, final_error, is_full};
 
 pub(super) const PREFIX: &str = "journal-";
-/// Ends the name of a file that was set aside.
+/// The suffix of a file that was set aside.
 pub(super) const REJECTED: &str = ".rejected";
 const MAGIC: &[u8; 8] = b"SPBjour\n";
 const STUB_MAGIC: &[u8; 8] = b"SPBcold\n";
@@ -32,18 +34,18 @@ const START: usize = MAGIC.len();
 const SEAL: usize = 64;
 const ANCHOR_BYTES: usize = 40;
 pub(super) const HEADER_BYTES: u64 = 128;
-/// An unreadable sector costs the events of so many bytes at most.
+/// The size of one read. A read that meets an unreadable sector loses at most this many bytes.
 const READ_BYTES: usize = 64 * 1024;
 
 /// About the size of the events between two snapshots, with the default settings.
 const RECENT_BYTES: u64 = 128 * 1024 * 1024;
 
-/// The events in one file.
+/// The range of the journal that one file holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {
     pub start: Anchor,
     pub end: Anchor,
-    /// Whether some of them are known to be unreadable.
+    /// Whether some of the events are known to be unreadable.
     pub is_damaged: bool,
 }
 
@@ -62,7 +64,7 @@ impl Span {
 pub(super) struct Header {
     pub start: Option<Anchor>,
     pub end: Option<Anchor>,
-    /// This is not stored, because the next check finds the damage again.
+    /// Kept only in memory, because the next check finds the damage again.
     is_damaged: bool,
     /// In a stub, the end of the file in the cold directory.
     cold_end: Option<Anchor>,
@@ -77,7 +79,7 @@ impl Header {
         Some(Span { start: self.start?, end: self.end?, is_damaged: self.is_damaged })
     }
 
-    /// The events of the file in the cold directory, if this is its stub.
+    /// Returns the span of the file in the cold directory, if this header is its stub.
     pub(super) fn cold_file(&self) -> Option<Span> {
         Some(Span { start: self.start?, end: self.cold_end?, is_damaged: false })
     }
@@ -120,8 +122,8 @@ pub(super) fn file_name(position: u64) -> String {
     format!("{PREFIX}{position:016x}")
 }
 
-/// Opens a file, unless it is missing or broken. A lack of file descriptors or memory is an error
-/// like a full disk.
+/// Opens a file. Returns `None` if it is missing or broken. Running out of file descriptors or
+/// memory is reported like a full disk.
 pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>> {
     match disk.open(name) {
         Err(e) if is_full(&e) || e.kind() == io::ErrorKind::OutOfMemory => {
@@ -146,13 +148,13 @@ pub(super) fn remove(disk: &impl Disk, name: &str) -> io::Result<()> {
     disk.remove(name).or_else(|e| if e.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(e) })
 }
 
-/// Creates a file in place of any other with that name.
+/// Creates a file, replacing any other with that name.
 pub(super) fn create<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
     remove(disk, name)?;
     disk.create(name)
 }
 
-/// Makes a finished file durable, and gives it its name.
+/// Makes a finished file durable, and gives it its final name.
 pub(super) fn publish<D: Disk>(disk: &D, file: &mut D::File, name: &str) -> io::Result<()> {
     file.sync_data().map_err(final_error)?;
     disk.rename(&unfinished(name), name)?;
@@ -169,12 +171,13 @@ pub(super) fn write_whole<D: Disk>(disk: &D, name: &str, head: &[u8], rest: &[u8
     Ok(file)
 }
 
-/// The name of a file while it is written. The next start removes such files.
+/// Returns the name that a file has while it is written. The next start removes such files.
 pub(super) fn unfinished(name: &str) -> String {
     format!("{name}.new")
 }
 
-/// A file that this user may not open is an error. It is most likely a good one, copied in by hand.
+/// Reads the headers of all files, by position. A file that this user may not open is an error,
+/// because it is most likely a good file that was copied in by hand.
 pub(super) fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>> {
     let mut headers = BTreeMap::new();
     for name in disk.list()? {
@@ -192,8 +195,9 @@ pub(super) fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>
     Ok(headers)
 }
 
-/// The position up to which sealed files hold the journal of a directory without a gap. The last
-/// ones count only if their events are intact, because the log can still replace them.
+/// Returns the position up to which sealed files hold the journal of a directory without a gap. The
+/// most recent files are included only if their events are intact, because the log can still
+/// replace them.
 ///
 /// # Errors
 ///
@@ -239,26 +243,29 @@ pub(super) fn read_from(file: &impl DiskFile, skip: u64, length: u64) -> Vec<u8>
 
 /// The files of one journal, and their only writer.
 ///
-/// After an error for lack of space, a call may be repeated. Any other error is final.
+/// A call that failed because the disk is full may be retried. Any other error is fatal.
 pub struct Files<D: Disk> {
     disk: D,
     file_bytes: u64,
-    /// All files but the one that is being written, by position. Some may lie behind the head.
+    /// The headers of all files except the one that is being written, by position. Some files may
+    /// lie after the head.
     headers: BTreeMap<u64, Header>,
     /// The sealed files before the head, in order.
     spans: Arc<Vec<Span>>,
     active: Option<(D::File, Span)>,
-    /// The position from which this process has written all events from the state's own bytes.
+    /// The position from which this process has written all events itself, as its state computed
+    /// them.
     written_from: u64,
     /// The end of the last piece.
     head: Option<Anchor>,
     loads: stubs::Loads,
-    /// The damage that was found since somebody last took it out.
+    /// The notices for the operator that the keeper has not collected yet.
     pub notices: Vec<Notice>,
 }
 
 impl<D: Disk> Files<D> {
-    /// Reads the headers. Only sealed files count until the first piece tells where the state is.
+    /// Reads the headers. Until the first piece shows the position of the state, only sealed files
+    /// are used.
     ///
     /// # Errors
     ///
@@ -292,12 +299,14 @@ impl<D: Disk> Files<D> {
         self.active.as_ref().map(|(_, span)| *span)
     }
 
-    /// All files that count, in order.
+    /// All files in use, in order: the sealed files before the head, and the one that is being
+    /// written.
     pub fn spans(&self) -> impl DoubleEndedIterator<Item = Span> + '_ {
         self.spans.iter().copied().chain(self.active())
     }
 
-    /// The start of the last file that begins at or before a position, whether it counts or not.
+    /// Returns the start of the last file that begins at or before `position`, whether it is in use
+    /// or not.
     pub(super) fn start_before(&self, position: u64) -> Option<Anchor> {
         let closed = self.headers.range(..=position).next_back().and_then(|(_, header)| header.start);
         let active = self.active().map(|span| span.start).filter(|start| start.position <= position);
@@ -308,15 +317,23 @@ impl<D: Disk> Files<D> {
         self.head
     }
 
-    /// The parts that are missing or damaged, latest first: the start of each, and its end.
+    /// Returns the ranges that are missing or damaged, latest first, each as its start position and
+    /// its end.
     pub fn lacking(&self) -> Vec<(u64, Anchor)> {
-        let (Some(mut limit), mut lacking) = (self.head, Vec::new()) else { return Vec::new() };
+        let Some(mut limit) = self.head else { return Vec::new() };
+        let mut lacking = Vec::new();
         for span in self.spans().rev() {
-            lacking.extend((span.end != limit).then_some((span.end.position, limit)));
-            lacking.extend(span.is_damaged.then_some((span.start.position, span.end)));
+            if span.end != limit {
+                lacking.push((span.end.position, limit));
+            }
+            if span.is_damaged {
+                lacking.push((span.start.position, span.end));
+            }
             limit = span.start;
         }
-        lacking.extend((limit.position > 0).then_some((0, limit)));
+        if limit.position > 0 {
+            lacking.push((0, limit));
+        }
         lacking
     }
 
@@ -325,18 +342,21 @@ impl<D: Disk> Files<D> {
         span.start.position >= self.written_from
     }
 
-    /// Whether an unbroken chain of files leads from this place to the head. The state then vouches
-    /// for everything before the place.
+    /// Whether an unbroken chain of files leads from `anchor` to the head. The hash in the state
+    /// then verifies everything before `anchor`.
     pub(super) fn vouches_for(&self, anchor: Anchor) -> bool {
         let mut limit = self.head;
         for span in self.spans().rev().take_while(|span| span.start.position >= anchor.position) {
-            limit = limit.filter(|limit| *limit == span.end).map(|_| span.start);
+            if limit != Some(span.end) {
+                return false;
+            }
+            limit = Some(span.start);
         }
         limit == Some(anchor)
     }
 
-    /// Appends a piece without syncing it. If it does not follow the last one, as after a restart
-    /// or a snapshot, the journal continues at its start.
+    /// Appends `piece` without syncing it. If it does not follow the previous piece, as after a
+    /// restart or a snapshot, the journal continues at the start of `piece`.
     ///
     /// # Errors
     ///
@@ -365,7 +385,10 @@ impl<D: Disk> Files<D> {
             let end = if piece.end.position <= limit { piece.end } else { head.follow(rest, limit) };
             assert!(end.position > head.position, "J1: a piece has intact events up to its end");
             self.remove_within(start, end.position)?;
-            let active = self.active.take().map_or_else(|| self.begin(head), Ok)?;
+            let active = match self.active.take() {
+                Some(active) => active,
+                None => self.begin(head)?,
+            };
             let (file, span) = self.active.insert(active);
             file.write_at(&rest[..(end.position - head.position) as usize], HEADER_BYTES + span.bytes())?;
             span.end = end;
@@ -378,15 +401,16 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Opens the file that begins at this place. It keeps the intact events that it already has,
-    /// and the same bytes are written over them.
+    /// Opens the file that begins at `start` for writing. The file keeps the intact events that it
+    /// already has, and the same bytes are later written over them.
     fn begin(&mut self, start: Anchor) -> io::Result<(D::File, Span)> {
         let header = Header { start: Some(start), ..Header::default() };
         let (_, ahead) = self.events_behind(start.position, start)?;
         let file = if ahead.is_empty() {
             self.headers.remove(&start.position);
             let mut file = create(&self.disk, &file_name(start.position))?;
-            file.write_at(&header.encode(), 0).map(|()| file)?
+            file.write_at(&header.encode(), 0)?;
+            file
         } else {
             let file = self.replace(start.position, header, &ahead)?;
             self.headers.remove(&start.position);
@@ -395,7 +419,8 @@ impl<D: Disk> Files<D> {
         Ok((file, Span { start, end: start, is_damaged: false }))
     }
 
-    /// The intact events that the file at `position` has behind a place, and their end.
+    /// Reads the intact events after `anchor` in the file at `position`. Returns their end and
+    /// their bytes.
     fn events_behind(&self, position: u64, place: Anchor) -> io::Result<(Anchor, Vec<u8>)> {
         let mut bytes = self.read(position, place.position - position, u64::MAX)?;
         let next_file = self.headers.range(place.position + 1..).next().map_or(u64::MAX, |(next, _)| *next);
@@ -404,8 +429,8 @@ impl<D: Disk> Files<D> {
         Ok((end, bytes))
     }
 
-    /// Gives the events behind a span a file of their own, before a seal hides them. A lack of
-    /// space must not keep a restarted server from reading its journal, so it is no error.
+    /// Moves the events after the end of `span` to a file of their own, before a seal hides them. A
+    /// full disk must not keep a restarted server from reading its journal, so it is not an error.
     fn keep_rest(&mut self, span: Span) -> io::Result<()> {
         if span.bytes() == 0 || self.headers.contains_key(&span.end.position) {
             return Ok(());
@@ -435,7 +460,8 @@ impl<D: Disk> Files<D> {
     pub fn seal(&mut self) -> io::Result<()> {
         let Some((mut file, span)) = self.active.take() else { return Ok(()) };
         if span.bytes() == 0 {
-            // It may have events of an earlier process, which the next piece settles.
+            // The file may have events of an earlier process, which are reconciled when the next
+            // piece is written.
             self.headers.insert(span.start.position, Header { start: Some(span.start), ..Header::default() });
             return Ok(());
         }
@@ -444,7 +470,8 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// A seal promises that the events before it are durable.
+    /// Syncs the events, and then writes and syncs the seal. A seal promises that the events before
+    /// it are durable.
     fn store_seal(&mut self, file: &mut D::File, span: Span) -> io::Result<()> {
         self.keep_rest(span)?;
         let header = Header::sealed(span);
@@ -454,11 +481,13 @@ impl<D: Disk> Files<D> {
         sealed.map_err(final_error)
     }
 
+    /// Rebuilds the list of sealed files from the headers before the position `limit`.
     fn list_spans(&mut self, limit: u64) {
         self.spans = Arc::new(self.headers.range(..limit).filter_map(|(_, header)| header.span()).collect());
     }
 
-    /// Removes the files that begin inside of another one, which has the same events.
+    /// Removes the files that begin inside the file from `start` to `end`, which has the same
+    /// events.
     fn remove_within(&mut self, start: u64, end: u64) -> io::Result<()> {
         while let Some((&position, _)) = self.headers.range(start + 1..end).next() {
             remove(&self.disk, &file_name(position))?;
@@ -467,8 +496,9 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Removes the files before `limit` whose events an earlier file has, too. An operator may have
-    /// copied that one from a backup to fill a gap between them, so it must not be cut short.
+    /// Removes the files before `limit` whose events are also in an earlier file. An operator may
+    /// have copied the earlier file from a backup to fill a gap between them, so it must not be cut
+    /// short.
     fn remove_repeated(&mut self, limit: u64) -> io::Result<()> {
         let spans: Vec<Span> = self.headers.range(..limit).filter_map(|(_, header)| header.span()).collect();
         for (n, outer) in spans.iter().enumerate() {
@@ -483,8 +513,8 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Makes all files before a trusted place sealed ones that do not overlap, and that agree
-    /// wherever they meet.
+    /// Reconciles the files before the anchor `trusted`. Afterwards they are all sealed, do not
+    /// overlap, and have the same hash wherever they meet.
     fn settle(&mut self, trusted: Anchor) -> io::Result<()> {
         self.remove_repeated(trusted.position)?;
         let mut limit = trusted;
@@ -502,14 +532,18 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Seals a file behind its last event before `limit`, or gives it up.
+    /// Seals the file at `position` after its last event before `limit`, and returns its span.
+    /// Returns `None` if the file is unusable.
     fn adopt(&mut self, position: u64, limit: Anchor) -> io::Result<Option<Span>> {
         if self.cold_file(position).is_some() {
             return self.reject(position).map(|()| None);
         }
 
-        let earlier =
-            self.headers.range(..position).next_back().map_or(Some(Anchor::default()), |(_, one)| one.end);
+        let earlier = self
+            .headers
+            .range(..position)
+            .next_back()
+            .map_or(Some(Anchor::default()), |(_, header)| header.end);
         let start = self.headers[&position].start.or(earlier.filter(|end| end.position == position));
         let wanted = limit.position - position;
         let bytes = self.read(position, 0, wanted)?;
@@ -527,23 +561,29 @@ impl<D: Disk> Files<D> {
         };
         let mut file = self.disk.open(&file_name(position))?;
         if span.is_damaged {
-            // The file stays as it is. An error in reading it may pass, and a write to a bad
-            // sector would stop the server after every start.
+            // The file stays as it is. A read error may be transient, and a write to a bad sector
+            // would stop the server after every start.
             file.sync_data().and_then(|()| self.disk.sync_dir()).map_err(final_error)?;
             self.headers.insert(position, Header::sealed(span));
         } else {
-            // A failed sync may have left the events in the page cache alone.
+            // The events are rewritten, because a failed sync may have left them only in the page
+            // cache.
             file.write_at(&bytes[..span.bytes() as usize], HEADER_BYTES)?;
             self.store_seal(&mut file, span)?;
         }
         Ok(Some(span))
     }
 
-    /// Removes a file without an intact first event, if it is certain to have no other one. Any
-    /// other file stays until a fetched one replaces it, because an error in reading it may pass.
+    /// Handles a file without an intact first event. It is removed if it certainly has no other
+    /// event. Otherwise it stays until a fetched file replaces it, because a read error may be
+    /// transient.
     fn pass_over(&mut self, position: u64, start: Option<Anchor>) -> io::Result<()> {
         let length = self.disk.open(&file_name(position)).and_then(|file| file.len());
-        if length.map_or_else(|e| e.kind() == io::ErrorKind::NotFound, |length| length <= HEADER_BYTES) {
+        let has_no_events = match length {
+            Ok(length) => length <= HEADER_BYTES,
+            Err(e) => e.kind() == io::ErrorKind::NotFound,
+        };
+        if has_no_events {
             remove(&self.disk, &file_name(position))?;
             self.headers.remove(&position);
         } else {
@@ -552,14 +592,14 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Whether one of the sealed files has exactly these events.
+    /// Whether a sealed file has exactly this `span` and these `bytes`.
     pub(crate) fn has(&self, span: Span, bytes: &[u8]) -> bool {
         let position = span.start.position;
         self.headers.get(&position).and_then(Header::span) == Some(span)
             && self.read(position, 0, span.bytes()).is_ok_and(|stored| stored == bytes)
     }
 
-    /// Writes a sealed file in place of any other that begins at the same position.
+    /// Writes a sealed file, replacing any other that begins at the same position.
     pub(crate) fn store(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
         self.replace(span.start.position, Header::sealed(span), bytes).map(drop)
     }
@@ -570,7 +610,7 @@ impl<D: Disk> Files<D> {
         Ok(file)
     }
 
-    /// Sets a file aside whose events are not those of this journal. It stays for inspection.
+    /// Renames a file whose events do not belong to this journal, and keeps it for inspection.
     fn reject(&mut self, position: u64) -> io::Result<()> {
         let name = file_name(position);
         let aside = file_name(position) + REJECTED;
@@ -590,7 +630,7 @@ impl<D: Disk> Files<D> {
     }
 
     /// Reads at most `length` bytes of the events in the file that begins at `position`, after
-    /// `skip` bytes. Zeros stand for whatever cannot be read. A stub has no events.
+    /// `skip` bytes. Unreadable bytes are returned as zeros. A stub has no events.
     ///
     /// # Errors
     ///
@@ -599,8 +639,8 @@ impl<D: Disk> Files<D> {
         read_events(&self.disk, position, skip, length)
     }
 
-    /// Whether the data directory lacks one of the [files](Files::spans), or the end of it. A file
-    /// that cannot be opened at present gets the benefit of the doubt.
+    /// Whether one of the [files](Files::spans) is missing from the data directory, or is too
+    /// short. A file that cannot be opened at present is assumed to be fine.
     pub(super) fn is_missing_or_short(&self, span: Span) -> bool {
         let is_stub = self.cold_file(span.start.position).is_some();
         let expected = if is_stub { HEADER_BYTES } else { HEADER_BYTES + span.bytes() };
@@ -612,8 +652,8 @@ impl<D: Disk> Files<D> {
     }
 
     /// Verifies one of the [files](Files::spans), and returns its events if they are intact.
-    /// Otherwise they count as [lacking](Files::lacking) from now on. A cold file is only put in
-    /// line for its check.
+    /// Otherwise the file becomes one of the [gaps](Files::gaps). A cold file is only queued for
+    /// its check.
     ///
     /// # Errors
     ///
@@ -636,7 +676,9 @@ impl<D: Disk> Files<D> {
             if has_bad_header && span.bytes() > 0 {
                 self.notices.push(Notice::Damaged(format!("{}: damaged: its header", span.file_name())));
                 self.store(whole, &bytes)?;
-                self.active.take_if(|_| is_active);
+                if is_active {
+                    self.active = None;
+                }
             }
             if has_bad_header && span.bytes() > 0 || span.is_damaged {
                 self.headers.insert(position, Header::sealed(whole));
@@ -657,7 +699,7 @@ impl<D: Disk> Files<D> {
         Ok(None)
     }
 
-    /// Stores events that lead to the end of a [lacking](Files::lacking) part.
+    /// Stores events that lead to the end of one of the [gaps](Files::gaps).
     ///
     /// # Errors
     ///

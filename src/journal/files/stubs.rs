@@ -1,7 +1,8 @@
-//! The stubs of the files that have moved to the cold directory (J9).
+//! The *stubs* (headers without events) that files leave behind when they move to the cold
+//! directory (J9).
 //!
-//! A stub never changes. If the state or a fetched file begins inside of a cold file, only the
-//! span in memory gets shorter, so the events behind it stay (J2). Nothing here touches the volume.
+//! A stub never changes. If the state or a fetched file begins inside a cold file, only the span in
+//! memory gets shorter, so the events after that span stay (J2). Nothing here touches the volume.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -11,7 +12,7 @@ use crate::bank::named::{Anchor, Event};
 use crate::shard::{Notice, Piece};
 use crate::wal::{Disk, DiskFile, is_full};
 
-/// A file that gives up its space for a stub, so that files can leave a disk that is full.
+/// The name of a file that reserves space for a stub, so that files can leave a full disk.
 const RESERVE: &str = "cold-reserve";
 const RESERVE_BYTES: usize = 64 * 1024;
 /// While this many cold files wait for their check, the background check skips others.
@@ -22,25 +23,27 @@ const MAX_DOUBTED: usize = 64;
 pub(super) struct Loads {
     /// The position of the file for which the index waits.
     for_index: Option<u64>,
-    /// Its verified events.
+    /// The verified events of the file that the index has requested.
     loaded: Option<(Span, Vec<u8>)>,
+    /// The positions of the files that wait for their check.
     doubted: BTreeSet<u64>,
-    /// Those that could not be read. They take turns when no other file waits.
+    /// The positions of the files that could not be read. They are retried in turn when no other
+    /// file waits.
     failed: VecDeque<u64>,
 }
 
 impl<D: Disk> Files<D> {
-    /// The span in the stub at this position, if there is one.
+    /// Returns the span in the stub at `position`, if there is a stub.
     pub(in crate::journal) fn cold_file(&self, position: u64) -> Option<Span> {
         self.headers.get(&position)?.cold_file()
     }
 
-    /// The files that have moved and count as intact, in order.
+    /// Returns the files that have moved and are not known to be damaged, in order.
     pub(in crate::journal) fn intact_cold_spans(&self) -> impl DoubleEndedIterator<Item = Span> + '_ {
         self.spans().filter(|span| !span.is_damaged && self.cold_file(span.start.position).is_some())
     }
 
-    /// The sealed file at this position, unless it has moved or is damaged.
+    /// Returns the sealed file at `position`, unless it has moved or is damaged.
     pub(in crate::journal) fn hot_span(&self, position: u64) -> Option<Span> {
         self.headers.get(&position).and_then(hot_span)
     }
@@ -53,8 +56,8 @@ impl<D: Disk> Files<D> {
         self.headers.values().filter_map(Header::cold_file).map(|file| file.bytes()).sum()
     }
 
-    /// The shard's time at the last event of a file. The time of the file itself would make fetched
-    /// and restored ones young.
+    /// Returns the shard's time at the last event of a file. The file's modification time would
+    /// make fetched and restored files look new.
     pub(in crate::journal) fn time_at_end(&self, span: Span) -> Option<u64> {
         let last = |bytes: usize| {
             self.read(span.start.position, span.bytes().checked_sub(bytes as u64)?, bytes as u64).ok()
@@ -63,7 +66,7 @@ impl<D: Disk> Files<D> {
         Some(Event::decode(&event)?.shard_time)
     }
 
-    /// Replaces a file whose copy is durable, unless the file has changed meanwhile.
+    /// Replaces a file whose copy is durable with its stub, unless the file has changed meanwhile.
     pub(in crate::journal) fn leave_stub(&mut self, span: Span) -> io::Result<()> {
         let position = span.start.position;
         if self.hot_span(position) != Some(span) {
@@ -83,7 +86,7 @@ impl<D: Disk> Files<D> {
     pub(super) fn check_stub(&mut self, file: Span) -> io::Result<()> {
         if Header::read(&self.disk, file.start.position)?.cold_file() != Some(file) {
             let name = file.file_name();
-            // A whole file that was copied over the stub may be the only good one.
+            // A complete file that was copied over the stub may be the only good copy.
             let events = self.read(file.start.position, 0, 1)?;
             if events.is_empty() {
                 write_whole(&self.disk, &name, &stub_of(file).encode(), &[])?;
@@ -93,7 +96,7 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Creates the reserve if it is missing, and if there is space for it.
+    /// Creates the reserve file if it is missing, and if there is space for it.
     pub(in crate::journal) fn keep_room_for_stubs(&self) {
         if self.disk.open(RESERVE).and_then(|file| file.len()).unwrap_or(0) < RESERVE_BYTES as u64 {
             let _ =
@@ -101,7 +104,8 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Lets the file at this position end at `limit`, if it is a cold one that reaches beyond.
+    /// Shortens the span of the cold file at `position` to end at `limit`, if it reaches beyond.
+    /// Otherwise restores its full span. Does nothing to other files.
     pub(super) fn fit_stub(&mut self, position: u64, limit: Anchor) {
         if let Some(header) = self.headers.get_mut(&position)
             && let Some(end) = header.cold_end
@@ -110,7 +114,7 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Advances the head over the events of a piece that a cold file has already, as after a
+    /// Advances the head over the events of `piece` that a cold file already has, as after a
     /// restart from an earlier state. Returns the new head if it has moved.
     pub(super) fn pass_stub(&mut self, head: Anchor, piece: &Piece) -> io::Result<Option<Anchor>> {
         let last =
@@ -139,8 +143,8 @@ impl<D: Disk> Files<D> {
 
     // ---- reading through a worker ----
 
-    /// Whether [`Files::check`] can give the index the events of a file now. If not, they are
-    /// ordered.
+    /// Returns whether [`Files::check`] can give the index the events of `span` now. If not,
+    /// requests them from a worker.
     pub(in crate::journal) fn prepare_for_index(&mut self, span: Span) -> bool {
         let Some(file) = self.cold_file(span.start.position) else { return true };
         let is_growing = span.end != file.end && self.head == Some(span.end);
@@ -153,7 +157,8 @@ impl<D: Disk> Files<D> {
         self.loads.for_index.is_some()
     }
 
-    /// The events of a cold file, if a worker has just verified them. Otherwise one will.
+    /// Returns the events of a cold file, if a worker has just verified them. Otherwise queues the
+    /// file for a check.
     pub(super) fn check_cold(&mut self, span: Span) -> Option<Vec<u8>> {
         let loaded = self.loads.loaded.take_if(|(loaded, _)| *loaded == span);
         if loaded.is_none() {
@@ -162,7 +167,7 @@ impl<D: Disk> Files<D> {
         loaded.map(|(_, bytes)| bytes)
     }
 
-    /// Whether this is a cold file, and many others wait for their check.
+    /// Whether `span` is a cold file, and many others wait for their check.
     pub(in crate::journal) fn has_cold_backlog(&self, span: Span) -> bool {
         self.loads.doubted.len() >= MAX_DOUBTED && self.cold_file(span.start.position).is_some()
     }
@@ -173,7 +178,8 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Orders checks of the nearest cold files that count as intact. Damage rarely comes alone.
+    /// Queues checks of the nearest cold files on both sides of `position` that are not known to be
+    /// damaged. Damage rarely affects only one file.
     pub(in crate::journal) fn doubt_cold_neighbours(&mut self, position: u64) {
         let is_intact = |(_, header): &(&u64, &Header)| header.cold_end.is_some() && !header.is_damaged;
         let nearest =
@@ -181,7 +187,7 @@ impl<D: Disk> Files<D> {
         self.loads.doubted.extend(nearest.into_iter().flatten().map(|(position, _)| *position));
     }
 
-    /// The next cold file to read, and the part of it that counts.
+    /// Returns the next cold file to read, and the part of it that is in use.
     pub(in crate::journal) fn next_to_load(&mut self) -> Option<(Span, Span)> {
         loop {
             let Loads { for_index, doubted, failed, .. } = &mut self.loads;
@@ -197,7 +203,8 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Takes the verified events of a cold file. Without any, the file counts as lacking.
+    /// Accepts the verified events of a cold file. `None` marks the file as damaged, which makes it
+    /// a gap.
     pub(in crate::journal) fn loaded(&mut self, span: Span, bytes: Option<Vec<u8>>) {
         let position = span.start.position;
         let is_for_index = self.loads.for_index.take_if(|wanted| *wanted == position).is_some();

@@ -19,10 +19,10 @@ const REPEATED: Status = Status::Keyed(KeyAnswer::Done);
 const PENDING: Status = Status::Keyed(KeyAnswer::Pending);
 const HOUR: u64 = 3_600_000_000_000;
 
-/// The place of a cold directory.
+/// The mount point of a cold directory.
 struct Mount {
     disk: Option<MemDisk>,
-    /// Nobody else may touch it.
+    /// Whether a worker is running. Nothing else may touch the cold directory.
     is_workers_turn: bool,
 }
 
@@ -73,7 +73,7 @@ impl Tiered {
         (tiered, cold)
     }
 
-    /// Lets each worker carry out one order. Returns whether there was any.
+    /// Lets each worker execute one job. Returns whether there was any.
     fn step(&mut self) -> bool {
         self.mount.lock().is_workers_turn = true;
         let Workers { files, reads, reader } = &mut self.workers;
@@ -109,7 +109,7 @@ impl Tiered {
         files.iter().filter(|file| file.end.is_some()).count() - self.stubs()
     }
 
-    /// The answer to the old payment when the coordinator repeats it.
+    /// The answer to the old payment when the coordinator retries it.
     fn repeat(&mut self) -> Status {
         let first = self.server.execute(&old_payment()).0;
         assert!([PENDING, REPEATED].contains(&first), "{first:?}");
@@ -196,7 +196,7 @@ fn a_volume_that_hangs_delays_neither_new_keys_nor_recent_history() {
 #[test]
 fn a_missing_empty_or_foreign_volume_is_no_gap_and_gets_no_file() {
     let (moved, cold) = Tiered::moved(&old_payment(), 20);
-    // It has an intact event with another key at the place of the old payment.
+    // It has an intact event with another key at the position of the old payment.
     let (_, foreign) = Tiered::moved(&pay("odd", &own(0), &own(1)), 20);
     foreign.rename(&format!("owner-S1-{:032x}", 1), "owner-S4-1").expect("its marker");
     for (wrong, cause) in
@@ -205,7 +205,7 @@ fn a_missing_empty_or_foreign_volume_is_no_gap_and_gets_no_file() {
         let names = || wrong.as_ref().map(|disk| disk.list().expect("a directory"));
         let before = names();
         let mut tiered = Tiered::start(&moved.server, Some(&cold));
-        // The volume goes between a probe and the check of a file.
+        // The volume disappears between a probe and the check of a file.
         tiered.step();
         tiered.mount.lock().disk = wrong.clone();
         tiered.server.turn(Input::WallTime(TODAY));
@@ -431,7 +431,7 @@ fn a_remote_server_remains_a_source_without_one_cold_file() {
     assert!(copy.stored(&(0..hot.end.position)).ends_with(&events) && copy.failure.is_some());
 }
 
-/// The trouble of a volume while this call hangs, and after it has ended.
+/// The problem that a volume reports while `call` hangs, and after it has ended.
 fn trouble_with(call: impl FnOnce(&Volume, Span) + Send) -> [Option<Trouble>; 2] {
     let (Tiered { volume, mount, .. }, _) = Tiered::moved(&old_payment(), 20);
     let span = only_stubs().1.sealed()[0];

@@ -1,5 +1,5 @@
 //! Reads across cuts (G7 to G9). Two founders and three added shards have one server each, and the
-//! questions come from a coordinator that has not heard of any cut.
+//! queries come from a coordinator that does not know of any cut.
 
 use std::time::Duration;
 
@@ -145,7 +145,7 @@ impl Growing {
         }
     }
 
-    /// Continues a split until it needs this step.
+    /// Continues a split until its next step is `goal`.
     fn split_until(&mut self, (parent, child): (u16, u16), goal: Next) {
         for server in &mut self.servers {
             server.wall += 1000;
@@ -323,7 +323,7 @@ fn a_cut_in_any_round_hides_no_entry_from_a_waiting_consumer() {
         for _ in 0..(rounds - 1).max(1) {
             bank.tick();
         }
-        // The coordinator stands still, and its answers wait for it.
+        // The coordinator is paused, and its answers wait for it.
         let waiting = std::mem::replace(&mut bank.coordinator, bank.stale.clone());
         bank.split_until(SPLITS[0], Next::Finishing);
         let answers = std::mem::take(&mut bank.servers[0].outbox.responses);

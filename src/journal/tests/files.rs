@@ -41,7 +41,7 @@ fn bytes(pieces: &[Piece]) -> Vec<u8> {
     pieces.iter().flat_map(|piece| piece.bytes.0.iter().copied()).collect()
 }
 
-/// Lets a server fetch what it lacks, for a while.
+/// Lets a server fetch its missing events from `peers`, for a limited time.
 fn repair(files: &mut Files<MemDisk>, peers: &mut [Files<MemDisk>]) {
     let limits = Limits { piece_bytes: 200, ..limits() };
     let fetcher =
@@ -147,7 +147,7 @@ fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
     repair(&mut files, &mut peers);
     assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces));
 
-    // Somebody changes the events of one file, and leaves its header.
+    // The events of one file are changed, and its header stays.
     let (own, mut files) = written(&pieces);
     let name = files.sealed()[2].file_name();
     let [true_bytes, forged] = [&own, &disk].map(|disk| disk.contents(&name).expect("a file"));
@@ -190,7 +190,7 @@ fn events_ahead_of_a_restarted_state_are_kept() {
     }
 }
 
-/// One copy of a file is damaged at its third event. The other one ends behind that event, and is
+/// One copy of a file is damaged at its third event. The other one ends after that event, and is
 /// intact, or damaged at one of the first two.
 #[test]
 fn a_short_copy_mends_a_damaged_one() {

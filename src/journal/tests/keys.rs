@@ -1,4 +1,4 @@
-//! Keys that have left the state (J3).
+//! Idempotency keys that have left the state (J3).
 
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ fn a_leader_without_its_index_executes_no_key_until_that_is_rebuilt() {
     server.is_kept = false;
     assert_eq!(server.execute(&request).0, PENDING);
     assert!(!server.shard.has_whole_journal());
-    // It leads on, because other requests need no index.
+    // The server keeps leading, because other requests need no index.
     server.done(&ledger::Request::open(&own(2), Limit::ZERO));
     server.is_kept = true;
     server.turn(Input::WallTime(server.wall));
@@ -149,7 +149,7 @@ fn the_index_of_another_bank_covers_nothing() {
             disk.overwrite(&name, other.disk.contents(&name).expect("a file"));
         }
     };
-    // With a gap in the journal, nothing shows that the index is a foreign one.
+    // With a gap in the journal, nothing shows that the index belongs to another journal.
     let mut with_gap = server.restart(|disk| {
         replace_index(disk);
         disk.take_away(&server.files("journal-")[0]);

@@ -68,7 +68,7 @@ struct Server {
     wall: u64,
     /// Whether the keeper gets its turns.
     is_kept: bool,
-    /// Whether the reader does.
+    /// Whether the reader gets its turns.
     is_read: bool,
     /// The last transaction.
     range: Range,
@@ -80,7 +80,7 @@ fn limits() -> Limits {
     Limits { journal_file_bytes: FILE_BYTES, digest_slots: 4, snapshot_bytes: 20_000, ..Limits::default() }
 }
 
-/// The account with this number among those of a shard.
+/// Returns the account with the index `number` among those of `shard`.
 fn account_in(shard: ShardId, number: usize) -> Account {
     let all = (0..).map(|n| format!("a{n}/EUR").parse::<Account>().expect("a name"));
     all.filter(|account| account.home(&TOPOLOGY.placement()) == Some(shard))
@@ -97,7 +97,7 @@ fn pay(key: &str, from: &Account, to: &Account) -> ledger::Request {
 }
 
 impl Server {
-    /// A new server with so many accounts.
+    /// Creates a server with `accounts` accounts.
     fn new(accounts: usize, limits: Limits) -> Server {
         let mut server = Server::found(ME, limits);
         for n in 0..accounts {
@@ -151,12 +151,12 @@ impl Server {
         server
     }
 
-    /// Another server with a copy of the disk, to which something has happened.
+    /// Starts another server from a copy of the disk, after applying `harm` to that copy.
     fn restart(&self, harm: impl FnOnce(&MemDisk)) -> Server {
         let disk = self.disk.copy();
         harm(&disk);
         let mut server = Server::open(self.shard.id(), disk, *self.shard.limits(), self.range, self.wall);
-        // The keeper learns where the state is, and has no time for more.
+        // The keeper gets the position of the state, and does no further work.
         server.keeper.work(server.now);
         server.is_kept = false;
         server.turn(Input::WallTime(self.wall));
@@ -213,7 +213,7 @@ impl Server {
         self.submit(|out| command::put_ledger(out, range, shards, entry))
     }
 
-    /// The status of a transaction, and its note.
+    /// Executes `request`, and returns its status and its note.
     fn execute(&mut self, request: &ledger::Request) -> (Status, Option<Note>) {
         let response = self.send(request);
         let Response::Done { results, .. } = &response else { panic!("{request}: {response:?}") };
@@ -221,7 +221,7 @@ impl Server {
         (result.unpack().expect("statuses")[0], result.notes().next().flatten())
     }
 
-    /// The stamp of a transaction that takes effect, or of its YES.
+    /// Executes `request`, which must succeed, and returns its stamp or that of its YES vote.
     fn done(&mut self, request: &ledger::Request) -> Stamp {
         match self.execute(request) {
             (Status::Committed | Status::Yes, Some(note)) if let Some(stamp) = note.stamp() => stamp,
@@ -229,7 +229,7 @@ impl Server {
         }
     }
 
-    /// Makes so many transfers with new keys.
+    /// Executes `transfers` transfers with new keys.
     fn fill(&mut self, transfers: u64) {
         let from = own(0);
         let to = own(1);
@@ -238,7 +238,7 @@ impl Server {
         }
     }
 
-    /// `None` while the question waits.
+    /// Returns the answer to `query`, or `None` while the query waits.
     fn read(&mut self, query: Query, at: Option<Stamp>) -> Option<Result<Reading, Unread>> {
         let response = self.ask(Request::Books {
             request: 1,

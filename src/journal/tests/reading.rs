@@ -35,7 +35,7 @@ fn random_history(rng: &mut StdRng) -> Server {
         }
         while !locks.is_empty() && (step >= 380 || rng.random_range(0..4) == 0) {
             let (range, vote) = locks.swap_remove(rng.random_range(0..locks.len()));
-            // The other shard's vote may have the very time of an event here.
+            // The other shard's vote may have exactly the time of an event here.
             let ahead = [0, 1, LATE_NANOS / 7, 3 * LATE_NANOS][rng.random_range(0..4)];
             let stamp = if ahead == 0 { vote } else { Stamp::new(vote.nanos() + ahead, BOTH[1]) };
             server.submit(|out| {

@@ -141,7 +141,7 @@ fn all_pages_of_accounts_and_a_sum_show_one_moment() {
         panic!("no cursor")
     };
     server.done(&ledger::Request::open(&own(2), Limit::ZERO));
-    // A sum takes few later events back, and passes many over.
+    // A sum undoes the later events if they are few, and looks up past balances if they are many.
     for later in [1, 150] {
         server.fill(later);
         let resumed = cursor.to_string().parse().expect("a cursor");

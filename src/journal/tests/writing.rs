@@ -1,4 +1,4 @@
-//! When events reach their files, and what a restart finds there (J2).
+//! The writing of events to their files, and the files after a restart (J2).
 
 use super::*;
 use crate::bank::named::Anchor;
