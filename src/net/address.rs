@@ -1,6 +1,6 @@
 //! Addresses of servers: a host, by name or number, and a port.
 //!
-//! Every connection looks its name up again, so a server may move. Look-ups run on a thread of
+//! Every connection resolves its host name again, so a server may move. Lookups run on a thread of
 //! their own because they may take seconds.
 
 use std::cmp::Ordering;
@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 
 use crate::net::security::Security;
 
-/// `host:port`, where the host is a name, an IPv4 address, or an IPv6 address in brackets, with
-/// its TLS settings and the other names under which clients reach it.
+/// A `host:port` address, where the host is a name, an IPv4 address, or an IPv6 address in
+/// brackets. It also carries its TLS settings, and the other names under which clients reach it.
 #[derive(Clone)]
 pub struct Address {
     text: String,
@@ -107,12 +107,12 @@ impl Address {
         self.aliases = names.to_vec();
     }
 
-    /// Returns the place of `other`, with the protection of this address.
+    /// Returns the host and port of `other`, with the TLS settings and aliases of this address.
     pub(crate) fn moved_to(&self, other: &Address) -> Address {
         Address { text: other.text.clone(), ..self.clone() }
     }
 
-    /// Looks up the present socket addresses. This may take seconds.
+    /// Looks up the current socket addresses. This may take seconds.
     ///
     /// # Errors
     ///
@@ -143,8 +143,8 @@ impl Address {
         last
     }
 
-    /// Returns the port. For port 0, the system chooses one for the listener, and this address does
-    /// not tell which.
+    /// Returns the port. If it is 0, the system chooses one for the listener, and this address does
+    /// not show which.
     pub fn port(&self) -> u16 {
         let port = self.text.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         port.expect("an address ends with its port")
@@ -154,13 +154,13 @@ impl Address {
         self.text.rsplit_once(':').map_or("", |(host, _)| host)
     }
 
-    /// Whether the host is an IP address, which needs no look-up.
+    /// Whether the host is an IP address, which needs no lookup.
     pub(crate) fn is_literal(&self) -> bool {
         self.text.parse::<SocketAddr>().is_ok()
     }
 
-    /// Returns the address with the same port and another host, such as the one on which a server
-    /// is told to listen.
+    /// Returns an address with the same port and another `host`, such as the one on which a server
+    /// is configured to listen.
     ///
     /// # Errors
     ///
@@ -174,7 +174,7 @@ impl Address {
 
 /// Looks up names without blocking the caller.
 pub(crate) struct Resolver {
-    /// The names in question, each with its answer once there is one.
+    /// The addresses that are being looked up, each with its result once there is one.
     asked: Arc<Mutex<HashMap<String, Option<Found>>>>,
     waker: Arc<Waker>,
 }
@@ -182,7 +182,7 @@ pub(crate) struct Resolver {
 type Found = io::Result<Vec<SocketAddr>>;
 
 impl Resolver {
-    /// Creates a resolver that wakes `waker` whenever an answer arrives.
+    /// Creates a resolver that wakes `waker` whenever a lookup ends.
     pub(crate) fn new(waker: Arc<Waker>) -> Resolver {
         Resolver { asked: Arc::default(), waker }
     }
@@ -191,9 +191,9 @@ impl Resolver {
         self.waker.clone()
     }
 
-    /// Returns the socket addresses of an address, or `None` while the look-up runs.
+    /// Returns the socket addresses of `address`, or `None` while the lookup runs.
     ///
-    /// Each answer is returned once. The next call after it starts a new look-up.
+    /// Each result is returned once. The next call starts a new lookup.
     ///
     /// # Errors
     ///
@@ -212,7 +212,10 @@ impl Resolver {
         }
         asked.insert(address.text.clone(), None);
         drop(asked);
-        self.look_up(address).err().map(Err)
+        match self.look_up(address) {
+            Ok(()) => None,
+            Err(e) => Some(Err(e)),
+        }
     }
 
     fn look_up(&self, address: &Address) -> io::Result<()> {
@@ -225,7 +228,11 @@ impl Resolver {
             // Waking fails only if the event loop is gone, and nobody waits then.
             let _ = waker.wake();
         });
-        thread.map(drop).inspect_err(|_| _ = self.asked.lock().remove(&address.text))
+        if let Err(e) = thread {
+            self.asked.lock().remove(&address.text);
+            return Err(e);
+        }
+        Ok(())
     }
 }
 
@@ -269,7 +276,7 @@ mod tests {
             [("localhost:80", true), ("localhost:80", true), ("no-such-host.invalid:80", false)]
         {
             let name: Address = name.parse().expect("an address");
-            // This entry simulates a look-up in progress, however long it takes.
+            // This entry simulates a lookup in progress, however long it takes.
             resolver.asked.lock().insert(name.text.clone(), None);
             assert!(resolver.resolve(&name).is_none());
             assert_eq!(resolver.asked.lock().remove(&name.text).map(|answer| answer.is_none()), Some(true));

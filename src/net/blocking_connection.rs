@@ -1,4 +1,4 @@
-//! A blocking connection to one server, for commands that ask a question and wait.
+//! A blocking connection to one server, for commands that send a request and wait for the answer.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -18,7 +18,8 @@ pub enum Line {
 }
 
 impl Line {
-    /// Connects to a server. If its address asks for encryption, the server must prove its name.
+    /// Connects to a server. If `address` has TLS settings, the server must prove its name with its
+    /// certificate.
     ///
     /// # Errors
     ///
@@ -39,7 +40,7 @@ impl Line {
                     .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))?;
                 Ok(Line::Encrypted(Box::new(StreamOwned::new(tls, stream))))
             }
-            // The other end knows no encryption yet.
+            // The server does not use TLS yet, so connect again without it.
             Err(e) if !security.is_required() && is_about_tls(&e) => address.first(connect).map(Line::Plain),
             Err(e) => Err(explained(e)),
         }
@@ -53,13 +54,13 @@ impl Line {
     }
 }
 
-/// Whether the other end answered, and not as TLS demands.
+/// Whether `error` suggests that the other end was reached, but does not speak TLS.
 fn is_about_tls(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionReset, InvalidData, UnexpectedEof};
     matches!(error.kind(), ConnectionReset | InvalidData | UnexpectedEof)
 }
 
-/// Puts errors of the encryption into plain words.
+/// Replaces a TLS error with a plain explanation. Other errors pass through.
 fn explained(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(inner) => io::Error::new(io::ErrorKind::PermissionDenied, explain(inner)),

@@ -1,4 +1,4 @@
-//! What carries the bytes of a connection: the socket itself, or its encryption.
+//! The transport of a connection's bytes: the plain socket, or a TLS session on it.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -13,14 +13,14 @@ const TLS_HANDSHAKE: u8 = 22;
 
 pub(super) enum Channel {
     Plain,
-    /// The first byte of the other end tells whether it speaks TLS.
+    /// An accepted connection whose first byte will show whether the other end speaks TLS.
     Undecided(Arc<Security>),
     Encrypted(Box<Session>),
 }
 
 impl Channel {
-    /// Reads bytes. Returns how many, and whether more may follow without another event. See
-    /// [`Session::read`].
+    /// Reads bytes into `space`. Returns their number, and whether more may follow without another
+    /// event. See [`TlsSession::read`].
     pub(crate) fn read(
         &mut self,
         mut socket: &TcpStream,
@@ -49,7 +49,7 @@ impl Channel {
         }
     }
 
-    /// Writes bytes. Returns how many were taken.
+    /// Writes `bytes`. Returns the number that were accepted.
     pub(crate) fn write(&mut self, mut socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Channel::Encrypted(session) => session.write(&mut socket, bytes),
@@ -57,7 +57,7 @@ impl Channel {
         }
     }
 
-    /// Sends the bytes that were taken earlier and have not left yet.
+    /// Sends the bytes that were accepted earlier and are still buffered.
     pub(crate) fn flush(&mut self, mut socket: &TcpStream) -> io::Result<()> {
         match self {
             Channel::Encrypted(session) => session.send(&mut socket),
@@ -69,18 +69,18 @@ impl Channel {
         matches!(self, Channel::Encrypted(session) if session.wants_write())
     }
 
-    /// Notes that an event may have announced new bytes.
+    /// Makes the next read try the socket again, because new bytes may have arrived.
     pub(crate) fn look_again(&mut self) {
         if let Channel::Encrypted(session) = self {
             session.look_again();
         }
     }
 
-    /// Ends the stream in this direction, once everything has left.
+    /// Shuts down the sending direction. Call this once everything has been sent.
     pub(crate) fn end(&mut self, socket: &TcpStream) -> io::Result<()> {
         if let Channel::Encrypted(session) = self {
             session.say_farewell();
-            // If the socket takes no more, the other end misses only the farewell.
+            // If the socket is full, the other end misses only the TLS `close_notify`.
             match self.flush(socket) {
                 Err(e) if e.kind() != ErrorKind::WouldBlock => return Err(e),
                 _ => {}

@@ -5,20 +5,20 @@
 //!
 //! * Reading continues until nothing is left, or tells the caller to come back
 //!   ([`ReadStatus::More`]).
-//! * Writing continues until everything has left or the system returns `WouldBlock`.
+//! * Writing continues until everything is sent or the system returns `WouldBlock`.
 //!
-//! A read that does not fill its space has taken everything, and later bytes cause another event.
-//! Stopping there saves half of all reads, those that would only return `WouldBlock`. Such a read
-//! may miss the end of the stream, which can follow its bytes without another event. The caller
-//! therefore passes each event to [`Connection::announce`]. After an event that reports the end,
-//! reading continues until it finds the end. Urgent data needs the same treatment, because a read
-//! stops there although more bytes follow.
+//! A short read (one that does not fill its buffer) has taken everything, and later bytes cause
+//! another event. Stopping there saves half of all reads, namely those that would only return
+//! `WouldBlock`. A short read may miss the end of the stream, which can follow its bytes without
+//! another event. The caller therefore passes each event to [`Connection::record_event`]. After an
+//! event that reports the end, reading continues until it finds the end. TCP urgent data needs the
+//! same treatment, because a read stops there although more bytes follow.
 //!
 //! **Interest** covers both directions and urgent data, and is registered once.
-//! [`Connection::flush`] leaves bytes behind only after `WouldBlock`, so an event always announces
-//! new room. While nothing is stuck, the kernel does not wake the process for a writable socket.
-//! This needs no system call to change the interest, and no state that could disagree with the
-//! poll.
+//! [`Connection::flush`] leaves bytes unsent only after `WouldBlock`, so an event always announces
+//! new space. While no write is blocked, the kernel does not wake the process for a writable
+//! socket. This needs no system call to change the interest, and no state that could disagree with
+//! the poll.
 //!
 //! **Spurious events** are harmless: every operation may be called at any time.
 
@@ -49,7 +49,7 @@ pub struct Limits {
     pub frame_bytes: usize,
     /// A send buffer with at least this many bytes accepts no more frames. It accepts the frame
     /// that crosses the limit, so even a frame larger than the limit can be sent. The buffer holds
-    /// at most this much and one frame.
+    /// at most this many bytes plus one frame.
     pub send_bytes: usize,
 }
 
@@ -70,13 +70,14 @@ pub struct Connection {
     stream: TcpStream,
     channel: Channel,
     connecting: bool,
-    /// An event reported that bytes may remain after a short read.
+    /// Whether an event has reported that bytes may remain after a short read.
     thorough: bool,
     limits: Limits,
     received: FrameReader,
-    /// A size of that buffer below the one that `limits` allow.
+    /// A limit on the size of the receive buffer, lower than the one that `limits` implies.
     input_limit: Option<usize>,
-    /// Encoded frames. The bytes before `written` have left. A short write only advances `written`.
+    /// Encoded frames. The bytes before `written` have been sent. A short write only advances
+    /// `written`.
     outgoing: Vec<u8>,
     written: usize,
     slack: Slack,
@@ -148,8 +149,8 @@ impl Connection {
 
     /// Makes the system detect a peer that disappears silently, as in a power failure.
     ///
-    /// After about this time the system ends the connection if the peer does not acknowledge or
-    /// accept data. On an idle connection, it sends probes.
+    /// The system ends the connection if the peer has not acknowledged or accepted data for about
+    /// `timeout`. On an idle connection, it sends keepalive probes.
     pub(crate) fn give_up_after(&self, patience: Duration) -> io::Result<()> {
         let socket = self.stream.as_fd();
         os::set_delivery_timeout(socket, patience)?;
@@ -175,8 +176,8 @@ impl Connection {
         self.limits = limits;
     }
 
-    /// Keeps the receive buffer below the size of a frame, or lifts that limit. The bytes that wait
-    /// must fit.
+    /// Limits the receive buffer to `bytes`, which may be less than the largest frame. `None` lifts
+    /// that limit. The pending bytes must fit.
     pub(crate) fn limit_input(&mut self, bytes: Option<usize>) {
         if bytes.is_some_and(|bytes| self.received.capacity() > bytes) {
             self.received.release();
@@ -184,13 +185,13 @@ impl Connection {
         self.input_limit = bytes;
     }
 
-    /// Frees the receive buffer, with the bytes that wait in it.
+    /// Frees the receive buffer, and discards its pending bytes.
     pub(crate) fn drop_input(&mut self) {
         self.received = FrameReader::new();
     }
 
-    /// Whether the connection is established, `Ok(false)` while it is in progress. An error, such
-    /// as a refusal, is final.
+    /// Returns whether the connection is established, or `Ok(false)` while it is in progress. An
+    /// error, such as a refusal, is final.
     pub fn finish_connect(&mut self) -> io::Result<bool> {
         if !self.connecting {
             return Ok(true);
@@ -201,7 +202,7 @@ impl Connection {
         match self.stream.peer_addr() {
             Ok(peer) => {
                 // The system may pick the listener's own free port as the source port. Then the
-                // socket connects to itself, and would keep the missing server from listening.
+                // socket connects to itself, and would keep the absent server from listening.
                 if self.stream.local_addr()? == peer {
                     return Err(io::Error::new(
                         ErrorKind::ConnectionRefused,
@@ -216,8 +217,8 @@ impl Connection {
         }
     }
 
-    /// Notes an event of this connection. If it reports the end of the stream, an error or urgent
-    /// data, reads continue until nothing can be left.
+    /// Records a poll event of this connection. If it reports the end of the stream, an error or
+    /// urgent data, later reads do not stop at a short read.
     pub fn announce(&mut self, event: &Event) {
         self.thorough |= event.is_read_closed() || event.is_error() || event.is_priority();
     }
@@ -242,8 +243,8 @@ impl Connection {
             if space.is_empty() {
                 return Ok(ReadStatus::More);
             }
-            let room = space.len().min(budget);
-            match self.channel.read(&self.stream, &mut space[..room], self.thorough) {
+            let length = space.len().min(budget);
+            match self.channel.read(&self.stream, &mut space[..length], self.thorough) {
                 Ok((0, _)) => return Ok(ReadStatus::Eof),
                 Ok((count, has_more)) => {
                     self.received.filled(count);
@@ -282,30 +283,30 @@ impl Connection {
     /// without calling `write` if the buffer is full. Nothing is sent before `flush`.
     #[must_use = "a frame that was not queued is lost"]
     pub fn queue(&mut self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) -> bool {
-        let room = self.make_room();
-        if room {
+        let has_space = self.make_room();
+        if has_space {
             frame::encode(kind, &mut self.outgoing, write);
         }
-        room
+        has_space
     }
 
     /// Appends encoded frames, for messages that go to several connections, or the bytes of a
     /// protocol without frames. Returns false if the buffer is full.
     #[must_use = "a frame that was not queued is lost"]
     pub fn queue_encoded(&mut self, frames: &[u8]) -> bool {
-        let room = self.make_room();
-        if room {
+        let has_space = self.make_room();
+        if has_space {
             self.outgoing.extend_from_slice(frames);
         }
-        room
+        has_space
     }
 
     fn make_room(&mut self) -> bool {
         if self.is_full() {
             return false;
         }
-        // Each byte moved is paid for by at least one byte that has left, so the cost of moving is
-        // bounded.
+        // The buffer is compacted only when at least as many bytes were sent as have to move, so
+        // the cost of moving is bounded.
         if self.written > 0 && self.written >= self.queued_bytes() {
             self.outgoing.drain(..self.written);
             self.written = 0;
@@ -314,7 +315,7 @@ impl Connection {
     }
 
     /// Writes the send buffer as far as the system accepts it. Returns true once the buffer is
-    /// empty. After false, an event announces new room: call again then. An error concerns this
+    /// empty. After false, an event announces new space: call again then. An error concerns this
     /// connection only: close it.
     pub fn flush(&mut self) -> io::Result<bool> {
         if !self.finish_connect()? {
@@ -349,20 +350,20 @@ impl Connection {
         Ok(true)
     }
 
-    /// Whether bytes wait for the socket.
+    /// Whether there are bytes that have not been written to the socket yet.
     pub(crate) fn wants_write(&self) -> bool {
         self.queued_bytes() > 0 || self.channel.wants_write()
     }
 
-    /// Ends the stream in this direction. Call this when [`flush`](Self::flush) has sent
-    /// everything.
+    /// Shuts down the sending direction. Call this when [`flush`](Self::flush) has sent everything.
     pub fn end(&mut self) -> io::Result<()> {
         self.channel.end(&self.stream)
     }
 
-    /// Reads and discards bytes after the end of this direction, up to `most` in all. Closing at
-    /// once would reset a connection on which bytes still arrive, and a reset discards what was
-    /// sent. Returns whether to go on after the next event.
+    /// Reads and discards incoming bytes after [`end`](Self::end), until the running total
+    /// `discarded` reaches `max_bytes`. Closing at once would reset a connection on which bytes
+    /// still arrive, and a reset discards the data in flight. Returns whether to call again after
+    /// the next event.
     pub(crate) fn discard(&self, discarded: &mut usize, most: usize) -> io::Result<bool> {
         let mut buffer = [0; 16 * 1024];
         while *discarded < most {
@@ -383,7 +384,7 @@ impl Connection {
         self.channel.session().is_some()
     }
 
-    /// Whether the handshake of an encrypted connection is not done yet.
+    /// Whether the TLS handshake is still in progress.
     pub(crate) fn is_shaking_hands(&self) -> bool {
         self.channel.session().is_some_and(|session| !session.is_established())
     }
@@ -409,7 +410,7 @@ impl Connection {
         self.received.capacity() + self.outgoing.capacity() + encrypted
     }
 
-    /// Frees the memory that the buffers do not need now. For idle connections.
+    /// Frees the memory that the buffers do not need now. Meant for idle connections.
     pub fn release(&mut self) {
         self.received.release();
         self.channel.release();

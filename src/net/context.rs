@@ -10,7 +10,8 @@ use crate::net::Address;
 use crate::net::security::Security;
 use crate::net::security::certificate::Subject;
 
-/// The configuration of this end. Every hello carries it, apart from the addresses.
+/// The configuration of this end. Every hello (the first message of a connection) carries it, apart
+/// from the addresses.
 #[derive(Clone, Debug)]
 pub struct Context {
     pub cluster_id: u128,
@@ -38,20 +39,20 @@ impl From<Address> for Endpoints {
 }
 
 impl Endpoints {
-    /// The addresses for peers, for clients, and for pages if there is one.
+    /// Returns the addresses for peers, for clients, and for the HTTP pages if there is one.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Address> {
         [&self.peer, &self.client].into_iter().chain(&self.admin)
     }
 
-    /// Returns the places of `other`, protected like these endpoints. A change of the protection
-    /// needs a restart.
+    /// Returns the hosts and ports of `other`, with the TLS settings of these endpoints. A change
+    /// of the TLS settings needs a restart.
     pub(crate) fn moved_to(&self, other: &Endpoints) -> Endpoints {
         let peer = self.peer.moved_to(&other.peer);
         let client = self.client.moved_to(&other.client);
         Endpoints { peer, client, admin: other.admin.clone() }
     }
 
-    /// The command that connects `redis-cli` to this server, if its bank is open.
+    /// The command that connects `redis-cli` to this server, if the bank needs no TLS or login.
     pub(crate) fn redis_cli(&self) -> String {
         match self.client.host() {
             "127.0.0.1" => format!("redis-cli -p {}", self.client.port()),
@@ -61,7 +62,7 @@ impl Endpoints {
 }
 
 impl Context {
-    /// All clusters that have addresses: those of the founding, and the added ones.
+    /// All clusters that have addresses: those with which the bank was created, and the added ones.
     pub fn roster(&self) -> Roster {
         let servers = self.addresses.last_key_value().map_or(0, |(last, _)| last.0);
         self.topology.roster().with_clusters(servers / self.topology.servers_per_cluster)
@@ -88,18 +89,18 @@ impl Context {
         Some(format!("{scheme}://{}/", self.addresses.get(&server)?.admin.as_ref()?))
     }
 
-    /// The address at which `server` expects a connection of this kind.
+    /// The address at which `server` expects a connection from `opener`.
     pub fn address(&self, server: NodeId, opener: &Opener) -> Option<&Address> {
         let endpoints = self.addresses.get(&server)?;
         Some(if matches!(opener, Opener::Peer { .. }) { &endpoints.peer } else { &endpoints.client })
     }
 
-    /// How connections with the servers are protected; `None` if they are not.
+    /// The TLS settings for connections with the servers; `None` if they are not encrypted.
     pub fn security(&self) -> Option<&Arc<Security>> {
         self.addresses.values().next()?.client.security()
     }
 
-    /// Protects all connections in this way.
+    /// Applies `security` to all connections with the servers.
     pub fn secure(&mut self, security: &Arc<Security>) {
         for endpoints in self.addresses.values_mut() {
             endpoints.peer.secure(security.clone());
@@ -107,7 +108,7 @@ impl Context {
         }
     }
 
-    /// Shows the certificate of another server or user from now on.
+    /// Presents the certificate of the server or user `me` on later connections.
     pub fn act_as(&mut self, me: Subject) {
         if let Some(security) = self.security() {
             let security = Arc::new(security.acting_as(me));

@@ -9,8 +9,8 @@
 //!
 //! The length comes first and is compared with the limit before anything is allocated. The receive
 //! buffer then grows only with the bytes that arrive, so a peer that announces a large frame and
-//! sends nothing costs nothing. The checksum covers the length too, so a truncated frame does not
-//! pass for a shorter one.
+//! sends nothing costs nothing. The checksum covers the length too, so a truncated frame is not
+//! mistaken for a shorter one.
 //!
 //! After an error, the start of the next frame is unknown. The reader stays at the bad frame and
 //! repeats the error until the caller closes the connection.
@@ -23,7 +23,7 @@ use crate::base::hash::crc32c;
 /// Size of the length and the checksum, which precede the kind.
 pub const HEADER_BYTES: usize = 8;
 
-/// Initial size of a receive buffer, and its maximum beyond one frame of the largest size.
+/// Initial size of a receive buffer, and the most by which it may exceed the largest frame.
 pub const READ_BYTES: usize = 64 * 1024;
 
 /// A complete frame with a valid checksum. It points into the receive buffer.
@@ -42,7 +42,7 @@ pub enum FrameError {
     /// The bytes were changed on the way, or the sender uses another protocol.
     #[error("frame with a wrong checksum")]
     Checksum,
-    /// A length of zero leaves no room for the kind.
+    /// A length of zero leaves no space for the kind.
     #[error("frame of length zero")]
     Empty,
 }
@@ -94,7 +94,7 @@ impl FrameReader {
         self.space_within(HEADER_BYTES + limit + READ_BYTES)
     }
 
-    /// Like [`space`](Self::space), in a buffer that grows to `most` bytes.
+    /// Like [`space`](Self::space), in a buffer that grows to at most `max_bytes`.
     pub(crate) fn space_within(&mut self, most: usize) -> &mut [u8] {
         if self.end == self.bytes.len() {
             if self.start > 0 {
@@ -102,7 +102,7 @@ impl FrameReader {
             } else {
                 let wanted = (2 * self.bytes.len()).max(READ_BYTES).min(most);
                 if wanted > self.bytes.len() {
-                    // Unlike `resize`, this is quick without optimisation, too.
+                    // Unlike `resize`, this is fast even in builds without optimisation.
                     let mut larger = vec![0; wanted];
                     larger[..self.end].copy_from_slice(&self.bytes);
                     self.bytes = larger;
@@ -150,7 +150,7 @@ impl FrameReader {
         self.bytes.capacity()
     }
 
-    /// Frees all memory except that of the waiting bytes.
+    /// Frees all memory except that of the pending bytes.
     pub fn release(&mut self) {
         self.move_to_front();
         self.bytes.truncate(self.end);

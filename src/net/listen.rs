@@ -1,8 +1,8 @@
 //! Listens and accepts connections, even when the process has run out of file descriptors.
 //!
 //! The listener is edge-triggered like every socket: after an event, accept until
-//! [`Accepted::Drained`]. Without a free descriptor, `accept` fails and the connection stays in the
-//! kernel's queue. An immediate retry would spin, and no further event announces waiting
+//! [`AcceptOutcome::Drained`]. Without a free descriptor, `accept` fails and the connection stays
+//! in the kernel's queue. An immediate retry would spin, and no further event announces waiting
 //! connections. The caller therefore pauses, and retries on a timer and whenever it closes a
 //! connection. Meanwhile [`SpareFd`] lets it reject waiting clients, who would otherwise hang until
 //! descriptors are free.
@@ -50,7 +50,7 @@ pub fn accept(listener: &TcpListener) -> Accepted {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Accepted::Drained,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) if is_about_one_connection(&error) => return Accepted::Lost(error),
-            // An unknown error may last, and continuing could spin for ever.
+            // An unknown error may persist, and continuing could spin forever.
             Err(error) => return Accepted::Pause(error),
         }
     }

@@ -5,22 +5,22 @@
 //! * [`frame`] divides a stream of bytes into frames. It has no socket and no clock, so tests can
 //!   feed it any bytes.
 //! * [`connection`] is a socket with two bounded buffers, driven by an edge-triggered `mio::Poll`.
-//! * [`address`] names the place of a server, and looks up host names outside of the event loop.
-//! * [`listen`] accepts connections, and copes with a lack of file descriptors.
-//! * [`blocking_connection`] connects commands to a server.
+//! * [`address`] has the addresses of servers, and resolves host names outside of the event loop.
+//! * [`listen`] accepts connections, and copes with running out of file descriptors.
+//! * [`blocking_connection`] connects command-line tools to a server.
 //!
 //! Above them, [`connections`] keeps all connections of an event loop and decodes their messages.
 //!
 //! Two rules hold everywhere. No input makes a server allocate more than a limit that was set
-//! before the input arrived. And no peer affects the connections of others by garbage, silence, a
-//! flood or a reset: every failure is a value that belongs to one [`Connection`], and its owner
-//! closes that connection.
+//! before the input arrived. And no peer can affect other connections with garbage, silence, a
+//! flood or a reset: every failure is an error value that belongs to one [`Connection`], whose
+//! owner closes it.
 //!
-//! Encryption belongs to [`crate::net::security`]. A [`Connection`] applies it below its buffers,
-//! so no other part notices.
+//! Encryption belongs to [`crate::net::security`]. A [`Connection`] applies it between its buffers
+//! and the socket, so the other parts see only plaintext.
 //!
 //! Deliberately absent: messages and their encoding (`codec`), authorization of the peer (the first
-//! frame, checked in `connections`), reconnects, time-outs, and delivery guarantees. A queued frame
+//! frame, checked in `connections`), reconnects, timeouts, and delivery guarantees. A queued frame
 //! may be lost with its connection. Paxos and the exactly-once ids tolerate that.
 
 pub(crate) mod address;
@@ -48,6 +48,7 @@ pub(crate) use listen::{Accepted, SpareFd, accept, listen};
 /// allocate and zero memory for each frame.
 #[derive(Debug, Default)]
 struct Slack {
+    /// The number of consecutive uses that filled less than a quarter of the buffer.
     quiet: u8,
 }
 
@@ -56,12 +57,12 @@ impl Slack {
     const KEEP_BYTES: usize = 64 * 1024;
     /// Size above which a buffer frees unused memory at once.
     const LARGE_BYTES: usize = 1024 * 1024;
-    /// Number of consecutive uses with little content after which a buffer counts as quiet.
+    /// Number of consecutive uses with little content after which a buffer shrinks.
     const QUIET_USES: u8 = 16;
 
-    /// Whether the buffer should shrink to `KEEP_BYTES`, or to `left` if that is more. Called each
-    /// time the buffer was emptied as far as possible. It held at most `used` bytes since the last
-    /// call, and holds `left` now.
+    /// Returns whether the buffer should shrink to `KEEP_BYTES`, or to `left` if that is more. The
+    /// owner calls this each time it has emptied the buffer as far as possible. The buffer has held
+    /// at most `used` bytes since the last call, and holds `left` bytes now.
     fn is_excessive(&mut self, used: usize, left: usize, capacity: usize) -> bool {
         self.quiet = if used < capacity / 4 { self.quiet.saturating_add(1) } else { 0 };
         let excessive = capacity > Self::KEEP_BYTES

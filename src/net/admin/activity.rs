@@ -1,5 +1,5 @@
-//! What a server did in the last minutes, for the console: samples of its counters, and the
-//! transfers that are in doubt at it.
+//! A server's activity in the last minutes, for the console: samples of its counters, and the
+//! transfers that are in doubt at this server.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,7 +16,8 @@ const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 const RECENT_SAMPLES: usize = 61;
 /// The time between two older samples.
 const OLD_SAMPLE_EVERY: Duration = Duration::from_secs(5);
-/// The time that the console shows. Samples reach back a little further, because a rate needs two.
+/// The time span that the console shows. Samples reach back a little further, because a rate needs
+/// two of them.
 pub(crate) const WINDOW: Duration = Duration::from_secs(300);
 /// The maximum number of transfers in doubt that a server lists.
 pub(crate) const LISTED_IN_DOUBT: usize = 200;
@@ -24,14 +25,15 @@ pub(crate) const LISTED_IN_DOUBT: usize = 200;
 /// The counters of one server at one time.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Sample {
-    /// How long the server's process had been running.
+    /// The time for which the server's process had been running.
     pub uptime: Duration,
     pub counts: Counts,
-    /// Times in which the server carried out transfers of its RESP clients.
+    /// The latencies of the transfers that the server has executed for its RESP clients.
     pub transfers: Durations,
-    /// Times from proposing a slot to applying its decision.
+    /// The latencies from proposing a slot to applying its decision.
     pub decisions: Durations,
-    /// It travels beside the sample, whose layout release 0.2.0 has fixed. That release has none.
+    /// Sent separately from the sample, whose layout is frozen since release 0.2.0. `None` from
+    /// servers of that release.
     #[serde(skip)]
     pub tally: Option<Tally>,
 }
@@ -39,12 +41,12 @@ pub struct Sample {
 /// The counters of one server that only the console shows.
 #[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Tally {
-    /// This shard's part in the committed transactions. Over all shards, these add up to two for
-    /// each transaction.
+    /// This shard's contribution to the committed transactions, in halves. Over all shards, each
+    /// transaction adds up to two.
     pub half_commits: u64,
     /// The failures of this server's gateway, and those that programs reported to it.
     pub failures: Failures,
-    /// Times to make one turn's records durable.
+    /// The latencies of syncing the records of one turn.
     pub syncs: Durations,
 }
 
@@ -52,12 +54,12 @@ pub struct Tally {
 /// [`AdminCommand::Activity`](crate::net::admin::command::AdminCommand::Activity).
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Activity {
-    /// Oldest first. The last one shows the present, except in release 0.2.0.
+    /// Oldest first. The last sample has the current values, except in release 0.2.0.
     pub samples: Vec<Sample>,
     /// Some transfers with an undecided YES vote of the server's shard.
     pub in_doubt: Vec<(TxnId, Transfer)>,
-    /// Some such transactions of named accounts. They travel beside the rest, and without their
-    /// names, which not every user may read.
+    /// Some transactions of named accounts that are in doubt. They are sent separately from the
+    /// other fields, and without the account names, which not every user may read.
     #[serde(skip)]
     pub named_in_doubt: Vec<TxnId>,
 }
@@ -78,24 +80,24 @@ impl Sample {
         Sample { uptime, counts: metrics.counts, transfers, decisions, tally }
     }
 
-    /// This shard's part in the committed transactions, in halves. Release 0.2.0 counts a
-    /// transaction across shards as a whole one in each of them.
+    /// This shard's contribution to the committed transactions, in halves. Release 0.2.0 counts a
+    /// cross-shard transaction as a whole one in each shard.
     pub(crate) fn half_commits(&self) -> u64 {
         self.tally.map_or(2 * self.counts.committed, |tally| tally.half_commits)
     }
 }
 
 impl Samples {
-    /// Takes a sample if one is due at this uptime, and thins out the older ones.
+    /// Takes a sample if one is due at `uptime`, and thins out the older ones.
     pub(crate) fn observe(&mut self, uptime: Duration, sample: impl FnOnce() -> Sample) {
         let ring = &mut self.ring;
         if ring.back().is_some_and(|last| uptime < last.uptime + SAMPLE_EVERY) {
             return;
         }
         ring.push_back(sample());
-        if let Some(old @ 1..) = ring.len().checked_sub(RECENT_SAMPLES + 1)
-            && ring[old].uptime < ring[old - 1].uptime + OLD_SAMPLE_EVERY
-        {
+        // The newest sample that is no longer recent.
+        let old = ring.len().saturating_sub(RECENT_SAMPLES + 1);
+        if old > 0 && ring[old].uptime < ring[old - 1].uptime + OLD_SAMPLE_EVERY {
             ring.remove(old);
         }
         while ring.get(2).is_some_and(|third| third.uptime + WINDOW <= uptime) {
@@ -103,7 +105,7 @@ impl Samples {
         }
     }
 
-    /// The samples that were taken after this uptime.
+    /// Returns the samples that were taken after `uptime`, or all samples for `None`.
     pub(crate) fn after(&self, uptime: Option<Duration>) -> Vec<Sample> {
         let is_new = |sample: &&Sample| uptime.is_none_or(|uptime| sample.uptime > uptime);
         self.ring.iter().filter(is_new).copied().collect()

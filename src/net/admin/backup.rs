@@ -1,5 +1,5 @@
-//! The questions that `bank backup` asks a running server. Between them, the server keeps only the
-//! log that their connection has frozen last.
+//! The requests that `bank backup` sends to a running server. Between requests, the server keeps
+//! only the log that this connection has frozen last.
 
 use std::time::Duration;
 
@@ -11,24 +11,27 @@ use crate::journal::StoredFile;
 use crate::net::admin::backup_log::{LogAnswer, LogQuestion};
 use crate::wal::FrozenFile;
 
-/// The most bytes that one question reads. An event loop sends them in about a millisecond.
+/// The maximum number of bytes that one request reads. An event loop sends them in about a
+/// millisecond.
 pub(crate) const BLOCK_BYTES: u32 = 1024 * 1024;
 
-/// The events of the journal are read as in an audit.
+/// A request of `bank backup`. The events of the journal are read with the requests of an audit
+/// instead.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupQuestion {
-    /// The files of the log as they are now.
+    /// Captures the files of the log as they are now, and lists them.
     Freeze,
-    /// A part of one of them, unless it has the [`fingerprint`] of bytes that the asker has.
+    /// Reads a part of a frozen file, unless that part has the [`fingerprint`] `unless`, because
+    /// the sender already has those bytes.
     Read { name: String, offset: u64, length: u32, unless: Option<[u8; 32]> },
-    /// The next files of the journal that begin at this position or later. None are left if the
-    /// answer is empty.
+    /// Lists the next files of the journal that begin at or after the position `from`. An empty
+    /// answer means that none are left.
     Journal { from: u64 },
-    /// The text of `users.toml`.
+    /// Requests the text of `users.toml`.
     Users,
-    /// A backup is complete, and began so long ago.
+    /// Reports that a backup is complete, and that it began `age` ago.
     Done { age: Duration },
-    /// A question about the log of the last `Freeze`. Release 0.3.0 does not know it.
+    /// A request about the log of the last `Freeze`. Release 0.3.0 does not support it.
     Log(LogQuestion),
 }
 
@@ -36,11 +39,12 @@ pub enum BackupQuestion {
 pub enum BackupAnswer {
     Frozen(Vec<FrozenFile>),
     Bytes(Value),
-    /// The bytes have the fingerprint.
+    /// The requested bytes have the fingerprint `unless`, and are not sent.
     Same,
     Journal(Vec<StoredFile>),
     Users(Option<String>),
-    /// When the last backup began, in seconds since 1970 on the server's clock.
+    /// The answer to `Done`: the time at which the last backup began, in seconds since 1970 on the
+    /// server's clock.
     Noted(u64),
     Log(LogAnswer),
 }

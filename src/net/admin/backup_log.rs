@@ -1,7 +1,7 @@
-//! Opens the log of a server as a restart would, and answers the questions of a backup about it.
+//! Opens the log of a server as a restart would, and answers the requests of a backup about it.
 //!
-//! This runs wherever the files are. So a backup learns the damage and the votes of every disk, but
-//! fetches each decided value from only one, and compares the others by a hash.
+//! This runs on the machine that has the files. A backup therefore gets the damage and the votes of
+//! every disk, but fetches each decided value from only one, and compares the others by a hash.
 
 use std::io;
 use std::rc::Rc;
@@ -14,23 +14,23 @@ use crate::base::types::{Origin, Slot, SnapshotInfo, Value};
 use crate::paxos::message::Promise;
 use crate::wal::{Disk, Expected, Identity, Recovered, Wal};
 
-/// The most runs of [`CATCH_UP_BYTES`] that one question hashes.
+/// The maximum number of batches of [`CATCH_UP_BYTES`] that one request hashes.
 const MAX_HASHED_RUNS: usize = 64;
 
-/// Passes a question to the server that has the log.
+/// Sends a request to the server that has the log.
 pub(crate) type AskLog = Rc<dyn Fn(LogQuestion) -> io::Result<LogAnswer>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum LogQuestion {
     Summary,
-    /// A piece of the snapshot of a slot.
+    /// Requests the piece with this index of the snapshot at this slot.
     Piece(Slot, u64),
-    /// The first few values of these slots, up to a gap.
+    /// Requests the first few values of the slots `first..=last`, up to a gap.
     Values {
         first: Slot,
         last: Slot,
     },
-    /// Continues a hash with some values of these slots, up to a gap.
+    /// Extends `hash` with the first values of the slots `first..=last`, up to a gap.
     Hash {
         first: Slot,
         last: Slot,
@@ -56,9 +56,10 @@ pub enum LogAnswer {
 pub struct LogSummary {
     /// The snapshot from which the log continues.
     pub snapshot: Option<SnapshotInfo>,
-    /// The promise that the server would make. Only a founder counts as a voter in it.
+    /// The Paxos promise that the server would make. Its `voter` is set only if the server is a
+    /// founder of its cluster.
     pub promise: Promise,
-    /// The encoded memory of the server as a witness (W4).
+    /// The encoded memory of the server as a witness: how far other servers have got (W4).
     pub memory: Vec<u8>,
     pub damaged: Vec<String>,
 }
@@ -79,7 +80,8 @@ pub(crate) struct OpenLog<D: Disk> {
 }
 
 impl<D: Disk> OpenLog<D> {
-    /// Opens a disk that discards its writes. An error begins with the name of a file.
+    /// Opens the log on `disk`, which must discard its writes. An error message begins with the
+    /// name of a file.
     pub(crate) fn open(
         disk: D,
         Identity { cluster_id, topology, server, .. }: Identity,
@@ -88,9 +90,11 @@ impl<D: Disk> OpenLog<D> {
         let (wal, recovered) = Wal::open(disk, expected).map_err(|e| io::Error::other(e.what()))?;
         let Recovered { incarnation, origin, promised, decided, snapshot, votes, loss, damaged, .. } =
             recovered;
-        if let Some(((slot, ..), _)) = votes.iter().zip(decided.0 + 1..).find(|(vote, n)| vote.0.0 != *n) {
-            let what = format!("wal: damaged: the next vote after slot {decided} is for slot {slot}");
-            return Err(io::Error::other(what));
+        for ((slot, ..), expected_slot) in votes.iter().zip(decided.0 + 1..) {
+            if slot.0 != expected_slot {
+                let what = format!("wal: damaged: the next vote after slot {decided} is for slot {slot}");
+                return Err(io::Error::other(what));
+            }
         }
         let votes = votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();
         let voter = origin == Origin::Founder;
@@ -112,7 +116,8 @@ impl<D: Disk> OpenLog<D> {
             }
             LogQuestion::Hash { first: mut next, last, mut hash } => {
                 for _ in 0..MAX_HASHED_RUNS {
-                    // The asker learns of damage when it fetches what the hash does not cover.
+                    // An error is ignored here. The backup sees the damage when it fetches the
+                    // values that the hash does not cover.
                     let values = self.values(next, last).unwrap_or_default();
                     hash = values.iter().fold(hash, LogHash::after);
                     next.0 += values.len() as u64;

@@ -25,64 +25,67 @@ pub enum AdminCommand {
     Fail,
     /// Reconnect the server.
     Recover,
-    /// The server's own balances, which may be stale.
+    /// Requests the balances in the server's own state, which may be stale.
     Balances(Vec<AccountId>),
     /// Answered once this server has applied the slot, or when its disk is full, since it may never
     /// apply the slot then.
     AwaitApplied(Slot),
-    /// All transactions committed at this server, in log order, read from disk.
+    /// Requests all transactions committed at this server, in log order, read from disk.
     Log(LogDetail),
     Status,
-    /// The samples that the server took after `after`, an uptime, and what is in doubt at it.
+    /// Requests the samples that the server took after the uptime `after`, and the transactions
+    /// that are in doubt at this server.
     Activity {
         after: Option<Duration>,
     },
-    /// The number of accounts in the bank, as far as this server has heard. If it leads, it lets
-    /// the bank grow to `at_least` so many. Only servers whose shard has
-    /// [`Feature::Growth`](crate::base::config::rules::Feature::Growth) are sure to know this
+    /// Requests the number of accounts in the bank, as far as this server knows. A leader also
+    /// grows the bank to `at_least` accounts. Only servers whose shard has
+    /// [`Feature::Growth`](crate::base::config::rules::Feature::Growth) are sure to support this
     /// command.
     Accounts {
         at_least: u64,
     },
-    /// The money of the server's shard, and which of these transactions it has committed. Servers
-    /// of an [older release](Status::is_of_older_release) do not know this command.
+    /// Requests the total money of the server's shard, and which of the transactions in `about` it
+    /// has committed. Servers of an [older release](Status::is_of_older_release) do not support
+    /// this command.
     Money {
         about: Vec<TxnId>,
     },
-    /// A question of `bank audit`. Only servers whose shard has named accounts
-    /// are sure to know this command.
+    /// A request of `bank audit`. Only servers whose shard has named accounts are sure to support
+    /// this command.
     Audit(AuditQuestion),
-    /// A question of `bank backup`. Servers of an [older release](Status::is_of_older_release) do
-    /// not know this command.
+    /// A request of `bank backup`. Servers of an [older release](Status::is_of_older_release) do
+    /// not support this command.
     Backup(BackupQuestion),
-    /// These peers of the server are down, and all others are up. The server does at once what it
-    /// would do after its time-outs. Servers of an [older release](Status::is_of_older_release) do
-    /// not know this command.
+    /// Reports that these peers of the server are down, and all others are up. The server does at
+    /// once what it would do after its timeouts. Servers of an [older
+    /// release](Status::is_of_older_release) do not support this command.
     Absent(Vec<NodeId>),
-    /// The server's own entry for one slot of the log. Servers know this command if they know
-    /// [`LogDetail::Full`].
+    /// Requests the server's own entry for one slot of the log. Servers support this command if
+    /// they support [`LogDetail::Full`].
     Slot(Slot),
-    /// The state of a split. A leader also proposes the step. Servers know this command
-    /// if their shard can split.
+    /// Requests the state of a split. A leader also proposes the step, if one is given. Servers
+    /// support this command if their shard can split.
     Split(Option<SplitStep>),
     /// If the server leads, it transfers its leadership to this peer. It answers when it follows a
     /// leader or has given up. This command and the next two each need their
     /// [`WireFeature`](crate::base::codec::WireFeature).
     HandOver(NodeId),
-    /// The locks of undecided transactions.
+    /// Requests the locks of undecided transactions.
     Locks,
-    /// The newest records of the write-ahead log.
+    /// Requests the newest records of the write-ahead log.
     Wal,
 }
 
-/// How much a server adds to the list of its committed transactions.
+/// The level of detail in a server's list of its committed transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogDetail {
     Transfers,
-    /// The keys of the transactions, in a shard whose rules have keys.
+    /// Also the idempotency keys of the transactions, in a shard whose rules have keys.
     Keys,
-    /// Also the journal's last events before a position, and the entries of two-phase commits if
-    /// wanted. This needs [`WireFeature::FullLog`](crate::base::codec::WireFeature::FullLog).
+    /// Also the journal's last events before the position `journal_end`, and the log entries of
+    /// two-phase commits if `with_phases` is set. This needs
+    /// [`WireFeature::FullLog`](crate::base::codec::WireFeature::FullLog).
     Full {
         with_phases: bool,
         journal_end: u64,
@@ -90,7 +93,8 @@ pub enum LogDetail {
 }
 
 impl AdminCommand {
-    /// Whether every user may send the command. It changes nothing, and is answered at once.
+    /// Whether every user may send the command. Such a command changes nothing, and is answered at
+    /// once.
     pub(crate) fn is_question(&self) -> bool {
         use AdminCommand::{Accounts, Activity, Balances, Status};
         matches!(self, Status | Balances(_) | Activity { .. } | Accounts { at_least: 0 })
@@ -103,12 +107,13 @@ impl AdminCommand {
     }
 }
 
+/// A server's answer to an [`AdminCommand`].
 #[derive(Clone, Debug)]
 pub enum Report {
     Done,
     /// The command failed, for this reason.
     Failed(String),
-    /// The slot is not applied, because the disk is full.
+    /// The awaited slot is not applied, because the disk is full.
     Behind {
         applied: Slot,
     },
@@ -131,15 +136,15 @@ pub enum Report {
 #[derive(Clone, Default, Debug)]
 pub struct ServerLog {
     pub listing: Listing,
-    /// `None` for [`LogDetail::Transfers`].
+    /// The idempotency keys by transaction. `None` for [`LogDetail::Transfers`].
     pub keys: Option<BTreeMap<TxnId, Vec<u8>>>,
-    /// `None` unless the detail is [`LogDetail::Full`], like the other fields below.
+    /// `None` unless the detail is [`LogDetail::Full`]. The fields below are empty then, too.
     pub events: Option<RecentEvents>,
     pub phases: Vec<PhaseEntry>,
     pub ballots: Ballots,
 }
 
-/// The answer to [`AdminCommand::Wal`]. It needs only the server's directory.
+/// Returns the answer to [`AdminCommand::Wal`]. It needs only the server's directory.
 pub(crate) fn wal_report(server: NodeId, disk: &impl Disk) -> Report {
     match newest_records(disk) {
         Ok(records) => Report::Wal(records),
@@ -147,8 +152,8 @@ pub(crate) fn wal_report(server: NodeId, disk: &impl Disk) -> Report {
     }
 }
 
-/// The answer to operators who ask for balances or transactions while this server's state is
-/// disputed: a state that may be wrong is not shown to anybody (P4).
+/// Returns the refusal for requests for balances or transactions while this server's state is
+/// disputed, and `None` otherwise. A state that may be wrong is not shown to anybody (P4).
 pub(crate) fn withheld(shard: &Shard) -> Option<Report> {
     shard.is_silent().then(|| {
         let why = "other servers have another state, and it is not known yet who is right; ask again later";
@@ -167,7 +172,7 @@ pub(crate) mod tests {
     use crate::paxos::{DurableState, Replica};
     use crate::shard::{Digests, Input, Output, PeerMessage};
 
-    /// S1, whose state differs from that of S2, and which does not hear S3.
+    /// Returns S1, whose state differs from that of S2, and which gets no messages from S3.
     pub(crate) fn disputed() -> Shard {
         let topology = Topology::default();
         let timeouts = Timeouts::default();

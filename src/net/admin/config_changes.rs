@@ -9,22 +9,23 @@ use crate::base::types::NodeId;
 use crate::net::admin::findings::{Finding, Kind};
 use crate::net::context::Endpoints;
 
-/// The outcome of the last look at the file.
+/// The result of the last check of the configuration file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigNews {
-    /// The addresses in force. The server's own ones are those with which it started.
+    /// The addresses in effect. The server's own addresses are those with which it started.
     pub(crate) addresses: BTreeMap<NodeId, Endpoints>,
-    /// Why the file, or a part of it, is not in force.
+    /// The reasons why the file, or a part of it, is not in effect.
     pub(crate) findings: Vec<Finding>,
     /// The number of clusters in the file.
     pub(crate) listed_clusters: u16,
-    /// How often a changed file was refused.
+    /// The number of times that a changed file was refused.
     pub(crate) failed_reloads: u64,
 }
 
 impl ConfigNews {
-    /// The findings of a server that counts so many clusters. It could not start with a file that
-    /// lists fewer (G2), so its status advises no restart then.
+    /// Returns the findings of a server which knows that `joined_clusters` clusters have joined the
+    /// bank. It could not start with a file that lists fewer (G2), so the findings advise no
+    /// restart then.
     pub(crate) fn findings(&self, counted_clusters: u16) -> Vec<Finding> {
         let mut findings = self.findings.clone();
         if counted_clusters > self.listed_clusters {
@@ -39,5 +40,5 @@ impl ConfigNews {
     }
 }
 
-/// The latest news for other threads, once there are any.
+/// The latest [`ConfigState`], shared with other threads. `None` until there is one.
 pub(crate) type LatestNews = Arc<Mutex<Option<Arc<ConfigNews>>>>;

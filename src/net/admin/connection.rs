@@ -16,14 +16,14 @@ use crate::net::admin::command::{AdminCommand, Report};
 use crate::net::context::Context;
 use crate::net::{Address, FrameReader, Line, encode};
 
-/// How long a server may take to answer. `AwaitApplied` includes the time to catch up.
+/// The timeout for an answer. For `AwaitApplied`, it includes the time to catch up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// The limit for a status, which servers have ready. The caller wants to know at once whether a
+/// The timeout for a status, which servers have ready. The caller wants to know at once whether a
 /// server is up.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A connection is used again only for so long after its last report. If a host has vanished
-/// meanwhile, a new connection finds that out much sooner.
+/// A connection is reused only for this long after its last report. If the host has vanished
+/// meanwhile, a new connection detects that much sooner.
 const REUSE: Duration = Duration::from_secs(1);
 
 /// Why a command failed. A command to an unreachable server may still have been carried out.
@@ -37,19 +37,19 @@ pub enum AskError {
     Refused(String),
 }
 
-/// The setting that a server names when it takes no admin commands. A rejection travels as text, so
-/// this name serves as its code in all releases.
+/// The setting that a server mentions when it accepts no admin commands. A rejection is sent as
+/// text, so this name serves as its error code in all releases.
 pub(crate) const ALLOW_ADMIN: &str = "allow_admin";
 
 impl AskError {
-    /// Whether the server takes no admin commands. It checks that only after the configurations
-    /// agree.
+    /// Whether the server accepts no admin commands. It checks that only after it has found that
+    /// the configurations agree.
     pub(crate) fn is_admin_disabled(&self) -> bool {
         matches!(self, AskError::Refused(why) if why.contains(ALLOW_ADMIN))
     }
 }
 
-/// The message of a server that has no room for another connection, if `said` is that.
+/// Returns the error message, if `reply` comes from a server that is at its connection limit.
 fn turned_away(said: &[u8]) -> Option<String> {
     let line = said.strip_prefix(b"-ERR ")?.split(|byte| *byte == b'\r').next()?;
     Some(String::from_utf8_lossy(line).into())
@@ -57,10 +57,11 @@ fn turned_away(said: &[u8]) -> Option<String> {
 
 /// Sends one command to one server, and waits for its report.
 pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<Report, AskError> {
-    AdminConnection::open(context, server, patience(command))?.ask(command)
+    AdminConnection::open(context, server, answer_timeout(command))?.ask(command)
 }
 
-fn patience(command: &AdminCommand) -> Duration {
+/// Returns the time that a server may take to answer `command`.
+fn answer_timeout(command: &AdminCommand) -> Duration {
     if matches!(command, AdminCommand::Status | AdminCommand::Split(_)) {
         STATUS_TIMEOUT
     } else {
@@ -68,13 +69,14 @@ fn patience(command: &AdminCommand) -> Duration {
     }
 }
 
-/// The connections of a program that sends many commands in quick succession. In a secured bank,
-/// opening one takes far longer than a command.
+/// A pool of connections for a program that sends many commands in quick succession. In a secured
+/// bank, opening a connection takes far longer than a command.
 #[derive(Default)]
 pub(crate) struct AdminConnections(BTreeMap<NodeId, AdminConnection>);
 
 impl AdminConnections {
-    /// Like [`ask`], for commands that are safe to repeat.
+    /// Like [`ask`], with a pooled connection. The command may be sent twice, so it must be safe to
+    /// retry.
     pub(crate) fn ask(
         &mut self,
         context: &Context,
@@ -82,7 +84,7 @@ impl AdminConnections {
         command: &AdminCommand,
     ) -> Result<Report, AskError> {
         self.0.retain(|_, connection| connection.begun.elapsed() < REUSE);
-        let patience = patience(command);
+        let patience = answer_timeout(command);
         if let Some(mut kept) = self.0.remove(&server) {
             match kept.ask_within(command, patience) {
                 Ok(report) => {
@@ -95,7 +97,9 @@ impl AdminConnections {
             }
         }
         let mut connection = AdminConnection::open(context, server, patience)?;
-        connection.ask(command).inspect(|_| _ = self.0.insert(server, connection))
+        let report = connection.ask(command)?;
+        self.0.insert(server, connection);
+        Ok(report)
     }
 }
 
@@ -105,17 +109,18 @@ pub(crate) struct AdminConnection {
     address: Address,
     stream: Line,
     reader: FrameReader,
-    /// How long each report may take.
+    /// The timeout for each report.
     patience: Duration,
-    /// When the caller began to wait for the next report. The first one includes the connection.
+    /// The time at which the wait for the next report began. For the first report, the wait
+    /// includes connecting.
     begun: Instant,
-    /// The frames that open the connection. They leave together with the first command, because a
-    /// server that refuses them closes the connection at once.
+    /// The frames that open the connection. They are sent together with the first command, because
+    /// a server that refuses them closes the connection at once.
     greeting: Vec<u8>,
 }
 
 impl AdminConnection {
-    /// Connects to a server whose reports may take this long each.
+    /// Connects to `server`. Each of its reports may take up to `timeout`.
     pub(crate) fn open(
         context: &Context,
         server: NodeId,
@@ -124,7 +129,7 @@ impl AdminConnection {
         AdminConnection::open_as(context, server, Opener::Admin, patience)
     }
 
-    /// Like [`AdminConnection::open`], in any role.
+    /// Like [`AdminConnection::open`], in the role of `opener`.
     pub(crate) fn open_as(
         context: &Context,
         server: NodeId,
@@ -147,7 +152,8 @@ impl AdminConnection {
         Ok(AdminConnection { server, address, stream, reader, patience, begun, greeting })
     }
 
-    /// Sends a command, and waits for its report. After an error, the connection is of no use.
+    /// Sends a command, and waits for its report. After an error, the connection cannot be used
+    /// again.
     pub(crate) fn ask(&mut self, command: &AdminCommand) -> Result<Report, AskError> {
         self.exchange(kind::ADMIN, command, kind::REPORT)
     }
@@ -163,7 +169,7 @@ impl AdminConnection {
         self.ask(command)
     }
 
-    /// Sends a frame of one kind, and waits for the answer in a frame of another.
+    /// Sends `message` in a frame of `kind`, and waits for the answer in a frame of `answer_kind`.
     pub(crate) fn exchange<T: DeserializeOwned>(
         &mut self,
         kind: u8,
@@ -216,7 +222,8 @@ impl AdminConnection {
     }
 }
 
-/// Names a server that could not be reached, did not answer in time, or refused the connection.
+/// Returns the error for a server that could not be reached, did not answer in time, or refused the
+/// connection.
 fn failed(
     server: NodeId,
     address: &Address,
@@ -272,7 +279,7 @@ mod tests {
         for expected in 1..=3 {
             let report = connections.ask(&context, NodeId(1), &AdminCommand::Accounts { at_least: 0 });
             assert!(matches!(report, Ok(Report::Accounts(number)) if number == expected), "{report:?}");
-            // However slow the machine is, the connection counts as just used.
+            // However slow the machine is, the connection appears to have just been used.
             for connection in connections.0.values_mut() {
                 connection.begun += ANSWER_TIMEOUT;
             }
@@ -280,7 +287,7 @@ mod tests {
         server.join().expect("the server has answered");
     }
 
-    /// Status requests have a short time-out of their own, so that a stopped process is reported
+    /// Status requests have a short timeout of their own, so that a stopped process is reported
     /// soon.
     #[test]
     fn a_server_that_is_silent_is_named_in_time() {
@@ -290,7 +297,7 @@ mod tests {
         let topology = Topology::default();
         let timeouts = Timeouts::default();
         let context = Context { cluster_id: 1, topology, timeouts, addresses };
-        assert_eq!(patience(&AdminCommand::Status), Duration::from_secs(5));
+        assert_eq!(answer_timeout(&AdminCommand::Status), Duration::from_secs(5));
         let within = Duration::from_secs(1);
         let asked =
             AdminConnection::open(&context, NodeId(1), within).and_then(|mut c| c.ask(&AdminCommand::Status));

@@ -1,8 +1,8 @@
 //! Counts the transactions that did not commit, as their clients saw them.
 //!
-//! Logs cannot tell that. A transaction without a quorum reaches no log, and one that a coordinator
-//! repeats stands there several times. So each coordinator counts its own answers. A gateway keeps
-//! the counts in its server, and `bank run` passes them to a server.
+//! The logs cannot provide these counts. A transaction without a quorum reaches no log, and one
+//! that a coordinator retries appears there several times. Each coordinator therefore counts its
+//! own answers. A gateway keeps the counts in its server, and `bank run` sends them to a server.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ pub struct Failures {
 }
 
 impl Failures {
-    /// Counts the first answer to an operation, if that is a transaction and did not commit.
+    /// Counts `outcome`, the first answer to `op`, if `op` is a transaction and did not commit.
     #[inline]
     pub fn count(&mut self, op: &Op, outcome: &Outcome) {
         if matches!(outcome, Outcome::Skipped) || !op.is_transaction() {
@@ -61,7 +61,7 @@ impl Failures {
         }
     }
 
-    /// Returns the counts that were added after `earlier`, or `None` if one of them has fallen.
+    /// Returns the counts that were added after `earlier`, or `None` if a counter has decreased.
     pub(crate) fn since(mut self, earlier: &Failures) -> Option<Failures> {
         for (now, then) in self.aborted.iter_mut().zip(earlier.aborted) {
             *now = now.checked_sub(then)?;

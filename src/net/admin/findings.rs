@@ -1,14 +1,14 @@
-//! Findings: what a server reports as wrong with itself or around it.
+//! Findings: the problems that a server reports about itself or its surroundings.
 //!
-//! A finding describes the present, and disappears with its cause. Kinds travel as text, so a
-//! program also shows those that only later releases know.
+//! A finding describes the current situation, and disappears with its cause. Kinds are sent as
+//! text, so a program can also show the kinds of later releases.
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::types::{NodeId, named_enum};
 
 named_enum! {
-    /// How much a finding matters.
+    /// The importance of a finding.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
     pub enum Severity {
         /// Something does not work as it should. `bank status` exits with 1.
@@ -33,7 +33,7 @@ named_enum! {
         /// Servers of one cluster have different states after the same slot (P4).
         StatesDiffer => "states-differ",
         DiskFull => "disk-full",
-        /// A disk of this server will soon be full, at the present rate.
+        /// A disk of this server will soon be full, at the current rate.
         DiskFilling => "disk-filling",
         /// This server cannot read or write the directory for its old journal files (J9).
         ColdUnavailable => "cold-unavailable",
@@ -42,44 +42,51 @@ named_enum! {
         JournalIncomplete => "journal-incomplete",
         /// This server does not know yet whether its journal is complete.
         JournalUnchecked => "journal-unchecked",
-        /// This server's index does not reach the keys that the state has forgotten (J3).
+        /// This server's index does not cover all idempotency keys that the state has dropped (J3).
         IndexBehind => "index-behind",
-        /// The shard remembers as many keys as it may.
+        /// The shard stores the maximum number of idempotency keys.
         KeysFull => "keys-full",
-        /// The configuration, `users.toml` or a certificate has changed and is not in force.
+        /// The configuration, `users.toml` or a certificate has changed, and the change was
+        /// refused.
         FileRefused => "file-refused",
         /// The configuration has a change that takes effect only when this server restarts.
         RestartNeeded => "restart-needed",
-        /// A connected server has other time-outs than this one.
+        /// A connected server has different timeouts than this one.
         TimeoutsDiffer => "timeouts-differ",
-        /// The bank holds the users, and this server's `users.toml` lacks some of their changes.
+        /// The users are stored in the bank, and some of their changes are missing from this
+        /// server's `users.toml`.
         UsersFileBehind => "users-file-behind",
-        /// The bank holds the users, and does not take a change in this server's `users.toml`.
+        /// The users are stored in the bank, which ignores a change in this server's `users.toml`.
         UsersFileIgnored => "users-file-ignored",
-        /// This server has heard from no leader since it started, so it serves no user (U2).
+        /// This server has received nothing from a leader since it started, so it serves no user
+        /// (U2).
         UsersUnconfirmed => "users-unconfirmed",
-        /// This server's certificate or an authority is near its end.
+        /// This server's certificate, or that of an authority, expires soon.
         CertificateExpires => "certificate-expires",
-        /// This server continued from a snapshot of another one, so its log lacks transactions.
+        /// This server continued from another server's snapshot, so transactions are missing from
+        /// its log.
         ShortHistory => "short-history",
-        /// This server's directory is older than others remember it, or of another founding (W4).
+        /// This server's directory is stale (older than other servers remember it), or is from
+        /// another creation of the bank (W4).
         DiskFromThePast => "disk-from-the-past",
-        /// This server's shard has lost what it had decided (W4).
+        /// This server's shard was restored from stale copies, and has lost slots that it had
+        /// decided (W4).
         ShardFromThePast => "shard-from-the-past",
         /// This server's wall clock differs from those of at least half of the servers (L4).
         ClockDiffers => "clock-differs",
         /// The stamps of this server's shard are far ahead of the clocks of its cluster (L4).
         StampsAhead => "stamps-ahead",
-        /// This server's gateway has requests, and has long completed none (Q2).
+        /// This server's gateway has requests, and has completed none for a long time (Q2).
         GatewayStalled => "gateway-stalled",
-        /// This server's shard cannot finish its copy of the shard that splits into it (G1).
+        /// This server's shard is the child of a split, and cannot finish its copy of the parent
+        /// (G1).
         CopyFailed => "copy-failed",
     }
 }
 
 impl Kind {
-    /// Whether the kind with this name says that a server is checking or mending its journal or its
-    /// index. It votes meanwhile, and may lead.
+    /// Whether the kind `name` means that a server is checking or repairing its journal or its
+    /// index. The server votes meanwhile, and may lead.
     pub fn is_repair(name: &str) -> bool {
         [Kind::JournalIncomplete, Kind::JournalUnchecked, Kind::IndexBehind]
             .iter()
@@ -97,10 +104,10 @@ impl Kind {
     }
 }
 
-/// One thing that a server reports.
+/// One problem that a server reports.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Finding {
-    /// The name of a [`Kind`], possibly of another release.
+    /// The name of a [`FindingKind`], possibly of another release.
     pub kind: String,
     pub severity: Severity,
     /// The cause and the remedy. The text does not name the reporter, so that equal findings of
@@ -108,7 +115,7 @@ pub struct Finding {
     pub text: String,
     /// A server whose absence would explain the finding.
     pub about: Option<NodeId>,
-    /// The reporter should get no clients.
+    /// Whether clients should not be routed to the reporter.
     pub is_unready: bool,
 }
 
@@ -123,18 +130,19 @@ impl Finding {
         Finding::new(Kind::FileRefused, format!("a changed file is not in force: {why}"))
     }
 
-    /// Leaves the finding out of verdicts that report `server` as down.
+    /// Marks the finding as explained by the absence of `server`, so that verdicts which report
+    /// that server as down omit it.
     pub fn about(self, server: NodeId) -> Finding {
         Finding { about: Some(server), ..self }
     }
 
-    /// Lets the reporter's page `/readyz` fail. One cause must not do that to all servers, unless
-    /// an operator would lose data by taking them for ready.
+    /// Makes the reporter's page `/readyz` fail. One cause must not do that to all servers, unless
+    /// an operator would lose data by assuming that they are ready.
     pub(crate) fn unready(self) -> Finding {
         Finding { is_unready: true, ..self }
     }
 
-    /// Whether the reporter's directory or its shard is not that of the bank (W4).
+    /// Whether the reporter's directory or its shard is stale, or is not that of this bank (W4).
     pub(crate) fn is_from_the_past(&self) -> bool {
         self.is(Kind::DiskFromThePast) || self.is(Kind::ShardFromThePast)
     }

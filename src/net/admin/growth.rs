@@ -20,14 +20,14 @@ pub struct GrowthStatus {
 /// The answer to [`AdminCommand::Split`](super::command::AdminCommand::Split).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SplitReport {
-    /// The state before the step. `None` unless the server leads and is up to date.
+    /// The state before the requested step. `None` unless the server leads and is up to date.
     pub status: Option<SplitStatus>,
-    /// The space in its data directory, if its shard has no buckets yet.
+    /// The space in the server's data directory, if its shard has no buckets yet.
     pub space: Option<DiskSpace>,
 }
 
 impl GrowthStatus {
-    /// Reports a copy that has stopped for good.
+    /// Returns a finding if the shard's copy of its parent has failed permanently.
     pub(crate) fn finding(&self) -> Option<Finding> {
         let copy = self.split.copy?;
         let parent = copy.parent.shard.0;
@@ -37,12 +37,12 @@ impl GrowthStatus {
     }
 }
 
-/// The part of all buckets that a shard owns, from 0 to 1.
+/// Returns the fraction of all buckets that `shard` owns, from 0 to 1.
 pub(crate) fn share(status: &SplitStatus, shard: ShardId) -> f64 {
     f64::from(status.map.buckets(shard).len()) / f64::from(Placement::BUCKETS)
 }
 
-/// A share such as `12.5 %`.
+/// Formats a fraction as a percentage, such as `12.5 %`.
 pub(crate) fn percent(share: f64) -> String {
     format!("{} %", (share * 1000.0).round() / 10.0)
 }
@@ -55,13 +55,15 @@ pub(crate) fn remedy(fault: CopyFault) -> &'static str {
     }
 }
 
-/// The most clusters that one of these servers counts (G2), or 0 if none tells.
+/// Returns the highest number of joined clusters that any of `statuses` reports (G2), or 0 if none
+/// reports one.
 pub(crate) fn counted_clusters<'a>(statuses: impl IntoIterator<Item = &'a Status>) -> u16 {
     let counts = statuses.into_iter().filter_map(|status| Some(status.growth.as_ref()?.split.clusters));
     counts.max().unwrap_or(0)
 }
 
-/// Says that a configuration with this roster lacks a cluster that counts, if it does.
+/// Returns an error message if a cluster that has joined is missing from `roster`, the clusters in
+/// a configuration file.
 pub(crate) fn outdated_file<'a>(
     roster: Roster,
     statuses: impl IntoIterator<Item = &'a Status>,

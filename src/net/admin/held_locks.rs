@@ -1,4 +1,4 @@
-//! Lists who holds which lock, for operators.
+//! Lists which transaction holds which lock, for operators.
 
 use serde::{Deserialize, Serialize};
 

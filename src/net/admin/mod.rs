@@ -1,4 +1,4 @@
-//! The messages of operators, and the status that a server reports to them.
+//! The admin messages that operators send, and the status that a server reports to them.
 
 pub(crate) mod activity;
 pub mod backup;

@@ -1,5 +1,5 @@
-//! The status that a server publishes once per turn, under a lock that no thread holds across a
-//! system call.
+//! The status that a server publishes once per turn of its event loop, behind a mutex that no
+//! thread holds across a system call.
 
 use std::time::Duration;
 
@@ -13,85 +13,90 @@ use crate::net::admin::findings::Finding;
 use crate::net::admin::growth::GrowthStatus;
 use crate::shard::Shard;
 
-/// A server at the end of its last turn.
+/// The state of a server at the end of its last turn.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub struct Status {
     pub server: NodeId,
-    /// How long the process had been running, by its own clock. Zero before the first turn.
+    /// The time for which the process had been running, by its own clock. Zero before the first
+    /// turn.
     pub uptime: Duration,
     pub role: Role,
     /// The known leader, possibly this server.
     pub leader: Option<NodeId>,
-    /// The uptime until which the cluster counts as led if nothing more is heard; see
-    /// [`Replica::led_until`](crate::paxos::Replica::led_until). Zero if the cluster is
-    /// not known to be led.
+    /// The uptime until which the cluster is assumed to have a leader if no further message
+    /// arrives; see [`Replica::led_until`](crate::paxos::Replica::led_until). Zero if it is not
+    /// known to have one.
     pub led_until: Duration,
     /// Servers that a new bank waits for before it begins (W3).
     pub awaited: Vec<NodeId>,
-    /// An operator disconnected this server.
+    /// Whether an operator has disconnected this server.
     pub failed: bool,
-    /// Damage destroyed some of its votes, and the remaining votes do not all count until the
-    /// server is repaired (W2).
+    /// Whether damage has destroyed some of the server's votes. Its remaining votes are not all
+    /// valid until it is repaired (W2).
     pub repairing: bool,
-    /// Other servers report a different state. Clients see nothing of this one until a majority
-    /// confirms it (P4).
+    /// Whether other servers report a different state. Clients see nothing of this server's state
+    /// until a majority confirms it (P4).
     pub disputed: bool,
     pub ballot: Ballot,
     pub decided: Slot,
     pub applied: Slot,
-    /// Slots that leaders have reported as decided and that this server has not applied.
+    /// The number of slots that leaders have reported as decided and that this server has not
+    /// applied.
     pub lag: u64,
     /// The digest of the bank at `applied`, equal on all servers of the cluster (P4).
     pub digest: u64,
     /// The level of the rules by which the shard applies its log; see
     /// [`crate::base::config::rules`].
     pub level: u32,
-    /// Free bytes for the log, if the disk is full.
+    /// The free bytes for the log, if the disk is full.
     pub room: Option<u64>,
     /// The size of the log's segments on disk.
     pub log_bytes: u64,
-    /// Transactions with an undecided YES vote.
+    /// The number of transactions with an undecided YES vote.
     pub in_doubt: u64,
-    /// For how long the oldest of them has been undecided at least. Only the server itself shows
-    /// the skipped fields, because other releases send no such numbers.
+    /// A lower bound on the time for which the oldest transaction in doubt has been undecided. Only
+    /// the server itself shows this and the next fields with `serde(skip)`, because other releases
+    /// do not send them.
     #[serde(skip)]
     pub in_doubt_for: Duration,
-    /// Keys of transactions and reservations that the shard remembers, and their limit.
+    /// The number of idempotency keys of transactions and reservations that the shard stores.
+    /// `key_limit` is the maximum.
     #[serde(skip)]
     pub keys: u64,
     #[serde(skip)]
     pub key_limit: u64,
     #[serde(skip)]
     pub error_replies: ErrorCounts,
-    /// When the last backup over the network began, in seconds since 1970, or 0.
+    /// The time at which the last backup over the network began, in seconds since 1970, or 0.
     #[serde(skip)]
     pub last_backup: u64,
     #[serde(skip)]
     pub volumes: VolumeStatus,
-    /// Accounts in the whole bank, and in this shard. Others have to ask for them, too.
+    /// The number of accounts in the whole bank. `own_accounts` is the number in this shard. Other
+    /// programs have to request them separately.
     #[serde(skip)]
     pub accounts: u64,
     #[serde(skip)]
     pub own_accounts: u64,
-    /// Requests that wait for a slot, and the size of their blocks.
+    /// The number of requests that wait for a slot. `queued_bytes` is the size of their blocks.
     pub queued: u64,
     pub queued_bytes: u64,
-    /// Slots that this leader has proposed and that are not decided.
+    /// The number of slots that this leader has proposed and that are not decided.
     pub in_flight: u64,
     /// Elections that this server won, oldest first.
     pub elections: Vec<Won>,
     pub metrics: ServerMetrics,
-    /// The server is stopping, as soon as its clients and its cluster allow.
+    /// Whether the server is shutting down, as soon as its clients and its cluster allow.
     pub leaving: bool,
-    /// Why the server stopped for good, if it did.
+    /// The reason why the server stopped permanently, if it did.
     pub stopped: Option<String>,
-    /// They travel beside the status, whose layout earlier releases have fixed.
+    /// Sent separately from the status, whose layout earlier releases have frozen.
     #[serde(skip)]
     pub findings: Vec<Finding>,
-    /// It travels beside the status, too. Servers of release 0.2.0 have none.
+    /// Sent separately from the status. Servers of release 0.2.0 send none.
     #[serde(skip)]
     pub ledger: Option<LedgerStatus>,
-    /// It travels beside the status, too. Servers up to release 0.3.0 have none.
+    /// Sent separately from the status. Servers up to release 0.3.0 send none.
     #[serde(skip)]
     pub growth: Option<GrowthStatus>,
     /// The newest wire version of the server, if the status came over the wire.
@@ -102,22 +107,23 @@ pub struct Status {
 /// The named accounts of a server's shard, and the clocks that date their transactions.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LedgerStatus {
-    /// Closed accounts count, and `world` does not.
+    /// The number of accounts, including closed ones and excluding `world`.
     pub accounts: u64,
-    /// The recent keys of these accounts. Older ones are only in the index.
+    /// The number of recent idempotency keys of these accounts. Older ones are only in the index.
     pub keys: u64,
     pub reservations: u64,
     pub clocks: ClockDifferences,
     pub journal: JournalStatus,
 }
 
-/// A server's copy of its shard's journal, in bytes.
+/// The sizes of a server's copy of its shard's journal, in bytes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct JournalStatus {
     pub length: u64,
     /// The newest events, which are only in memory and in the log.
     pub unwritten: u64,
-    /// The end that the index does not cover. It includes the file that is being written.
+    /// The newest part, which the index does not cover yet. It includes the file that is being
+    /// written.
     pub unindexed: u64,
     /// The parts that are missing or damaged.
     pub lacking: u64,
@@ -127,7 +133,7 @@ impl JournalStatus {
     pub(crate) fn of(shard: &Shard) -> JournalStatus {
         let length = shard.bank().ledger().head().position;
         let progress = shard.journal_progress();
-        // Until the files are compared with the state, their progress says nothing.
+        // Until the files are compared with the state, `progress.written` is meaningless.
         let in_memory = shard.unwritten_events().next().map_or(length, |piece| piece.start.position);
         let unwritten = length.saturating_sub(progress.written.max(in_memory));
         let unindexed = length.saturating_sub(progress.indexed);
@@ -135,7 +141,7 @@ impl JournalStatus {
     }
 }
 
-/// A server's volumes. The rates are the bytes by which their free space falls in a second.
+/// A server's volumes. Each `fill_rate` is the decrease of free space in bytes per second.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct VolumeStatus {
     pub fill_rate: u64,
@@ -146,17 +152,19 @@ pub struct VolumeStatus {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct ColdStatus {
     pub journal_bytes: u64,
-    /// The available and the total bytes, while the volume is there.
+    /// The available and the total bytes, while the volume is present.
     pub space: Option<(u64, u64)>,
     pub fill_rate: u64,
 }
 
-/// How far wall clocks are apart (L4). `None` means that the server knows no such other clock.
+/// The differences between wall clocks (L4). A field is `None` if the server knows no other clock
+/// to compare.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClockDifferences {
     /// Between the two clocks of the server's cluster that differ most.
     pub within_cluster: Option<Duration>,
-    /// Between the median clock of its cluster and the one of another cluster that differs most.
+    /// Between the median clock of the server's cluster and that of the other cluster which differs
+    /// most.
     pub between_clusters: Option<Duration>,
 }
 
@@ -164,14 +172,15 @@ pub struct ClockDifferences {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Won {
     pub ballot: Ballot,
-    /// Microseconds since the start of the server's process.
+    /// The time of the win, in microseconds since the start of the server's process.
     pub at_us: u64,
-    /// Open slots that phase 1 found, which the new leader proposed again.
+    /// The number of open slots that phase 1 found, and that the new leader proposed again.
     pub reproposed: u64,
 }
 
 impl Status {
-    /// Whether the server has a feature. It closes the connection at a command that it lacks.
+    /// Whether the server supports `feature`. A server closes the connection if it gets a command
+    /// that it does not support.
     pub(crate) fn speaks(&self, feature: WireFeature) -> bool {
         self.wire_version.is_none_or(|newest| feature.is_in(newest))
     }
@@ -185,8 +194,8 @@ impl Status {
         Status { server, ..Status::default() }
     }
 
-    /// A copy without the long parts, so that frequent readers hold the lock only briefly. It lacks
-    /// the elections, and has only [`Durations`](crate::base::metrics::Durations) instead of full
+    /// Returns a copy without the large parts, so that frequent readers hold the lock only briefly.
+    /// It has no elections, and only [`Durations`](crate::base::metrics::Durations) instead of full
     /// latencies.
     pub(crate) fn brief(&self) -> Status {
         let metrics = ServerMetrics {
@@ -209,14 +218,15 @@ impl Status {
     }
 }
 
-/// Explains what a new bank waits for.
+/// Returns the message that a new bank waits for the `silent` servers.
 pub(crate) fn awaits(silent: &[NodeId]) -> String {
     let names: Vec<String> = silent.iter().map(NodeId::to_string).collect();
     let are = if names.len() == 1 { "is" } else { "are" };
     format!("a new bank begins when all servers of its cluster answer; {} {are} silent", names.join(", "))
 }
 
-/// Explains which damaged slots stop the cluster.
+/// Returns the message that damaged slots stop the cluster. `slots` are inclusive ranges, and
+/// `decided` says whether they are known to be decided.
 pub(crate) fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
     let run =
         |(from, to): &(Slot, Slot)| if from == to { from.to_string() } else { format!("{from} to {to}") };
@@ -236,7 +246,7 @@ pub(crate) fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
 }
 
 named_enum! {
-    /// The role of a server in its cluster, by its own account.
+    /// The role of a server in its cluster, as the server itself sees it.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
     pub enum Role {
         /// No leader is known, but a majority answers.
@@ -244,7 +254,7 @@ named_enum! {
         Searching => "searching",
         Follower => "follower",
         Leader => "leader",
-        /// No majority answered for an election time-out.
+        /// No majority has answered for an election timeout.
         NoQuorum => "no quorum",
         /// The server has a new disk, and does not vote until the others readmit it.
         Learner => "learner",

@@ -12,19 +12,20 @@ use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::net::context::Context;
 
-/// Precedes a [`UsersNote`] behind the capabilities, where 0 and 1 begin the other messages.
+/// Precedes a [`UsersNote`] after the capabilities in a frame. The other messages at that position
+/// begin with 0 or 1.
 pub(crate) const NOTE_TAG: u8 = 2;
 
-/// A server's report to its neighbours about the users that it knows.
+/// A server's report to its neighbours about its copy of the users.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct UsersNote {
     pub from: NodeId,
     pub digest: u64,
-    /// The sender leads, and knows all users that its shard has stored.
+    /// Whether the sender leads, and has all users that its shard has stored.
     pub leads: bool,
-    /// The sender has just started, and wants a note in return.
+    /// Whether the sender has just started, and requests a note in return.
     pub asks: bool,
-    /// Only for a server that has reported another digest.
+    /// The users. They are sent only to a server that has reported a different digest.
     pub records: Option<Arc<Records>>,
 }
 
@@ -32,25 +33,27 @@ pub(crate) struct UsersNote {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum UsersRequest {
     Read,
-    /// Puts the newer ones of these records in force. Without any, it only asks for the progress.
+    /// Applies those of the records that are newer than the server's. Without records, it only
+    /// requests the progress of storing.
     Write(Records),
 }
 
+/// A server's answer to a [`UsersRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum UsersAnswer {
-    /// There are no records until the bank takes the users over. `serial` is that of the server's
-    /// own certificate.
+    /// The users that the server has. `records` is empty until the users are stored in the bank.
+    /// `serial` is the serial number of the server's own certificate.
     Known {
         records: Arc<Records>,
         serial: Option<String>,
     },
-    /// The server's shard has stored everything that the server knows.
+    /// The server's shard has stored all records that the server has.
     Stored,
-    /// The records are in force at this server, and its shard has yet to store them.
+    /// The records are in effect at this server, but its shard has not stored them yet.
     InForce {
         has_majority: bool,
     },
-    /// The server knows only the users of its file: its rules are too old, or it needs no logins.
+    /// The server has only the users of its file: its rules are too old, or it needs no logins.
     OnlyFile,
     Refused(String),
 }
@@ -62,7 +65,7 @@ pub(crate) struct UsersConnection {
 }
 
 impl UsersConnection {
-    /// Connects to a server whose answers may take this long each.
+    /// Connects to `server`. Each of its answers may take up to `timeout`.
     pub(crate) fn open(context: &Context, server: NodeId, patience: Duration) -> Result<Self, AskError> {
         let mut connection = AdminConnection::open_as(context, server, Opener::Client, patience)?;
         let CallAnswer { result, .. } = connection.exchange(kind::CALL, &Call::PING, kind::CALL_ANSWER)?;
@@ -71,7 +74,8 @@ impl UsersConnection {
         Ok(UsersConnection { connection, is_of_older_release })
     }
 
-    /// After an error, the connection is of no use.
+    /// Sends `request`, and waits for the answer. After an error, the connection cannot be used
+    /// again.
     pub(crate) fn ask(&mut self, request: &UsersRequest) -> Result<UsersAnswer, AskError> {
         if self.is_of_older_release {
             return Ok(UsersAnswer::OnlyFile);

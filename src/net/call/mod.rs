@@ -1,4 +1,4 @@
-//! The operations that a program asks the gateway of a server to carry out, and their answers.
+//! *Calls*: the operations that a program sends to the gateway of a server, and their answers.
 
 pub(crate) mod named;
 
@@ -16,12 +16,13 @@ pub struct Call<O = Op> {
 }
 
 impl Call {
-    /// Asks whether a gateway serves this program. One of release 0.2.0 answers *settled*, and
-    /// later ones answer with [`CallResult::Version`]. Programs of that release never use this tag.
+    /// Checks whether a gateway serves this program. A gateway of release 0.2.0 answers *settled*,
+    /// and later ones answer with [`CallResult::Version`]. Programs of that release never use this
+    /// tag.
     pub(crate) const PING: Call = Call { tag: u64::MAX, op: Op::Settle };
 
-    /// Asks whether the server leads its shard. One that takes no payments answers *settled*. So do
-    /// earlier releases, whose programs never use this tag.
+    /// Checks whether the server leads its shard. A server that accepts no payments answers
+    /// *settled*. So do servers of earlier releases, whose programs never use this tag.
     pub(crate) const ROLE: Call = Call { tag: u64::MAX - 1, op: Op::Settle };
 }
 
@@ -34,15 +35,16 @@ pub(crate) struct CallAnswer {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum CallResult {
-    /// With the reason why a shard cannot answer, if the outcome is unknown and the reason is
-    /// known.
+    /// The outcome. If it is *unknown*, the second field has the reason why a shard cannot answer,
+    /// when that reason is known.
     Done(Outcome, Option<Reason>),
     /// The user has no right to do that. Nothing was done.
     Denied(String),
-    /// The server has too much to do. Nothing was done.
+    /// The server is overloaded. Nothing was done.
     Busy,
-    /// The newest wire version of the gateway, and its time-outs.
+    /// The newest wire version of the gateway, and its timeouts.
     Version(u32, Timeouts),
-    /// The answer to [`Call::ROLE`], with the cuts that the gateway knows.
+    /// The answer to [`Call::ROLE`]: whether the server leads, and the cuts of the splits that its
+    /// gateway knows.
     Leads(bool, Vec<Cut>),
 }

@@ -1,13 +1,13 @@
-//! The short form of the most frequent calls, transactions of named accounts, and of their usual
-//! answers.
+//! A compact encoding for the most frequent calls, the transactions of named accounts, and for
+//! their usual answers, the stamps.
 //!
 //! ```text
 //! calls    for each: tag u64, then the request as an entry of the log
 //! stamps   for each: tag u64, nanoseconds u64, shard u16
 //! ```
 //!
-//! A frame has many of them. With a frame and a derived decoder for each, sending a transfer would
-//! cost more than applying it.
+//! One frame carries many calls or stamps. With a frame and a derived decoder for each, sending a
+//! transfer would cost more than applying it.
 
 use std::sync::Arc;
 
@@ -22,13 +22,14 @@ use crate::ledger::{Request, Stamp};
 /// A frame takes no further call or stamp that would make it larger than this.
 const FRAME_BYTES: usize = 32 * 1024;
 
-/// The most stamps in a frame.
+/// The maximum number of stamps in a frame.
 pub(crate) const MAX_STAMPS: usize = FRAME_BYTES / size_of::<Stamped>();
 
 /// The tag of a call, and its request, which has yet to pass [`Request::check`].
 pub(crate) type NamedCall = (u64, Arc<Request>);
 
-/// Appends a call to a payload that begins at `start`. Returns `false` if it needs another frame.
+/// Appends a call to the payload that begins at the offset `start` of `out`. Returns `false`, and
+/// appends nothing, if the call needs another frame.
 #[inline]
 pub(crate) fn put_call(out: &mut Vec<u8>, start: usize, tag: u64, request: &Request) -> bool {
     let fits = out.len() == start || out.len() - start + entry_bytes(request, "") <= FRAME_BYTES;
@@ -39,8 +40,8 @@ pub(crate) fn put_call(out: &mut Vec<u8>, start: usize, tag: u64, request: &Requ
     fits
 }
 
-/// Encodes as many of the first requests as fit into one sequence, and returns their number. Their
-/// tags are 0.
+/// Encodes as many of the first `requests` as fit into one sequence. Returns the sequence and the
+/// number of requests in it. Their tags are 0.
 pub(crate) fn encode_sequence<'a>(requests: impl Iterator<Item = &'a Request>) -> (Value, usize) {
     let mut calls = Vec::new();
     let mut count = 0;
@@ -66,7 +67,7 @@ pub(crate) fn decode_calls(mut payload: &[u8]) -> Option<Vec<NamedCall>> {
     Some(calls)
 }
 
-/// Whether one of these calls has the mark of a replay.
+/// Whether one of the calls in `payload` is marked as replayed from another bank.
 pub(crate) fn has_replay(mut payload: &[u8]) -> bool {
     while let Some(rest) = payload.get(size_of::<u64>()..)
         && let Some(entry) = LedgerEntry::decode(rest)
@@ -143,7 +144,7 @@ mod tests {
             for bit in 0..8 * bytes.len() {
                 let mut wrong = bytes.clone();
                 wrong[bit / 8] ^= 1 << (bit % 8);
-                // Whatever a gateway lets pass, the leader has to accept as well.
+                // The leader has to accept every request that a gateway accepts.
                 for (_, other) in
                     decode_calls(&wrong).into_iter().flatten().filter(|(_, other)| other.check().is_ok())
                 {

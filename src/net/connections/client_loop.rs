@@ -15,7 +15,7 @@ use crate::net::connections::{Conns, Context, Item};
 const WAKER: Token = Token(0);
 const FIRST_CONN: usize = 1;
 
-/// Waits for the connections of a client, and for the commands to its thread.
+/// Waits for events on the connections of a client, and for the commands to its thread.
 pub(crate) struct Poller {
     poll: Poll,
     events: Events,
@@ -23,7 +23,8 @@ pub(crate) struct Poller {
     clock: Clock,
     /// Connections that broke at the end of the last turn. They cause no event.
     broken: Vec<Item>,
-    /// The number of messages that the last turn received, which predicts that of the next one.
+    /// The number of messages that the last turn received. It is the capacity to reserve for the
+    /// next turn.
     last_received: usize,
 }
 
@@ -43,8 +44,8 @@ impl Poller {
         self.clock.now()
     }
 
-    /// Begins a turn: waits for an event or the time-out, and returns the time and what has
-    /// arrived. Returns `None` if the loop cannot go on.
+    /// Begins a turn: waits for an event or for `timeout`, and returns the current time and the
+    /// received messages. Returns `None` if the loop cannot continue.
     pub(crate) fn receive(&mut self, conns: &mut Conns, timeout: Duration) -> Option<(Time, Vec<Item>)> {
         let mut received = std::mem::take(&mut self.broken);
         let timeout = if received.is_empty() && !conns.has_more() { timeout } else { Duration::ZERO };
@@ -120,8 +121,11 @@ impl<C> ClientThread<C> {
 
 impl<C> Drop for ClientThread<C> {
     fn drop(&mut self) {
+        // Replacing the sender closes the channel, which ends the thread.
         self.commands = unbounded().0;
         self.wake();
-        let _ = self.thread.take().map(JoinHandle::join);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
     }
 }

@@ -14,17 +14,19 @@ use crate::gateway::api::problem::Problem;
 use crate::gateway::failure::Code;
 use crate::net::connections::{Audience, Conn, Conns, Item, Role};
 
-/// Connections at a listener for peers only. A cluster has at most eight other servers.
+/// The maximum number of connections at a listener that is only for peers. A cluster has at most
+/// eight other servers.
 const PEERS: usize = 32;
 
-/// The reply to a refused connection that has not shown itself as HTTP. Clients that speak RESP
-/// show it; others see a closed connection.
+/// The reply to a refused connection that is not recognised as HTTP. Clients that speak RESP show
+/// it; others see a closed connection.
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
 pub(super) struct ConnectionLimit {
-    /// Accepted connections, at most, not counting peers and witnesses.
+    /// The maximum number of accepted connections, excluding peers and witnesses.
     most: usize,
-    /// Connections refused, and idle connections closed, since the last report.
+    /// The number of connections refused since the last report. `closed` is the number of idle ones
+    /// that were closed.
     refused: u64,
     closed: u64,
 }
@@ -36,13 +38,14 @@ impl Default for ConnectionLimit {
 }
 
 impl Conns {
-    /// Sets the maximum of accepted connections that do not belong to servers of the cluster.
+    /// Sets the maximum number of accepted connections that do not belong to servers of the
+    /// cluster.
     pub(crate) fn limit_connections(&mut self, connections: usize) {
         self.limit.most = connections;
     }
 
-    /// Exempts the connection on which a server of another cluster testifies. Each server has at
-    /// most one such connection.
+    /// Exempts from the limit the connection on which `server`, of another cluster, reports as a
+    /// witness. Each server has at most one such connection.
     pub(crate) fn exempt_witness(&mut self, token: usize, server: NodeId) {
         if self.conns.get(&token).is_some_and(|conn| conn.witness != Some(server)) {
             for (other, conn) in &mut self.conns {
@@ -52,8 +55,9 @@ impl Conns {
         }
     }
 
-    /// Whether one more connection for `audience` fits. At the limit, this closes the connection
-    /// that has been idle for longest, except for operators and for clients that wait for a reply.
+    /// Returns whether one more connection for `audience` fits. At the limit, this closes the
+    /// connection that has been idle for longest, but never that of an operator or of a client that
+    /// waits for a reply.
     pub(super) fn has_room(&mut self, audience: Audience, received: &mut Vec<Item>) -> bool {
         let most = if audience == Audience::Peers { PEERS } else { self.limit.most };
         let counts = |conn: &Conn| match conn.role {
@@ -68,7 +72,7 @@ impl Conns {
         {
             return true;
         }
-        // After this time, a client repeats an unanswered request.
+        // After this time, a client retries an unanswered request.
         let patience: Duration = 2 * self.context.timeouts.unreachable();
         let is_idle = |conn: &Conn| match conn.role {
             Role::Stranger => true,
@@ -84,7 +88,7 @@ impl Conns {
         true
     }
 
-    /// Refuses a connection, and tells the client why.
+    /// Refuses a connection, and sends the client the reason.
     pub(super) fn refuse(&mut self, mut stream: TcpStream) {
         self.limit.refused += 1;
         // Reading what has arrived prevents a reset, which would discard the reply.
@@ -98,7 +102,7 @@ impl Conns {
         } else {
             FULL.to_vec()
         };
-        // The buffer of a new socket has room for these few bytes.
+        // The buffer of a new socket has space for these few bytes.
         let _ = stream.write(&reply);
         let _ = stream.shutdown(Shutdown::Write);
         let _ = stream.read(&mut arrived);

@@ -16,7 +16,8 @@ pub(crate) struct CoordinatorIo {
 }
 
 impl CoordinatorIo {
-    /// Passes one item to the coordinator. Returns the reason if a server rejected this client.
+    /// Passes `item` to the coordinator. Returns the reason if the item is a server's rejection of
+    /// this client.
     pub(crate) fn take(&mut self, now: Time, item: Item, out: &mut Output) -> Option<String> {
         if let (Role::Dialled(_), Received::Reject(why)) = (item.role, &item.received) {
             return Some(why.clone());
@@ -33,7 +34,7 @@ impl CoordinatorIo {
         self.end_turn_seen(now, out, |_, _| {})
     }
 
-    /// Like [`CoordinatorIo::end_turn`], and shows the requests to `see` before they leave.
+    /// Like [`CoordinatorIo::end_turn`], and passes the requests to `observe` before they are sent.
     pub(crate) fn end_turn_seen(
         &mut self,
         now: Time,
@@ -44,12 +45,12 @@ impl CoordinatorIo {
     }
 }
 
-/// The connections that a coordinator dials. The simulator has its own.
+/// The connections that a coordinator dials. The simulator has its own implementation.
 pub(crate) trait Links {
     /// Queues a request, or returns the input that tells the coordinator why it was not sent.
     fn send(&mut self, to: NodeId, request: Request) -> Result<(), Box<Input>>;
 
-    /// Begins a connection, unless there is one.
+    /// Begins to connect to `to`, unless there is a connection already.
     fn connect(&mut self, now: Time, to: NodeId);
 }
 
@@ -63,7 +64,8 @@ impl Links for Conns {
     }
 }
 
-/// The input of a coordinator for an item, if it has one. A coordinator accepts no connections.
+/// Converts `item` to an input of a coordinator, if it concerns one. A coordinator accepts no
+/// connections, so only items of dialled ones do.
 pub(crate) fn input_of(item: Item) -> Option<Input> {
     let Role::Dialled(from) = item.role else { return None };
     match item.received {
@@ -74,7 +76,7 @@ pub(crate) fn input_of(item: Item) -> Option<Input> {
     }
 }
 
-/// Like [`CoordinatorIo::end_turn_seen`], on any links.
+/// Like [`CoordinatorIo::end_turn_observed`], on any `links`.
 pub(crate) fn end_turn(
     now: Time,
     coordinator: &mut Coordinator,
@@ -104,13 +106,15 @@ impl Conns {
     ///
     /// # Errors
     ///
-    /// The input that tells the coordinator why it was not sent. A full buffer keeps its connection
-    /// (Q1).
+    /// The error is the input that tells the coordinator why the request was not sent. A full send
+    /// buffer does not close the connection (Q1).
     pub(crate) fn send_request(&mut self, to: NodeId, request: &Request) -> Result<(), Box<Input>> {
         let token = self.dialled(to).ok_or(Input::Disconnected(to))?;
-        self.send(token, kind::REQUEST, request)
-            .then_some(())
-            .ok_or_else(|| Input::Unsent { to, request: request.number() }.into())
+        if self.send(token, kind::REQUEST, request) {
+            Ok(())
+        } else {
+            Err(Input::Unsent { to, request: request.number() }.into())
+        }
     }
 }
 
@@ -120,7 +124,7 @@ impl Conns {
 pub(crate) struct Refusals(BTreeMap<NodeId, String>);
 
 impl Refusals {
-    /// Records a reason. Returns whether it differs from the previous one.
+    /// Records the reason `why`. Returns whether it differs from the server's previous reason.
     pub(crate) fn is_news(&mut self, from: NodeId, why: &str) -> bool {
         self.0.insert(from, why.to_string()).is_none_or(|before| before != why)
     }

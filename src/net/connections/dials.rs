@@ -1,4 +1,4 @@
-//! Connections that this end opens, and reopens.
+//! The outgoing connections: this end *dials* them, and dials again when they fail.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,30 +11,34 @@ use crate::net::connections::reach::Attempts;
 use crate::net::connections::{Audience, Conn, Conns, Endpoints, GREETING, Item, Role};
 use crate::net::{Connection, Limits};
 
-/// The pause before a failed connection is retried. It doubles with each failure up to
-/// `LONGEST_REDIAL_PAUSE`, and starts over once a connection has lasted.
+/// The backoff before a failed connection is retried. It doubles with each failure up to
+/// `MAX_REDIAL_BACKOFF`, and starts over once a connection has lasted.
 pub(super) const REDIAL_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_REDIAL_PAUSE: Duration = Duration::from_millis(80);
 
-/// A peer is dialled again if it stays silent for so many election time-outs while at least so many
-/// messages are sent to it. A peer with little traffic may have nothing to say.
+/// A peer is dialled again if it stays silent for `SILENT_ELECTIONS` election timeouts while at
+/// least `SILENT_MESSAGES` messages are sent to it. A peer with little traffic may have nothing to
+/// send.
 const SILENT_ELECTIONS: u32 = 8;
 const SILENT_MESSAGES: u32 = 8;
 
+/// The state of the outgoing connection to one server.
 #[derive(Default)]
 pub(super) struct Dial {
     pub(super) token: Option<usize>,
     pub(super) retry_at: Time,
-    /// Failures since a connection lasted, as far as they matter for the pause.
+    /// The number of failures since a connection lasted. It is capped, because it only sets the
+    /// backoff.
     pub(super) failures: u32,
-    /// Attempts since a connection lasted. The count selects one of the addresses of a name.
+    /// The number of attempts since a connection lasted. It selects one of the addresses of a host
+    /// name.
     pub(super) attempts: usize,
-    /// When the first message was sent since this peer was last heard, and how many messages were
-    /// sent since.
+    /// The messages sent since anything last arrived from this peer: the time of the first one, and
+    /// their number.
     pub(super) unheard: Option<(Time, u32)>,
-    /// The last process of the server that has asked for a testimony.
+    /// The id of the server's last process that has requested a witness's report.
     pub(super) process: Option<u64>,
-    /// The next connection is not encrypted, unless it has to be.
+    /// Whether the next connection is unencrypted, unless TLS is required.
     pub(super) is_plain: bool,
     /// The purpose of the connection, while the server's name is being resolved.
     pub(super) waits: Option<Opener>,
@@ -42,29 +46,31 @@ pub(super) struct Dial {
 }
 
 impl Dial {
-    /// The address to try. All addresses take turns, and the first comes first, because resolvers
-    /// sort by preference.
+    /// Returns the address to try. The addresses are tried in rotation, beginning with the first,
+    /// because resolvers sort them by preference.
     pub(super) fn next_of(&mut self, found: &[SocketAddr]) -> SocketAddr {
         let address = found[self.attempts % found.len()];
         self.attempts = self.attempts.wrapping_add(1);
         address
     }
 
-    /// Notes that a message was sent to this peer.
+    /// Records that a message was sent to this peer.
     pub(super) fn sent(&mut self, now: Time) {
-        self.unheard.get_or_insert((now, 0)).1 += 1;
+        let (_, count) = self.unheard.get_or_insert((now, 0));
+        *count += 1;
     }
 
-    /// Whether at least `messages` were sent since the peer was last heard, the first one longer
-    /// than `time` ago.
+    /// Whether at least `messages` were sent since anything last arrived from the peer, the first
+    /// one longer than `time` ago.
     fn is_silent(&self, now: Time, messages: u32, time: Duration) -> bool {
         self.unheard.is_some_and(|(since, sent)| sent >= messages && now.since(since) > time)
     }
 
-    /// Notes that the connection is closed. `stood` says whether it was ever established.
+    /// Records that the connection is closed. `was_established` says whether it was ever
+    /// established.
     pub(super) fn lost(&mut self, now: Time, stood: bool) {
         self.token = None;
-        // The connection lasted longer than any pause.
+        // The connection lasted longer than any backoff.
         if stood && now.since(self.retry_at) > LONGEST_REDIAL_PAUSE {
             self.failures = 0;
             self.attempts = 0;
@@ -73,8 +79,8 @@ impl Dial {
 }
 
 impl Conns {
-    /// The connection to `server`. Dials if there is none, unless the last failure is too recent.
-    /// Frames may be queued on the connection at once.
+    /// Returns the token of the connection to `server`. Dials if there is none, unless the last
+    /// failure is too recent. Frames may be queued on the connection at once.
     pub(crate) fn dial(&mut self, now: Time, server: NodeId, opener: Opener) -> Option<usize> {
         let dial = self.dials.entry(server).or_default();
         if dial.token.is_some() || dial.retry_at > now {
@@ -126,9 +132,8 @@ impl Conns {
         let election = self.context.timeouts.election();
         for peer in peers {
             let Some(dial) = self.dials.get(peer) else { continue };
-            let Some((token, conn)) = dial.token.and_then(|t| Some((t, self.conns.get(&t)?))) else {
-                continue;
-            };
+            let Some(token) = dial.token else { continue };
+            let Some(conn) = self.conns.get(&token) else { continue };
             let why = if !conn.established && now.since(dial.retry_at) > election {
                 "the other end does not answer"
             } else if dial.is_silent(now, 1, election)
@@ -144,21 +149,22 @@ impl Conns {
         }
     }
 
-    /// Notes that a process of `server` has been heard. If it is a new one, and the connection to
-    /// that server is stuck, it is closed and may be dialled again at once: TCP would retry only
-    /// after the server has stopped waiting for its witnesses (W4).
+    /// Records that a message has arrived from `process` of `server`. If that process is new, and
+    /// the connection to the server is stuck, the connection is closed and may be dialled again at
+    /// once. TCP would retry only after the server has stopped waiting for its witnesses (W4).
     pub(crate) fn has_started(&mut self, now: Time, server: NodeId, process: u64, received: &mut Vec<Item>) {
         let dial = self.dials.entry(server).or_default();
         if dial.process.replace(process) == Some(process) {
             return;
         }
-        let Some((token, conn)) = dial.token.and_then(|t| Some((t, self.conns.get(&t)?))) else { return };
+        let Some(token) = dial.token else { return };
+        let Some(conn) = self.conns.get(&token) else { return };
         if !conn.established && now > dial.retry_at || conn.connection.unanswered().is_some() {
             self.abandon(token, "the other end has started again", received);
         }
     }
 
-    /// Lets the next attempt to dial `server` begin at once, because it is said to be up.
+    /// Ends the backoff for `server`, because it is reported to be up.
     pub(crate) fn end_redial_pause(&mut self, now: Time, server: NodeId) {
         if let Some(dial) = self.dials.get_mut(&server) {
             dial.retry_at = dial.retry_at.min(now);
@@ -166,11 +172,11 @@ impl Conns {
         }
     }
 
-    /// Dials these addresses from now on. A connection that works stays open, so a server remains
-    /// in its cluster until it has really moved, and also if its new address is a mistake.
+    /// Uses `addresses` for later connections. A connection that works stays open, so a server
+    /// remains in its cluster until it has really moved, and also if its new address is a mistake.
     pub(crate) fn move_to(&mut self, addresses: &BTreeMap<NodeId, Endpoints>, received: &mut Vec<Item>) {
         let before = std::mem::replace(&mut self.context.addresses, addresses.clone());
-        for (server, _) in addresses.iter().filter(|(server, now)| before.get(server) != Some(now)) {
+        for (server, _) in addresses.iter().filter(|(server, new)| before.get(server) != Some(new)) {
             let is_stuck = |conn: &Conn| !conn.established || conn.connection.unanswered().is_some();
             match self.dialled(*server) {
                 Some(token) if !self.conns.get(&token).is_some_and(is_stuck) => continue,
@@ -181,10 +187,13 @@ impl Conns {
         }
     }
 
-    /// Closes a connection that this end dialled, and discards what it has not delivered. If the
-    /// old hello arrived after that of the next connection, it would close the new one.
+    /// Closes a connection that this end dialled, and discards its undelivered data. If its hello
+    /// arrived after the hello of the next connection, the other end would close the new
+    /// connection.
     fn abandon(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
-        if let Some(Err(e)) = self.conns.get(&token).map(|conn| conn.connection.forget_undelivered()) {
+        if let Some(conn) = self.conns.get(&token)
+            && let Err(e) = conn.connection.forget_undelivered()
+        {
             log::debug!("what was sent to {} may still arrive: {e}", self.name(token));
         }
         self.close(token, why, received);
@@ -198,13 +207,13 @@ impl Conns {
         }
     }
 
-    /// The connection that this end dialled to `server`, if there is one.
+    /// The token of the connection that this end dialled to `server`, if there is one.
     pub(crate) fn dialled(&self, server: NodeId) -> Option<usize> {
         self.dials.get(&server)?.token
     }
 
-    /// When a failed connection to one of `servers` may be retried. Other servers are dialled on
-    /// demand.
+    /// Returns the earliest time at which a failed connection to one of `servers` may be retried.
+    /// Other servers are dialled on demand.
     pub(crate) fn redial_due(&self, servers: &[NodeId]) -> Option<Time> {
         let dials = servers.iter().filter_map(|s| self.dials.get(s));
         dials.filter(|d| d.token.is_none() && d.waits.is_none()).map(|d| d.retry_at).min()

@@ -2,8 +2,8 @@
 //!
 //! If a connection lost its last replies, a client could believe that a committed transfer had
 //! failed. So a connection is closed only once its buffer is empty. After that, incoming data is
-//! read and discarded for a moment, because the system resets a connection that is closed with
-//! unread data, and a reset discards data that is still under way.
+//! read and discarded for a short time, because the system resets a connection that is closed with
+//! unread data, and a reset discards data that is still in flight.
 
 use std::io;
 use std::time::Duration;
@@ -12,17 +12,19 @@ use crate::base::types::Time;
 use crate::net::Connection;
 use crate::net::connections::{CLIENT_DELIVERY_TIMEOUT, Conns, Item};
 
-/// How long a server or an operator may take none of the queued data. Clients may pause for longer.
+/// The time for which a server or an operator may accept none of the queued data. Clients may pause
+/// for longer.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long and how much incoming data is discarded afterwards. It may be a whole refused request.
+/// The time for which incoming data is discarded after all queued data is sent.
 const LINGER: Duration = Duration::from_secs(1);
+/// The maximum amount of data that is discarded. It may be a whole refused request.
 const LINGER_BYTES: usize = 4 << 20;
 
 pub(super) struct Draining {
     connection: Connection,
     send_timeout: Duration,
     until: Time,
-    /// Bytes discarded since all queued data was sent.
+    /// The bytes discarded since all queued data was sent. `None` while data is still being sent.
     behind: Option<usize>,
 }
 
@@ -38,7 +40,7 @@ impl Conns {
         self.step_draining(token);
     }
 
-    /// Continues as far as the socket allows.
+    /// Advances a draining connection as far as its socket allows.
     pub(super) fn step_draining(&mut self, token: usize) {
         let Some(draining) = self.draining.get_mut(&token) else { return };
         let before = draining.connection.bytes_out();

@@ -11,15 +11,16 @@ use crate::gateway::api::response::{CONTINUE, Status};
 use crate::net::connections::read::Taken;
 use crate::net::connections::{Conn, Item, Received};
 
-/// The time for the rest of a request, once the server has read a part of it.
+/// The timeout for the rest of a request, once the server has read a part of it.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The request that is arriving.
+/// The HTTP request that is being received on a connection.
 #[derive(Default)]
 pub(super) struct Arriving {
     decoder: Decoder,
     deadline: Option<Time>,
-    /// The gateway keeps the previous request, as it does while it checks a password.
+    /// Whether the gateway still has the previous request in memory, as it does while it checks a
+    /// password.
     pub is_previous_kept: bool,
 }
 
@@ -38,13 +39,13 @@ impl Arriving {
         self.decoder.knows_length().then(|| self.announced_bytes())
     }
 
-    /// The login of the request, once its head has arrived.
+    /// The credentials of the request, once its head has arrived.
     pub(super) fn authorization(&self) -> Option<&Authorization> {
         Some(self.decoder.head()?.authorization())
     }
 }
 
-/// Decodes the next request, if the one before it has its response.
+/// Decodes the next request, if the previous one has been answered.
 pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<Item>) -> Taken {
     let pending = conn.connection.pending();
     if conn.unanswered == 0 {
@@ -54,7 +55,7 @@ pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<Ite
         match decoded {
             Ok(Decoded::Incomplete) => return Taken::All,
             Ok(Decoded::AwaitsContinue) => {
-                // There is room, because a connection with a full buffer is not read.
+                // There is space, because a connection with a full send buffer is not read.
                 let _ = conn.connection.queue_encoded(CONTINUE);
                 return Taken::All;
             }
@@ -69,8 +70,9 @@ pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<Ite
     Taken::Full
 }
 
-/// Starts the clock for an incomplete request, or refuses it if its time is over. The caller has
-/// read all that has arrived, so a client does not pay for a pause of the server.
+/// Sets the deadline for an incomplete request, or refuses the request if its deadline has passed.
+/// The caller has read all that has arrived, so a pause of the server does not make a client time
+/// out.
 pub(super) fn check_deadline(conn: &mut Conn, now: Time, token: usize, received: &mut Vec<Item>) {
     let has_begun = conn.http.decoder.awaits_body() || !conn.connection.pending().is_empty();
     if conn.http.is_overdue(now) {
@@ -85,10 +87,11 @@ pub(super) fn overdue() -> Problem {
     Problem::new(Status::RequestTimeout, detail)
 }
 
+/// Adds a complete request, or the error in its place, to `received`.
 pub(super) fn pass_on(conn: &mut Conn, token: usize, request: api::Request, received: &mut Vec<Item>) {
     conn.http = Arriving { is_previous_kept: request.is_ok(), ..Arriving::default() };
     conn.unanswered += 1;
-    // A1: after an error, nobody can tell where the next request begins.
+    // A1: after an error, the start of the next request is unknown.
     conn.ended = request.is_err();
     received.push(Item { token, role: conn.role, received: Received::Http(request) });
 }

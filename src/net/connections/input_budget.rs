@@ -1,9 +1,10 @@
 //! One budget for the bytes that clients have sent and the server has not decoded yet (Q5).
 //!
 //! Every accepted connection has a small buffer, so small requests are always served. For a larger
-//! request it needs a *grant*, which covers its announced size, or else the largest one of its
-//! protocol. So every holder of a grant can finish, and only a slow client keeps others waiting.
-//! That client then loses its connection. Those without a login share a small part of the budget.
+//! request it needs a *grant* from the budget, which covers the announced size of the request, or
+//! else the largest request of its protocol. Every holder of a grant can therefore finish, and only
+//! a slow client keeps others waiting. That client then loses its connection. Clients without a
+//! login share a small part of the budget.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,25 +23,26 @@ use crate::net::frame::READ_BYTES;
 
 /// The largest request that needs no grant.
 pub(super) const SMALL_BYTES: usize = 16 * 1024;
-/// The sum of the grants to clients that have logged in, or need not.
+/// The total of the grants to clients that have logged in, or need no login.
 const ADMITTED_BYTES: usize = 112 * 1024 * 1024;
-/// The sum of the grants to HTTP requests whose password has not been checked yet.
+/// The total of the grants to HTTP requests whose password has not been checked yet.
 const STRANGERS_BYTES: usize = 16 * 1024 * 1024;
 /// While others wait, a connection loses its grant after this time without a complete request.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// The buffer that a connection may use.
+/// The size of the receive buffer that a connection may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Allowance {
-    /// It connects two servers, whose number is small.
+    /// The connection is between two servers, and there are few of those.
     Unlimited,
     Small,
-    /// It has a large request, and is not read until it gets a grant.
+    /// The connection has a large request, and is not read until it gets a grant.
     Waiting {
         part: Part,
         since: Time,
     },
-    /// `since` is the time of the grant, or the later one at which the present request began.
+    /// The connection has a grant of `bytes`. `since` is the time of the grant, or the start of the
+    /// current request if that is later.
     Granted {
         part: Part,
         bytes: usize,
@@ -48,7 +50,8 @@ pub(super) enum Allowance {
     },
 }
 
-/// One of the two parts of the budget.
+/// One of the two parts of the budget: for clients with a login, and for HTTP requests whose
+/// password is not checked yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Part {
     Admitted,
@@ -66,8 +69,8 @@ enum Refusal {
 /// The grants of one part.
 struct Pool {
     free: usize,
-    /// The newest one last. It is served first, because those that have waited for long may well
-    /// belong to the crowd that has used the budget up.
+    /// The waiting connections, newest last. The newest is served first, because connections that
+    /// have waited long may well belong to the crowd that has used up the budget.
     waiting: Vec<usize>,
     holders: BTreeSet<usize>,
 }
@@ -108,7 +111,7 @@ impl InputBudget {
         }
     }
 
-    /// Returns a connection to its small buffer, unless it needs more.
+    /// Takes back the grant of a connection, unless it needs more than the small buffer.
     pub(super) fn shrink(&mut self, token: usize, conn: &mut Conn) {
         if matches!(conn.allowance, Allowance::Granted { .. }) && conn.fits_small_buffer() {
             self.take_back(token, conn);
@@ -117,7 +120,7 @@ impl InputBudget {
     }
 }
 
-/// The most memory that the input of a connection with this role can take.
+/// Returns the most memory that the input of a connection with `role` can take.
 fn largest_grant(role: Role) -> usize {
     READ_BYTES
         + match role {
@@ -170,9 +173,9 @@ impl Conn {
 pub(super) struct Intake {
     pub bytes: u64,
     pub has_request: bool,
-    /// The connection had no large request before.
+    /// Whether the input fitted the small buffer before the read.
     pub was_small: bool,
-    /// All bytes that had arrived were read.
+    /// Whether all bytes that had arrived were read.
     pub is_drained: bool,
 }
 
@@ -204,7 +207,7 @@ impl Conns {
         }
     }
 
-    /// Notes that the gateway no longer keeps the last HTTP request of a connection.
+    /// Records that the gateway has released the last HTTP request of a connection.
     pub(crate) fn release_request(&mut self, token: usize) {
         if let Some(conn) = self.conns.get_mut(&token) {
             conn.http.is_previous_kept = false;
@@ -212,9 +215,9 @@ impl Conns {
         }
     }
 
-    /// Puts a connection with a large request in line, if it may send one.
+    /// Queues a connection with a large request for a grant, if it may send such a request.
     fn ask_for_grant(&mut self, token: usize, received: &mut Vec<Item>) {
-        // A certificate is a login before the first request.
+        // A certificate logs the client in before its first request.
         let login = self.visitor(token).login;
         let Some(conn) = self.conns.get_mut(&token) else { return };
         let may_have_password = conn.role == Role::Http
@@ -227,7 +230,7 @@ impl Conns {
                     http::pass_on(conn, token, Err(Problem::forbidden(why)), received)
                 });
             }
-            // An earlier request may be its login.
+            // An earlier, unanswered request may be the client's login.
             _ if conn.unanswered > 0 => {
                 conn.resumes_below = Some(1);
                 return;
@@ -238,7 +241,8 @@ impl Conns {
         self.input.pool(part).waiting.push(token);
     }
 
-    /// Gives grants to the connections that wait, if need be at the expense of stalled ones.
+    /// Gives grants to the waiting connections, and reclaims those of stalled connections if
+    /// necessary.
     pub(super) fn grant_input(&mut self, received: &mut Vec<Item>) {
         for part in [Part::Admitted, Part::Strangers] {
             while let Some(&token) = self.input.pool(part).waiting.last() {
@@ -257,12 +261,13 @@ impl Conns {
         }
     }
 
-    /// Takes the grant of the connection that has gone longest without a complete request, if that
-    /// has stalled. Returns whether there was one.
+    /// Reclaims the grant of the connection that has gone longest without a complete request, if
+    /// that connection has stalled. Returns whether there was one.
     fn reclaim_grant(&mut self, part: Part, received: &mut Vec<Item>) -> bool {
         let granted_since = |token: &usize| {
             let conn = self.conns.get(token)?;
-            // The client does not pay for bytes or a password that the server has yet to look at.
+            // A client has not stalled while the server has yet to read its bytes or check its
+            // password.
             let awaits_server = self.ready.contains(token) || conn.http.is_previous_kept;
             match conn.allowance {
                 Allowance::Granted { since, .. } if !awaits_server => Some((since, *token)),
@@ -281,7 +286,8 @@ impl Conns {
         true
     }
 
-    /// Refuses the requests that have waited in vain for a grant, and forgets closed connections.
+    /// Refuses the requests that have waited too long for a grant, and removes closed connections
+    /// from the queue.
     pub(super) fn expire_waiting_input(&mut self, received: &mut Vec<Item>) {
         for part in [Part::Admitted, Part::Strangers] {
             for token in std::mem::take(&mut self.input.pool(part).waiting) {
@@ -295,7 +301,7 @@ impl Conns {
         }
     }
 
-    /// Reads no more from a connection, and tells its client why, after all earlier replies.
+    /// Stops reading from a connection, and sends its client the reason after all earlier replies.
     fn refuse_input(&mut self, token: usize, why: Refusal, received: &mut Vec<Item>) {
         let Some(conn) = self.conns.get(&token) else { return };
         let error = match why {
@@ -304,7 +310,7 @@ impl Conns {
             Refusal::NoLogin => ProtocolError::LargeBeforeLogin,
         };
         match conn.role {
-            // It has had its last request already.
+            // The connection's last request has already been passed on.
             _ if conn.ended => self.end_input(token, |_| {}),
             Role::Http if conn.unanswered == 0 => {
                 let problem = match why {
@@ -314,7 +320,7 @@ impl Conns {
                 };
                 self.end_input(token, |conn| http::pass_on(conn, token, Err(problem), received));
             }
-            // The request in progress gets its response, and those behind it are dropped.
+            // The request in progress gets its response, and the later ones are dropped.
             Role::Http => self.end_input(token, |_| {}),
             Role::Resp => {
                 refusals::CONNECTIONS
@@ -332,7 +338,8 @@ impl Conns {
         }
     }
 
-    /// Lets `report` pass an error on as the last request of a connection, and frees its input.
+    /// Ends the input of a connection, and frees its buffer. `report` may first pass an error on as
+    /// the last request.
     fn end_input(&mut self, token: usize, report: impl FnOnce(&mut Conn)) {
         let Some(conn) = self.conns.get_mut(&token) else { return };
         report(conn);

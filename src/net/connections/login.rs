@@ -38,7 +38,7 @@ pub(crate) enum LoginError {
 /// The identity that the other end of a connection has proved.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Login {
-    /// This server asks nobody for a login.
+    /// This server requires no login.
     #[default]
     Open,
     /// The other end has to log in first.
@@ -47,7 +47,7 @@ pub(crate) enum Login {
     User(Arc<str>, Arc<User>),
 }
 
-/// A client that sends a request.
+/// The client that has sent a request: its connection, its address and its login.
 pub(crate) struct Visitor {
     pub token: usize,
     pub remote: Option<SocketAddr>,
@@ -66,11 +66,12 @@ pub(crate) enum Denied {
 }
 
 impl Login {
-    /// Judges the other end by its certificate, if it has shown one.
+    /// Determines the login of the other end from its certificate, if it has presented one.
     ///
     /// # Errors
     ///
-    /// The connection has to be encrypted and is not, or the certificate is of no present user.
+    /// The connection has to be encrypted and is not, or the certificate belongs to no current
+    /// user.
     pub(crate) fn of(
         security: Option<&Security>,
         is_encrypted: bool,
@@ -79,7 +80,9 @@ impl Login {
         let Some(security) = security else { return Ok(Login::Open) };
         match certificate.map(|shown| (&shown.subject, shown)) {
             Some((Subject::Server(server), shown)) => {
-                security.users().map_or(Ok(()), |users| check_revoked(shown, &users))?;
+                if let Ok(users) = security.users() {
+                    check_revoked(shown, &users)?;
+                }
                 Ok(Login::Server(*server))
             }
             _ if !security.is_required() => Ok(Login::Open),
@@ -92,11 +95,11 @@ impl Login {
         }
     }
 
-    /// Judges the certificate of the user with this name.
+    /// Validates the certificate `presented` of the user `name`.
     ///
     /// # Errors
     ///
-    /// The certificate is revoked, or of no present user.
+    /// The certificate is revoked, or belongs to no current user.
     pub(crate) fn of_user(name: &str, shown: &Certificate, users: &Users) -> Result<Login, LoginError> {
         check_revoked(shown, users)?;
         match users.by_name.get(name) {
@@ -108,7 +111,7 @@ impl Login {
         }
     }
 
-    /// Whether the other end may speak for this server.
+    /// Whether the other end may send messages in the name of `server`.
     pub(crate) fn may_speak_for(&self, server: NodeId) -> bool {
         *self == Login::Open || *self == Login::Server(server)
     }
@@ -131,11 +134,11 @@ impl Login {
         self.check_with(|user| rights::check(user, op))
     }
 
-    /// Checks whether the other end may see numbered accounts, where no operation is submitted.
+    /// Checks whether the other end may see numbered accounts, for a read that is not an [`Op`].
     ///
     /// # Errors
     ///
-    /// It has not logged in, or is bound to names only.
+    /// The other end has not logged in, or is restricted to named accounts.
     pub(crate) fn check_numbered(&self) -> Result<(), Denied> {
         self.check_with(rights::check_numbered)
     }
@@ -151,8 +154,8 @@ impl Login {
         }
     }
 
-    /// Names the user in a transaction of named accounts, which records who made it. A search
-    /// gets the scope of the user.
+    /// Attaches the user to `op`. A transaction of named accounts records who made it, and a search
+    /// is limited to the user's scope.
     pub(crate) fn sign(&self, op: &mut Op) {
         match (self, op) {
             (Login::User(name, _), Op::Ledger { user, .. }) => *user = name.as_ref().into(),
@@ -161,13 +164,13 @@ impl Login {
         }
     }
 
-    /// The names to which the user is bound, if it is.
+    /// The named accounts to which the user is restricted, if there is such a restriction.
     pub(crate) fn scope(&self) -> Option<Scope> {
         let Login::User(_, user) = self else { return None };
         Some(user.names.as_ref()?.scope())
     }
 
-    /// Removes the names from an answer that the user may not see (U3).
+    /// Removes the account names that the user may not see from `outcome` (U3).
     pub(crate) fn redact(&self, outcome: &mut Outcome) {
         if let Outcome::Read(result) = outcome
             && let Ok(Reading::Page(page)) = &mut **result
@@ -187,7 +190,7 @@ impl Login {
         }
     }
 
-    /// For logs.
+    /// Describes the login, for logs.
     pub(crate) fn name(&self) -> String {
         match self {
             Login::Open => "somebody".into(),
@@ -199,7 +202,7 @@ impl Login {
 }
 
 impl Conns {
-    /// The login of a connection. It is judged by its certificate at first.
+    /// Returns the login of a connection. The first call determines it from the certificate.
     ///
     /// # Errors
     ///
@@ -214,7 +217,8 @@ impl Conns {
         Ok(conn.login.get_or_insert(Login::Missing))
     }
 
-    /// The other end of a connection, as a gateway needs to know it.
+    /// Returns the description of a connection's client that a gateway needs, and
+    /// [admits](Conns::admit) the client if it has a login.
     pub(crate) fn visitor(&mut self, token: usize) -> Visitor {
         let remote = self.conns.get(&token).map(|conn| conn.remote);
         let login = self.login(token).cloned();
@@ -224,14 +228,14 @@ impl Conns {
         Visitor { token, remote, login }
     }
 
-    /// Reads as many requests of this client as of others, because it has logged in.
+    /// Marks the client as logged in, which lifts the lower limits on its requests.
     pub(crate) fn admit(&mut self, token: usize) {
         if let Some(conn) = self.conns.get_mut(&token) {
             conn.is_admitted = true;
         }
     }
 
-    /// Judges the certificate of a connection anew, by the users that are in force now.
+    /// Validates the certificate of a connection again, against the current users.
     ///
     /// # Errors
     ///
@@ -245,13 +249,15 @@ impl Conns {
         self.conns.get(&token).is_some_and(|conn| conn.connection.is_encrypted())
     }
 
-    /// Whether a user asks on this connection, and may have been removed unnoticed (U2).
+    /// Whether the connection belongs to a user who may have been removed without this server
+    /// knowing yet (U2).
     pub(crate) fn is_unconfirmed(&mut self, token: usize) -> bool {
         self.security.as_ref().is_some_and(|security| security.is_unconfirmed())
             && !matches!(self.login(token), Ok(Login::Server(_)))
     }
 
-    /// Stops reading the requests of users, or continues to. Those of servers are always read.
+    /// Stops reading the requests of users if `holds` is set, and resumes otherwise. The requests
+    /// of servers are always read.
     pub(crate) fn hold_users(&mut self, holds: bool) {
         if holds {
             self.held.get_or_insert_default();
@@ -260,7 +266,7 @@ impl Conns {
         }
     }
 
-    /// Lets the next flush close the connections whose certificates were revoked since they logged
+    /// Makes the next flush close the connections whose certificates were revoked since they logged
     /// in, and those of users whose rights have changed.
     pub(crate) fn end_outdated_logins(&mut self) {
         let Some(users) = self.security.as_ref().and_then(|security| security.users().ok()) else { return };
@@ -269,8 +275,11 @@ impl Conns {
             let revoked = conn.connection.peer().and_then(|shown| check_revoked(shown, &users).err());
             revoked.or_else(|| login.is_outdated(&users).then_some(LoginError::Outdated))
         };
-        let faults = self.conns.iter().filter_map(|(token, conn)| Some((*token, fault(conn)?)));
-        self.broken.extend(faults.map(|(token, why)| (token, std::io::Error::other(why))));
+        for (token, conn) in &self.conns {
+            if let Some(why) = fault(conn) {
+                self.broken.push((*token, std::io::Error::other(why)));
+            }
+        }
     }
 }
 

@@ -1,4 +1,6 @@
-//! The connections of one event loop, both accepted and dialled, decoded into messages.
+//! The connections of one event loop, both accepted and dialled (outgoing), and the decoding of
+//! their bytes into messages. A connection is identified by its mio token. A *turn* is one
+//! iteration of the event loop.
 //!
 //! A connection that fails is closed and reported, and never stops the loop. The protocol tolerates
 //! lost messages: a queued frame may be lost with its connection, and messages to a peer are
@@ -43,44 +45,46 @@ pub use super::context::{Context, Endpoints};
 pub use received::Role;
 pub(crate) use received::{Item, Received};
 
-/// A connection is given up after four time-outs for unreachable servers without an
-/// acknowledgement, but not before this.
+/// The lower bound of the delivery timeout. A connection is closed when its data stays
+/// unacknowledged for four times the timeout for unreachable servers, but no sooner than this.
 const MIN_DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same limit for clients. It is longer because a client that reads nothing for a while, and so
-/// acknowledges nothing, may be healthy.
+/// The delivery timeout for clients. It is longer because a client that reads nothing for a while,
+/// and so acknowledges nothing, may be healthy.
 const CLIENT_DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Unanswered requests of one RESP connection, at most. The connection is not read while it has so
-/// many.
+/// The maximum number of unanswered requests on one RESP connection. A connection at this limit is
+/// not read.
 const PIPELINE: usize = 4096;
 
-/// Unanswered requests of a client that has yet to log in, at most. They wait for its login. No
-/// further one is read once they have the given size.
+/// The maximum number of unanswered requests of a client that has not logged in yet. They wait for
+/// its login.
 const UNKNOWN_PIPELINE: usize = 16;
+/// No further request of a client without a login is read once its unanswered ones have this size.
 const UNKNOWN_PIPELINE_BYTES: usize = 1024;
 
-/// While all connections have more unsent bytes, no client is read that has any (Q4).
+/// While the unsent bytes of all connections together exceed this, no client with unsent replies is
+/// read (Q4).
 const UNSENT_BYTES: usize = 256 * 1024 * 1024;
 
-/// Requests and bytes that the loop reads from all clients together in one turn. Clients that have
-/// to wait come first in the next turn. Without these limits, one turn that reads the requests of
-/// thousands of clients would delay consensus for seconds.
+/// The requests and bytes that the loop reads from all clients together in one turn. Clients that
+/// have to wait come first in the next turn. Without these limits, one turn that reads the requests
+/// of thousands of clients would delay consensus for seconds.
 const TURN_REQUESTS: usize = 4096;
 const TURN_BYTES: usize = 4 * 1024 * 1024;
-/// Connections without a hello that are read in one turn. The handshake of an encrypted one takes a
-/// fraction of a millisecond.
+/// The maximum number of connections without a hello that are read in one turn. The TLS handshake
+/// of each takes a fraction of a millisecond.
 const TURN_STRANGERS: usize = 32;
-/// The minimum for each client that is read in a turn.
+/// The minimum quota of each client that is read in a turn.
 const SHARE_REQUESTS: usize = 64;
 const SHARE_BYTES: usize = 16 * 1024;
 
 /// Connections without traffic for this long free their buffers.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Limits until the handshake is done: enough for a hello or a rejection, and no more.
+/// The limits until the hello is accepted: enough for a hello or a rejection, and no more.
 const GREETING: Limits = Limits { frame_bytes: 4096, send_bytes: 64 * 1024 };
 
-/// Who may connect to a listener.
+/// The kind of connections that a listener accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Audience {
     Peers,
@@ -88,12 +92,12 @@ pub enum Audience {
     Anybody,
 }
 
-/// How much to read from one connection in one turn.
+/// The amount that one turn may read from one connection.
 #[derive(Clone, Copy)]
 struct Share {
     requests: usize,
     bytes: usize,
-    /// Requests that a connection may have without a reply.
+    /// The maximum number of unanswered requests on the connection.
     pipeline: usize,
 }
 
@@ -101,43 +105,46 @@ impl Share {
     const WHOLE: Share = Share { requests: usize::MAX, bytes: Connection::READ_BUDGET, pipeline: PIPELINE };
 }
 
+/// A connection with its role, login and flow control.
 struct Conn {
     connection: Connection,
     role: Role,
     established: bool,
-    /// The owner knows that this server can be used.
+    /// Whether [`Received::Established`] has been reported for this dialled connection.
     is_announced: bool,
-    /// If this end dialled and the encryption fails, the next attempt does without.
+    /// Whether TLS is optional. If this end has dialled and the handshake fails, the next attempt
+    /// is unencrypted.
     may_be_plain: bool,
     audience: Audience,
-    /// Whether the client has logged in, if it needs to.
+    /// Whether the client has logged in, or needs no login.
     is_admitted: bool,
-    /// The server of another cluster that testifies on this connection (W4).
+    /// The server of another cluster that sends its reports as a witness on this connection (W4).
     witness: Option<NodeId>,
-    /// The time-outs in the hello of the other end.
+    /// The timeouts in the hello of the other end.
     timeouts: Option<Timeouts>,
     allowance: Allowance,
-    /// The last decoding has stopped for lack of bytes.
+    /// Whether the last decoding stopped because it needs more bytes.
     awaits_bytes: bool,
     http: http::Arriving,
-    /// Requests in RESP or HTTP without a reply so far.
+    /// The number of RESP or HTTP requests without a reply so far.
     unanswered: usize,
-    /// The size of those requests, while the client has not logged in.
+    /// The size of the unanswered requests, while the client has not logged in.
     early_bytes: usize,
-    /// The connection is not read until the socket has taken all of its replies.
+    /// If set, the connection is not read until the socket has taken all of its replies.
     is_throttled: bool,
-    /// The connection is not read until it has fewer unanswered requests than this.
+    /// If set, the connection is not read until it has fewer unanswered requests than this.
     resumes_below: Option<usize>,
     /// The address of the other end.
     remote: SocketAddr,
     /// The identity of the other end, determined when it is first needed.
     login: Option<Login>,
-    /// When bytes last arrived or left.
+    /// The time at which bytes were last received or sent.
     active: Time,
-    /// The other end has closed its side, or broken the protocol, and only waits for its last
-    /// replies.
+    /// Whether the other end has closed its side, or broken the protocol, and only waits for its
+    /// last replies.
     ended: bool,
-    /// The system has reported the end of the other side, which may lie behind unread requests.
+    /// Whether the system has reported that the other end has closed its side. Unread requests may
+    /// still precede that end.
     has_hung_up: bool,
 }
 
@@ -149,7 +156,7 @@ impl Conn {
         }
     }
 
-    /// The other end, for logs.
+    /// Describes the other end, for logs.
     fn name(&self) -> String {
         let remote = self.remote;
         match (&self.login, self.role) {
@@ -164,9 +171,9 @@ impl Conn {
 /// The connections of one event loop.
 pub(crate) struct Conns {
     pub context: Context,
-    /// What this end tells every server that it dials.
+    /// The capabilities that this end sends to every server that it dials.
     pub capabilities: Capabilities,
-    /// How connections are encrypted, and who may do what. `None` in an open bank.
+    /// The TLS settings and the users. `None` in a bank without TLS.
     security: Option<Arc<Security>>,
     registry: Registry,
     resolver: Resolver,
@@ -175,27 +182,30 @@ pub(crate) struct Conns {
     dials: BTreeMap<NodeId, dials::Dial>,
     /// Connections that may have unread data.
     ready: BTreeSet<usize>,
-    /// While users have to wait, their connections that may have unread data.
+    /// `Some` while the requests of users are not read. It has their connections that may have
+    /// unread data.
     held: Option<BTreeSet<usize>>,
     /// The client that is read first in the next turn.
     first_client: usize,
     /// Connections with data to write.
     dirty: BTreeSet<usize>,
-    /// When the current turn began.
+    /// The time at which the current turn began.
     now: Time,
-    /// When to look for quiet connections again.
+    /// The time of the next search for idle connections.
     quiet_at: Time,
-    /// Unanswered requests that each Redis client may have.
+    /// The maximum number of unanswered requests of each Redis client.
     pipeline: usize,
     /// Closed connections whose queued data is still being sent.
     draining: BTreeMap<usize, draining::Draining>,
     /// Connections that broke during [`Conns::flush_quietly`].
     broken: Vec<(usize, std::io::Error)>,
+    /// The bytes received and sent on connections that are closed.
     bytes_closed: (u64, u64),
     limit: ConnectionLimit,
     input: InputBudget,
     /// The unsent bytes of all connections, if this turn has needed to count them.
     unsent_bytes: Option<usize>,
+    /// The number of messages that were dropped because a send buffer was full.
     pub dropped: u64,
 }
 
@@ -229,16 +239,20 @@ impl Conns {
         }
     }
 
-    /// Creates further connections for the same event loop, with tokens from `first_token` on.
+    /// Creates another set of connections for the same event loop, with tokens from `first_token`
+    /// on.
     pub(crate) fn sibling(&self, first_token: usize) -> std::io::Result<Conns> {
         Ok(Conns::new(self.context.clone(), self.registry.try_clone()?, self.resolver.waker(), first_token))
     }
 
-    /// Bytes received and sent on all connections since the start.
+    /// Returns the bytes received and the bytes sent on all connections since the start.
     pub(crate) fn bytes(&self) -> (u64, u64) {
-        self.conns
-            .values()
-            .fold(self.bytes_closed, |(i, o), c| (i + c.connection.bytes_in(), o + c.connection.bytes_out()))
+        let (mut bytes_in, mut bytes_out) = self.bytes_closed;
+        for conn in self.conns.values() {
+            bytes_in += conn.connection.bytes_in();
+            bytes_out += conn.connection.bytes_out();
+        }
+        (bytes_in, bytes_out)
     }
 
     /// Whether a dialled connection has completed its handshake.
@@ -250,12 +264,12 @@ impl Conns {
         self.conns.get(&token).map(|c| c.role)
     }
 
-    /// The other end of a connection, for logs.
+    /// Describes the other end of a connection, for logs.
     pub(crate) fn name(&self, token: usize) -> String {
         self.conns.get(&token).map_or_else(|| "somebody".into(), Conn::name)
     }
 
-    /// The time-outs of the other end of an accepted connection, once it has sent its hello.
+    /// The timeouts of the other end of an accepted connection, once it has sent its hello.
     pub(crate) fn timeouts(&self, token: usize) -> Option<Timeouts> {
         self.conns.get(&token)?.timeouts
     }
@@ -333,9 +347,9 @@ impl Conns {
         Some(token)
     }
 
-    /// Assigns a role, and the limits that go with it, to a connection whose handshake is done. A
-    /// peer has only one connection: an older one, which the peer has given up or which belongs to
-    /// another process of its name, is closed.
+    /// Assigns `role`, and the limits that go with it, to a connection whose hello is accepted. A
+    /// peer has only one connection, so an older one is closed: the peer has given it up, or it
+    /// belongs to another process with the peer's name.
     pub(crate) fn greet(&mut self, token: usize, role: Role) {
         if let Role::Peer(server) = role {
             self.dials.entry(server).or_default().unheard = None;
@@ -364,8 +378,8 @@ impl Conns {
         self.send_with(token, kind, |out| codec::encode(message, out))
     }
 
-    /// Like [`Conns::send`], with the payload that `write` appends. It is not called if there is no
-    /// room.
+    /// Like [`Conns::send`], with the payload that `write` appends. `write` is not called if the
+    /// buffer is full.
     pub(crate) fn send_with(&mut self, token: usize, kind: u8, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let Some(conn) = self.conns.get_mut(&token) else { return false };
         let queued = conn.connection.queue(kind, write);
@@ -380,13 +394,13 @@ impl Conns {
         queued
     }
 
-    /// Whether a connection can take replies. When its client has read earlier ones, the next turn
-    /// follows at once.
+    /// Whether the send buffer of a connection has space for replies. Once a full buffer has
+    /// drained, the next turn follows at once.
     pub(crate) fn takes_replies(&self, token: usize) -> bool {
         self.conns.get(&token).is_none_or(|conn| !conn.connection.is_full())
     }
 
-    /// The bytes that wait for the socket of a connection.
+    /// The number of bytes in the send buffer of a connection.
     pub(crate) fn unread_bytes(&self, token: usize) -> usize {
         self.conns.get(&token).map_or(0, |conn| conn.connection.queued_bytes())
     }
@@ -409,7 +423,7 @@ impl Conns {
         if conn.connection.queue_encoded(bytes) {
             self.dirty.insert(token);
         } else {
-            // The gateway waits for room, so a client that reads slowly does not get here.
+            // The gateway waits for space, so a client that merely reads slowly does not get here.
             self.broken.push((token, std::io::Error::other("it does not read its replies")));
         }
         if resumes || conn.ended && conn.unanswered == 0 {
@@ -424,7 +438,7 @@ impl Conns {
         self.pipeline = requests.clamp(1, PIPELINE);
     }
 
-    /// Handles an event for one of these connections.
+    /// Handles a poll event for one of these connections.
     pub(crate) fn wake(&mut self, event: &Event) {
         let Token(token) = event.token();
         if let Some(conn) = self.conns.get_mut(&token) {
@@ -478,11 +492,12 @@ impl Conns {
         let mut waiting = clients.range(first..).chain(clients.range(..first)).copied();
         while requests > 0 && bytes > 0 {
             let Some(token) = waiting.next() else { break };
-            let before = (received.len(), self.bytes_in(token));
+            let items_before = received.len();
+            let bytes_before = self.bytes_in(token);
             self.receive_from(token, share, received);
-            requests = requests
-                .saturating_sub(received[before.0..].iter().map(|item| item.received.requests()).sum());
-            bytes = bytes.saturating_sub(self.bytes_in(token).saturating_sub(before.1));
+            let new_requests = received[items_before..].iter().map(|item| item.received.requests()).sum();
+            requests = requests.saturating_sub(new_requests);
+            bytes = bytes.saturating_sub(self.bytes_in(token).saturating_sub(bytes_before));
             self.first_client = token + 1;
         }
         self.ready.extend(waiting);
@@ -493,12 +508,16 @@ impl Conns {
         self.conns.get(&token).map_or(0, |conn| conn.connection.bytes_in())
     }
 
-    /// Whether a client has to read its replies first, although its own buffer has room for more.
+    /// Whether a client has to read its replies before more of its requests are read, even if its
+    /// send buffer has space.
     fn must_read_first(&mut self, token: usize) -> bool {
         let has_unsent = |conn: &&Conn| conn.role.is_client() && conn.connection.queued_bytes() > 0;
         let Some(conn) = self.conns.get(&token).filter(has_unsent) else { return false };
-        if !conn.is_admitted || conn.allowance == Allowance::Unlimited {
-            return !conn.is_admitted;
+        if !conn.is_admitted {
+            return true;
+        }
+        if conn.allowance == Allowance::Unlimited {
+            return false;
         }
         let open = || self.conns.values().map(|conn| conn.connection.queued_bytes()).sum::<usize>();
         let unsent = self.unsent_bytes.unwrap_or_else(|| open() + self.draining_bytes());
@@ -565,8 +584,8 @@ impl Conns {
         self.account_input(token, intake, received);
     }
 
-    /// Does periodic work: frees the buffers of quiet connections, since most connections are idle
-    /// most of the time, looks for slow senders, and reports refused connections.
+    /// Does periodic work: frees the buffers of idle connections (most are idle most of the time),
+    /// looks for slow senders, and reports refused connections.
     pub(crate) fn tend(&mut self, now: Time, received: &mut Vec<Item>) {
         self.expire_draining(now);
         if now < self.quiet_at {
@@ -608,20 +627,23 @@ impl Conns {
             }
             match flushed {
                 Ok(_) if was_full && !conn.connection.is_full() => _ = self.ready.insert(token),
-                Ok(true) if std::mem::take(&mut conn.is_throttled) => _ = self.ready.insert(token),
+                Ok(true) if conn.is_throttled => {
+                    conn.is_throttled = false;
+                    self.ready.insert(token);
+                }
                 Ok(_) => {}
                 Err(e) => self.broken.push((token, e)),
             }
         }
     }
 
-    /// Closes a connection and reports that.
+    /// Closes a connection, and adds [`Received::Closed`] to `received`.
     pub(crate) fn close(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
         let Some(mut conn) = self.forget(token, why, received) else { return };
         let _ = conn.connection.flush();
     }
 
-    /// Closes the connection on which a peer sends, with all that was not read yet.
+    /// Closes the connection on which `peer` sends, and discards its unread data.
     pub(crate) fn close_peer(&mut self, peer: NodeId, why: &str, received: &mut Vec<Item>) {
         let of_peer = self.conns.iter().filter(|(_, conn)| conn.role == Role::Peer(peer));
         for token in of_peer.map(|(token, _)| *token).collect::<Vec<_>>() {
@@ -638,7 +660,7 @@ impl Conns {
                 let dial = self.dials.entry(server).or_default();
                 dial.lost(self.now, conn.established);
                 dial.reach.ended(self.now, conn.established, why);
-                // Without this answer, the other end may be a server that encrypts nothing yet.
+                // An interrupted TLS handshake suggests a server that does not use TLS yet.
                 dial.is_plain = conn.established && conn.connection.is_shaking_hands();
                 log::debug!("connection to {server} closed: {why}");
             }
@@ -658,8 +680,9 @@ impl Conns {
     }
 
     /// Closes all connections at once and discards their queued data. The connections of operators
-    /// stay open: an operator who disconnects the server still needs the answer. Troubles are kept,
-    /// so that a server which its peers refuse does not pass for ready when it dials them again.
+    /// stay open: an operator who disconnects the server still needs the answer. The recorded
+    /// failures to reach other servers are kept, so that a server which its peers refuse does not
+    /// appear ready when it dials them again.
     pub(crate) fn close_all(&mut self, received: &mut Vec<Item>) {
         self.draining.clear();
         let closed: Vec<_> = self.conns.extract_if(|_, conn| conn.role != Role::Admin).collect();

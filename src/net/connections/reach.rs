@@ -1,16 +1,17 @@
 //! Tracks whether the servers that this end dials can be reached.
 //!
-//! Only dialled connections count, so no stranger can cause a trouble. An acceptor never confirms a
-//! hello, so a connection counts as admitted once it has lasted for a while.
+//! Only dialled connections are tracked, so no outsider can cause a failure to be reported. The
+//! accepting end never confirms a hello, so a connection is considered admitted once it has lasted
+//! for a while.
 
 use std::time::Duration;
 
 use crate::base::types::{NodeId, Time};
 use crate::net::connections::{Conns, Item, Received};
 
-/// A connection that has been open for so long was not refused.
+/// A connection that has been open for this long was not refused.
 const ADMITTED_AFTER: Duration = Duration::from_secs(1);
-/// A server counts as unreachable when no connection to it has lasted for so long.
+/// A server is considered unreachable after this much time without a lasting connection to it.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a server cannot be used.
@@ -24,15 +25,15 @@ pub(crate) enum Trouble<'a> {
 /// The attempts to connect to one server since a connection to it lasted.
 #[derive(Default)]
 pub(super) struct Attempts {
-    /// When the first one began.
+    /// The start of the first attempt.
     since: Option<Time>,
-    /// When the present one began.
+    /// The start of the current attempt.
     present_since: Option<Time>,
-    /// When the present connection completed its handshake.
+    /// The time at which the current connection completed its handshake.
     usable_since: Option<Time>,
     /// The last refusal, unless the server was found to be down afterwards.
     refusal: Option<String>,
-    /// When and why the last attempt ended.
+    /// The time at which the last attempt ended, and the reason.
     failure: Option<(Time, String)>,
 }
 
@@ -42,7 +43,7 @@ impl Attempts {
         self.present_since.get_or_insert(now);
     }
 
-    /// Notes what was read from the present connection.
+    /// Records the handshakes and rejections among the `items` from the current connection.
     pub(super) fn observe(&mut self, now: Time, items: &[Item]) {
         for item in items {
             match &item.received {
@@ -63,19 +64,23 @@ impl Attempts {
         self.refusal = Some(why.to_string());
     }
 
-    /// Notes the end of an attempt. `was_accepted` says whether anybody listened.
+    /// Records the end of an attempt. `was_accepted` says whether the TCP connection was
+    /// established.
     pub(super) fn ended(&mut self, now: Time, was_accepted: bool, why: &str) {
         if self.is_admitted(now) {
             *self = Attempts::default();
         }
-        self.refusal.take_if(|_| !was_accepted);
+        if !was_accepted {
+            self.refusal = None;
+        }
         self.present_since = None;
         self.usable_since = None;
         self.failure = Some((now, why.to_string()));
     }
 
-    /// Ends the present attempt, because this end closes its connections. Returns `None` unless
-    /// there is a trouble, which then stands until a later attempt ends it.
+    /// Ends the current attempt, because this end closes its connections. Returns the attempts if
+    /// the server is refusing or unreachable, so that this stays on record until a later attempt
+    /// succeeds.
     pub(super) fn broken_off(mut self, now: Time) -> Option<Attempts> {
         let (Trouble::Refused(why) | Trouble::Unreachable(why)) = self.trouble(now)?;
         let why = why.to_string();
@@ -100,8 +105,8 @@ impl Attempts {
 }
 
 impl Conns {
-    /// The servers to which connections fail, and why. A trouble ends only if its server is dialled
-    /// again.
+    /// Returns the servers to which connections fail, and why. A failure is cleared only if its
+    /// server is dialled again.
     pub(crate) fn troubles(&self, now: Time) -> impl Iterator<Item = (NodeId, Trouble<'_>)> {
         self.dials.iter().filter_map(move |(server, dial)| Some((*server, dial.reach.trouble(now)?)))
     }
@@ -126,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_refusal_stands_until_a_connection_lasts() {
-        // The refusal of a slow server counts, too.
+        // The refusal of a slow server is reported, too.
         let mut attempts = refused_at(ms(5000));
         attempts.usable(ms(5100));
         assert_eq!(attempts.trouble(ms(6099)), Some(Trouble::Refused("no")));

@@ -1,4 +1,5 @@
-//! Decodes the bytes of one connection into messages, up to its share of the turn.
+//! Decodes the bytes of one connection into messages, up to its quota for this turn of the event
+//! loop.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -40,7 +41,7 @@ pub(super) enum ReadError {
 pub(super) enum Taken {
     /// No complete message is left.
     All,
-    /// The share is used up, or the role has changed. The next turn continues.
+    /// The quota is used up, or the role has changed. The next turn continues.
     Enough,
     /// The connection has as many unanswered requests as it may have.
     Full,
@@ -98,7 +99,7 @@ pub(super) fn read(
     }
 }
 
-/// Reports once that a dialled server can be used, which is after the handshake.
+/// Reports, once, that a dialled connection has completed its handshake and can be used.
 fn announce(conn: &mut Conn, token: usize, received: &mut Vec<Item>) {
     if let Role::Dialled(server) = conn.role
         && !conn.is_announced
@@ -112,7 +113,7 @@ fn announce(conn: &mut Conn, token: usize, received: &mut Vec<Item>) {
 /// Reports that one end has refused the certificate of the other.
 fn report_refusal(conn: &Conn, token: usize, why: &io::Error, received: &mut Vec<Item>) {
     match conn.role {
-        // The other end may be a server that encrypts nothing yet.
+        // The other end may be a server that does not use TLS yet.
         Role::Dialled(_) if conn.may_be_plain && conn.connection.is_shaking_hands() => {}
         Role::Dialled(server) => {
             let why = format!("{server} at {}: {why}", conn.remote);
@@ -126,7 +127,7 @@ fn log_closing(conn: &Conn, why: impl Display) {
     refusals::CONNECTIONS.log(format_args!("closing the connection with {}: {why}", conn.name()));
 }
 
-/// Decodes complete messages, at most `left`.
+/// Decodes at most `left` complete messages, and subtracts their number from `left`.
 fn take(
     conn: &mut Conn,
     token: usize,
@@ -135,7 +136,7 @@ fn take(
     received: &mut Vec<Item>,
 ) -> Result<Taken, ReadError> {
     if conn.role == Role::Stranger && conn.audience != Audience::Peers && is_text(conn.connection.pending()) {
-        // A1: the first bytes choose the protocol for good.
+        // A1: the first bytes fix the protocol for the life of the connection.
         let (role, frame_bytes) = match api::decoder::is_http(conn.connection.pending()) {
             None => return Ok(Taken::All),
             Some(true) => (Role::Http, api::head::MAX_HEAD_BYTES),
@@ -161,8 +162,8 @@ fn take(
         }
         *left = left.saturating_sub(message.requests());
         received.push(Item { token, role: conn.role, received: message });
-        // A stranger sends only its hello. The handshake sets new limits before the rest, including
-        // the end of the stream, is read.
+        // Only the hello is read from a `Stranger`. Accepting the hello sets new limits before the
+        // rest, including the end of the stream, is read.
         if conn.role == Role::Stranger {
             return Ok(Taken::Enough);
         }
@@ -170,8 +171,9 @@ fn take(
     Ok(Taken::Enough)
 }
 
-/// Whether these bytes are RESP or HTTP. A frame begins with its length, which is far below 65,536
-/// for a hello, so its third and fourth bytes are zero. Text contains no zeros.
+/// Whether `first`, the first bytes of a connection, are RESP or HTTP. A frame begins with its
+/// length, which is far below 65,536 for a hello, so its third and fourth bytes are zero. Text
+/// contains no zeros.
 fn is_text(first: &[u8]) -> bool {
     matches!(first, [_, _, third, fourth, ..] if third | fourth != 0)
 }
@@ -184,8 +186,9 @@ fn take_requests(
     received: &mut Vec<Item>,
 ) -> Taken {
     while conn.resumes_below.is_none() {
-        if conn.unanswered >= if conn.is_admitted { pipeline } else { UNKNOWN_PIPELINE } {
-            // Further requests stay with the client until half of the present ones are answered.
+        let max_unanswered = if conn.is_admitted { pipeline } else { UNKNOWN_PIPELINE };
+        if conn.unanswered >= max_unanswered {
+            // Further requests are not read until half of the current ones are answered.
             conn.resumes_below = Some((conn.unanswered / 2).max(1));
             break;
         }
@@ -209,7 +212,7 @@ fn take_requests(
             }
             Err(e) => {
                 log_closing(conn, e);
-                // After a protocol error, nobody can tell where the next request begins.
+                // After a protocol error, the start of the next request is unknown.
                 conn.ended = true;
                 Err(e)
             }
@@ -230,6 +233,8 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
         (Role::Stranger, kind::HELLO) => Received::Hello(codec::decode(payload)?),
         (Role::Peer(_) | Role::Client | Role::Caller | Role::Admin, kind::CAPABILITIES) => {
             let (capabilities, rest) = codec::decode_prefix(payload)?;
+            // Later releases append further messages to the capabilities, where older ones ignore
+            // them.
             match codec::decode_prefix(rest) {
                 Ok((Some(testimony), rest)) => {
                     Received::Testimony(testimony, codec::decode_prefix(rest).ok().map(|(wall, _)| wall))

@@ -15,13 +15,13 @@ use crate::two_phase::message::{Request, Response};
 /// The other end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// Accepted, and has not sent its hello yet.
+    /// An accepted connection that has not sent its hello yet.
     Stranger,
     /// A server of this cluster, which sends its messages on this connection.
     Peer(NodeId),
     /// A coordinator, which writes to the logs of shards.
     Client,
-    /// A client that lets this server coordinate for it.
+    /// A client that sends calls to this server's gateway, which coordinates its transactions.
     Caller,
     /// A client that speaks RESP instead of frames.
     Resp,
@@ -44,7 +44,7 @@ pub(crate) enum Received {
     Hello(Hello),
     /// Follows the hello.
     Capabilities(Capabilities),
-    /// With the sender's wall time, unless its release sends none.
+    /// A witness's report (W4), with the sender's wall time unless its release sends none.
     Testimony(Box<Testimony>, Option<u64>),
     /// A program reports the transactions that its own coordinator could not commit.
     Failures(Box<Failures>),
@@ -67,7 +67,7 @@ pub(crate) enum Received {
 }
 
 impl Received {
-    /// How much of a turn's budget of requests this takes.
+    /// The number of requests that this message takes from the budget of a turn.
     pub(super) fn requests(&self) -> usize {
         if let Received::NamedCalls(calls) = self { calls.len().max(1) } else { 1 }
     }

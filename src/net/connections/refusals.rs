@@ -1,28 +1,29 @@
-//! The log of refused connections and requests. Strangers cause these lines, and could fill the
-//! disk with them.
+//! The rate-limited log of refused connections and requests. Unauthenticated clients cause these
+//! lines, and could otherwise fill the disk with them.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// In the long run, there is one line in this time.
+/// The sustained rate is one line per interval.
 const PAUSE: Duration = Duration::from_secs(1);
-/// So many lines may come at once.
+/// The number of lines that may be logged in a burst.
 const BURST: u32 = 1000;
 
-/// Connections that break the protocol. All threads of a process share a log, because they share a
-/// disk.
+/// The log of connections that break the protocol. All threads of a process share it, because they
+/// share a disk.
 pub(crate) static CONNECTIONS: RefusalLog = RefusalLog::new();
-/// Wrong passwords, and whatever a login does not allow.
+/// The log of wrong passwords, and of operations that a login does not allow.
 pub(crate) static LOGINS: RefusalLog = RefusalLog::new();
 
 pub(crate) struct RefusalLog(Mutex<Lines>);
 
 struct Lines {
-    /// When all lines until now would have been written at one in each pause.
+    /// The time at which all lines so far would have been written, at one line per
+    /// [`LINE_INTERVAL`].
     due: Option<Instant>,
-    /// Refusals without a line since the last one.
+    /// The number of refusals that were not logged since the last line.
     omitted: u64,
 }
 

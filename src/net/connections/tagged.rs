@@ -1,8 +1,8 @@
-//! Stores the requests in progress, and gives each a tag by which its answer finds it.
+//! A slab of the requests in progress. Each gets a tag, by which its answer finds it.
 //!
-//! A tag names the place of its request, so nothing is hashed, and consecutive requests lie side by
-//! side in memory. It also has a serial number, because a late second answer must not find the next
-//! request at that place.
+//! A tag contains the index of its request, so nothing is hashed, and consecutive requests lie side
+//! by side in memory. It also contains a serial number, because a late second answer must not find
+//! the next request at that index.
 
 const PLACE_BITS: u32 = 26;
 const MAX_SERIAL: u64 = (u64::MAX >> PLACE_BITS) - 1;
@@ -30,7 +30,7 @@ impl<T> Tagged<T> {
         self.places.iter().flatten().map(|(_, request)| request)
     }
 
-    /// All requests with their tags. Later ones have higher tags.
+    /// Returns all requests with their tags. Later requests have higher tags.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut T)> {
         self.places.iter_mut().flatten().map(|(tag, request)| (*tag, request))
     }

@@ -1,4 +1,4 @@
-//! The authority of a bank, which signs the certificates of its servers and users.
+//! The certificate authority of a bank, which signs the certificates of its servers and users.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -36,7 +36,7 @@ impl Authority {
     ///
     /// # Errors
     ///
-    /// Its files cannot be read or written, or only one of them exists.
+    /// The authority's files cannot be read or written, or only one of them exists.
     pub(crate) fn open_or_create(dir: &Path, cluster_id: u128) -> Result<Authority, SecurityError> {
         if dir.join(AUTHORITY).exists() || dir.join(KEY).exists() {
             return Authority::open(dir);
@@ -59,7 +59,7 @@ impl Authority {
     ///
     /// # Errors
     ///
-    /// Its files cannot be read, or do not belong together.
+    /// The authority's files cannot be read, or do not belong together.
     pub fn open(dir: &Path) -> Result<Authority, SecurityError> {
         let certificate = dir.join(AUTHORITY);
         let key = dir.join(KEY);
@@ -113,22 +113,23 @@ impl Authority {
     }
 }
 
-/// When a certificate that is issued now expires, in seconds since 1970.
+/// Returns the expiry of a certificate that is issued now, in seconds since 1970.
 pub(crate) fn usual_expiry() -> i64 {
     (SystemTime::now() + CERTIFICATE_LIFE).duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64
 }
 
-/// Checks a further name for the certificate of a server.
+/// Validates an additional host name for the certificate of a server.
 ///
 /// # Errors
 ///
-/// It is neither the name of a host, which may begin with `*.`, nor an IP address.
+/// `host` is neither a host name, which may begin with `*.`, nor an IP address.
 pub(crate) fn check_host(host: &str) -> Result<(), SecurityError> {
     let checked = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host));
     checked.map(drop).map_err(|_| SecurityError::Host(host.into()))
 }
 
-/// Handshakes run in the event loop, and take many times as long with the library's default, P-384.
+/// Generates a P-256 key. Handshakes run in the event loop, and take many times as long with the
+/// library's default, P-384.
 fn generate_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
@@ -142,7 +143,7 @@ fn set_validity(params: &mut CertificateParams, expires: SystemTime) {
 ///
 /// # Errors
 ///
-/// Its parent cannot be written.
+/// The parent directory cannot be written.
 pub fn create_dir(dir: &Path) -> Result<(), SecurityError> {
     fs::DirBuilder::new().mode(0o700).recursive(true).create(dir).map_err(io_error(dir, "created"))
 }

@@ -1,4 +1,4 @@
-//! Certificates in files, and what they say.
+//! Reads and parses certificates and keys.
 
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
@@ -13,16 +13,16 @@ use super::error::{SecurityError, invalid, io_error};
 use super::files::OTHERS;
 use crate::base::types::NodeId;
 
-/// The certificate of the bank's authority.
+/// The file with the certificate of the bank's authority.
 pub(crate) const AUTHORITY: &str = "ca.crt";
 
-/// What precedes the generation of a user in the organizational unit of its certificate.
+/// The prefix of a user's generation in the organizational unit of the user's certificate.
 pub(super) const GENERATION: &str = "generation ";
 
-/// The authority issues serial numbers of 20 bytes.
+/// The number of hexadecimal digits in a serial number. The authority issues numbers of 20 bytes.
 const SERIAL_DIGITS: usize = 40;
 
-/// Whom a certificate names.
+/// The server or user that a certificate identifies.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Subject {
     Server(NodeId),
@@ -43,12 +43,13 @@ pub(crate) fn dns_name(server: NodeId) -> String {
     server.to_string().to_lowercase()
 }
 
-/// The files with the certificate and the key of a server or user.
+/// Returns the paths of the certificate and of the key of a server or user.
 pub(crate) fn files(dir: &Path, subject: &Subject) -> [PathBuf; 2] {
     ["crt", "key"].map(|kind| dir.join(format!("{subject}.{kind}")))
 }
 
-/// Fails if a file is known not to exist. One in a directory that cannot be read may exist.
+/// Fails if `path` is known not to exist. A file in an unreadable directory passes, because it may
+/// exist.
 pub(super) fn require(path: &Path, remedy: &'static str) -> Result<(), SecurityError> {
     if let Ok(false) = path.try_exists() {
         Err(SecurityError::Missing { path: path.into(), remedy })
@@ -91,7 +92,7 @@ pub(crate) fn read_secret(path: &Path) -> Result<String, SecurityError> {
     fs::read_to_string(path).map_err(io_error(path, "read"))
 }
 
-/// What a certificate says.
+/// The contents of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Certificate {
     pub subject: Subject,
@@ -99,10 +100,10 @@ pub struct Certificate {
     pub hosts: Vec<String>,
     /// The [generation](super::users::User::generation) of a user.
     pub generation: Option<String>,
-    /// When it expires, in seconds since 1970.
+    /// The expiry, in seconds since 1970.
     pub expires: i64,
-    /// In the form of [`parse_serial`]. The authority derives it from the key, so it is empty in
-    /// a certificate that has yet to be issued.
+    /// The serial number, in the form of [`parse_serial`]. The authority derives it from the key,
+    /// so it is empty in a certificate that has yet to be issued.
     pub serial: String,
 }
 
@@ -110,7 +111,7 @@ pub struct Certificate {
 ///
 /// # Errors
 ///
-/// It names nobody, or is no certificate.
+/// `der` is not a certificate, or has no common name.
 pub fn parse(der: &[u8]) -> Result<Certificate, SecurityError> {
     let (_, parsed) = X509Certificate::from_der(der)?;
     let name = parsed.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
@@ -131,8 +132,8 @@ pub fn parse(der: &[u8]) -> Result<Certificate, SecurityError> {
     Ok(Certificate { subject, hosts, generation, expires, serial })
 }
 
-/// Reads a serial number as `bank cert` or OpenSSL shows it, and returns it in the first form.
-/// OpenSSL leaves out leading zeros.
+/// Parses a serial number as `bank cert` or OpenSSL shows it, and returns it as `bank cert` does.
+/// OpenSSL omits leading zeros.
 pub(crate) fn parse_serial(text: &str) -> Option<String> {
     let digits = text.replace(':', "").to_ascii_lowercase();
     let fits = [SERIAL_DIGITS - 4, SERIAL_DIGITS - 2, SERIAL_DIGITS].contains(&digits.len());
@@ -144,7 +145,7 @@ pub(crate) fn parse_serial(text: &str) -> Option<String> {
 ///
 /// # Errors
 ///
-/// The file cannot be read, or holds no certificate that names somebody.
+/// The file cannot be read, or holds no certificate with a common name.
 pub fn read(path: &Path) -> Result<Certificate, SecurityError> {
     parse(&read_chain(path)?[0]).map_err(|e| invalid(path, e))
 }

@@ -20,7 +20,7 @@ pub(super) struct Credentials {
     pub acceptor: Arc<ServerConfig>,
     pub dialler: Arc<ClientConfig>,
     pub own: Certificate,
-    /// When the first of the authorities expires, in seconds since 1970.
+    /// The earliest expiry of a trusted authority, in seconds since 1970.
     pub authority_expires: Option<i64>,
     chain: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
@@ -28,8 +28,8 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the files of `me`. They replace those `in_force` only if other programs of the bank
-    /// would accept them.
+    /// Reads the files of `me`. If there are credentials `in_force`, the new ones are returned only
+    /// if other programs of the bank would accept them.
     pub(crate) fn load(
         dir: &Path,
         me: &Subject,
@@ -43,10 +43,14 @@ impl Credentials {
             return Err(invalid(&dir.join(AUTHORITY), "is the authority of another bank; copy this bank's"));
         }
         let [own, _] = certificate::files(dir, me);
-        new.flaw(me).map_or(Ok(new), |why| Err(invalid(&own, why)))
+        match new.flaw(me) {
+            Some(why) => Err(invalid(&own, why)),
+            None => Ok(new),
+        }
     }
 
-    /// Says why the other end of a connection would refuse the certificate.
+    /// Returns the reason why the other end of a connection would refuse the certificate, if it
+    /// would.
     fn flaw(&self, me: &Subject) -> Option<String> {
         use CertificateError::{BadSignature, Expired, ExpiredContext, UnknownIssuer};
         let flaw = match self.verifier.verify_client_cert(&self.chain[0], &self.chain[1..], UnixTime::now()) {

@@ -1,4 +1,4 @@
-//! The errors of a bank's secrets.
+//! The errors in handling a bank's certificates, keys and users.
 
 use std::fmt::Display;
 use std::io;
@@ -38,12 +38,13 @@ pub enum SecurityError {
     Tls(#[from] rustls::Error),
 }
 
-/// Reports that a file cannot be read, written, or whatever `done` says.
+/// Returns a function that wraps an I/O error on `path`. `done` is the failed action, such as
+/// "read" or "written".
 pub(super) fn io_error(path: &Path, done: &'static str) -> impl Fn(io::Error) -> SecurityError {
     move |source| SecurityError::Io { path: path.into(), done, source }
 }
 
-/// Reports what is wrong with the content of a file.
+/// Returns the error for a file with invalid contents.
 pub(super) fn invalid(path: &Path, why: impl Display) -> SecurityError {
     SecurityError::Invalid { path: path.into(), why: why.to_string() }
 }

@@ -14,13 +14,13 @@ pub(super) const PUBLIC: u32 = 0o644;
 /// The bits of a mode that apply to every user of the machine.
 pub(super) const OTHERS: u32 = 0o007;
 
-/// The right to change the files in a directory. It ends when the value is dropped.
+/// An exclusive lock on the files in a directory. Dropping it releases the lock.
 #[must_use]
 pub(crate) struct Lock {
     _directory: File,
 }
 
-/// Waits until no other command changes the files in `dir`. Of two commands that read `users.toml`
+/// Locks `dir`, waiting until no other command changes its files. If two commands read `users.toml`
 /// at the same time, the later one would otherwise undo the change of the earlier one.
 ///
 /// # Errors
@@ -34,12 +34,12 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock, SecurityError> {
     Ok(Lock { _directory: directory })
 }
 
-/// Makes a file or directory its owner's alone if every user of the machine has access to it. One
+/// Restricts a file or directory to its owner, if every user of the machine has access to it. One
 /// that is shared only with its group stays as it is.
 ///
 /// # Errors
 ///
-/// It does not exist, or belongs to another user.
+/// `path` does not exist, or belongs to another user.
 pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
     let mode = fs::metadata(path)?.mode();
     match mode & OTHERS {
@@ -48,8 +48,8 @@ pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes a file, with `mode` if it is new. Readers see the old contents or the new ones, and
-/// whoever could read the old file can read the new one.
+/// Replaces a file atomically, or creates it with `mode`. Everybody who could read the old file can
+/// read the new one.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityError> {
     let new = path.with_extension("new");
     let written = || {
@@ -66,11 +66,16 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityEr
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(dir)?.sync_all()
     };
-    written().inspect_err(|_| _ = fs::remove_file(&new)).map_err(io_error(path, "written"))
+    let result = written();
+    if result.is_err() {
+        let _ = fs::remove_file(&new);
+    }
+    result.map_err(io_error(path, "written"))
 }
 
-/// Gives a file the owner, group and mode of the one that it replaces. Root often changes the files
-/// of a server that runs as another user.
+/// Gives `file` the owner, group and mode of the `old` file that it replaces. Root often changes
+/// the files of a server that runs as another user. `default_mode` is the mode that a new file
+/// would get.
 fn inherit(file: &File, old: &Metadata, usual: u32) -> io::Result<()> {
     let is_secret = usual == SECRET;
     let mode = if is_secret && old.mode() & OTHERS != 0 { SECRET } else { old.mode() & 0o777 };

@@ -1,10 +1,12 @@
-//! When users were added, changed and removed, and which certificates are revoked (U1).
+//! The times at which users were added, changed and removed, and the revoked certificates (U1).
 //!
 //! With these times, the users become [`Records`], so that the copies in files, servers and shards
-//! can be merged in any order. A user's version is the time at which it was added, followed by that
-//! of its last change. A removal counts as a user that is added at that moment and can never be
-//! changed. It therefore beats every change of an earlier user, even one that is made later in an
-//! old file, and only a new user of the same name replaces it.
+//! can be merged in any order. A user's version is the time at which it was added, followed by the
+//! time of its last change. A removal is recorded like a user that is added at that time and can
+//! never be changed. It therefore wins over every change of an earlier user, even one that is made
+//! later in an old file, and only a new user of the same name replaces it.
+//!
+//! The bank *takes the users over* when it first stores them in its shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -13,42 +15,47 @@ use super::certificate::parse_serial;
 use super::users::{User, UserRole, Users, check_name};
 use crate::base::types::records::{Record, Records, Version};
 
-/// Begins a line of the history in `users.toml`. It is a comment for TOML and for release 0.2.0.
+/// The prefix of a line of the history in `users.toml`. The line is a comment for TOML and for
+/// release 0.2.0.
 pub(super) const LINE: &str = "#:: ";
 
 /// The second half of the version of a removal.
 const REMOVED: u64 = u64::MAX;
-/// No clock shows this time, and adding to it does not overflow.
+/// An upper bound on times. No clock reaches it, and adding to it does not overflow.
 const MAX_TIME: u64 = 1 << 62;
-/// How far the clock of a command may be ahead of that of a server: a day.
+/// The most by which the clock of a command may be ahead of that of a server: a day, in
+/// microseconds.
 const MAX_LEAD: u64 = 86_400_000_000;
 
-/// The keys of records, or how they begin.
+/// The keys of records. `USER` and `REVOKED` are prefixes.
 const SINCE: &str = "since";
 const USER: &str = "user ";
 const REVOKED: &str = "revoked ";
 
-/// Times are microseconds since 1970. A user that no command has dated has the version `(0, 0)`.
+/// The history of the users. Times are microseconds since 1970. A user that no command has dated
+/// has the version `(0, 0)`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct History {
-    /// When the bank took the users over.
+    /// The time at which the bank took the users over.
     since: Option<u64>,
     versions: BTreeMap<String, Version>,
     /// The holders of revoked certificates, by serial number.
     revoked: BTreeMap<String, String>,
 }
 
-/// How a file differs from the users of the bank, after the bank has taken its news.
+/// The differences between a file and the users of the bank, after the bank has accepted the file's
+/// new changes.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Difference {
-    /// The file lacks some changes.
+    /// Whether some changes are missing from the file.
     pub is_behind: bool,
-    /// The users for which the file has a change that the bank does not take, such as an editor's.
+    /// The users for which the file has a change that the bank does not accept, such as an edit by
+    /// hand.
     pub ignored: Vec<String>,
 }
 
 impl History {
-    /// Reads one line of a file, without its beginning. Returns `None` if it is malformed.
+    /// Applies one `line` of the history, without its prefix. Returns `None` if it is malformed.
     pub(super) fn read_line(&mut self, line: &str) -> Option<()> {
         let time = |word: &str| word.parse().ok().filter(|time| *time < MAX_TIME);
         let user = |name: &str| check_name(name).ok().map(|()| name.to_string());
@@ -62,7 +69,7 @@ impl History {
         Some(())
     }
 
-    /// The lines of a file, without their beginning.
+    /// Returns the lines of the history, without their prefix.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         let versions = self.versions.iter().map(|(name, version)| match version {
             (at, REMOVED) => format!("removed {name} {at}"),
@@ -72,7 +79,8 @@ impl History {
         self.since.map(|at| format!("since {at}")).into_iter().chain(versions).chain(revoked)
     }
 
-    /// The time of a new change. It follows all earlier ones, even if this clock is behind.
+    /// Returns the time for a new change. It is later than all earlier ones, even if this clock is
+    /// behind.
     fn next_time(&self) -> u64 {
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
         let times = self.versions.values().map(|(added, at)| if *at == REMOVED { *added } else { *at });
@@ -99,7 +107,7 @@ impl Users {
         &self.history.revoked
     }
 
-    /// Marks these users as the ones with which the bank begins.
+    /// Marks these users as the ones that the bank takes over.
     pub(crate) fn hand_over(&mut self) {
         self.history.since = Some(self.history.next_time());
     }
@@ -107,12 +115,15 @@ impl Users {
     /// Adds or changes a user.
     pub(crate) fn set(&mut self, name: &str, user: User) {
         let now = self.history.next_time();
-        let added = self.record_of(name).filter(|_| self.by_name.contains_key(name));
-        self.history.versions.insert(name.into(), (added.map_or(now, |record| record.version.0), now));
+        let added = match self.record_of(name) {
+            Some(record) if self.by_name.contains_key(name) => record.version.0,
+            _ => now,
+        };
+        self.history.versions.insert(name.into(), (added, now));
         self.by_name.insert(name.into(), user);
     }
 
-    /// Removes a user for good. Returns `None` if there is none.
+    /// Removes a user permanently. Returns `None` if there is no such user.
     pub(crate) fn remove(&mut self, name: &str) -> Option<User> {
         let user = self.by_name.remove(name)?;
         self.history.versions.insert(name.into(), (self.history.next_time(), REMOVED));
@@ -132,7 +143,7 @@ impl Users {
         let Some(user) = self.by_name.get(name) else {
             return (version.1 == REMOVED).then_some(Record { version, value: Vec::new() });
         };
-        // An editor has put a removed user back, which gives it no date.
+        // A removed user that was put back by hand has no date.
         let version = if version.1 == REMOVED { Version::default() } else { version };
         Some(Record { version, value: serde_json::to_vec(user).expect("a table of texts") })
     }
@@ -143,10 +154,10 @@ impl Users {
         })
     }
 
-    /// The form in which servers exchange and store the users.
+    /// Converts the users to the form in which servers exchange and store them.
     pub(crate) fn to_records(&self) -> Records {
         let user = |name: &String| Some((format!("{USER}{name}"), self.record_of(name)?));
-        // If two commands hand the users over at once, the earlier time counts.
+        // If two commands hand the users over at once, the earlier time wins.
         let since = |at: u64| (SINCE.to_string(), Record { version: (MAX_TIME - at, 0), value: Vec::new() });
         let users = self.names().into_iter().filter_map(user);
         users.chain(self.revocations()).chain(self.history.since.map(since)).collect()
@@ -159,9 +170,14 @@ impl Users {
         for (key, Record { version, value }) in records.iter().filter(|(_, record)| is_dated(record.version))
         {
             if let Some(name) = key.strip_prefix(USER).filter(|name| check_name(name).is_ok()) {
-                users.history.versions.extend((*version != (0, 0)).then(|| (name.into(), *version)));
-                let user = serde_json::from_slice(value).ok().filter(|user: &User| user.check().is_ok());
-                users.by_name.extend(user.map(|user| (name.into(), user)));
+                if *version != (0, 0) {
+                    users.history.versions.insert(name.into(), *version);
+                }
+                if let Ok(user) = serde_json::from_slice::<User>(value)
+                    && user.check().is_ok()
+                {
+                    users.by_name.insert(name.into(), user);
+                }
             } else if let Some(serial) = key.strip_prefix(REVOKED) {
                 users.revoke(serial, &String::from_utf8_lossy(value));
             } else if key == SINCE {
@@ -171,8 +187,8 @@ impl Users {
         users
     }
 
-    /// Whether a command with a sound clock can have written these records. A date in the far
-    /// future would beat all later changes.
+    /// Whether a command with a correct clock can have written `records`. A date in the far future
+    /// would win over all later changes.
     pub(crate) fn are_plausible(records: &Records) -> bool {
         let latest = History::default().next_time() + MAX_LEAD;
         records.iter().all(|(key, Record { version: (added, at), .. })| match key.as_str() {
@@ -185,14 +201,15 @@ impl Users {
         })
     }
 
-    /// The records that the bank takes from this file: revocations, removals, and the changes that
-    /// commands have made since it took the users over. Anything older may be a user who was
-    /// removed before.
+    /// Returns the records that the `bank` accepts from this file: revocations, removals, and the
+    /// changes that commands have made since it took the users over. Anything older may be a user
+    /// who was removed before.
     pub(crate) fn news_for(&self, bank: &Users) -> Records {
         let since = bank.history.since.unwrap_or(REMOVED);
         let news = self.names().into_iter().filter_map(|name| {
             let record = self.record_of(name)?;
-            // A user whom the bank has never had may be one who was removed before it began.
+            // A user whom the bank has never had may be one who was removed before the bank took
+            // the users over.
             let (added, changed) = record.version;
             let date = if changed == REMOVED || bank.record_of(name).is_some() { changed } else { added };
             let is_news = date > since && record.version > bank.history.version(name);

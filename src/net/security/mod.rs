@@ -6,16 +6,17 @@
 //! * `S1.crt` and `S1.key`: a server's certificate. It names the server, and its hosts in the
 //!   configuration, so that other programs can verify it as well.
 //! * `alice.crt` and `alice.key`: a user's certificate.
-//! * `users.toml`: what each user may do, hashes of passwords, and the [`history`] of changes.
+//! * `users.toml`: the rights of each user, hashes of passwords, and the [`history`] of changes.
 //!
-//! All of them are read again when they change. [`authority`] issues certificates, [`users`] has
-//! the roles, and [`session`] encrypts the bytes of one connection.
+//! All these files are read again when they change. [`authority`] issues certificates, [`users`]
+//! has the roles, and [`session`] encrypts the bytes of one connection.
 //!
-//! Once the bank holds its users, a server puts those in force instead of the file's.
+//! Once the users are stored in the bank's shards, a server uses those instead of the users in its
+//! file.
 //!
 //! Deliberately absent: revocation lists of X.509. Servers know the serial numbers of revoked
 //! certificates together with the users. A removed user has no rights, whatever certificate it
-//! shows, and a new user of the same name has another [generation](users::User::generation).
+//! presents, and a new user of the same name has another [generation](users::User::generation).
 
 pub mod authority;
 pub mod certificate;
@@ -50,10 +51,10 @@ use users::Users;
 pub use error::SecurityError;
 pub(crate) use files::{Lock, keep_private, lock};
 
-/// The user whose certificate a program shows if the environment names no other.
+/// The user whose certificate a program presents if the environment names no other.
 pub(crate) const OPERATOR: &str = "operator";
 
-/// What to do if a bank has no certificates.
+/// The remedy in error messages about a bank without certificates.
 const CREATE: &str = "`bank cert create` makes the certificates of a bank, and its first user";
 
 named_enum! {
@@ -62,8 +63,8 @@ named_enum! {
     pub(crate) enum Tls {
         #[default]
         Off => "off",
-        /// Programs of the bank encrypt their connections if the other end can. Others are served
-        /// without encryption and without a login.
+        /// Programs of the bank encrypt their connections if the other end can. Other programs are
+        /// served without encryption and without a login.
         Optional => "optional",
         Required => "required",
     }
@@ -81,14 +82,15 @@ impl FromStr for Tls {
     }
 }
 
-/// What one program of a secured bank shows to others, and what it expects of them.
+/// The security settings of one program of a secured bank: its own certificate, the trusted
+/// authorities, and the users.
 pub struct Security {
     is_required: bool,
     dir: PathBuf,
     me: Subject,
     credentials: Reloaded<Credentials>,
     users: Reloaded<Users>,
-    /// The users that the bank holds, which replace those of the file.
+    /// The users that are stored in the bank. They replace the users of the file.
     users_of_bank: Mutex<Option<Arc<Users>>>,
     is_unconfirmed: AtomicBool,
     failed_logins: AtomicU64,
@@ -97,20 +99,21 @@ pub struct Security {
 /// The state of a server's secrets, for monitoring.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Condition {
-    /// The files that are not in force, each with the reason.
+    /// The files that were refused, each with the reason.
     pub refused: Vec<String>,
-    /// How often changed files were refused.
+    /// The number of times that changed files were refused.
     pub failed_reloads: u64,
-    /// Passwords that were wrong or not checked, and certificates of removed users.
+    /// The number of passwords that were wrong or not checked, and of certificates of removed
+    /// users.
     pub failed_logins: u64,
-    /// When the certificate in force expires, and the first of the trusted authorities, in seconds
-    /// since 1970.
+    /// The expiry of the certificate in use, in seconds since 1970.
     pub expires: Option<i64>,
+    /// The earliest expiry of a trusted authority, in seconds since 1970.
     pub authority_expires: Option<i64>,
 }
 
 impl Security {
-    /// The secrets are read when they are needed first.
+    /// Creates the settings for `me`. The files in `dir` are read when they are first needed.
     pub fn new(dir: PathBuf, is_required: bool, me: Subject) -> Security {
         let [certificate, key] = certificate::files(&dir, &me);
         let credentials = Reloaded::new(vec![dir.join(certificate::AUTHORITY), certificate, key]);
@@ -127,7 +130,7 @@ impl Security {
         }
     }
 
-    /// The same bank from the view of another of its servers or users.
+    /// Returns the settings of the same bank for another of its servers or users.
     pub(crate) fn acting_as(&self, me: Subject) -> Security {
         Security::new(self.dir.clone(), self.is_required, me)
     }
@@ -137,16 +140,19 @@ impl Security {
         self.is_required
     }
 
-    /// The user as whom servers know this program, if they ask for logins.
+    /// The user as whom this program logs in, if the servers require logins.
     pub(crate) fn user(&self) -> Option<&str> {
-        if let (Subject::User(name), true) = (&self.me, self.is_required) { Some(name) } else { None }
+        match &self.me {
+            Subject::User(name) if self.is_required => Some(name),
+            _ => None,
+        }
     }
 
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// What the users may do at present.
+    /// Returns the current users: those stored in the bank, or else those of the file.
     ///
     /// # Errors
     ///
@@ -163,12 +169,12 @@ impl Security {
         self.users.get(|_| Users::load(&self.dir))
     }
 
-    /// Puts the users that the bank holds in force.
+    /// Replaces the users of the file with `users`, which are stored in the bank.
     pub(crate) fn follow_the_bank(&self, users: Arc<Users>) {
         *self.users_of_bank.lock() = Some(users);
     }
 
-    /// Whether the users in force may lack removals, so that none of them is served (U2).
+    /// Whether the current users may include removed ones, so that no user is served (U2).
     pub(crate) fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed.load(Ordering::Relaxed)
     }
@@ -177,7 +183,7 @@ impl Security {
         self.is_unconfirmed.store(is_unconfirmed, Ordering::Relaxed);
     }
 
-    /// The serial number of the certificate that this program shows.
+    /// The serial number of the certificate that this program presents.
     pub(crate) fn own_serial(&self) -> Option<String> {
         self.credentials().ok().map(|credentials| credentials.own.serial.clone())
     }
@@ -191,18 +197,19 @@ impl Security {
         self.credentials().map(drop)
     }
 
-    /// Looks at the files of a server, unless it did so within the last second.
+    /// Returns the state of a server's secrets. It checks the files first, unless it did so within
+    /// the last second.
     pub(crate) fn condition(&self) -> Condition {
         let credentials = self.credentials();
         let users = self.users_of_file();
-        let certificates = self.credentials.refusal();
-        let rights = self.users.refusal();
+        let (credentials_refusal, failed_credentials) = self.credentials.refusal();
+        let (users_refusal, failed_users) = self.users.refusal();
         let in_force = credentials.as_ref().ok();
-        let [no_credentials, no_users] =
-            [credentials.as_ref().err(), users.as_ref().err()].map(|e| e.map(ToString::to_string));
-        let refused = [no_credentials, certificates.0, no_users, rights.0];
+        let no_credentials = credentials.as_ref().err().map(ToString::to_string);
+        let no_users = users.as_ref().err().map(ToString::to_string);
+        let refused = [no_credentials, credentials_refusal, no_users, users_refusal];
         Condition {
-            failed_reloads: certificates.1 + rights.1,
+            failed_reloads: failed_credentials + failed_users,
             failed_logins: self.failed_logins.load(Ordering::Relaxed),
             expires: in_force.map(|credentials| credentials.own.expires),
             authority_expires: in_force.and_then(|credentials| credentials.authority_expires),
@@ -210,7 +217,7 @@ impl Security {
         }
     }
 
-    /// Adds one to [`Condition::failed_logins`].
+    /// Adds one to [`SecurityStatus::failed_logins`].
     pub(crate) fn count_failed_login(&self) {
         self.failed_logins.fetch_add(1, Ordering::Relaxed);
     }
@@ -245,8 +252,8 @@ impl fmt::Debug for Security {
     }
 }
 
-/// Whether the other end refuses the certificate of this program. It may say so after this end has
-/// completed the handshake.
+/// Whether `error` means that the other end refuses the certificate of this program. That alert may
+/// arrive after this end has completed the handshake.
 fn refuses_certificate(error: &rustls::Error) -> bool {
     use rustls::AlertDescription as Alert;
     matches!(
@@ -265,7 +272,7 @@ fn refuses_certificate(error: &rustls::Error) -> bool {
     )
 }
 
-/// Says in plain words why a handshake failed.
+/// Explains in plain words why a handshake failed.
 pub(crate) fn explain(error: &rustls::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Fault, Error};
     match error {

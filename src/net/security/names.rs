@@ -1,4 +1,4 @@
-//! Patterns that bind a user to some of the named accounts.
+//! Patterns that restrict a user to some of the named accounts.
 
 use std::fmt;
 use std::str::FromStr;
@@ -30,7 +30,7 @@ impl Names {
     }
 }
 
-/// Whether the pattern matches any valid name. `shop` and `*/eur` do not.
+/// Whether `pattern` can match some valid account name. `shop` and `*/eur` cannot.
 fn can_match(pattern: &str) -> bool {
     let with = |text| Account::check(pattern.replace('*', text).as_bytes()).is_ok();
     ["", "X", "/X", "X/X"].into_iter().any(with)

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long the files are taken for unchanged after a look at them.
+/// The minimum time between two checks of the files.
 pub(crate) const TRUSTED: Duration = Duration::from_secs(1);
 
 pub(crate) struct Reloaded<T> {
@@ -20,13 +20,15 @@ struct Current<T> {
     value: Arc<T>,
     versions: Vec<Option<Version>>,
     looked: Instant,
-    /// Why the present files are not in force.
+    /// The reason why the current files were refused, if they were.
     refusal: Option<String>,
-    /// Refusals so far. Another attempt with the same files and the same result does not count.
+    /// The number of refusals so far. Another attempt with the same files and the same result is
+    /// not counted.
     failures: u64,
 }
 
-/// Inode, size and time of the last change of a file, which includes its mode and owner.
+/// The inode, the size, and the `ctime` in seconds and nanoseconds. The `ctime` also changes with a
+/// file's mode and owner.
 type Version = (u64, u64, i64, i64);
 
 impl<T> Reloaded<T> {
@@ -34,13 +36,13 @@ impl<T> Reloaded<T> {
         Reloaded { files, current: Mutex::new(None) }
     }
 
-    /// Returns the present value, from `read` if a file has changed. `read` gets the value in
-    /// force. If it refuses the files, that value stays, and they are tried again every second,
-    /// because the remedy may leave them as they are.
+    /// Returns the current value, and calls `read` first if a file has changed. `read` gets the
+    /// previous value. If it refuses the files, that value stays, and the files are tried again
+    /// every second, because the remedy may not change them.
     ///
     /// # Errors
     ///
-    /// Those of `read`, if there is no earlier value.
+    /// The errors of `read`, if there is no previous value.
     pub(crate) fn get<E: Display>(&self, read: impl FnOnce(Option<&T>) -> Result<T, E>) -> Result<Arc<T>, E> {
         let mut current = self.current.lock();
         let Some(current) = &mut *current else {
@@ -57,7 +59,8 @@ impl<T> Reloaded<T> {
         Ok(current.value.clone())
     }
 
-    /// Why the files were refused at the last look, if they were, and the number of all refusals.
+    /// Returns the reason why the files were refused at the last check, if they were, and the
+    /// number of all refusals.
     pub(crate) fn refusal(&self) -> (Option<String>, u64) {
         self.current.lock().as_ref().map_or((None, 0), |current| (current.refusal.clone(), current.failures))
     }

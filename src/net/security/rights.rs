@@ -9,7 +9,7 @@ use crate::net::security::names::Names;
 use crate::net::security::users::{User, UserRole};
 use crate::two_phase::Op;
 
-/// A right that a user lacks. Its text follows the name of the user.
+/// A right that a user does not have. The message is meant to follow the name of the user.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub(crate) enum Lack {
     #[error("has a role that does not allow this")]
@@ -52,7 +52,8 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
         Op::Keyed { intent: Intent::Void | Intent::Cancel, .. } if user.has_treasury() => {
             check_numbered(user)
         }
-        // The account of a key is one of the payers, so this covers the right to use the key.
+        // The account that owns an idempotency key is one of the payers, so this covers the right
+        // to use the key.
         Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } => {
             check_numbered(user)?;
             let mut payers = op.transfers().iter().map(|transfer| transfer.from);
@@ -65,7 +66,7 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
 ///
 /// # Errors
 ///
-/// The user is bound to names only.
+/// The user is restricted to named accounts.
 pub(crate) fn check_numbered(user: &User) -> Result<(), Lack> {
     require(user.has_numbers(), || Lack::Numbered)
 }
@@ -75,7 +76,7 @@ fn check_query(user: &User, query: &Query) -> Result<(), Lack> {
         (_, Some(accounts)) => accounts.iter().try_for_each(|account| check_read(user, account)),
         (Query::Search(Subject::Original(_), _), _) if user.role < UserRole::Transfer => Err(Lack::Role),
         (Query::Search(Subject::HeldTexts(_), _), _) => Err(Lack::Role),
-        // These searches are narrowed instead.
+        // These searches are not refused, but limited to the user's accounts by `narrow`.
         (Query::Search(subject, _), _) if !matches!(subject, Subject::Books(_)) => {
             require(user.has_names(), || Lack::Bound)
         }
@@ -95,27 +96,31 @@ fn check_read(user: &User, account: &Account) -> Result<(), Lack> {
 }
 
 fn check_named(user: &User, request: &Request) -> Result<(), Lack> {
-    let own = |act, account: &Account| require(user.has_name(account), || Lack::Name(act, account.clone()));
+    let check_account =
+        |act, account: &Account| require(user.has_name(account), || Lack::Name(act, account.clone()));
     if let Some(act) = act_of_treasury(request) {
         require(user.has_treasury(), || Lack::Treasury(act))?;
     }
     for transfer in request.transfers() {
-        own("take money from", &transfer.from)?;
+        check_account("take money from", &transfer.from)?;
     }
     match request.kind() {
-        Kind::Open(_) => own("open", request.account()),
-        Kind::Limit(_) | Kind::Freeze(_) | Kind::Unfreeze | Kind::Close => own("change", request.account()),
-        _ if request.blocks_key() => own("change", request.account()),
+        Kind::Open(_) => check_account("open", request.account()),
+        Kind::Limit(_) | Kind::Freeze(_) | Kind::Unfreeze | Kind::Close => {
+            check_account("change", request.account())
+        }
+        _ if request.blocks_key() => check_account("change", request.account()),
         _ if user.has_treasury() && user.has_names() => Ok(()),
-        // Otherwise anybody could use up the keys of others, or release their reservations.
+        // Otherwise anybody could use up the idempotency keys of others, or release their
+        // reservations.
         Kind::Transfer | Kind::Hold { .. } | Kind::Post | Kind::Void | Kind::Cancel => {
-            own("use the keys of", request.account())
+            check_account("use the keys of", request.account())
         }
     }
 }
 
-/// The part of a request that needs the right `treasury`, if there is one. A debit of `world`, an
-/// overdraft and a forced or replayed transfer each bring money into circulation.
+/// Describes the action in `request` that needs the right `treasury`, if there is one. A debit of
+/// `world`, an overdraft and a forced or replayed transfer each bring money into circulation.
 fn act_of_treasury(request: &Request) -> Option<&'static str> {
     match request.kind() {
         Kind::Open(limit) | Kind::Limit(limit) if limit != Limit::ZERO => Some("set a limit above 0"),
@@ -196,7 +201,7 @@ mod tests {
                 assert_eq!(judge(&treasurer(None, names), &request), Ok(()), "{request}");
             }
             assert_eq!(judge(&User::new(UserRole::Operator), &request), Ok(()));
-            // The right lifts no binding, and does not outlast the role.
+            // The right lifts no restriction to accounts, and has no effect without the role.
             for bound in [treasurer(None, Some("bob/*")), treasurer(Some("1-9"), None)] {
                 assert!(matches!(judge(&bound, &request), Err(Lack::Name(..))), "{request}");
             }
@@ -215,7 +220,7 @@ mod tests {
             assert!(judge(&treasurer(Some("1-9"), None), own).is_err(), "{own}");
             assert_eq!(judge(&User::new(UserRole::Read), own), Err(Lack::Role));
         }
-        // A debit counts even if the transaction pays it back.
+        // A debit needs the right even if the transaction pays it back.
         let corridor = Request::transfer("k", alice, bob, CENT).and_transfer(bob, alice, CENT);
         assert_eq!(judge(&bound, &corridor), Err(Lack::Name("take money from", bob.clone())));
         let reads = |user| [alice, bob, world].map(|name| check(&user, &Op::Account(name.clone())).is_ok());

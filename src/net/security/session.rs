@@ -1,4 +1,4 @@
-//! The encryption of one connection, between a socket that does not block and the plain bytes.
+//! The TLS session of one connection, between a non-blocking socket and the plaintext.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::ops::Range;
@@ -9,14 +9,15 @@ use rustls::pki_types::CertificateDer;
 use super::certificate::{self, Certificate, Subject};
 use super::{SecurityError, refuses_certificate};
 
-/// Bytes that one read of the socket takes at most. A record has up to 16 KiB.
+/// The maximum size of one read of the socket. A TLS record has up to 16 KiB.
 const READ_BYTES: usize = 16 * 1024 + 1024;
-/// The most bytes that may arrive without a plain one among them. The library alone would collect
-/// twice as many for one message of a handshake (Q5).
+/// The maximum number of bytes that may arrive without yielding any plaintext. Without this limit,
+/// rustls would collect twice as many for one message of a handshake (Q5).
 const MAX_UNDECRYPTED_BYTES: usize = 32 * 1024;
 
-/// Parses a certificate, which must name `expected` if that is given. The name in the handshake is
-/// not enough: the hosts in a server's certificate may look like the name of another server.
+/// Parses the first certificate of `chain`, which must name `expected` if that is given. The name
+/// in the handshake is not enough: the hosts in a server's certificate may look like the name of
+/// another server.
 ///
 /// # Errors
 ///
@@ -35,22 +36,22 @@ pub(crate) fn subject(
 
 pub(crate) struct Session {
     tls: Connection,
-    /// Space for bytes from the socket. Those in `waiting` are not decrypted yet.
+    /// The buffer for bytes from the socket. The range `waiting` is not decrypted yet.
     arrived: Vec<u8>,
     waiting: Range<usize>,
-    /// The bytes that the library has taken since the last plain ones.
+    /// The number of bytes that rustls has consumed since it last yielded plaintext.
     undecrypted: usize,
-    /// The last read of the socket took everything.
+    /// Whether the last read of the socket took everything.
     is_dry: bool,
-    /// The other end has sent its farewell, which no further event announces.
+    /// Whether the other end has sent `close_notify`, which no further event announces.
     has_ended: bool,
-    /// Whom the other end has to be.
+    /// The required identity of the other end, if there is one.
     expected: Option<Subject>,
     peer: Option<Certificate>,
 }
 
 impl Session {
-    /// The other end must be `expected`, if that is given.
+    /// Creates a session whose other end must be `expected`, if that is given.
     pub(crate) fn new(tls: Connection, expected: Option<Subject>) -> Session {
         Session {
             tls,
@@ -64,21 +65,21 @@ impl Session {
         }
     }
 
-    /// The certificate of the other end, if it showed one.
+    /// The certificate of the other end, if it presented one.
     pub(crate) fn peer(&self) -> Option<&Certificate> {
         self.peer.as_ref()
     }
 
-    /// Whether both ends have proved who they are.
+    /// Whether the handshake is complete.
     pub(crate) fn is_established(&self) -> bool {
         !self.tls.is_handshaking()
     }
 
-    /// Reads decrypted bytes. Returns how many, and whether more may follow without another event
-    /// of the socket. Zero bytes are the end of the stream.
+    /// Reads decrypted bytes into `space`. Returns their number, and whether more may follow
+    /// without another event of the socket. Zero bytes mean the end of the stream.
     ///
-    /// If `is_thorough` is set, a read of the socket that does not fill its space is no proof that
-    /// everything was taken.
+    /// If `distrusts_short_reads` is set, a read of the socket that does not fill its buffer is no
+    /// proof that everything was taken.
     ///
     /// # Errors
     ///
@@ -98,7 +99,7 @@ impl Session {
                     let has_taken_all = count < space.len() && self.waiting.is_empty() && !self.has_ended;
                     return Ok((count, !(has_taken_all && self.is_dry)));
                 }
-                // The other end closed the socket without a farewell.
+                // The other end closed the socket without `close_notify`.
                 Err(e) if e.kind() == ErrorKind::UnexpectedEof => return Ok((0, false)),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => {}
                 Err(e) => return Err(e),
@@ -116,7 +117,8 @@ impl Session {
         }
     }
 
-    /// Decrypts a part of what has arrived. At the end of the stream, nothing has.
+    /// Decrypts a part of the bytes that have arrived. At the end of the stream there are none,
+    /// which signals that end to rustls.
     fn decrypt<S: Write>(&mut self, socket: &mut S) -> io::Result<()> {
         if self.undecrypted > MAX_UNDECRYPTED_BYTES {
             return Err(io::Error::new(ErrorKind::InvalidData, "a message of its TLS handshake is too long"));
@@ -126,14 +128,14 @@ impl Session {
         self.undecrypted += taken;
         let was_established = self.is_established();
         let processed = self.tls.process_new_packets();
-        // Parts of the handshake, or an alert that tells the other end what is wrong.
+        // Sends parts of the handshake, or an alert that tells the other end what is wrong.
         match self.send(socket) {
             Err(e) if processed.is_ok() && e.kind() != ErrorKind::WouldBlock => return Err(e),
             _ => {}
         }
         let refused = |why: SecurityError| io::Error::new(ErrorKind::PermissionDenied, why);
         let failed = |e: rustls::Error| match was_established && !refuses_certificate(&e) {
-            // Somebody has damaged what one end sent, and earlier requests may have taken effect.
+            // The data was damaged in transit, and earlier requests may have taken effect.
             true => io::Error::new(ErrorKind::InvalidData, SecurityError::Tls(e)),
             false => refused(e.into()),
         };
@@ -144,17 +146,17 @@ impl Session {
         Ok(())
     }
 
-    /// Notes that an event may have announced new bytes at the socket.
+    /// Makes the next read try the socket again, because new bytes may have arrived.
     pub(crate) fn look_again(&mut self) {
         self.is_dry = false;
     }
 
-    /// Encrypts and sends bytes. Returns how many were taken, at least one.
+    /// Encrypts and sends `bytes`. Returns the number that were accepted, at least one.
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::WouldBlock`] until the handshake is done and earlier bytes have left, and the
-    /// errors of the socket.
+    /// [`ErrorKind::WouldBlock`] until the handshake is done and earlier bytes have been sent, and
+    /// the errors of the socket.
     pub(crate) fn write<S: Write>(&mut self, socket: &mut S, bytes: &[u8]) -> io::Result<usize> {
         self.send(socket)?;
         if self.tls.is_handshaking() {
@@ -167,7 +169,7 @@ impl Session {
         }
     }
 
-    /// Sends what is encrypted already.
+    /// Sends the bytes that are already encrypted.
     ///
     /// # Errors
     ///
@@ -189,7 +191,8 @@ impl Session {
         self.tls.wants_write()
     }
 
-    /// Queues the farewell without which some programs take the end of the stream for an attack.
+    /// Queues the TLS `close_notify`, without which some programs mistake the end of the stream for
+    /// an attack.
     pub(crate) fn say_farewell(&mut self) {
         self.tls.send_close_notify();
     }

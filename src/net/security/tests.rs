@@ -165,7 +165,7 @@ fn a_wrong_certificate_is_refused_with_its_cause() {
     }
 }
 
-/// Everything that an operator changes is in force without a restart. A file that is written badly
+/// Everything that an operator changes takes effect without a restart. A file that is written badly
 /// changes nothing.
 #[test]
 fn changed_secrets_are_read_again() {
@@ -187,7 +187,7 @@ fn changed_secrets_are_read_again() {
     assert_eq!(*security.users().expect("the earlier ones"), users);
 }
 
-/// Waits until the condition of a server is as wanted, and returns it.
+/// Waits until `is_wanted` accepts the status of the secrets, and returns that status.
 fn condition_when(security: &Security, is_wanted: impl Fn(&Condition) -> bool) -> Condition {
     let began = Instant::now();
     loop {
@@ -336,7 +336,7 @@ fn hear((session, wire): &mut (Session, Wire)) -> Result<usize, ErrorKind> {
 }
 
 /// Somebody flips a bit of a request or of its answer. If that looked like a refused certificate,
-/// the client would take the request for one that no server has read, and pay again.
+/// the client would assume that no server has read the request, and pay again.
 #[test]
 fn damaged_traffic_is_no_refusal() {
     for damaged in [0, 1] {
@@ -346,13 +346,13 @@ fn damaged_traffic_is_no_refusal() {
         *wire.sent.last_mut().expect("bytes") ^= 1;
         exchange(&mut ends);
         assert_eq!(hear(&mut ends[1 - damaged]), Err(ErrorKind::InvalidData));
-        // The other end says what it has got.
+        // The other end reports the error.
         exchange(&mut ends);
         assert_eq!(hear(&mut ends[damaged]), Err(ErrorKind::InvalidData));
     }
 }
 
-/// To try all ways through a chain that a stranger has made up takes seconds.
+/// Trying all paths through a chain that an attacker has made up takes seconds.
 #[test]
 fn long_chains_are_refused_unread() {
     let dir = secrets(usual_expiry());

@@ -1,4 +1,5 @@
-//! The users of a bank, and what each may do.
+//! The users of a bank, and their rights. A user is *bound* if it is restricted to a list of
+//! numbered accounts or of account names.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,8 +22,8 @@ use crate::ledger::Account;
 
 pub(crate) const FILE: &str = "users.toml";
 
-/// Begins a line that servers of release 0.2.0 would refuse or misunderstand. They take it for a
-/// comment, and later ones read it like any other line.
+/// The prefix of a line that servers of release 0.2.0 would refuse or misunderstand. They treat the
+/// line as a comment, and later releases read it like any other.
 const NEWER: &str = "#: ";
 
 /// The maximum length of a user's name.
@@ -56,7 +57,7 @@ pub enum UserError {
 }
 
 named_enum! {
-    /// What a user may do. Each role includes those before it.
+    /// The operations that a user may perform. Each role includes those before it.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
     #[serde(try_from = "String", rename_all = "lowercase")]
     pub enum UserRole {
@@ -85,7 +86,7 @@ impl TryFrom<String> for UserRole {
     }
 }
 
-/// Accounts, as a list of numbers and ranges such as `1-1000, 2001`.
+/// Numbered accounts, as a list of numbers and ranges such as `1-1000, 2001`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Accounts(Vec<RangeInclusive<u64>>);
@@ -145,14 +146,16 @@ impl From<Accounts> for String {
     }
 }
 
-/// A user with neither `accounts` nor `names` has all accounts of both kinds. One with only one of
-/// the two lists has no account of the other kind.
+/// The rights and the password of one user.
+///
+/// A user with neither `accounts` nor `names` has access to all accounts of both kinds. A user with
+/// only one of the two lists has access to no account of the other kind.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
     pub role: UserRole,
-    /// The numbered accounts that the user may debit; it reads all of them. A user who may only
-    /// read keeps the list for a later change of its role.
+    /// The numbered accounts that the user may debit. The user may read all numbered accounts. A
+    /// user who may only read keeps the list for a later change of its role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accounts: Option<Accounts>,
     /// The named accounts that the user may read, and with the role `transfer` debit and change.
@@ -161,41 +164,43 @@ pub struct User {
     /// The right to create money and to freeze or close accounts: see [`User::has_treasury`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub treasury: bool,
-    /// The salted hash of the password, in the form of the PHC. `None` if the user logs in with a
+    /// The salted hash of the password, in the PHC string format. `None` if the user logs in with a
     /// certificate only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
-    /// Tells this user from earlier ones of the same name, whose certificates have another
+    /// Distinguishes this user from earlier ones of the same name, whose certificates have another
     /// generation. The first operator and users that release 0.2.0 added have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<String>,
 }
 
 impl User {
-    /// A user who is bound to no accounts, and has no password and no generation.
+    /// Creates a user who is not bound to any accounts, and has no password and no generation.
     pub(crate) fn new(role: UserRole) -> User {
         User { role, accounts: None, names: None, treasury: false, password: None, generation: None }
     }
 
-    /// A generation that no user has had.
+    /// Returns a random generation that no user has had.
     pub(crate) fn new_generation() -> String {
         format!("{:016x}", rand::random::<u64>())
     }
 
-    /// Checks that the parts fit together.
+    /// Checks that the fields are consistent.
     ///
     /// # Errors
     ///
-    /// An operator is bound to accounts, or the password is no hash.
+    /// An operator is bound to accounts, or the password is not a hash.
     pub fn check(&self) -> Result<(), UserError> {
+        if self.is_bound() && self.role == UserRole::Operator {
+            return Err(UserError::LimitedOperator);
+        }
         match self.password.as_deref().map(PasswordHash::new) {
-            _ if self.is_bound() && self.role == UserRole::Operator => Err(UserError::LimitedOperator),
             Some(Err(_)) => Err(UserError::PlainPassword),
             _ => Ok(()),
         }
     }
 
-    /// Whether the user may take money from this account.
+    /// Whether the user may take money from `account`.
     pub(crate) fn may_debit(&self, account: AccountId) -> bool {
         let is_listed = |listed: &Accounts| listed.0.iter().any(|range| range.contains(&account.0));
         self.role >= UserRole::Transfer && self.accounts.as_ref().map_or(!self.is_bound(), is_listed)
@@ -210,24 +215,24 @@ impl User {
         self.accounts.is_some() || !self.is_bound()
     }
 
-    /// Whether the user may read any named account.
+    /// Whether the user may read at least some named accounts.
     pub(crate) fn has_names(&self) -> bool {
         self.names.is_some() || !self.is_bound()
     }
 
-    /// Whether the user may read this account, and do with it what its role allows.
+    /// Whether the user may read `account`, and do with it what the user's role allows.
     pub(crate) fn has_name(&self, account: &Account) -> bool {
         self.names.as_ref().map_or(!self.is_bound(), |names| names.contain(account))
     }
 
-    /// Whether the right `treasury` is in force. Operators always have it, and a user who may only
+    /// Whether the right `treasury` is in effect. Operators always have it, and a user who may only
     /// read keeps it for a later change of its role.
     pub fn has_treasury(&self) -> bool {
         self.role == UserRole::Operator || self.role == UserRole::Transfer && self.treasury
     }
 
-    /// Whether release 0.2.0, which knows no names, would take this bound user for an unbound one.
-    /// It must then not see the user at all.
+    /// Whether release 0.2.0, which has no named accounts, would mistake this bound user for an
+    /// unbound one. That release must then not see the user at all.
     fn depends_on_names(&self) -> bool {
         let has_list = self.accounts.as_ref().is_some_and(|accounts| *accounts != Accounts::all());
         self.names.is_some() && !(has_list && self.role == UserRole::Transfer)
@@ -277,7 +282,8 @@ impl Users {
         }
         let mut users = Users::from(by_name);
         for (line, text) in (1..).zip(text.lines()) {
-            if text.strip_prefix(history::LINE).is_some_and(|text| users.history.read_line(text).is_none()) {
+            let Some(entry) = text.strip_prefix(history::LINE) else { continue };
+            if users.history.read_line(entry).is_none() {
                 let message = "this line of the history is damaged; take it from another copy".into();
                 return Err(SecurityError::Syntax { path, line, message });
             }
@@ -294,7 +300,7 @@ impl Users {
         write(&dir.join(FILE), &self.to_text(), SECRET)
     }
 
-    /// The content of the file.
+    /// Returns the contents of `users.toml`.
     pub(crate) fn to_text(&self) -> String {
         let mut text = format!(
             "# The users of this bank; see `bank user --help`. Once the bank holds them, it ignores edits by hand.\n\
@@ -321,11 +327,12 @@ impl Users {
     }
 }
 
-/// Checks the name of a new user, which also names files.
+/// Validates the name of a new user, which is also used in file names.
 ///
 /// # Errors
 ///
-/// The name is empty, too long, has other characters than allowed, or could be taken for a server.
+/// The name is empty, too long, has characters that are not allowed, could be mistaken for a
+/// server, or is `ca`.
 pub(crate) fn check_name(name: &str) -> Result<(), UserError> {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');
@@ -341,7 +348,7 @@ pub(crate) fn hash_password(password: &str) -> String {
     Argon2::default().hash_password(password.as_bytes(), &salt).expect("a password below 4 GiB").to_string()
 }
 
-/// Whether a password fits a hash. This takes a while on purpose.
+/// Whether `password` matches `hash`. This is slow on purpose.
 pub(crate) fn verify_password(password: &[u8], hash: &str) -> bool {
     let parsed = PasswordHash::new(hash);
     parsed.is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())

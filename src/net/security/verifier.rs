@@ -1,7 +1,7 @@
-//! Refuses long chains of certificates before anybody verifies them.
+//! Refuses long chains of certificates before they are verified.
 //!
-//! The authority of a bank signs every certificate itself. The library would try all ways through a
-//! chain that a stranger has made up, which takes up to seconds and blocks the event loop.
+//! The authority of a bank signs every certificate itself. rustls would try all paths through a
+//! chain that an attacker has made up, which takes up to seconds and blocks the event loop.
 
 use std::sync::Arc;
 
@@ -10,39 +10,40 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-/// Certificates behind the first one. Some programs send that of the authority, too.
+/// The maximum number of certificates after the first one. Some programs also send the certificate
+/// of the authority.
 const MAX_INTERMEDIATES: usize = 1;
 
-/// Verifies only certificates that the authority may have signed itself.
+/// Wraps a verifier, and passes on only certificates that the authority may have signed directly.
 #[derive(Debug)]
 pub(super) struct Direct<V: ?Sized>(pub Arc<V>);
 
-fn check(behind: &[CertificateDer<'_>]) -> Result<(), Error> {
-    match behind.len() {
+fn check(intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+    match intermediates.len() {
         0..=MAX_INTERMEDIATES => Ok(()),
         _ => Err(CertificateError::UnknownIssuer.into()),
     }
 }
 
-/// What both kinds of verifiers do with signatures.
+/// Implements the methods for signatures, which both kinds of verifiers forward unchanged.
 macro_rules! forward_signatures {
     () => {
         fn verify_tls12_signature(
             &self,
             message: &[u8],
-            own: &CertificateDer<'_>,
+            certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.0.verify_tls12_signature(message, own, signed)
+            self.0.verify_tls12_signature(message, certificate, signed)
         }
 
         fn verify_tls13_signature(
             &self,
             message: &[u8],
-            own: &CertificateDer<'_>,
+            certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            self.0.verify_tls13_signature(message, own, signed)
+            self.0.verify_tls13_signature(message, certificate, signed)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -54,12 +55,12 @@ macro_rules! forward_signatures {
 impl<V: ClientCertVerifier + ?Sized> ClientCertVerifier for Direct<V> {
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        behind: &[CertificateDer<'_>],
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        check(behind)?;
-        self.0.verify_client_cert(own, behind, now)
+        check(intermediates)?;
+        self.0.verify_client_cert(certificate, intermediates, now)
     }
 
     fn client_auth_mandatory(&self) -> bool {
@@ -76,14 +77,14 @@ impl<V: ClientCertVerifier + ?Sized> ClientCertVerifier for Direct<V> {
 impl<V: ServerCertVerifier + ?Sized> ServerCertVerifier for Direct<V> {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        behind: &[CertificateDer<'_>],
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        check(behind)?;
-        self.0.verify_server_cert(own, behind, name, ocsp, now)
+        check(intermediates)?;
+        self.0.verify_server_cert(certificate, intermediates, name, ocsp, now)
     }
 
     forward_signatures!();

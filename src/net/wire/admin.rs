@@ -1,4 +1,4 @@
-//! The commands of operators, and the reports that answer them.
+//! The frozen wire layouts of admin commands, and of the reports that answer them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -104,8 +104,8 @@ impl From<FrozenCommand> for AdminCommand {
     }
 }
 
-/// The later parts of a status and of an activity travel beside them, and their own layouts skip
-/// those fields.
+/// The wire layout of [`Report`]. The fields that later releases added to a status or an activity
+/// are sent next to it in newer variants, because the layouts of those types skip them.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FrozenReport {
     Done,
@@ -126,7 +126,7 @@ pub(super) enum FrozenReport {
     StatusWithLedger(Box<Status>, Vec<Finding>, Option<LedgerStatus>),
     Audit(AuditAnswer),
     Backup(BackupAnswer),
-    /// With the newest wire version of its server.
+    /// The `u32` is the newest wire version of the reporting server.
     StatusWithVersion(Box<Status>, Vec<Finding>, Option<LedgerStatus>, u32, Option<Box<GrowthStatus>>),
     FullLog(Box<FullLog>),
     Slot(SlotState),
@@ -144,7 +144,8 @@ pub(super) struct FullLog {
     events: RecentEvents,
 }
 
-/// A report in the richest layout that a program with this newest wire version can decode.
+/// Converts `report` to the richest layout that a program whose newest wire version is `version`
+/// can decode.
 pub(crate) fn report_for(version: u32, report: Report) -> impl Serialize {
     match report {
         Report::Status(status) => status_for(version, status),

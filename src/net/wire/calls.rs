@@ -1,4 +1,4 @@
-//! The operations that programs send to a gateway.
+//! The frozen wire layout of the operations that programs send to a gateway.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ pub(super) enum FrozenOp<'a> {
         #[serde(deserialize_with = "decode_small")]
         transfers: Transfers,
     },
+    /// An operation with an idempotency key.
     Keyed {
         #[serde(deserialize_with = "decode_small")]
         key: KeyText,
@@ -33,6 +34,7 @@ pub(super) enum FrozenOp<'a> {
         transfers: Transfers,
         intent: Intent,
     },
+    /// Like `Read`, and also requests the reserved amount.
     ReadFull(AccountId),
     Statement(AccountId, u32),
     Lookup(TxnId),
@@ -40,6 +42,7 @@ pub(super) enum FrozenOp<'a> {
         anew: bool,
     },
     Settle,
+    /// `Keyed` with an explicit `account` that owns the key.
     KeyedBy {
         account: AccountId,
         #[serde(deserialize_with = "decode_small")]
@@ -48,7 +51,7 @@ pub(super) enum FrozenOp<'a> {
         transfers: Transfers,
         intent: Intent,
     },
-    /// The user does not travel, because the gateway knows who has logged in.
+    /// The user is not sent, because the gateway knows who has logged in.
     Ledger {
         request: Arc<Request>,
     },

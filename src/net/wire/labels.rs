@@ -1,6 +1,7 @@
-//! Requests and entries of named accounts. Release 0.3.0 fixed their layouts without fields for
-//! labels and for the mark of a replay. These travel at the ends of other fields, so values without
-//! them keep their bytes.
+//! The frozen wire layouts of requests and entries of named accounts. Release 0.3.0 froze them
+//! without fields for labels (a reference, and a link to another entry) and for the mark of a
+//! replayed request. These values are packed into other fields, so that messages without them keep
+//! their bytes.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use smallvec::SmallVec;
@@ -11,7 +12,8 @@ use crate::base::types::decode_small;
 use crate::ledger::{Annex, Date, Direction, Kind, Labels, Link, NamedTransfer, Request};
 
 fn encode_labels(labels: &Labels) -> String {
-    // Release 0.4.0 ignores a first word that is no stamp.
+    // Release 0.4.0 ignores a first word that is not a stamp, so `#` hides this kind of link from
+    // it.
     let sign = if labels.post_key().is_some() { "#" } else { "" };
     let link = labels.link().map(|link| link.to_stored().to_text()).unwrap_or_default();
     format!("{sign}{link} {}", labels.reference())
@@ -26,8 +28,9 @@ fn decode_labels(text: &str) -> Labels {
 #[serde(rename = "Request")]
 struct FrozenRequest {
     kind: Kind,
-    /// Labels follow a line break, and a tab begins a replay. No name has either, so releases that
-    /// do not know them refuse such a request.
+    /// The name of the account. A line break and the labels may follow it, and a leading tab marks
+    /// a replayed request. No name contains either character, so older releases refuse such a
+    /// request.
     account: SmolStr,
     #[serde(deserialize_with = "decode_small")]
     transfers: SmallVec<[NamedTransfer; 1]>,
@@ -57,7 +60,7 @@ impl<'de> Deserialize<'de> for Request {
         let FrozenRequest { kind, account, transfers, key, memo, date, is_forced } =
             FrozenRequest::deserialize(deserializer)?;
         let is_replayed = account.starts_with('\t');
-        let account = &account[usize::from(is_replayed)..];
+        let account = account.strip_prefix('\t').unwrap_or(&account);
         let (name, labels) = match account.split_once('\n') {
             Some((name, labels)) => (name, decode_labels(labels)),
             None => (account, Labels::default()),
@@ -67,16 +70,17 @@ impl<'de> Deserialize<'de> for Request {
     }
 }
 
-/// An [`Annex`] as one list, of which release 0.3.0 reads only a place for each transfer.
+/// An [`Annex`] as one list of numbers. Release 0.3.0 reads only the first ones: the index of each
+/// transfer in its request.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 struct FrozenAnnex(Vec<u16>);
 
-/// These numbers follow the places, where older releases ignore them.
+/// These flags follow the indexes of the transfers, where older releases ignore them.
 const REPLAYED: u16 = 0x8000;
 const FREEZES_IN: u16 = 0x8001;
 const FREEZES_OUT: u16 = 0x8002;
-/// Labels follow this number in UTF-16.
+/// The labels follow this number, in UTF-16.
 const SEPARATOR: u16 = u16::MAX;
 
 encode_as!(Annex => FrozenAnnex);
@@ -84,7 +88,9 @@ encode_as!(Annex => FrozenAnnex);
 impl From<&Annex> for FrozenAnnex {
     fn from(annex: &Annex) -> FrozenAnnex {
         let mut numbers = annex.places.clone();
-        numbers.extend(annex.is_replayed.then_some(REPLAYED));
+        if annex.is_replayed {
+            numbers.push(REPLAYED);
+        }
         match annex.direction {
             Some(Direction::In) => numbers.push(FREEZES_IN),
             Some(Direction::Out) => numbers.push(FREEZES_OUT),

@@ -1,8 +1,9 @@
-//! The layouts of messages, as all releases have fixed them.
+//! The layouts of messages on the wire, which are frozen once they are released.
 //!
 //! Bincode encodes a variant by its position and a field by its order, so a released enum can only
-//! grow at its end. Whenever a release needed more fields, it added a twin of the old variant, or
-//! hid the new value where older releases ignore it. The enums in this folder keep that history.
+//! grow at its end. Whenever a release needed more fields, it added a second version of the old
+//! variant, or hid the new value where older releases ignore it. The enums in this folder keep that
+//! history.
 //!
 //! The rest of the program has *working types* with one variant for each idea. This folder
 //! implements `Serialize` and `Deserialize` for them by way of the frozen layouts, so a message is
@@ -10,7 +11,8 @@
 //! except for a lookup, whose second layout every supported release knows.
 //!
 //! Types inside the messages that have never changed derive their layouts. `tests/frames` has
-//! messages that the releases 0.3.0 and 0.4.0 have encoded, and the tests hold all types to them.
+//! messages that the releases 0.3.0 and 0.4.0 have encoded, and the tests check all types against
+//! them.
 
 mod admin;
 mod calls;

@@ -1,4 +1,5 @@
-//! The messages between the servers of one cluster. Those of Paxos and all others share one enum.
+//! The frozen wire layout of the messages between the servers of one cluster. The messages of Paxos
+//! and all others share one enum.
 
 use std::borrow::Cow;
 
@@ -27,13 +28,23 @@ pub(super) enum FrozenPeer<'a> {
     Fetch(Fetch),
     Entries(Cow<'a, Entries>),
     Snapshot(SnapshotInfo),
-    GetPiece { slot: Slot, n: u64 },
-    Piece { slot: Slot, n: u64, bytes: Value },
+    GetPiece {
+        slot: Slot,
+        n: u64,
+    },
+    Piece {
+        slot: Slot,
+        n: u64,
+        bytes: Value,
+    },
     Digests(Cow<'a, Digests>),
     Learner(Learner),
-    Resign { ballot: Ballot },
+    Resign {
+        ballot: Ballot,
+    },
     Outdated(Outdated),
     WallTime(u64),
+    /// The sender's index of the journal reaches this position, and no cold files are unreadable.
     Indexed(u64),
     Journal(Value),
     IndexedWithoutColdFiles(u64),

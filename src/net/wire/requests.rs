@@ -1,4 +1,5 @@
-//! The requests of coordinators to servers, and the responses.
+//! The frozen wire layouts of the requests of coordinators to servers, and of the responses. In
+//! every variant, `request` is the number that pairs a response with its request.
 
 use std::borrow::Cow;
 
@@ -23,7 +24,8 @@ pub(super) enum FrozenRequest {
         account: AccountId,
         local: bool,
     },
-    /// Earlier releases send this to shards of level 0. They accept `Found` as its answer.
+    /// Earlier releases send this to shards of level 0, and accept `Found` as its answer. This
+    /// release sends `Inquire` instead.
     Status {
         request: u64,
         id: TxnId,
@@ -32,6 +34,7 @@ pub(super) enum FrozenRequest {
         request: u64,
         campaign: bool,
     },
+    /// The current layout of [`Request::Status`].
     Inquire {
         request: u64,
         id: TxnId,
@@ -39,6 +42,7 @@ pub(super) enum FrozenRequest {
     Clock {
         request: u64,
     },
+    /// Like `Read`, and also requests the reserved amount.
     ReadFull {
         request: u64,
         account: AccountId,
@@ -67,12 +71,14 @@ pub(super) enum FrozenRequest {
         event: u64,
         position: u64,
     },
+    /// `Account` with a `range_code` other than 0.
     AccountIn {
         request: u64,
         account: Account,
         settled: Option<Stamp>,
         range_code: u16,
     },
+    /// `Books` with a `range_code` other than 0.
     BooksIn {
         request: u64,
         ask: Ask,
@@ -90,7 +96,7 @@ pub(super) enum FrozenResponse<'a> {
         request: u64,
         balance: Result<u64, Reason>,
     },
-    /// Only earlier releases send this.
+    /// Only earlier releases send this. This release sends `Found` instead.
     Status {
         request: u64,
         status: Option<u8>,
@@ -110,6 +116,7 @@ pub(super) enum FrozenResponse<'a> {
     Unsure {
         request: u64,
     },
+    /// The current layout of [`Response::Status`].
     Found {
         request: u64,
         status: Option<u8>,
@@ -121,6 +128,7 @@ pub(super) enum FrozenResponse<'a> {
         now: u64,
         is_full: bool,
     },
+    /// `Balance` with the reserved amount.
     FullBalance {
         request: u64,
         balance: u64,

@@ -1,5 +1,5 @@
-//! Holds the layouts to the messages in `tests/frames`, which earlier releases have encoded. Each
-//! line there has a kind, a payload in hexadecimal, and the value as its release printed it.
+//! Checks the layouts against the messages in `tests/frames`, which earlier releases have encoded.
+//! Each line there has a kind, a payload in hexadecimal, and the value as its release printed it.
 
 use std::fmt::Debug;
 
@@ -69,7 +69,7 @@ impl Recorded {
     }
 
     /// Checks that a value has the recorded names and numbers in their order. It may have more,
-    /// because types have gained fields that do not travel.
+    /// because types have gained fields that are not sent.
     fn assert_means(&self, value: &impl Debug) {
         let text = format!("{value:?}");
         let mut own = words(&text);
@@ -77,7 +77,7 @@ impl Recorded {
         if self.printed.contains("Noted(") {
             return;
         }
-        // These two fields never travelled, and the layouts do not have them.
+        // These two fields were never sent, and the layouts do not have them.
         let printed =
             self.printed.replace(", is_of_older_release: false", "").replace(", user: \"\" }", " }");
         // Release 0.3.0 had another name for this variant.
@@ -146,7 +146,7 @@ fn the_first_layouts_of_a_lookup_are_still_understood() {
     }
 }
 
-/// A round trip would not show it if two twins had changed places in both conversions.
+/// A round trip would not show it if two similar variants were swapped in both conversions.
 #[test]
 fn twins_become_the_variants_that_they_stand_for() {
     fn assert_becomes<Working: DeserializeOwned + Debug>(kind: &str, old: &str, new: &str) {

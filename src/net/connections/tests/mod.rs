@@ -57,7 +57,7 @@ impl End {
         (token, other)
     }
 
-    /// Accepts a connection. Returns the connections that were closed to make room for it.
+    /// Accepts a connection. Returns the connections that were closed to make space for it.
     fn take_in(&mut self, now: Time) -> Vec<usize> {
         let (stream, remote) = self.listener.accept().expect("the connection");
         stream.set_nonblocking(true).expect("a socket");
@@ -134,7 +134,7 @@ fn who_says_nothing_for_an_hour_is_heard_afterwards() {
 }
 
 /// A second process with the name of a silent peer replaces it. Without this rule, the first
-/// process is still heard when it speaks again.
+/// process is still read when it sends again.
 #[test]
 fn of_one_peer_the_newest_connection_stands() {
     let mut end = End::new(&[]);
@@ -219,8 +219,8 @@ fn a_connection_that_is_held_back_is_read_again_when_half_of_its_requests_are_an
     assert_eq!(taken(&mut end, 300), 300);
 }
 
-/// Refusing the requests that do not fit costs an overloaded server half of its throughput. Of a
-/// client that has yet to log in, the server would keep all of them.
+/// Refusing the requests that do not fit costs an overloaded server half of its throughput. The
+/// server would also keep all requests of a client that has not logged in yet.
 #[test]
 fn a_client_is_not_read_while_it_has_enough_under_way() {
     for item in [true, false] {
@@ -251,8 +251,8 @@ fn is_read_up_to_sixteen_requests(is_admitted: bool) {
     }
 }
 
-/// A connection that is held back waits for a reply, so one without open requests would wait for
-/// ever.
+/// A connection that is held back waits for a reply, so one without open requests would wait
+/// forever.
 #[test]
 fn a_client_without_open_requests_is_always_read() {
     let mut end = End::new(&[]);
@@ -309,7 +309,7 @@ fn all_addresses_of_a_name_are_tried_in_turns_the_preferred_one_first() {
 }
 
 /// Without a limit, a server runs out of file descriptors, can no longer write its log, and stops
-/// for good.
+/// permanently.
 #[test]
 fn the_longest_idle_connection_makes_room_and_none_that_waits_for_an_answer() {
     let mut end = End::new(&[]);
@@ -334,8 +334,8 @@ fn the_longest_idle_connection_makes_room_and_none_that_waits_for_an_answer() {
     assert_eq!(end.take_in(later), [oldest]);
     let _seven = newcomer(&end);
     assert_eq!(end.take_in(later), [newer]);
-    // The newest connections are strangers, which may be closed. As operators, they may not, and
-    // none is left to close.
+    // The newest connections have sent no hello, so they may be closed. Once they are operators
+    // they may not, and none is left to close.
     for conn in end.conns.conns.values_mut().filter(|conn| conn.role == Role::Stranger) {
         conn.role = Role::Admin;
     }
@@ -399,7 +399,7 @@ fn cut(socket: &impl AsRawFd) {
 }
 
 /// After a network failure of some seconds, retransmissions are rare. If the leader dies then, the
-/// other two servers cannot elect a leader for as long again, unless they dial each other anew.
+/// other two servers cannot elect a leader for as long again, unless they dial each other again.
 #[test]
 fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
     let opener = Opener::Peer { server: NodeId(1), incarnation: 1, process: 1 };
@@ -449,8 +449,8 @@ fn a_stuck_connection_to_a_server_that_has_started_is_given_up_once() {
     }
 }
 
-/// An operator disconnects the server and recovers it. Until its peers have refused it anew, it
-/// would otherwise pass for ready.
+/// An operator disconnects the server and recovers it. Until its peers have refused it again, it
+/// would otherwise appear ready.
 #[test]
 fn closing_all_connections_neither_ends_nor_causes_a_trouble() {
     let mut end = End::new(&[S2, S3, S4]);
@@ -566,7 +566,7 @@ fn a_slow_reader_gets_all_of_its_last_reply() {
     let mut now = START;
     let mut total = 0;
     let mut piece = vec![0; 1 << 20];
-    // Between two signs of progress, most of the time-out passes.
+    // Between two signs of progress, most of the timeout passes.
     while let count @ 1.. = other.read(&mut piece).expect("no reset") {
         total += count;
         let sent = end.conns.bytes().1;
@@ -649,7 +649,7 @@ fn what_stands_behind_a_short_read_is_met() {
     }
 }
 
-/// The time counts for the whole request, however steadily its bytes trickle in.
+/// The timeout applies to the whole request, however steadily its bytes trickle in.
 #[test]
 fn a_slow_sender_of_http_is_refused_and_an_idle_one_is_not() {
     let mut end = End::new(&[]);
