@@ -1,8 +1,11 @@
-//! Why a request has no result.
+//! The errors with which a request can end.
 //!
-//! A [`Failure`] has a [`Code`] for programs and a message for people, and knows whether it is
-//! definite. RESP, HTTP, the library, the command line and the metrics only encode it. None of them
-//! decides anything by reading a message.
+//! A [`Failure`] has a [`Code`] for programs and a message for people. It is *definite* if the
+//! attempt certainly had no effect. RESP, HTTP, the library, the command line and the metrics only
+//! encode a failure; none of them bases a decision on its message.
+//!
+//! A *key* is the idempotency key that a client gives a transaction. An *id* is a session and a
+//! sequence number in it.
 
 use std::fmt::{self, Display};
 
@@ -11,7 +14,8 @@ use crate::ledger::reversal::Irreversible;
 use crate::ledger::{Account, Cause, Invalid, Unread};
 
 named_enum! {
-    /// The first word of an error reply in RESP, and the field `code` of a problem in HTTP.
+    /// An error code: the first word of a RESP error reply, and the field `code` of an HTTP error
+    /// response.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum Code {
         Err => "ERR",
@@ -44,65 +48,71 @@ named_enum! {
     }
 }
 
-/// Why a request has no result. It is displayed as its message, which names the remedy.
+/// The reason why a request has no result. `Display` writes its message, which names the remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
     Aborted(Reason),
-    /// A named account, or its key, stands in the way.
+    /// A shard declined the request because of the state of a named account, or of a key of that
+    /// account.
     Declined {
         cause: Cause,
         account: Account,
     },
-    /// This account has used the key of a reversal, and only `FORCE` can differ under it.
+    /// The entry was already reversed, by a request that differs from this one. Only `FORCE` can
+    /// differ. The account is the owner of the reversal's key.
     ReversedOtherwise(Account),
     /// The key of a numbered account was cancelled.
     Cancelled,
-    /// The key of a numbered account cannot be cancelled any more.
+    /// `CANCEL` came too late: a request with this key of a numbered account has taken effect.
     CancelTooLate,
-    /// A request for a reservation of a numbered account does not fit what its key stands for.
+    /// A request to hold, post or void money of a numbered account does not match the state of its
+    /// key.
     KeySpent,
     /// A numbered account has no reservation under the key.
     NotReserved,
-    /// The shard of the payer remembers as many keys as it may.
+    /// The payer's shard has reached its limit of remembered keys.
     KeysFull,
-    /// A shard or a gateway belongs to a release that lacks the request.
+    /// A shard or a gateway runs an older release that does not support the request.
     Unsupported,
-    /// The sequence number of an id is beyond the last one of a session.
+    /// The sequence number of an id exceeds `last`, the highest one that a session has.
     SessionFull {
         last: u64,
     },
     /// The session of an id was closed before the transfer arrived.
     SessionClosed,
-    /// No shard knows the session of an id, or what became of its transfers.
+    /// No shard remembers the session of an id, or the outcomes of its transfers.
     SessionForgotten,
     /// A write may or may not take effect.
     Unknown {
         advice: Advice,
         /// The reason why a shard cannot answer, if it is known.
         obstacle: Option<Reason>,
-        /// The reason why a client has stopped retrying, if that was not its timeout.
+        /// The reason why the client stopped retrying, unless that was its timeout.
         detail: Option<String>,
     },
-    /// A shard could not be asked about an id, so the outcome of that transfer stays unknown (T8).
+    /// A shard did not answer the lookup of an id, so the outcome of that transfer stays unknown
+    /// (T8).
     NoAnswer,
-    /// A shard did not answer a question about the past.
+    /// A shard did not answer a read.
     Unreached,
-    /// A shard has refused a question about the past.
+    /// A shard refused a query about named accounts.
     Unread(Unread),
-    /// The user lacks a right, which the text names.
+    /// The user lacks a permission, which the text names.
     Denied(String),
-    /// The gateway did not take the request. An earlier one with this id may still take effect.
+    /// The gateway did not accept the request. An earlier request with the same id may still take
+    /// effect.
     Overloaded(Option<TxnId>),
-    /// A server has rejected a program that belongs to another bank or has another configuration.
+    /// A server rejected a client program that belongs to another bank or has a different
+    /// configuration.
     Rejected(String),
-    /// A failure that callers tell apart by its code alone.
+    /// Any other failure. Callers distinguish these only by their code.
     Other {
         code: Code,
         message: String,
     },
 }
 
-/// How a client learns the outcome of a write without moving the money twice.
+/// Advice on how a client can find out the outcome of a write without moving the money twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Advice {
     SameKey,
@@ -110,7 +120,7 @@ pub enum Advice {
     SameReversal,
     /// The write changes a named account and has no key.
     CheckAccount,
-    /// Nothing identifies the transfer, so another copy would be another transfer.
+    /// The transfer has neither a key nor an id, so a retry would be a second transfer.
     CheckBalances,
 }
 
@@ -156,7 +166,7 @@ impl Failure {
         )
     }
 
-    /// The name of the reason in metrics and in `bank client`, if a shard has refused a write.
+    /// Returns the name of the reason for metrics and `bank client`, if a shard refused a write.
     pub(crate) fn reason(&self) -> Option<&'static str> {
         Some(match self {
             Failure::Aborted(reason) => reason.name(),
@@ -251,8 +261,8 @@ impl Display for Advice {
     }
 }
 
-/// The code and the message for an abort. A transfer with an id gets the same abort again, so its
-/// retry needs a new id.
+/// Returns the code and the message for an abort. A transfer with an id gets the same abort each
+/// time that it is sent, so a new attempt needs a new id.
 fn describe_abort(reason: Reason) -> (Code, &'static str) {
     match reason {
         Reason::InvalidAmount => (Code::Invalid, "the amount must be at least 1"),
@@ -338,7 +348,7 @@ impl ErrorCounts {
         self.0[code as usize] += 1;
     }
 
-    /// The name of every code with its count, also if that is 0.
+    /// Returns the name and the count of every code, including counts of 0.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         Code::ALL.map(Code::name).into_iter().zip(self.0)
     }

@@ -1,6 +1,9 @@
-//! The door for applications. [`resp`] and [`api`] are the codecs of Redis' protocol and of HTTP.
-//! [`server`] carries their requests out, with a coordinator of its own, inside a server's event
-//! loop. [`results`] and [`failure`] are what clients get, whichever protocol encodes them.
+//! The gateway: the part of each server that serves applications.
+//!
+//! [`resp`] and [`api`] are the codecs of the Redis protocol and of HTTP. [`server`] executes the
+//! decoded requests with its own coordinator, inside a server's event loop. [`results`] and
+//! [`failure`] define the answers to clients, independently of the protocol. [`passwords`] checks
+//! logins.
 
 pub(crate) mod api;
 pub(crate) mod failure;

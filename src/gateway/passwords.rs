@@ -1,7 +1,9 @@
-//! Checks passwords on a thread of its own, because a hash takes tens of milliseconds on purpose.
+//! Checks passwords on a separate thread, because hashing one deliberately takes tens of
+//! milliseconds.
 //!
-//! Wrong passwords slow down the network that sends them: after some, each further check from there
-//! waits, twice as long each time, and only one may wait. Others pass by.
+//! Wrong passwords slow down the [`network`] that sends them. After a few, each further check from
+//! that network waits for a backoff that doubles each time, and only one such check may be queued.
+//! Checks from other networks are not delayed.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -19,64 +21,67 @@ use crate::gateway::resp::command::Credentials;
 use crate::net::connections::refusals::LOGINS;
 use crate::net::security::users::verify_password;
 
-/// Wrong passwords that a network may send without a pause: for one user, and for all together.
+/// The number of wrong passwords that a network may send before the backoff begins: for one user,
+/// and for all users together.
 const FREE_FAILURES: u32 = 3;
 const FREE_FAILURES_OF_ALL: u32 = 16;
-/// The pause after the next wrong one. It doubles up to `LONGEST_PAUSE`.
+/// The first backoff. It doubles with each further wrong password, up to [`MAX_BACKOFF`].
 const PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
-/// Checks that may wait at the same time, in all and from one [`site`]. Others are refused.
-/// A program may open all connections of a server at once.
+/// The maximum number of queued checks, in total and from one [`site`]. Further checks are refused.
+/// The limits are high because one program may open all of a server's connections at once.
 const MAX_QUEUED_CHECKS: usize = 16 * MAX_QUEUED_PER_SITE;
 const MAX_QUEUED_PER_SITE: usize = CONNECTIONS as usize;
 /// Wrong passwords are forgotten after this time.
 const FORGOTTEN: Duration = Duration::from_secs(600);
 
-/// A hash that fits no password. It makes unknown users take as long as known ones.
+/// A hash that matches no password. Checking against it makes a login take as long for an unknown
+/// user as for a known one.
 const NOBODY: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
-/// What a client is told for [`Verdict::Unchecked`].
+/// The message that a client gets for [`PasswordResult::Unchecked`].
 pub(crate) const UNCHECKED: &str =
     "too many passwords from this address were wrong, or still wait for their check";
 
-/// The result of a login.
+/// The result of a password check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
     Right,
     Wrong,
-    /// Nobody has looked at the password, because too many wrong ones came from its network, or too
-    /// many at once.
+    /// The password was not checked, because its network sent too many wrong passwords, or because
+    /// too many checks are queued.
     Unchecked,
 }
 
-/// A password, and the hash that it should fit.
+/// A password, and the hash that it should match.
 struct Check {
+    /// The token of the client's connection.
     number: usize,
-    /// See [`network`].
+    /// The [`network`] of the client.
     remote: IpAddr,
     user: String,
     password: Vec<u8>,
-    /// `None` if there is no such user, or it has no password.
+    /// `None` if the user does not exist or has no password.
     hash: Option<String>,
 }
 
-/// A handle to the thread, which starts with the first password.
+/// A handle to the thread that checks passwords. The thread starts with the first check.
 pub(crate) struct Passwords {
     worker: Worker<Check, (usize, Verdict)>,
 }
 
 impl Passwords {
-    /// `waker` wakes the owner when a result is there.
+    /// Creates the handle. `waker` wakes the owner's event loop when a result is ready.
     pub(crate) fn new(waker: impl Into<Option<Arc<Waker>>>) -> Passwords {
         Passwords { worker: Worker::new(None, "passwords", waker) }
     }
 
-    /// Begins a check, whose result [`Passwords::results`] returns under `number`.
+    /// Queues a check. [`Passwords::results`] later returns its result together with `token`.
     ///
     /// # Errors
     ///
-    /// The system has no thread left.
+    /// Fails if the thread cannot be started.
     pub(crate) fn check(
         &mut self,
         number: usize,
@@ -92,13 +97,14 @@ impl Passwords {
         Ok(())
     }
 
-    /// The checks that are done.
+    /// Returns the token and the result of each check that has finished since the last call.
     pub(crate) fn results(&self) -> Vec<(usize, Verdict)> {
         self.worker.results().collect()
     }
 }
 
-/// The addresses that belong together: whoever has one of the sixth version has 2⁶⁴ of them.
+/// Returns the network of an address: an IPv4 address itself, or the /64 prefix of an IPv6 address,
+/// because one client controls all 2⁶⁴ addresses with that prefix.
 fn network(remote: IpAddr) -> IpAddr {
     match remote.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -106,7 +112,8 @@ fn network(remote: IpAddr) -> IpAddr {
     }
 }
 
-/// The networks that may belong together, because customers of a provider get up to 2¹⁶ of them.
+/// Returns the site of a network: an IPv4 address itself, or the /48 prefix of an IPv6 network,
+/// because a provider gives one customer up to 2¹⁶ networks.
 fn site(network: IpAddr) -> IpAddr {
     match network {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 80 << 80).into(),
@@ -114,7 +121,7 @@ fn site(network: IpAddr) -> IpAddr {
     }
 }
 
-/// Wrong passwords, by network and user.
+/// The recent wrong passwords, by network and then by user name.
 #[derive(Default)]
 struct Failures(HashMap<IpAddr, HashMap<String, Failed>>);
 
@@ -122,36 +129,42 @@ struct Failures(HashMap<IpAddr, HashMap<String, Failed>>);
 struct Failed {
     count: u32,
     last: Instant,
-    /// The [digest](Checker::digest) of the last one. A program that repeats a password from before
-    /// a change gets its answer at once, and takes nobody's place.
+    /// The [digest](PasswordChecker::digest) of the last wrong password. A program that keeps
+    /// sending an outdated password is answered at once, and does not occupy the queue.
     digest: [u8; 32],
 }
 
-/// When the next password may be checked after so many wrong ones, `None` if there is no pause.
+/// Returns the end of the backoff after `count` wrong passwords, the latest of which was checked at
+/// `last`. Returns `None` if `count` is below `free`.
 fn pause_after(count: u32, free: u32, last: Instant) -> Option<Instant> {
     let more = count.checked_sub(free)?;
     Some(last + (PAUSE * (1 << more.min(8))).min(LONGEST_PAUSE))
 }
 
 impl Failures {
-    /// When the next password for a user may be checked, `None` if there is no pause.
+    /// Returns the earliest time at which a check may run, which may have passed. Returns `None` if
+    /// no backoff applies to its user or its network.
     fn admit(&self, Check { remote, user, .. }: &Check) -> Option<Instant> {
-        let all = self.0.get(remote)?;
-        let own = all.get(user).and_then(|failed| pause_after(failed.count, FREE_FAILURES, failed.last));
-        let last = all.values().map(|failed| failed.last).max()?;
-        // A program that repeats an outdated password must not lock out the other users.
-        let several = all.values().map(|failed| failed.count.min(FREE_FAILURES)).sum();
-        own.max(pause_after(several, FREE_FAILURES_OF_ALL, last))
+        let by_user = self.0.get(remote)?;
+        let user_backoff =
+            by_user.get(user).and_then(|failed| pause_after(failed.count, FREE_FAILURES, failed.last));
+        let last = by_user.values().map(|failed| failed.last).max()?;
+        // Each user's contribution is capped, so that a program that keeps sending an outdated
+        // password does not lock out the other users.
+        let total = by_user.values().map(|failed| failed.count.min(FREE_FAILURES)).sum();
+        let network_backoff = pause_after(total, FREE_FAILURES_OF_ALL, last);
+        user_backoff.max(network_backoff)
     }
 
-    /// The end of the pause that holds this check back, if there is one.
+    /// Returns the end of the backoff that delays a check at `now`, if there is one.
     fn pause(&self, check: &Check, now: Instant) -> Option<Instant> {
         self.admit(check).filter(|due| *due > now)
     }
 
-    /// A right password makes up for wrong ones of the same user only. Otherwise, everybody with a
-    /// password could guess those of others without a pause.
-    /// `wrong` is the digest of a wrong one.
+    /// Records the result of a check. `wrong` is the digest of the password if it was wrong.
+    ///
+    /// A right password clears the failures of its own user only. Otherwise, anybody with a
+    /// password could guess those of other users without a backoff.
     fn note(&mut self, Check { remote, user, .. }: &Check, wrong: Option<[u8; 32]>, now: Instant) {
         let all = self.0.entry(*remote).or_default();
         let before = all.remove(user).map_or(0, |failed| failed.count);
@@ -168,19 +181,20 @@ impl Failures {
     }
 }
 
-/// Ends a check that finds no place.
+/// Logs and reports that a check is refused, because it may not be queued.
 fn refuse(Check { number, remote, user, .. }: Check, tell: impl Fn(usize, Verdict)) {
     LOGINS.log(format_args!("too many passwords from {remote}; one for {user:?} was not checked"));
     tell(number, Verdict::Unchecked);
 }
 
+/// The state of the thread that checks passwords.
 #[derive(Default)]
 struct Checker {
     failures: Failures,
-    /// A queue for each [`site`], in the order of their turns. None is empty.
+    /// A queue for each [`site`], in round-robin order. No queue is empty.
     waiting: Vec<(IpAddr, VecDeque<Check>)>,
-    /// For each hash, a quick digest of the password that has fitted it. Programs with many
-    /// connections log in over and over.
+    /// For each hash, a fast digest of the password that matched it. This cache helps programs with
+    /// many connections, which log in over and over.
     known: HashMap<String, [u8; 32]>,
     salt: [u8; 32],
 }
@@ -196,7 +210,8 @@ impl Checker {
             let now = Instant::now();
             self.failures.forget_old(now);
             match next {
-                // All that have arrived, so that those without a place do not wait for a hash.
+                // Drain the channel first, so that a check that is refused does not wait for the
+                // hashing of another one.
                 Ok(first) => {
                     for check in std::iter::once(first).chain(checks.try_iter()) {
                         if self.is_repeated(&check) {
@@ -209,13 +224,14 @@ impl Checker {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            // One at a time, because its result decides how long others from its network wait.
+            // Run only one check, because its result decides how long the others from its network
+            // wait.
             if let Some(check) = self.take_next(now) {
-                let fits = self.fits(&check);
+                let is_correct = self.fits(&check);
                 let now = Instant::now();
-                self.failures.note(&check, (!fits).then(|| self.digest(&check)), now);
-                tell(check.number, if fits { Verdict::Right } else { Verdict::Wrong });
-                if !fits {
+                self.failures.note(&check, (!is_correct).then(|| self.digest(&check)), now);
+                tell(check.number, if is_correct { Verdict::Right } else { Verdict::Wrong });
+                if !is_correct {
                     LOGINS.log(format_args!("a wrong password for {:?} from {}", check.user, check.remote));
                     for check in self.take_excess(check.remote, now) {
                         refuse(check, &tell);
@@ -225,7 +241,7 @@ impl Checker {
         }
     }
 
-    /// When the next check may take place, `None` if none waits.
+    /// Returns the time at which the next check may run, or `None` if none is queued.
     fn next_due(&self, now: Instant) -> Option<Instant> {
         let mut earliest: Option<Instant> = None;
         for check in self.waiting.iter().flat_map(|(_, queue)| queue) {
@@ -235,8 +251,8 @@ impl Checker {
         earliest
     }
 
-    /// Takes the next check that may take place now. Its site goes behind all others, so that the
-    /// sites take turns.
+    /// Removes and returns the next check that may run now. Its site moves to the end of the
+    /// round-robin order.
     fn take_next(&mut self, now: Instant) -> Option<Check> {
         let is_due = |check: &Check| self.failures.pause(check, now).is_none();
         let mut queues = self.waiting.iter().enumerate();
@@ -244,20 +260,24 @@ impl Checker {
             queues.find_map(|(turn, (_, queue))| Some((turn, queue.iter().position(is_due)?)))?;
         let (site, mut queue) = self.waiting.remove(turn);
         let next = queue.remove(place);
-        self.waiting.extend((!queue.is_empty()).then_some((site, queue)));
+        if !queue.is_empty() {
+            self.waiting.push((site, queue));
+        }
         next
     }
 
-    /// Lets a check wait, or returns it if there is no room. Of those that have a pause, only one
-    /// from each network may wait. Room does not depend on the password, because a refusal would
-    /// otherwise tell a guesser something without a pause.
+    /// Queues a check, or returns it as the error if it may not be queued.
+    ///
+    /// Each network may queue only one check that is delayed by a backoff. The decision does not
+    /// depend on the password, because a refusal would otherwise give a guesser information without
+    /// a backoff.
     fn enqueue(&mut self, check: Check, now: Instant) -> Result<(), Check> {
         if self.waiting.iter().map(|(_, queue)| queue.len()).sum::<usize>() >= MAX_QUEUED_CHECKS {
             return Err(check);
         }
-        let own = site(check.remote);
-        let Some((_, queue)) = self.waiting.iter_mut().find(|(site, _)| *site == own) else {
-            self.waiting.push((own, [check].into()));
+        let check_site = site(check.remote);
+        let Some((_, queue)) = self.waiting.iter_mut().find(|(site, _)| *site == check_site) else {
+            self.waiting.push((check_site, [check].into()));
             return Ok(());
         };
         let has_pause =
@@ -269,29 +289,35 @@ impl Checker {
         Ok(())
     }
 
-    /// Removes the checks that no longer may wait.
+    /// Removes and returns the queued checks of the network `remote` that are delayed by a backoff,
+    /// except for the first one.
     fn take_excess(&mut self, remote: IpAddr, now: Instant) -> VecDeque<Check> {
-        let Some((_, queue)) = self.waiting.iter_mut().find(|(own, _)| *own == site(remote)) else {
+        let Some((_, queue)) = self.waiting.iter_mut().find(|(queue_site, _)| *queue_site == site(remote))
+        else {
             return VecDeque::new();
         };
-        let mut paused = 0;
-        let (excess, kept) = std::mem::take(queue).into_iter().partition(|check| {
-            let has_pause = check.remote == remote && self.failures.pause(check, now).is_some();
-            paused += usize::from(has_pause);
-            has_pause && paused > 1
-        });
-        *queue = kept;
+        let mut excess = VecDeque::new();
+        let mut has_kept_one = false;
+        for check in std::mem::take(queue) {
+            let has_pause = check.remote == remote && self.failures.pause(&check, now).is_some();
+            if has_pause && has_kept_one {
+                excess.push_back(check);
+            } else {
+                has_kept_one |= has_pause;
+                queue.push_back(check);
+            }
+        }
         excess
     }
 
-    /// A quick digest of a password and of what it should fit.
+    /// Returns a fast, salted digest of a password and of the hash that it should match.
     fn digest(&self, Check { password, hash, .. }: &Check) -> [u8; 32] {
         let hash = hash.as_deref().unwrap_or_default();
         let parts = [&self.salt[..], hash.as_bytes(), &[0], password];
         parts.iter().fold(Sha256::new(), |all, part| all.chain_update(part)).finalize().into()
     }
 
-    /// Whether this password was the last wrong one for its user.
+    /// Whether the password equals the last wrong one for the same user and network.
     fn is_repeated(&self, check: &Check) -> bool {
         let failed = self.failures.0.get(&check.remote).and_then(|all| all.get(&check.user));
         failed.is_some_and(|failed| failed.digest == self.digest(check))
@@ -303,11 +329,11 @@ impl Checker {
         if self.known.get(hash) == Some(&digest) {
             return true;
         }
-        let fits = verify_password(&check.password, hash);
-        if fits {
+        let is_correct = verify_password(&check.password, hash);
+        if is_correct {
             self.known.insert(hash.clone(), digest);
         }
-        fits
+        is_correct
     }
 }
 
@@ -330,9 +356,9 @@ mod tests {
 
     fn check(checker: &mut Checker, password: &str, hash: Option<&String>, remote: [u8; 4]) -> bool {
         let check = from(remote, "alice", password, hash);
-        let fits = checker.fits(&check);
-        checker.failures.note(&check, (!fits).then_some(WRONG), Instant::now());
-        fits
+        let is_correct = checker.fits(&check);
+        checker.failures.note(&check, (!is_correct).then_some(WRONG), Instant::now());
+        is_correct
     }
 
     /// The thread must not wait for anything else.
@@ -374,7 +400,7 @@ mod tests {
         }
     }
 
-    /// A program goes on with the password from before a change.
+    /// A program keeps sending an outdated password.
     #[test]
     fn an_outdated_password_keeps_no_right_one_out() {
         let (checks, waiting) = unbounded();
@@ -417,7 +443,7 @@ mod tests {
             assert!(!check(&mut checker, "Right", Some(&hash), other));
         }
         assert_eq!(pause(&checker, guesser, "alice"), None);
-        // A program repeats an outdated password, and others of its machine go on.
+        // A program keeps sending an outdated password, which does not delay others on its machine.
         for _ in 0..100 {
             checker.failures.note(&from(guesser, "cron", "old", None), Some(WRONG), Instant::now());
         }
@@ -451,7 +477,7 @@ mod tests {
     }
 
     /// An application opens many connections on a machine where somebody has mistyped a password.
-    /// From another network comes one wrong password after the other.
+    /// Another network sends one wrong password after the other.
     #[test]
     fn honest_logins_find_a_place_and_take_turns_with_others() {
         let mut checker = Checker::default();

@@ -1,8 +1,8 @@
-//! The results of writes and of reads, as clients get them.
+//! The results of writes and reads, in the form in which clients get them.
 //!
-//! A coordinator reports every operation as an [`Outcome`], which is also what travels between a
-//! gateway and a program. This module is the one place that says what an outcome means for its
-//! operation.
+//! A coordinator reports the end of every operation as an [`Outcome`], and a gateway sends the same
+//! type to programs that use the library. Only this module interprets an outcome, as either a
+//! success or a [`Failure`] of its operation.
 
 use crate::bank::client_id_window;
 use crate::bank::command::Intent;
@@ -14,12 +14,14 @@ use crate::ledger::follow_up::FollowUp;
 use crate::ledger::{AccountInfo, Cause, Reading, Request, Stamp};
 use crate::two_phase::{Found, Op, Outcome};
 
-/// The result of a write that has taken effect, now or earlier.
+/// The result of a write that has taken effect, in this attempt or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Written {
     /// A transaction of numbered accounts.
     Committed,
-    /// A transaction of named accounts. Only a pipeline that can stop tells a repetition.
+    /// A transaction of named accounts, with its stamp (its time and number). `is_replay` is set if
+    /// an earlier request with the same idempotency key produced the stamp. The coordinator reports
+    /// that only in pipelines whose mode can stop them.
     Stamped { stamp: Stamp, is_repeated: bool },
 }
 
@@ -33,20 +35,21 @@ pub(crate) enum Fetched {
     },
     Statement(Statement),
     Account(Box<AccountInfo>),
-    /// The answer to a question about the past of named accounts.
+    /// The answer to an [`Op::Query`], which reads named accounts or their history.
     Past(Box<Reading>),
     Found(Found),
     Session(Session),
 }
 
-/// The result of any operation, for callers that run writes and reads alike.
+/// The result of any operation, for callers that handle both writes and reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Success {
     Write(Written),
     Read(Fetched),
 }
 
-/// The result of any operation. `obstacle` is the reason why a shard cannot answer, if it is known.
+/// Interprets the outcome of any operation. `obstacle` is the reason why a shard cannot answer, if
+/// it is known.
 #[inline]
 pub(crate) fn of_any(op: &Op, outcome: Outcome, obstacle: Option<Reason>) -> Result<Success, Failure> {
     if op.is_transaction() {
@@ -56,7 +59,8 @@ pub(crate) fn of_any(op: &Op, outcome: Outcome, obstacle: Option<Reason>) -> Res
     }
 }
 
-/// The result of a transaction. An outcome that does not fit it proves nothing, and is unknown.
+/// Interprets the outcome of a transaction. An outcome of an unexpected kind proves nothing, so it
+/// becomes [`Failure::Unknown`].
 #[inline]
 pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> Result<Written, Failure> {
     match *outcome {
@@ -71,7 +75,8 @@ pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> 
     }
 }
 
-/// The failure of a transaction, unless its outcome is unknown.
+/// Returns the failure for an unsuccessful outcome of a transaction, or `None` if the outcome is
+/// unknown.
 fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
     Some(match *outcome {
         Outcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
@@ -102,7 +107,7 @@ fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
     })
 }
 
-/// The safe way to go on after a transaction whose outcome is unknown.
+/// Returns the safe way to continue after a transaction whose outcome is unknown.
 pub(crate) fn advice(op: &Op) -> Advice {
     match op {
         _ if let Some(id) = op.id() => Advice::SameId(id),
@@ -113,7 +118,7 @@ pub(crate) fn advice(op: &Op) -> Advice {
     }
 }
 
-/// The result of an operation that is not a transaction.
+/// Interprets the outcome of an operation that is not a transaction.
 pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<Fetched, Failure> {
     match outcome {
         Outcome::Balance(balance) => Ok(Fetched::Balance(balance)),
@@ -136,7 +141,7 @@ pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<Fetched, Failure> {
     }
 }
 
-/// The write that follows a read, given the answer to that read.
+/// Builds the write that follows a read (a reversal or a post) from the answer to that read.
 pub(crate) fn next_write(follow_up: &FollowUp, reading: &Reading) -> Result<Request, Failure> {
     match follow_up {
         FollowUp::Reversal(reversal) => Ok(reversal.request(reading)?),
@@ -152,7 +157,7 @@ pub(crate) fn next_write(follow_up: &FollowUp, reading: &Reading) -> Result<Requ
 }
 
 impl Fetched {
-    /// The answer to a question about the past.
+    /// Returns the answer to an [`Op::Query`], or a failure if this is another kind of result.
     pub(crate) fn into_reading(self) -> Result<Reading, Failure> {
         match self {
             Fetched::Past(reading) => Ok(*reading),
@@ -161,7 +166,7 @@ impl Fetched {
     }
 }
 
-/// The failure for a result that does not fit its operation.
+/// Returns the failure for a result whose kind does not match its operation.
 pub(crate) fn misplaced() -> Failure {
     Failure::new(Code::Err, "an answer to another question")
 }

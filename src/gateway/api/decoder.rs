@@ -1,5 +1,5 @@
-//! Cuts the bytes of a connection into requests. A size beyond the limits is refused as soon as it
-//! is announced.
+//! Splits the bytes of a connection into HTTP requests. A request that exceeds the size limits is
+//! refused as soon as its size is announced.
 
 use crate::gateway::api::PREFIX;
 use crate::gateway::api::head::{self, Head, HeadLimits, MAX_HEADERS};
@@ -8,16 +8,18 @@ use crate::gateway::api::response::Status;
 use crate::gateway::resp::codec::{MAX_INLINE_BYTES, is_page};
 use crate::ledger::grammar::word::is_word;
 
-/// It has room for the largest transaction, even if each byte of its names is written as `\u0041`.
+/// The maximum size of a body. The largest transaction fits, even if each byte of its names is
+/// escaped like `\u0041`.
 pub(crate) const MAX_BODY_BYTES: usize = 1536 * 1024;
-/// The size of a line that announces a chunk, at most.
+/// The maximum size of the line that announces the size of a chunk.
 const MAX_CHUNK_LINE_BYTES: usize = 128;
 const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
 
-/// Whether a connection that begins with these bytes speaks HTTP. `None` if more are needed.
+/// Returns whether a connection that begins with the bytes `first` speaks HTTP, or `None` if more
+/// bytes are needed to decide.
 ///
-/// An inline command of RESP may have a word that looks like a URL, so only the path of the API
-/// decides before the end of the line.
+/// An inline command of RESP may contain a word that looks like a URL. Before the end of the first
+/// line, only a path of the API is therefore taken as proof of HTTP.
 pub(crate) fn is_http(first: &[u8]) -> Option<bool> {
     let start = &first[..first.len().min(MAX_INLINE_BYTES)];
     let text = start.trim_ascii_start();
@@ -35,7 +37,7 @@ pub(crate) fn is_http(first: &[u8]) -> Option<bool> {
         [_, target, ..] if is_for_api(target) => Some(true),
         _ if end.is_none() && start.len() < MAX_INLINE_BYTES => None,
         [_, target, ..] if end.is_none() => Some(is_page(target)),
-        [method, _, version] if is_version(version) && METHODS.iter().any(|own| is_word(method, own)) => {
+        [method, _, version] if is_version(version) && METHODS.iter().any(|known| is_word(method, known)) => {
             Some(true)
         }
         [_, target, .., version] => Some(is_version(version) && is_page(target)),
@@ -58,10 +60,10 @@ pub(crate) enum Decoded {
     Complete(Box<Message>),
 }
 
-/// The next part of a body.
+/// The part of a body that the decoder expects next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expected {
-    /// So many bytes of the body, or of one chunk.
+    /// The number of bytes that are still missing from the body, or from the current chunk.
     Data(usize),
     ChunkSize,
     ChunkEnd,
@@ -71,17 +73,18 @@ enum Expected {
 
 #[derive(Default)]
 pub(crate) struct Decoder {
-    /// The request whose body is arriving.
+    /// The request whose body is arriving, and the part that comes next.
     begun: Option<(Box<Message>, Expected)>,
 }
 
 impl Decoder {
-    /// Takes the bytes of at most one request from `rest`. The caller keeps what is left, which is
-    /// less than [`head::MAX_HEAD_BYTES`] if the request is incomplete.
+    /// Consumes the bytes of at most one request from the front of `rest`. The caller keeps the
+    /// remaining bytes, which are fewer than [`head::MAX_HEAD_BYTES`] if the request is incomplete.
     ///
     /// # Errors
     ///
-    /// The end of the request is unknown, so the connection cannot continue.
+    /// Fails if the request is malformed or too large. Its end is then unknown, so the connection
+    /// cannot continue.
     pub(crate) fn decode(&mut self, rest: &mut &[u8]) -> Result<Decoded, Problem> {
         let is_new = self.begun.is_none();
         let begun = if is_new { take_head(rest)? } else { self.begun.take() };
@@ -106,12 +109,13 @@ impl Decoder {
         self.begun.as_ref().map(|(message, _)| &message.head)
     }
 
-    /// Whether that request has announced the size of its whole body.
+    /// Whether the request whose body is arriving has announced the total size of that body.
     pub(crate) fn knows_length(&self) -> bool {
         self.head().is_some_and(|head| head.length.is_some())
     }
 
-    /// The size of that request, with the data that it has announced.
+    /// Returns the size of the request whose body is arriving, including data that is announced but
+    /// still missing. Returns 0 if there is no such request.
     pub(crate) fn announced_bytes(&self) -> usize {
         match &self.begun {
             Some((message, Expected::Data(missing))) => message.bytes() + missing,
@@ -135,18 +139,21 @@ fn take_head(rest: &mut &[u8]) -> Result<Option<(Box<Message>, Expected)>, Probl
     }
     *rest = &rest[size..];
     let message = Box::new(Message { head, body: Vec::new() });
-    let expected =
-        message.head.length.map_or(Ok(Expected::ChunkSize), |length| message.expect_data(length))?;
+    let expected = match message.head.length {
+        Some(length) => message.expect_data(length)?,
+        None => Expected::ChunkSize,
+    };
     Ok(Some((message, expected)))
 }
 
 impl Message {
-    /// An upper bound for the bytes that it holds.
+    /// An upper bound for the number of bytes that the message holds.
     pub(crate) fn bytes(&self) -> usize {
         self.head.bytes + self.body.len()
     }
 
-    /// Takes one part of the body. Returns what follows it, or `None` if there is nothing to take.
+    /// Consumes the `expected` part of the body from `rest`. Returns the part that follows, or
+    /// `None` if the body is complete or more bytes are needed.
     fn take_part(&mut self, expected: Expected, rest: &mut &[u8]) -> Result<Option<Expected>, Problem> {
         let (size, next) = match (expected, *rest) {
             (Expected::Data(0), _) if self.head.length.is_some() => (0, Expected::Nothing),
@@ -155,10 +162,10 @@ impl Message {
             (Expected::Data(missing), bytes) => {
                 let size = missing.min(bytes.len());
                 if self.body.capacity() - self.body.len() < size {
-                    // The usual doubling could go far beyond the limit (Q5).
-                    let rest =
+                    // `Vec`'s usual doubling of its capacity could go far beyond the limit (Q5).
+                    let max_growth =
                         if self.head.length.is_some() { missing } else { MAX_BODY_BYTES - self.body.len() };
-                    self.body.reserve_exact(size.max(self.body.len()).min(rest));
+                    self.body.reserve_exact(size.max(self.body.len()).min(max_growth));
                 }
                 self.body.extend_from_slice(&bytes[..size]);
                 (size, Expected::Data(missing - size))
@@ -192,8 +199,10 @@ impl Message {
     }
 }
 
-/// The size of the line before a chunk, and that of the chunk. `httparse` alone would accept a line
-/// without digits, and a line feed inside one (A1).
+/// Parses the line that announces a chunk. Returns the size of that line and the size of the chunk,
+/// or `None` if the line is incomplete.
+///
+/// `httparse` alone would accept a line without digits, and a line feed inside the line (A1).
 fn chunk_size(arrived: &[u8]) -> Result<Option<(usize, u64)>, Problem> {
     let Some(end) = arrived.iter().take(MAX_CHUNK_LINE_BYTES).position(|byte| *byte == b'\n') else {
         return if arrived.len() < MAX_CHUNK_LINE_BYTES { Ok(None) } else { Err(malformed_chunk()) };

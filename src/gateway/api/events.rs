@@ -1,5 +1,5 @@
-//! The journal as server-sent events. A stream is a series of reads, each of which begins behind
-//! the last entry that was sent. A client that connects again continues in the same way.
+//! Streams the journal as server-sent events. A stream is a series of reads, each of which begins
+//! after the last entry that was sent. A client that reconnects continues in the same way.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::gateway::api::list::MAX_LIMIT;
 use crate::ledger::read::Read;
 use crate::ledger::{Entry, Query, Selection, Stamp};
 
-/// An idle stream gets a comment this often, so that proxies keep it open.
+/// The interval at which an idle stream gets a comment line, so that proxies keep it open.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
 pub(super) struct EventStream {
@@ -22,18 +22,20 @@ impl EventStream {
         EventStream { from, has_begun: false }
     }
 
-    /// Whether the client has got the head of the response.
+    /// Whether the head of the response has been produced.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
     }
 
-    /// The first read does not wait, so the client learns at once whether it is served.
+    /// Returns the read for the next events. The first read does not wait for new entries, so that
+    /// the client sees at once whether its request is accepted.
     pub(super) fn next_read(&self) -> Read {
         let selection = Selection::ALL.from(self.from).count(MAX_LIMIT);
         Read::unlimited(Query::Stream { selection, wait_ms: 0 }, self.has_begun.then_some(HEARTBEAT))
     }
 
-    /// Moves behind these entries, and returns their events.
+    /// Advances the stream past `entries`, and returns them as events. Without entries, returns a
+    /// heartbeat comment.
     pub(super) fn advance(&mut self, entries: &[Entry]) -> String {
         self.has_begun = true;
         let Some(last) = entries.last() else { return ":\n\n".into() };

@@ -1,5 +1,8 @@
-//! The course of one request, from its message to its response. The gateway carries out each
-//! [`Step`], and reports the result.
+//! The state machine of one HTTP request, from its message to its response. The gateway executes
+//! each [`ExchangeStep`], and passes the result back to the [`Exchange`].
+//!
+//! To *post* means to transfer money that a hold has reserved. A *line* is one entry in the
+//! statement of an account.
 
 use std::sync::Arc;
 
@@ -25,16 +28,18 @@ pub(crate) enum Step {
     Write(Arc<Request>),
     Account(Account),
     Read(Box<Read>),
-    /// Read with the rights of the server. The user gets no more of the answer than it may know.
+    /// Read with the permissions of the server. The exchange passes on only those parts of the
+    /// answer that the user may see.
     ReadAsServer(Box<Read>),
-    /// Send this piece of an event stream, and read on when the socket has taken it.
+    /// Send this piece of an event stream, and run the read once the socket has accepted the piece.
     Stream(Vec<u8>, Box<Read>),
     /// Send the response, or the rest of it.
     Respond(Vec<u8>),
     Refuse(Problem),
 }
 
-/// Determines how the result of a step becomes a response.
+/// The state of an exchange, which determines how the result of the current step becomes a
+/// response.
 #[derive(Default)]
 pub(super) enum View {
     /// The result alone decides the response.
@@ -42,16 +47,18 @@ pub(super) enum View {
     Plain,
     Account(Account),
     Entry(Stamp),
-    /// The user may see this much of a payment. The whole entry is being read, because the key of
-    /// its reversal covers all transfers (L8).
+    /// Holds the part of a payment that the user may see. The complete entry is being read, because
+    /// the idempotency key of a reversal is derived from all transfers of the payment (L8).
     Payment(Box<Entry>),
-    /// The lines under that key are being read.
+    /// Holds the part of a payment that the user may see. The lines under the key of its reversal
+    /// are being read.
     ReversalOf(Box<Entry>),
     Page(EntryPage),
     Events(EventStream),
-    /// This post has an idempotency key, and is under way.
+    /// A post with an idempotency key is in progress.
     KeyedPost(Arc<Request>),
-    /// The shard has taken this post for a repetition, and the line of the first one is being read.
+    /// The shard answered this post with the stamp of an earlier one. The line of the earlier post
+    /// is being read, to compare their idempotency keys (A5).
     RepeatedPost(Arc<Request>),
 }
 
@@ -59,9 +66,10 @@ pub(super) enum View {
 pub(crate) struct Exchange {
     encoder: Encoder,
     view: View,
-    /// Whether success is 201.
+    /// Whether the status of a successful response is 201 (Created).
     creates: bool,
-    /// Whether an unknown account can only be that of the path.
+    /// Whether the only account that can be unknown is the one in the URL path. An unknown account
+    /// then gets the status 404.
     is_about_path: bool,
 }
 
@@ -70,7 +78,8 @@ impl Exchange {
         Exchange { encoder: Encoder::new(&message.head), ..Exchange::default() }
     }
 
-    /// Routes the request. Nothing can be wrong with its form after this step (A3).
+    /// Routes and validates the request, and returns its first step. No later step can find the
+    /// request malformed (A3).
     pub(crate) fn begin(&mut self, message: &Message) -> Step {
         let (route, plan) = match routes::plan(message) {
             Ok(planned) => planned,
@@ -102,8 +111,8 @@ impl Exchange {
         self.view = if is_keyed_post { View::KeyedPost(request.clone()) } else { View::Plain };
     }
 
-    /// The write to send in place of one that needs newer rules than its shards have, if there is
-    /// one. Below level 6, a post goes without its idempotency key.
+    /// Returns a fallback for a write that needs newer rules than its shards apply, if there is
+    /// one. Below level 6, a post is sent without its idempotency key.
     pub(crate) fn write_for_older_rules(&mut self) -> Option<Step> {
         let View::KeyedPost(request) = &self.view else { return None };
         let mut request = Request::clone(request);
@@ -111,7 +120,7 @@ impl Exchange {
         Some(self.write(request.into()))
     }
 
-    /// Notes the write that follows the read of this request.
+    /// Records that the read of this exchange is followed by the write `request`.
     pub(crate) fn follow_up(&mut self, request: &Arc<Request>) {
         self.is_about_path = false;
         self.expect_write(request);
@@ -132,16 +141,17 @@ impl Exchange {
         matches!(self.view, View::Events(_))
     }
 
-    /// Whether the client has got the head of an event stream.
+    /// Whether an event stream has begun, so the head of its response has been produced.
     pub(crate) fn is_streaming(&self) -> bool {
         matches!(&self.view, View::Events(stream) if stream.has_begun())
     }
 
-    /// The size of the entries that wait for the rest of their page.
+    /// The size in bytes of the entries that have been collected for an incomplete page.
     pub(crate) fn bytes(&self) -> usize {
         if let View::Page(page) = &self.view { page.bytes() } else { 0 }
     }
 
+    /// Handles a successful write. `is_replay` is set if an earlier request produced the stamp.
     pub(crate) fn take_stamp(&mut self, stamp: Stamp, is_repeated: bool) -> Step {
         if is_repeated && let View::KeyedPost(request) = &self.view {
             let read = posting::read_first(request, stamp);
@@ -167,7 +177,7 @@ impl Exchange {
         self.respond(&object.to_string())
     }
 
-    /// Handles the answer to a question of `read`. Returns `None` if that has to ask again.
+    /// Handles the answer to one query of `read`. Returns `None` if `read` needs another query.
     pub(crate) fn take_reading(&mut self, read: &mut Read, reading: Reading) -> Option<Step> {
         let object = match reading {
             Reading::Page(page) => return self.take_page(read, &page),
@@ -232,18 +242,22 @@ impl Exchange {
                 };
                 let checked = posting::check_repeats(request, first);
                 self.view = View::Plain;
-                checked.map_or_else(Step::Refuse, |()| self.respond_with_stamp(first.stamp, true))
+                match checked {
+                    Ok(()) => self.respond_with_stamp(first.stamp, true),
+                    Err(problem) => Step::Refuse(problem),
+                }
             }
             View::Plain | View::Account(_) | View::KeyedPost(_) => unreachable!("no entries were asked for"),
         })
     }
 
-    /// The response for a problem. An event stream has its status already, and ends with a comment.
+    /// Encodes the response for a problem. An event stream has already sent its status, so it ends
+    /// with a comment that contains the problem.
     pub(crate) fn refuse(&self, problem: Problem) -> Vec<u8> {
         if self.is_streaming() {
-            (self.encoder.chunk(&format!(": {}\n\n", json_line(&problem.to_json())))
-                + &self.encoder.chunk(""))
-                .into()
+            let comment = self.encoder.chunk(&format!(": {}\n\n", json_line(&problem.to_json())));
+            let end = self.encoder.chunk("");
+            (comment + &end).into()
         } else if matches!(self.view, View::RepeatedPost(_)) {
             self.encoder.problem(&posting::unknown_key())
         } else if self.is_about_path && problem.code() == Code::UnknownAccount {
@@ -253,7 +267,7 @@ impl Exchange {
         }
     }
 
-    /// Completes an event stream behind this piece.
+    /// Returns the step that sends `piece` and then ends the event stream.
     pub(crate) fn end_stream(&self, mut piece: Vec<u8>) -> Step {
         piece.extend(self.encoder.chunk("").bytes());
         Step::Respond(piece)

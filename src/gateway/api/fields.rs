@@ -1,5 +1,5 @@
-//! Reads the fields of a JSON object, and the parameters of a URL. Nothing is ignored: a name that
-//! is unknown or comes twice is an error, and each error names its place.
+//! Reads the fields of a JSON object, and the parameters of a URL. Nothing is ignored: an unknown
+//! or duplicate name is an error, and each error says which field or parameter is wrong.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -12,12 +12,12 @@ use crate::gateway::api::problem::Problem;
 use crate::ledger::Moment;
 use crate::ledger::grammar::word::show;
 
-/// The part of a request that has the fields.
+/// The part of a request that contains the fields.
 #[derive(Clone, Copy)]
 pub(super) enum Place {
     Query,
     Body,
-    /// An object in a list of the body.
+    /// An object in a list of the body: the name of the list, and the index in it.
     Item(&'static str, usize),
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Checks that each name is in one of the `known` lists.
+    /// Wraps `members`, after checking that each of their names is in one of the `known` lists.
     pub(super) fn new(
         place: Place,
         members: &'a [Member<'a>],
@@ -42,10 +42,12 @@ impl<'a> Fields<'a> {
         Err(fields.wrong(&show(name.as_bytes()), format!("it is unknown; {remedy}")))
     }
 
+    /// Returns the error that says why the field `name` is invalid.
     pub(super) fn wrong(&self, name: &str, why: impl Display) -> Problem {
         Problem::malformed(format!("{}: {why}", self.place_of(name)))
     }
 
+    /// Returns the label of a field in error messages, such as `field transfers[0].amount`.
     pub(super) fn place_of(&self, name: &str) -> String {
         match self.place {
             Place::Query => format!("parameter {name}"),
@@ -54,7 +56,8 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Reads a field that must be there, with one of the methods below.
+    /// Reads a mandatory field. `read` is one of the methods below, such as
+    /// [`RequestFields::text`].
     pub(super) fn require<T>(
         &self,
         name: &str,
@@ -64,7 +67,7 @@ impl<'a> Fields<'a> {
     }
 
     fn values(&self, name: &str) -> impl Iterator<Item = &'a Json<'a>> {
-        self.members.iter().filter(move |(own, _)| own == name).map(|(_, value)| value)
+        self.members.iter().filter(move |(member, _)| member == name).map(|(_, value)| value)
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -83,7 +86,8 @@ impl<'a> Fields<'a> {
         text.parse().map_err(|why| self.wrong(name, why))
     }
 
-    /// A string. Many serializers write null for a text that is not set.
+    /// Reads a string. Null is treated as absent, because many serializers write it for an unset
+    /// string.
     pub(super) fn text(&self, name: &str) -> Result<Option<&'a str>, Problem> {
         match self.value(name)? {
             None | Some(Json::Null) => Ok(None),
@@ -92,12 +96,12 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A value that is written as a string, such as an account.
+    /// Reads a string and parses it, for example as an account.
     pub(super) fn get<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {
         self.text(name)?.map(|text| self.parse(name, text)).transpose()
     }
 
-    /// All values of a parameter that may be repeated.
+    /// Reads all values of a parameter that may occur several times.
     pub(super) fn repeated<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Vec<T>, Problem> {
         let texts = self
             .values(name)
@@ -105,8 +109,8 @@ impl<'a> Fields<'a> {
         texts.map(|text| self.parse(name, text)).collect()
     }
 
-    /// A value that is written as a string or an integer. Null is an error, because JavaScript
-    /// writes it for the result of a failed calculation.
+    /// Reads a number that is written as a string or as an integer. Null is an error, because
+    /// JavaScript writes it for the result of a failed calculation.
     pub(super) fn number<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {
         match self.value(name)? {
             None => Ok(None),
@@ -119,6 +123,7 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Reads an integer that must lie in `range`. The error message mentions `unit`.
     pub(super) fn within(
         &self,
         name: &str,
@@ -143,12 +148,12 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// One of some words, in any letter case.
-    pub(super) fn choice<T: Copy + Display>(&self, name: &str, all: &[T]) -> Result<Option<T>, Problem> {
+    /// Reads a word that must be one of `choices`, in any letter case.
+    pub(super) fn choice<T: Copy + Display>(&self, name: &str, choices: &[T]) -> Result<Option<T>, Problem> {
         let Some(text) = self.text(name)? else { return Ok(None) };
-        let words: Vec<String> = all.iter().map(T::to_string).collect();
+        let words: Vec<String> = choices.iter().map(T::to_string).collect();
         match words.iter().position(|word| word.eq_ignore_ascii_case(text)) {
-            Some(index) => Ok(Some(all[index])),
+            Some(index) => Ok(Some(choices[index])),
             None => {
                 Err(self
                     .wrong(name, format!("write {}, not '{}'", words.join(" or "), show(text.as_bytes()))))
@@ -156,23 +161,26 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A time. The plus of `+01:00` arrives as a space unless it was percent-encoded.
+    /// Reads a time. The plus sign of `+01:00` arrives as a space unless it was percent-encoded, so
+    /// a space is accepted in its place.
     pub(super) fn time(&self, name: &str) -> Result<Option<Moment>, Problem> {
         let halves = self.text(name)?.and_then(|text| text.rsplit_once(' '));
         let repaired = halves.and_then(|(time, zone)| format!("{time}+{zone}").parse().ok());
         if repaired.is_some() { Ok(repaired) } else { self.get(name) }
     }
 
-    /// The objects of a list, each with fields of the `known` names.
+    /// Reads a list of objects, whose fields must have `known` names.
     pub(super) fn objects(&self, name: &'static str, known: &[&str]) -> Result<Vec<Fields<'a>>, Problem> {
         let wrong = || self.wrong(name, format!("it must be a list of objects with {}", known.join(", ")));
-        let fields = |(index, item): (usize, &'a Json<'a>)| match item {
+        let fields = |index: usize, item: &'a Json<'a>| match item {
             Json::Object(members) => Fields::new(Place::Item(name, index), members, &[known]),
             _ => Err(wrong()),
         };
         match self.value(name)? {
             None | Some(Json::Null) => Ok(Vec::new()),
-            Some(Json::List(items)) => items.iter().enumerate().map(fields).collect(),
+            Some(Json::List(items)) => {
+                items.iter().enumerate().map(|(index, item)| fields(index, item)).collect()
+            }
             Some(_) => Err(wrong()),
         }
     }
@@ -188,7 +196,8 @@ pub(super) fn parse_query(query: &str) -> Result<Vec<Member<'static>>, Problem> 
     pairs.map(|(name, value)| Ok((decode(name)?, Json::Text(decode(value)?)))).collect()
 }
 
-/// Decodes a part of a URL. A stray `%` is an error, since a guess could name another account.
+/// Decodes a part of a URL. A stray `%` is an error, because guessing its meaning could select the
+/// wrong account.
 pub(super) fn percent_decode(text: &str) -> Result<String, Problem> {
     let decode = || {
         let mut pieces = text.split('%');

@@ -7,7 +7,7 @@ use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
 use crate::ledger::grammar::word::show;
 
-/// Refuses a request that a page of another site has caused.
+/// Refuses a request that was caused by a page of another site.
 pub(crate) fn check_origin(head: &Head) -> Result<(), Problem> {
     let Some(origin) = &head.origin else { return Ok(()) };
     match (origin.split_once("://"), &head.host) {
@@ -19,15 +19,18 @@ pub(crate) fn check_origin(head: &Head) -> Result<(), Problem> {
     }
 }
 
-/// Refuses a host name that a stranger may have pointed at this server. A page under that name
-/// would have the same origin as the bank. With TLS, the certificate prevents that.
+/// Refuses a host name that is not `configured`, because an attacker may have pointed it at this
+/// server (DNS rebinding). A page under that name would have the same origin as the bank. With TLS,
+/// the certificate prevents this attack.
 pub(crate) fn check_host<'a>(
     host: Option<&str>,
     mut configured: impl Iterator<Item = &'a str>,
 ) -> Result<(), Problem> {
     let Some(host) = host else { return Ok(()) };
-    let name =
-        host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.parse::<u16>().is_ok() => name,
+        _ => host,
+    };
     let is_address = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),
         None => name.parse::<Ipv4Addr>().is_ok(),
@@ -43,8 +46,8 @@ pub(crate) fn check_host<'a>(
     )))
 }
 
-/// Refuses a write that a form could have sent. A browser sends JSON to another site only with a
-/// permission that the bank never gives.
+/// Refuses a write that an HTML form could have sent. A browser sends JSON to another site only
+/// with a CORS permission, which the bank never gives.
 pub(super) fn check_media_type(head: &Head) -> Result<(), Problem> {
     const REMEDY: &str = "every write needs the header Content-Type: application/json, as curl --json sends it, and a \
                           body without compression";

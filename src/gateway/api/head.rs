@@ -1,4 +1,5 @@
-//! Parses the first line and the headers of a request, for the API and for a server's pages.
+//! Parses the head of an HTTP request (its first line and its headers), for the API and for a
+//! server's monitoring pages.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -10,13 +11,15 @@ use crate::gateway::api::response::{EVENTS, JSON, Status};
 use crate::gateway::resp::command::Credentials;
 use crate::ledger::grammar::word::{is_word, number};
 
-/// It has room for a URL with 1000 names of the largest size, all percent-encoded.
+/// The maximum size of a head in the API. A URL with 1000 names of the largest size fits, even if
+/// all are percent-encoded.
 pub(crate) const MAX_HEAD_BYTES: usize = 416 * 1024;
 pub(super) const MAX_HEADERS: usize = 100;
-/// More than any user and password take in base64. A connection keeps its last login (Q5).
+/// The maximum size of credentials in base64, which exceeds that of any valid user name and
+/// password. It bounds memory, because a connection keeps its last credentials (Q5).
 const MAX_LOGIN_BYTES: usize = 1024;
 
-/// The size of a head, and the number of its headers, at most.
+/// The maximum size of a head, and the maximum number of its headers.
 #[derive(Clone, Copy)]
 pub(crate) struct HeadLimits {
     pub bytes: usize,
@@ -28,14 +31,14 @@ impl HeadLimits {
     pub(super) const API: HeadLimits = HeadLimits { bytes: MAX_HEAD_BYTES, headers: MAX_HEADERS };
 }
 
-/// The parts of a head that matter.
+/// The parts of a request's head that the server uses.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
     pub method: SmolStr,
-    /// The path, and the query behind a question mark.
+    /// The path, followed by the query string if there is one.
     pub target: SmolStr,
     pub(super) is_http_1_0: bool,
-    /// `None` if the body comes in chunks.
+    /// The length of the body in bytes, or `None` if the body is chunked.
     pub(super) length: Option<u64>,
     pub(super) expects_continue: bool,
     /// Whether the body is declared as JSON without compression.
@@ -49,7 +52,7 @@ pub struct Head {
     /// Whether the connection ends after this request.
     pub(super) is_last: bool,
     authorization: Authorization,
-    /// Its size as it has arrived.
+    /// The size of the head on the wire.
     pub(super) bytes: usize,
 }
 
@@ -61,7 +64,8 @@ pub(crate) enum Authorization {
 }
 
 impl Head {
-    /// Returns the head and its size, or `None` if it is incomplete.
+    /// Parses the head at the start of `arrived`. Returns it with its size in bytes, or `None` if
+    /// it is incomplete.
     pub(crate) fn parse(arrived: &[u8], limits: HeadLimits) -> Result<Option<(Head, usize)>, Problem> {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut request = httparse::Request::new(&mut headers[..limits.headers]);
@@ -113,8 +117,8 @@ impl Head {
     }
 }
 
-/// Divides a target in absolute form into its host and the rest. That host replaces the header
-/// `Host`; see RFC 9112. Any other target has none.
+/// Splits a request target in absolute form into its host and the rest. That host overrides the
+/// header `Host`; see RFC 9112. A target in any other form has no host.
 fn split_target(target: &str) -> (Option<&str>, &str) {
     match target.split_once("://") {
         Some((scheme, rest)) if is_word(scheme.as_bytes(), "http") || is_word(scheme.as_bytes(), "https") => {
@@ -125,7 +129,8 @@ fn split_target(target: &str) -> (Option<&str>, &str) {
     }
 }
 
-/// Runs a parser of headers on as many bytes as they may have. Returns `None` if it needs more.
+/// Runs the header parser `parse` on as much of `arrived` as the limits allow. Returns `None` if
+/// the parser needs more bytes.
 pub(super) fn within_limits<'a, T>(
     arrived: &'a [u8],
     HeadLimits { bytes, headers }: HeadLimits,
@@ -153,7 +158,7 @@ impl<'a> Headers<'a> {
         self.0.iter().filter(|header| header.name.eq_ignore_ascii_case(name)).map(|header| header.value)
     }
 
-    /// The value of a header that cannot have two.
+    /// Returns the value of a header that must not have two different values.
     fn one(self, name: &str) -> Result<Option<&'a [u8]>, Problem> {
         let mut values = self.all(name);
         let first = values.next();
@@ -168,7 +173,7 @@ impl<'a> Headers<'a> {
         text.map_err(|_| Problem::malformed(format!("the header {name} is not in UTF-8; convert it")))
     }
 
-    /// The items of a header that is a list, without their parameters.
+    /// Returns the items of a comma-separated header, without their parameters.
     fn items(self, name: &str) -> impl Iterator<Item = &'a [u8]> {
         self.all(name).flat_map(|value| value.split(|byte| *byte == b',')).map(bare)
     }
@@ -177,7 +182,8 @@ impl<'a> Headers<'a> {
         self.items(name).any(|item| is_word(item, word))
     }
 
-    /// The length of the body. A proxy must not be able to read it in another way (A1).
+    /// Returns the length of the body, or `None` if it is chunked. Refuses a length that a proxy
+    /// could interpret differently (A1).
     fn length(self, is_http_1_0: bool) -> Result<Option<u64>, Problem> {
         let mut codings = self.all("Transfer-Encoding");
         match (self.one("Content-Length")?, codings.next(), codings.next()) {
@@ -191,14 +197,20 @@ impl<'a> Headers<'a> {
     }
 }
 
-/// A value without parameters such as `; charset=utf-8`.
+/// Strips parameters such as `; charset=utf-8` from a value.
 fn bare(value: &[u8]) -> &[u8] {
     value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii()
 }
 
-/// The IETF's draft puts a key in quotes, and most clients do not. Both mean the same key.
+/// Removes the quotes from an idempotency key, if it has any. The IETF draft puts the key in
+/// quotes, but most clients do not. Both forms mean the same key.
 fn unquoted(key: &str) -> SmolStr {
-    key.starts_with('"').then(|| serde_json::from_str(key).ok()).flatten().unwrap_or_else(|| key.into())
+    if key.starts_with('"')
+        && let Ok(inner) = serde_json::from_str(key)
+    {
+        return inner;
+    }
+    key.into()
 }
 
 /// Decodes `Basic` and the base64 of `user:password`; see RFC 7617.

@@ -1,7 +1,8 @@
 //! Parses the body of a request.
 //!
-//! `serde_json::Value` would keep only the last of two fields with one name, so that a proxy and
-//! the bank could see different amounts. This tree keeps both, and borrows its texts.
+//! `serde_json::Value` would keep only the last of two fields with the same name, so a proxy and
+//! the bank could see different amounts. [`JsonValue`] keeps both, and borrows its strings from the
+//! body.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -12,7 +13,8 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use crate::gateway::api::problem::Problem;
 
 const MAX_DEPTH: usize = 8;
-/// Names count as values. The largest transaction has about 7000.
+/// The maximum number of values in a body, including field names. The largest transaction has about
+/// 7000.
 const MAX_VALUES: usize = 16_384;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
@@ -22,14 +24,15 @@ pub(super) enum Json<'a> {
     Null,
     Bool(bool),
     Integer(i128),
-    /// A number with a point or an exponent, or beyond 64 bits. It may have been rounded.
+    /// A number with a decimal point or an exponent, or one that exceeds 64 bits. It may have been
+    /// rounded.
     Inexact,
     Text(Cow<'a, str>),
     List(Vec<Json<'a>>),
     Object(Vec<Member<'a>>),
 }
 
-/// Parses an object. An empty body counts as one without members.
+/// Parses a JSON object. An empty body is treated as an empty object.
 pub(super) fn parse_object(body: &[u8]) -> Result<Vec<Member<'_>>, Problem> {
     let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
     if body.trim_ascii().is_empty() {
@@ -46,7 +49,7 @@ pub(super) fn parse_object(body: &[u8]) -> Result<Vec<Member<'_>>, Problem> {
     }
 }
 
-/// Builds one value within the limits.
+/// Builds one value, and enforces [`MAX_DEPTH`] and [`MAX_VALUES`].
 #[derive(Clone, Copy)]
 struct Builder<'a> {
     depth: usize,

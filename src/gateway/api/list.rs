@@ -1,4 +1,4 @@
-//! Gathers entries into one page of a list.
+//! Collects journal entries into one page of a paginated list.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,11 +9,11 @@ use crate::ledger::{Entry, Selection, Stamp};
 
 pub(super) const DEFAULT_LIMIT: usize = 100;
 pub(super) const MAX_LIMIT: usize = 1000;
-/// The size from which a page takes no further entry.
+/// A page accepts no further entry once it has reached this size.
 const FULL_BYTES: usize = 1024 * 1024;
 
-/// The range and the order of the entries that a list still has, and a hash of its subject. Every
-/// server can continue it.
+/// The position in a paginated list: the range and order of the remaining entries, and a hash that
+/// identifies the list. Any server can continue the list from it.
 #[derive(Clone, Copy)]
 pub(super) struct Cursor(pub Selection, pub u32);
 
@@ -41,7 +41,7 @@ impl FromStr for Cursor {
     }
 }
 
-/// The entries of one page so far, as JSON.
+/// The entries that have been collected for one page, encoded as JSON.
 pub(super) struct EntryPage {
     start: Cursor,
     limit: usize,
@@ -55,12 +55,13 @@ impl EntryPage {
         EntryPage { start, limit, entries: Vec::new(), bytes: 0, next: None }
     }
 
-    /// The entries to ask for. One more than the limit shows whether another page follows.
+    /// Returns the entries to request. One entry more than the limit shows whether another page
+    /// follows.
     pub(super) fn selection(&self) -> Selection {
         self.start.0.count(self.limit + 1)
     }
 
-    /// Adds as many entries as fit. Returns whether all did.
+    /// Adds as many entries as fit. Returns whether all of them were added.
     pub(super) fn add(&mut self, entries: &[Entry]) -> bool {
         for entry in entries {
             if self.entries.len() == self.limit || self.bytes >= FULL_BYTES {

@@ -1,21 +1,22 @@
-//! Tells the repetition of a post from a second post (A5).
+//! Distinguishes the retry of a post from a second, different post (A5). To *post* means to
+//! transfer the money that a reservation holds.
 //!
-//! A shard posts a reservation once, and answers every equal post with the first stamp. Whether
-//! that was the same request by its `Idempotency-Key`, the entry with this stamp tells.
+//! A shard posts a reservation once, and answers every equal post with the stamp of the first one.
+//! The journal entry with that stamp shows whether both requests had the same `Idempotency-Key`.
 
 use crate::gateway::api::problem::Problem;
 use crate::gateway::failure::Code;
 use crate::ledger::read::Read;
 use crate::ledger::{Entry, Query, Request, Selection, Stamp};
 
-/// Reads the line of the post that has taken effect. Unlike a look-up of its key, this does not
-/// wait for later transactions of the account.
+/// Returns the read for the statement line of the post that took effect at `stamp`. Unlike a lookup
+/// of the reservation's key, it does not wait for later transactions of the account.
 pub(super) fn read_first(request: &Request, stamp: Stamp) -> Read {
     let selection = Selection::ALL.from(stamp).to(stamp);
     Read::unlimited(Query::Statement { account: request.account().clone(), selection }, None)
 }
 
-/// Refuses a request if the `first` post had another idempotency key.
+/// Refuses `request` if the `first` post had a different idempotency key.
 pub(super) fn check_repeats(request: &Request, first: &Entry) -> Result<(), Problem> {
     let first_key = first.annex.labels.post_key();
     if first_key.is_none() || first_key == request.labels.post_key() {
@@ -29,7 +30,8 @@ pub(super) fn check_repeats(request: &Request, first: &Entry) -> Result<(), Prob
     Err(Problem::coded(Code::IdReused, detail))
 }
 
-/// The problem if the first post cannot be read. It may be an attempt of this very request (A3).
+/// Returns the error for a first post that cannot be read. The outcome is unknown, because that
+/// post may have been an earlier attempt of the same request (A3).
 pub(super) fn unknown_key() -> Problem {
     Problem::coded(
         Code::Unknown,

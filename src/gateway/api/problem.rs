@@ -1,4 +1,4 @@
-//! Encodes a [`Failure`] as a problem in the form of RFC 9457.
+//! Encodes a [`Failure`] as a *problem*: an HTTP error response in the format of RFC 9457.
 
 use std::fmt::Display;
 
@@ -13,12 +13,12 @@ use crate::ledger::Invalid;
 pub(crate) struct Problem {
     status: Status,
     failure: Box<Failure>,
-    /// The methods that the path has, if the request had another one.
+    /// The methods that the path allows, if the request used a different one.
     allowed: Option<String>,
 }
 
 impl Problem {
-    /// A problem with the general code `ERR`.
+    /// Creates a problem with the general code `ERR`.
     pub(crate) fn new(status: Status, detail: impl Display) -> Problem {
         Problem::coded(Code::Err, detail).with_status(status)
     }
@@ -59,7 +59,8 @@ impl Problem {
         self.failure.code()
     }
 
-    /// The header that tells a client how to go on.
+    /// Returns the name and value of the header that says how the client can proceed, if the status
+    /// has one.
     pub(super) fn header(&self) -> Option<(&str, &str)> {
         match self.status {
             Status::Unauthorized => Some(("WWW-Authenticate", r#"Basic realm="bank", charset="UTF-8""#)),
@@ -102,7 +103,8 @@ fn status_of(failure: &Failure) -> Status {
         return Status::OutcomeUnknown;
     }
     match failure.code() {
-        // Its code is that of a mistake, but it passes with the upgrade.
+        // The code of this failure is `ERR`, as for a malformed request, but the same request
+        // succeeds after the upgrade.
         _ if *failure == Failure::Unsupported => Status::Unavailable,
         Code::Err | Code::Invalid | Code::IdRequired | Code::ExecAbort | Code::NoProto => Status::BadRequest,
         Code::NoAuth | Code::WrongPass => Status::Unauthorized,

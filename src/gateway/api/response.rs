@@ -1,4 +1,4 @@
-//! Encodes responses: whole ones, and the pieces of an event stream.
+//! Encodes HTTP responses: complete ones, and the pieces of an event stream.
 
 use std::time::SystemTime;
 
@@ -6,7 +6,7 @@ use crate::base::types::named_enum;
 use crate::gateway::api::head::Head;
 use crate::gateway::api::problem::Problem;
 
-/// Tells a client that waits with its body to send it.
+/// The interim response that asks a waiting client to send its body.
 pub(crate) const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
 pub(super) const JSON: &str = "application/json";
@@ -70,7 +70,7 @@ impl Encoder {
         )
     }
 
-    /// The body ends with a line break, for people at a terminal.
+    /// Encodes a complete response. Appends a line break to the body, for people at a terminal.
     fn whole(self, status: Status, media_type: &str, header: Option<Header<'_>>, body: &str) -> Vec<u8> {
         let mut length = itoa::Buffer::new();
         let length = ("Content-Length", length.format(body.len() + 1));
@@ -82,7 +82,7 @@ impl Encoder {
         text.into_bytes()
     }
 
-    /// The head of an event stream, which asks proxies not to hold events back.
+    /// Encodes the head of an event stream, which asks proxies not to buffer events.
     pub(super) fn begin_stream(mut self) -> String {
         self.close();
         let chunked = (!self.is_http_1_0).then_some(("Transfer-Encoding", "chunked"));
@@ -93,7 +93,7 @@ impl Encoder {
         )
     }
 
-    /// A piece of an event stream. An empty one ends it.
+    /// Encodes a piece of an event stream. An empty piece ends the stream.
     pub(super) fn chunk(self, text: &str) -> String {
         if self.is_http_1_0 { text.into() } else { format!("{:x}\r\n{text}\r\n", text.len()) }
     }

@@ -1,5 +1,5 @@
-//! Answers `COMMAND` from the [table of requests](REQUESTS), and from that of the requests of
-//! Redis.
+//! Answers `COMMAND` from the bank's [table of requests](REQUESTS), and from the table of supported
+//! Redis commands.
 //!
 //! The replies have the layout of Redis 7, from which redis-cli builds its help and its hints.
 
@@ -9,7 +9,8 @@ use crate::gateway::resp::codec::Reply;
 use crate::ledger::grammar::usage::Arg::{After, All, ByKind, Many, Number, OneOf, Optional, Text, Word};
 use crate::ledger::grammar::usage::{Access, Arg, REQUESTS, Usage};
 
-/// What `COMMAND` asks for. Names are in lower case, and none stands for all.
+/// The subcommand of `COMMAND`. Names are in lower case, and an empty list of names means all
+/// commands.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Query {
     Count,
@@ -33,7 +34,7 @@ const CLIENT: [Arg; 4] = [
 const COMMAND: [Arg; 4] =
     [Word("COUNT"), Word("LIST"), All("info", &[Word("INFO"), NAMES]), All("docs", &[Word("DOCS"), NAMES])];
 
-/// The requests that the bank has taken over from Redis, under the groups that they have there.
+/// The Redis commands that the bank supports, each with the group that it has in Redis.
 const OF_REDIS: &[(&str, Usage)] = &[
     (
         "transactions",
@@ -90,26 +91,27 @@ const OF_REDIS: &[(&str, Usage)] = &[
     ),
 ];
 
-/// All requests, each behind its group.
+/// Returns all commands, each as its group and its usage.
 pub(super) fn all() -> impl Iterator<Item = (&'static str, &'static Usage)> {
     REQUESTS.iter().map(|usage| ("bank", usage)).chain(OF_REDIS.iter().map(|(group, usage)| (*group, usage)))
 }
 
-/// The replies about one request.
+/// The replies of `COMMAND INFO` and `COMMAND DOCS` for one command.
 struct Description {
     name: &'static str,
     info: Reply,
     docs: Reply,
 }
 
-/// Connections share these, so that unread replies take little memory.
+/// The descriptions of all commands. Connections share them, so that unread replies take little
+/// memory.
 static DESCRIPTIONS: LazyLock<Vec<Description>> = LazyLock::new(|| {
     all()
         .map(|(group, usage)| Description { name: usage.name, info: info(usage), docs: docs(group, usage) })
         .collect()
 });
 
-/// Answers `COMMAND`. As in Redis, `INFO` has a null for an unknown name, and `DOCS` leaves it out.
+/// Answers `COMMAND`. As in Redis, `INFO` returns a null for an unknown name, and `DOCS` omits it.
 pub(crate) fn answer(query: &Query) -> Reply {
     let find = |names: &[String]| -> Vec<Option<&'static Description>> {
         match names {
@@ -141,8 +143,8 @@ fn flags(words: &[&'static str]) -> Reply {
     Reply::Array(words.iter().map(|word| Reply::Simple((*word).into())).collect())
 }
 
-/// Name, number of words, flags, three positions of Redis keys, and four lists that are empty here.
-/// A negative number of words is a minimum.
+/// Builds the `COMMAND INFO` entry: name, arity, flags, three positions of Redis keys, and four
+/// lists that are empty here. The arity is the number of words; a negative arity is a minimum.
 fn info(usage: &Usage) -> Reply {
     let (least, is_exact) = count_words(All("", usage.args));
     let arity = if is_exact { 1 + least } else { -1 - least };
@@ -158,7 +160,9 @@ fn info(usage: &Usage) -> Reply {
 fn docs(group: &str, usage: &Usage) -> Reply {
     let mut fields =
         vec![(bulk("summary"), bulk(&format!("{}.", usage.summary))), (bulk("group"), bulk(group))];
-    fields.extend((!usage.args.is_empty()).then(|| arguments(usage.args)));
+    if !usage.args.is_empty() {
+        fields.push(arguments(usage.args));
+    }
     Reply::Map(fields)
 }
 
@@ -166,7 +170,7 @@ fn arguments(args: &[Arg]) -> (Reply, Reply) {
     (bulk("arguments"), Reply::Array(args.iter().map(|arg| describe(*arg, None, &[])).collect()))
 }
 
-/// The least number of words in an argument, and whether it is the only possible one.
+/// Returns the minimum number of words in an argument, and whether that is also the maximum.
 fn count_words(arg: Arg) -> (i64, bool) {
     match arg {
         Number(_) | Text(_) | Word(_) => (1, true),
@@ -178,14 +182,21 @@ fn count_words(arg: Arg) -> (i64, bool) {
         Many(one) => (count_words(*one).0, false),
         OneOf(_, choices) => (choices.iter().map(|choice| count_words(*choice).0).min().unwrap_or(0), false),
         All(_, parts) => {
-            let words = parts.iter().map(|part| count_words(*part));
-            words.fold((0, true), |all, one| (all.0 + one.0, all.1 && one.1))
+            let mut total = 0;
+            let mut are_all_exact = true;
+            for part in parts {
+                let (least, is_exact) = count_words(*part);
+                total += least;
+                are_all_exact &= is_exact;
+            }
+            (total, are_all_exact)
         }
         ByKind { .. } => count_words(arg.widest()),
     }
 }
 
-/// Describes an argument, with the keyword and the flags that surround it.
+/// Describes an argument for `COMMAND DOCS`. `token` is the keyword before it, and `marks` are its
+/// flags, such as `optional`.
 fn describe(arg: Arg, token: Option<&str>, marks: &[&'static str]) -> Reply {
     let (name, kind, token, parts) = match arg {
         ByKind { .. } => return describe(arg.widest(), token, marks),
@@ -200,7 +211,9 @@ fn describe(arg: Arg, token: Option<&str>, marks: &[&'static str]) -> Reply {
     };
     let mut fields = vec![(bulk("name"), bulk(&name.to_lowercase())), (bulk("type"), bulk(kind))];
     fields.extend(token.map(|token| (bulk("token"), bulk(token))));
-    fields.extend((!marks.is_empty()).then(|| (bulk("flags"), flags(marks))));
+    if !marks.is_empty() {
+        fields.push((bulk("flags"), flags(marks)));
+    }
     fields.extend(parts.map(arguments));
     Reply::Map(fields)
 }

@@ -10,20 +10,21 @@ use std::borrow::Cow;
 use crate::gateway::failure::{Code, Failure};
 use crate::ledger::grammar::word::{is_word, number};
 
-/// Maximum number of arguments of a request, its name included.
+/// The maximum number of arguments of a request, including its name.
 pub(crate) const MAX_ARGS: usize = 16;
-/// Maximum number of arguments of `TRANSACT` and `BALANCES`. It leaves room for a list that is
-/// somewhat too long, which gets an error without losing its connection.
+/// The maximum number of arguments of `TRANSACT` and `BALANCES`. It exceeds the longest valid list,
+/// so that a slightly too long list gets an error reply and keeps its connection.
 pub(crate) const MAX_LIST_ARGS: usize = 8192;
-/// Maximum size of an argument that a request can use.
+/// The maximum size of a valid argument. A longer one gets an error reply.
 pub(crate) const MAX_WORD_BYTES: usize = 256;
-/// Maximum size of an argument after which the connection continues.
+/// The maximum size of an argument that the decoder accepts. A longer one closes the connection.
 pub(crate) const MAX_ARG_BYTES: usize = 4096;
-/// Maximum size of an inline command, its line end included.
+/// The maximum size of an inline command, including its line end.
 pub(crate) const MAX_INLINE_BYTES: usize = 2 * MAX_ARG_BYTES;
-/// Maximum size of a line that announces a length, its type and line end included.
+/// The maximum size of a line that announces a length, including its type byte and line end.
 const MAX_LENGTH_LINE_BYTES: usize = 16;
-/// Maximum size of a request. For as many bytes, [`decode`] always returns a request or an error.
+/// The maximum size of a request. Given at least this many bytes, [`decode`] always returns a
+/// request or an error.
 pub const MAX_REQUEST_BYTES: usize = 384 * 1024;
 
 const CRLF: &[u8] = b"\r\n";
@@ -31,8 +32,8 @@ const CRLF: &[u8] = b"\r\n";
 /// The arguments of a request. The first one is its name.
 pub type Args<'a> = Vec<&'a [u8]>;
 
-/// Why bytes are not a request. The start of the next request is unknown, so the connection cannot
-/// continue.
+/// The reason why bytes cannot be decoded as a request. The start of the next request is unknown,
+/// so the connection cannot continue.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum ProtocolError {
     /// The number of arguments is not a decimal number.
@@ -55,7 +56,7 @@ pub enum ProtocolError {
     Unterminated,
     #[error("an inline command of more than {MAX_INLINE_BYTES} bytes")]
     InlineTooLong,
-    /// An inline command contains a quotation mark. Redis would interpret it, this decoder would
+    /// An inline command contains a quotation mark. Redis would interpret it, but this decoder does
     /// not.
     #[error("no quotes in inline commands, send an array")]
     Quoted,
@@ -70,7 +71,7 @@ pub enum ProtocolError {
     NoRoom,
 }
 
-/// The last failure on a connection.
+/// Converts the error into the last reply of its connection.
 impl From<ProtocolError> for Failure {
     fn from(error: ProtocolError) -> Failure {
         Failure::new(Code::Err, format_args!("Protocol error: {error}"))
@@ -104,7 +105,7 @@ pub fn decode(received: &[u8]) -> Result<Option<(Args<'_>, usize)>, ProtocolErro
     }
 }
 
-/// Why the decoder stops before the end of a request.
+/// The reason why the decoder stops before the end of a request.
 enum Stop {
     Incomplete,
     Refused(ProtocolError),
@@ -188,9 +189,9 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     *rest = &rest[newline + 1..];
     let words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     let args: Vec<&[u8]> = words.collect();
-    // Every request that a browser sends to another site without permission has one of these
-    // before its body. Ours has an account where a browser has a path, and an amount where the line
-    // of a browser has ended.
+    // Every request that a browser sends to another site without CORS permission has one of the
+    // following lines before its body. The bank's own `POST` command differs: it has an account
+    // where HTTP has a path, and an amount where the HTTP line has ended.
     let names_a_page =
         args.get(1).is_none_or(|word| word[0] == b'/') || args.len() == 3 && args[2].starts_with(b"HTTP/");
     let is_http = |name: &&[u8]| is_word(name, "POST") && names_a_page || is_word(name, "Host:");
@@ -210,14 +211,14 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     Ok(args)
 }
 
-/// Whether a word is the target of an HTTP request.
+/// Whether a word looks like the target of an HTTP request: a path, `*` or a URL.
 pub(crate) fn is_page(word: &[u8]) -> bool {
     ["/", "*", "http://", "https://"]
         .iter()
         .any(|start| word.get(..start.len()).is_some_and(|own| is_word(own, start)))
 }
 
-/// Version of the protocol, which decides the form of replies.
+/// The version of RESP, which determines the encoding of replies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub enum Protocol {
     #[default]
@@ -228,7 +229,7 @@ pub enum Protocol {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Reply {
     Simple(Cow<'static, str>),
-    /// Begins with a code in capitals.
+    /// An error message, which begins with a code in capitals.
     Error(String),
     Integer(i64),
     Bulk(Vec<u8>),
@@ -241,7 +242,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The reply to a request without a result.
+    /// The reply to a successful request that returns no value.
     pub(crate) const OK: Reply = Reply::Simple(Cow::Borrowed("OK"));
 
     /// Appends the encoded reply to `out`.
@@ -286,8 +287,8 @@ pub(super) fn put_length(kind: u8, length: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(CRLF);
 }
 
-/// Appends a line. An error may quote a client's text, in which a line end would begin another
-/// reply.
+/// Appends a line that begins with the type byte `kind`. Replaces line ends in `text` with spaces,
+/// because an error may quote a client's text, in which a line end would begin another reply.
 fn put_line(kind: u8, text: &str, out: &mut Vec<u8>) {
     out.push(kind);
     out.extend(text.bytes().map(|byte| if CRLF.contains(&byte) { b' ' } else { byte }));

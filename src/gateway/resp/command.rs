@@ -1,5 +1,5 @@
-//! Parses arguments into commands. Names and keywords may be in either letter case.
-//! [`catalog`] lists the requests and their forms. The [`grammar`] parses those about accounts.
+//! Parses arguments into commands. Names and keywords are case-insensitive. [`catalog`] lists the
+//! commands and their syntax. The [`grammar`] module parses the commands about accounts.
 //!
 //! Numbers are decimal, with leading zeros allowed. A session is written as the bank shows it
 //! (`D1-2`) or as a plain number.
@@ -15,14 +15,14 @@ use crate::ledger::grammar::usage::Usage;
 use crate::ledger::grammar::word::{SHOWN_BYTES, is_word, number, show};
 use crate::ledger::grammar::{self, Verb};
 
-/// The user whom Redis means if a login names none.
+/// The user name that Redis assumes if a login has only a password.
 const DEFAULT_USER: &[u8] = b"default";
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Command {
     /// Open a session.
     Session,
-    /// A request that numbered accounts have in a form of their own.
+    /// A request in the syntax that only numbered accounts use.
     Numbered(Numbered),
     /// A request for named accounts, or `TRANSACT` or `CANCEL` for numbered ones.
     Ledger(grammar::Command),
@@ -30,23 +30,23 @@ pub enum Command {
     Txn(TxnId),
     Ping(Option<Vec<u8>>),
     Hello {
-        /// `None` keeps the present version.
+        /// `None` keeps the current version.
         protocol: Option<Protocol>,
         credentials: Option<Credentials>,
-        /// See [`Client::SetName`].
+        /// See [`ClientSubcommand::SetName`].
         name: Option<String>,
     },
     Auth(Credentials),
     /// The requested sections, in lower case.
     Info(Vec<String>),
-    /// Describe the requests.
+    /// Describe the supported commands.
     Command(Query),
     Quit,
     Echo(Vec<u8>),
     /// Select the only database, number 0.
     Select,
     Client(Client),
-    /// Return the parameters whose names match any of these patterns, which are in lower case.
+    /// Return the configuration parameters whose names match any of these lower-case patterns.
     ConfigGet(Vec<String>),
     /// Reset the state of the connection.
     Reset,
@@ -57,7 +57,7 @@ pub enum Command {
     Unwatch,
 }
 
-/// A login.
+/// A user name and a password.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Credentials {
     pub user: String,
@@ -70,11 +70,13 @@ impl fmt::Debug for Credentials {
     }
 }
 
+/// A subcommand of `CLIENT`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Client {
     Id,
     GetName,
-    /// A name of printable ASCII without spaces. An empty one removes the name.
+    /// Set the connection's name, which is printable ASCII without spaces. An empty name removes
+    /// it.
     SetName(String),
     /// The client's library and its version, which are discarded.
     SetInfo,
@@ -82,8 +84,8 @@ pub enum Client {
 
 /// Parses a request. After a failure, the connection continues.
 ///
-/// The parser checks only the form of an ID. The caller knows whether the shard exists, whether the
-/// session was opened, and which sequences it may use.
+/// The parser checks only the syntax of a transaction id. The caller knows whether the shard
+/// exists, whether the session was opened, and which sequence numbers it may use.
 pub fn parse(args: &[&[u8]]) -> Result<Command, Failure> {
     let Some((&name, rest)) = args.split_first() else { return Err(unknown_command(b"", &[])) };
     if let Some(command) = grammar::parse(args) {
@@ -124,7 +126,7 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Failure> {
             _ => Err(unknown_subcommand(what, "CONFIG", "GET")),
         },
         ("reset", []) => Ok(Command::Reset),
-        // Ignores arguments, because the requests that follow are meant to be part of a
+        // Ignore any arguments, because the client expects the following requests to be part of a
         // transaction.
         ("multi", _) => Ok(Command::Multi),
         ("exec", []) => Ok(Command::Exec),
@@ -138,7 +140,7 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Failure> {
     }
 }
 
-/// The remedy for a request of Redis streams that the journal does not have.
+/// Returns the remedy if `name` is a command of Redis streams that the journal does not support.
 fn absent_stream_request(name: &[u8]) -> Option<&'static str> {
     let is_among = |names: &[&str]| names.iter().any(|known| is_word(name, known));
     if !name.first().is_some_and(|first| first.eq_ignore_ascii_case(&b'x')) {
@@ -159,7 +161,7 @@ fn hello(version: &[u8], options: &[&[u8]]) -> Result<Command, Failure> {
     let protocol = match number(version) {
         Some(2) => Protocol::Resp2,
         Some(3) => Protocol::Resp3,
-        // Libraries look for this code and then use RESP2.
+        // Libraries look for this code and then fall back to RESP2.
         Some(_) => return Err(Failure::new(Code::NoProto, "unsupported protocol version")),
         None => return Err(error("Protocol version is not an integer or out of range")),
     };
@@ -217,7 +219,7 @@ fn query(asked: &[&[u8]]) -> Result<Query, Failure> {
 
 // ---- Arguments --------------------------------------------------------------------------------
 
-/// Checks a name by the rule of Redis: lists show one client per line with its name.
+/// Validates a client name by the rule of Redis, whose client lists show one client per line.
 fn parse_name(word: &[u8]) -> Result<String, Failure> {
     let name = String::from_utf8(word.to_vec()).ok();
     name.filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic()))
@@ -234,8 +236,8 @@ fn error(text: &str) -> Failure {
     Failure::new(Code::Err, text)
 }
 
-/// The whole form of a request for numbered accounts, as part of an error. The requests of Redis
-/// have none, because their errors keep the words that libraries know.
+/// Returns the syntax of a command for numbered accounts, as a suffix for an error message. It is
+/// empty for Redis commands, whose errors keep the wording that libraries expect.
 fn form(name: &str) -> String {
     match Usage::of(name).filter(|usage| !usage.args.is_empty()) {
         Some(usage) => format!("; the form is {} {}", name.to_uppercase(), usage.numbered_form()),
@@ -261,7 +263,8 @@ fn unknown_subcommand(word: &[u8], command: &str, known: &str) -> Failure {
     error(&format!("unknown subcommand '{}' of {command}, which has {known}", show(word)))
 }
 
-/// Uses the words of Redis, up to the final space, because libraries look for them.
+/// Returns the error for an unknown command. It has the exact wording of Redis, including the final
+/// space, because libraries look for it.
 fn unknown_command(name: &[u8], args: &[&[u8]]) -> Failure {
     let mut shown = String::new();
     for arg in args {

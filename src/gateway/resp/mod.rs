@@ -1,25 +1,26 @@
-//! The protocol of Redis clients, which lets Redis tools and libraries use the bank.
+//! The Redis protocol, which lets Redis tools and libraries use the bank.
 //!
 //! RESP (Redis serialization protocol,
 //! <https://redis.io/docs/latest/develop/reference/protocol-spec/>) has two versions. A connection
 //! begins with RESP2. `HELLO 3` changes the form of replies, but not of requests.
 //!
 //! * [`codec`] decodes bytes into the arguments of a request, and encodes a [`Reply`].
-//! * [`command`] parses arguments into a [`Command`], or returns the failure that explains the
+//! * [`command`] parses arguments into a [`Command`], or returns a failure that explains the
 //!   mistake.
-//! * [`transaction`] gathers the transfers between `MULTI` and `EXEC`.
+//! * [`transaction`] collects the transfers between `MULTI` and `EXEC`.
 //! * [`catalog`] answers `COMMAND`, and [`parameters`] answers `CONFIG GET`.
-//! * [`reading`] has the replies with entries of the journal, and with balances of the past.
+//! * [`reading`] encodes the replies to queries about named accounts, such as journal entries and
+//!   past balances.
 //! * [`reply_reader`] is the client's side: it turns bytes back into replies.
 //!
-//! A driver stores the received bytes and the protocol version of the connection. It decodes until
-//! no complete request is left, answers in the order of the requests, and closes the connection
-//! after a [`ProtocolError`]. No input makes this module panic or hold more than
+//! The caller stores the received bytes and the protocol version of the connection. It decodes
+//! until no complete request is left, answers in the order of the requests, and closes the
+//! connection after a [`ProtocolError`]. No input makes this module panic or hold more than
 //! [`codec::MAX_REQUEST_BYTES`].
 //!
-//! Deliberately absent: sockets, and any judgement of a transfer. This module checks only the form
-//! of a request. The bank judges amount 0 and unknown accounts. Of RESP, push messages, attributes
-//! and quotes in inline commands are missing.
+//! Deliberately absent: sockets, and any validation of a transfer beyond its syntax. The bank
+//! itself refuses an amount of 0 and unknown accounts. RESP's push messages, attributes, and quotes
+//! in inline commands are not supported.
 
 pub(crate) mod catalog;
 pub mod codec;
@@ -35,8 +36,8 @@ pub use codec::{Protocol, Reply, decode};
 pub use command::{Client, Command, parse};
 pub(crate) use transaction::Transaction;
 
-/// A request as it has arrived: a command, the failure that explains its mistake, or a protocol
-/// error, after which nothing more follows.
+/// A decoded request. The outer error is a protocol error, after which the connection closes. The
+/// inner error is a malformed command, after which the connection continues.
 pub(crate) type Request = Result<Result<Command, Failure>, ProtocolError>;
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use crate::gateway::resp::codec::Reply;
 
-/// Returns those of `parameters` whose names match any of `patterns`, as `CONFIG GET` does. Names
-/// are in lower case. An unknown name is no error.
+/// Returns the `parameters` whose names match any of `patterns`, as `CONFIG GET` does. Names are in
+/// lower case. An unknown name is not an error.
 pub(crate) fn matching(patterns: &[String], parameters: &[(&str, String)]) -> Reply {
     let asked = |name: &str| patterns.iter().any(|pattern| matches(pattern.as_bytes(), name.as_bytes()));
     let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec());
@@ -15,9 +15,9 @@ pub(crate) fn matching(patterns: &[String], parameters: &[(&str, String)]) -> Re
 fn matches(pattern: &[u8], name: &[u8]) -> bool {
     let mut at = 0;
     let mut read = 0;
-    // Position to resume from if the text after the last star does not match: the star then takes
-    // one more character. An earlier star never needs more, so the effort is at most the product of
-    // both lengths.
+    // The positions in the pattern and in the name at which to resume if the text after the last
+    // star does not match: that star then consumes one more character. An earlier star never needs
+    // to consume more, so the cost is at most the product of both lengths.
     let mut retry = None;
     while read < name.len() {
         match pattern.get(at) {

@@ -1,7 +1,8 @@
-//! Replies with the past of named accounts.
+//! Encodes the answers to queries about named accounts as RESP replies: journal entries, balances
+//! at a stamp (a time in the journal), totals and lists.
 //!
-//! Entries have the shape of those in a Redis stream, and only bulk strings as values. Any other
-//! shape breaks the stream methods of some library.
+//! Entries have the same shape as entries of a Redis stream, with only bulk strings as values. Any
+//! other shape breaks the stream methods of at least one client library.
 
 use std::collections::VecDeque;
 
@@ -13,25 +14,26 @@ fn bulk(text: impl ToString) -> Reply {
     Reply::Bulk(text.to_string().into_bytes())
 }
 
-/// The stamp, and each account followed by its balance.
+/// Encodes the stamp, and each account followed by its balance.
 pub(crate) fn balances(accounts: &[Account], Balances { at, balances }: &Balances) -> Reply {
     let pairs = accounts.iter().zip(balances).flat_map(|(account, balance)| [bulk(account), bulk(balance)]);
     Reply::Array(vec![bulk(at), Reply::Array(pairs.collect())])
 }
 
-/// The stamp, and for each currency its name, the money from `world` and the sum of all balances.
+/// Encodes the ledger's totals: the stamp, and for each currency its name, the money issued by the
+/// account `world`, and the sum of all balances.
 pub(crate) fn books(Books { at, currencies }: &Books) -> Reply {
     let rows = currencies.iter().map(|(name, all)| vec![bulk(name), bulk(all.issued), bulk(all.held)]);
     Reply::Array(vec![bulk(at), Reply::Array(rows.map(Reply::Array).collect())])
 }
 
-/// The stamp, and each currency followed by the sum of its accounts.
+/// Encodes the stamp, and each currency followed by the sum of its accounts.
 pub(crate) fn sums(Books { at, currencies }: &Books) -> Reply {
     let pairs = currencies.iter().flat_map(|(name, all)| [bulk(name), bulk(all.held)]);
     Reply::Array(vec![bulk(at), Reply::Array(pairs.collect())])
 }
 
-/// The cursor of the next page or null, and the accounts or reservations.
+/// Encodes the cursor of the next page (or null), and the accounts or reservations of this page.
 pub(crate) fn list(page: &Listed) -> Reply {
     let items = match page {
         Listed::Accounts(accounts, _) => {
@@ -47,8 +49,8 @@ fn stream_entry(entry: &Entry) -> Reply {
     Reply::Array(vec![bulk(entry.stamp), Reply::Array(fields.map(Reply::Bulk).collect())])
 }
 
-/// A reply with entries, which grows page by page. It is kept as bytes, since a tree of replies
-/// takes several times their memory.
+/// A reply with journal entries, which grows page by page. It is stored encoded, because a tree of
+/// [`Reply`] values takes several times as much memory.
 #[derive(Default)]
 pub(crate) struct Listing {
     parts: VecDeque<Vec<u8>>,
@@ -59,11 +61,13 @@ impl Listing {
     pub(crate) fn add(&mut self, entries: &[Entry]) {
         let mut part = Vec::new();
         for entry in entries {
-            // Both versions have the same form for it.
+            // RESP2 and RESP3 encode an entry in the same way.
             stream_entry(entry).encode(Protocol::Resp2, &mut part);
         }
         part.shrink_to_fit();
-        self.parts.extend(Some(part).filter(|part| !part.is_empty()));
+        if !part.is_empty() {
+            self.parts.push_back(part);
+        }
         self.entries += entries.len();
     }
 
@@ -71,12 +75,13 @@ impl Listing {
         self.parts.iter().map(Vec::len).sum()
     }
 
-    /// The encoded reply, in parts. That of `XREAD` names the stream, or is null without entries.
+    /// Returns the encoded reply, in parts. A reply to `XREAD` also names the stream, or is null if
+    /// it has no entries.
     pub(crate) fn finish(mut self, is_xread: bool, protocol: Protocol) -> VecDeque<Vec<u8>> {
         let mut head = Vec::new();
         if is_xread {
             head.extend_from_slice(match (protocol, self.entries) {
-                // Some libraries expect the null of arrays here, and not that of strings.
+                // Some libraries expect a null array here, and not a null bulk string.
                 (Protocol::Resp2, 0) => return [b"*-1\r\n".into()].into(),
                 (Protocol::Resp3, 0) => return [b"_\r\n".into()].into(),
                 (Protocol::Resp2, _) => b"*1\r\n*2\r\n",

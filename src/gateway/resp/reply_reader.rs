@@ -45,7 +45,7 @@ pub fn read_token<'a>(input: &mut impl BufRead, buffer: &'a mut Vec<u8>) -> io::
     })
 }
 
-/// Reads a whole reply, with all of its elements.
+/// Reads a complete reply, including all nested elements.
 pub fn read_reply(input: &mut impl BufRead) -> io::Result<Reply> {
     read_nested(input, &mut Vec::new(), 0)
 }
@@ -68,8 +68,8 @@ fn read_nested(input: &mut impl BufRead, buffer: &mut Vec<u8>, depth: usize) -> 
     })
 }
 
-/// Reads up to the first line end after `min_length` bytes, and drops that line end. A key or a
-/// memo may contain earlier ones.
+/// Reads up to the first line end after `min_length` bytes, and drops that line end. Earlier line
+/// ends are data, as in an idempotency key or a memo.
 fn read_line(input: &mut impl BufRead, min_length: usize, line: &mut Vec<u8>) -> io::Result<()> {
     line.clear();
     while !line.ends_with(b"\r\n") || line.len() - 2 < min_length {
@@ -89,7 +89,7 @@ fn number<T: FromStr>(digits: &[u8]) -> io::Result<T> {
     text(digits)?.parse().map_err(|_| malformed())
 }
 
-/// The error for a reply that breaks the protocol or does not fit its request.
+/// Returns the error for a reply that violates the protocol or does not match its request.
 pub(crate) fn malformed() -> io::Error {
     io::Error::new(ErrorKind::InvalidData, "its reply makes no sense")
 }

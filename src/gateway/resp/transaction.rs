@@ -1,9 +1,10 @@
-//! Gathers the transfers between `MULTI` and `EXEC`, which take effect together or not at all.
+//! Collects the transfers between `MULTI` and `EXEC`, which take effect together or not at all.
 //!
-//! Libraries send `MULTI`, the requests and `EXEC` together, and know the replies of Redis:
-//! `QUEUED` for each transfer, then one array with the results. Anything but a transfer is refused
-//! while it is queued, and `EXEC` then does nothing and says `EXECABORT`. A balance is refused,
-//! too: it would have to be read at the very moment at which the transfers take effect.
+//! Libraries send `MULTI`, the requests and `EXEC` together, and expect the replies of Redis:
+//! `QUEUED` for each transfer, then one array with the results. Any request other than a transfer
+//! is refused instead of being queued, and `EXEC` then does nothing and returns `EXECABORT`. This
+//! includes `BALANCE`, which would have to be read at the exact time at which the transfers take
+//! effect.
 
 use crate::base::types::{KeyText, Transfer, TxnId};
 use crate::gateway::failure::{Code, Failure};
@@ -19,13 +20,13 @@ const ONLY_TRANSFER: &str =
 const ONE_KEY: &str =
     "the ID or KEY of the first transfer stands for the whole transaction; leave it out here";
 
-/// What to do with a request.
+/// The action that the gateway takes for a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
-    /// Carry it out, because it stands outside of a transaction.
+    /// Execute the request on its own, because it is not part of a transaction.
     Single,
     Answer(Result<Reply, Failure>),
-    /// Carry out these transfers together.
+    /// Execute these transfers as one transaction.
     Transaction {
         id: Option<TxnId>,
         key: Option<KeyText>,
@@ -43,10 +44,10 @@ pub(crate) struct Transaction {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Queue {
     transfers: Vec<Transfer>,
-    /// The id or key of the first transfer, which stands for all of them.
+    /// The id or the idempotency key of the first transfer, which identifies the whole transaction.
     id: Option<TxnId>,
     key: Option<KeyText>,
-    /// A request was refused, so nothing will be done.
+    /// Whether a request was refused, so that `EXEC` will do nothing.
     is_spoilt: bool,
 }
 
@@ -54,7 +55,8 @@ fn refuse(code: Code, message: &str) -> Step {
     Step::Answer(Err(Failure::new(code, message)))
 }
 
-/// Refuses a request behind `MULTI`, which its client may have sent without knowing it.
+/// Returns the failure for a request that is not allowed after `MULTI`. The message has a hint,
+/// because a library may send `MULTI` without the user's knowledge.
 fn misplaced(why: &str) -> Failure {
     Failure::new(
         Code::Err,
@@ -62,10 +64,11 @@ fn misplaced(why: &str) -> Failure {
     )
 }
 
-/// Answers the end of a transaction that did not begin on this connection. A library may have
-/// reconnected in the middle of it, and sent the remaining requests again. Then an earlier `EXEC`
-/// may have arrived, or some transfers were carried out alone, so the reply must not claim that
-/// nothing was done.
+/// Answers an `EXEC` or `DISCARD` whose transaction did not begin on this connection.
+///
+/// A library may have reconnected in the middle of the transaction, and resent the remaining
+/// requests. An earlier `EXEC` may then have arrived, or some transfers may have been executed on
+/// their own, so the reply must not claim that nothing was done.
 fn stray(name: &str) -> Step {
     refuse(
         Code::Unknown,
@@ -77,7 +80,7 @@ fn stray(name: &str) -> Step {
 }
 
 impl Transaction {
-    /// Decides what happens to a request. A malformed one comes as its failure.
+    /// Decides how to handle a request. `request` is an error if it was malformed.
     pub(crate) fn step(&mut self, request: &Result<Command, Failure>) -> Step {
         let Some(queue) = &mut self.queue else {
             return match request {
@@ -139,6 +142,7 @@ impl Queue {
         Ok(Reply::Simple("QUEUED".into()))
     }
 
+    /// Marks the transaction as failed, and returns `failure` as the reply to the current request.
     fn spoil(&mut self, failure: Failure) -> Result<Reply, Failure> {
         self.is_spoilt = true;
         Err(failure)

@@ -1,7 +1,7 @@
-//! Logins of clients, and what they may do.
+//! Logs clients in, and checks their permissions.
 //!
-//! While a password is checked, further requests of its connection wait: libraries send them
-//! together with the login.
+//! While a password is being checked, the later requests of its connection wait, because libraries
+//! send them together with the login.
 
 use crate::base::types::Time;
 use crate::gateway::failure::Failure;
@@ -22,24 +22,24 @@ const _: () = assert!(PASSWORD_BYTES <= MAX_WORD_BYTES, "AUTH must be able to ca
 
 /// A login whose password is being checked.
 pub(super) struct LoggingIn {
-    /// The request that waits for the result.
+    /// The number of the request that waits for the result.
     number: u64,
     user: String,
-    /// What the password has to fit.
+    /// The hash that the password has to match.
     hash: Option<String>,
     /// The `HELLO` that came with the password.
     hello: Option<Command>,
 }
 
 impl Gateway {
-    /// Refuses a request that needs a login, if there was none.
+    /// Returns a failure if the request needs a login and the client has not logged in.
     pub(super) fn bar(login: &Login, request: &Result<Command, Failure>) -> Option<Failure> {
         use Command::{Auth, Hello, Quit, Reset};
         let needs_none = matches!(request, Ok(Auth(_) | Hello { credentials: Some(_), .. } | Quit | Reset));
         (*login == Login::Missing && !needs_none).then(own_failures::no_login)
     }
 
-    /// Checks a password. Returns the failure if that is known at once.
+    /// Starts to check a password. Returns `Some` failure if the login fails without a check.
     pub(super) fn log_in(
         &mut self,
         from: RequestId,
@@ -69,7 +69,8 @@ impl Gateway {
         }
     }
 
-    /// Answers the logins whose passwords are checked, and continues with the requests behind them.
+    /// Answers the logins whose password checks have finished, and handles the requests that waited
+    /// for them.
     pub(super) fn finish_logins(&mut self, now: Time, conns: &mut dyn Sockets, shard: &Shard) {
         for (token, verdict) in self.passwords.results() {
             let Some(client) = self.clients.get_mut(&token) else { continue };
@@ -107,11 +108,12 @@ impl Gateway {
         }
     }
 
-    /// Refuses an operation that the client may not submit.
+    /// Returns a failure if the client may not submit the operation.
     pub(super) fn forbid(&mut self, token: usize, op: &Op) -> Option<Failure> {
         let client = self.clients.get(&token)?;
         let Err(denied) = client.login.check(op) else {
-            return self.security.as_ref()?.is_unconfirmed().then(own_failures::unconfirmed_users);
+            let is_unconfirmed = self.security.as_ref().is_some_and(|security| security.is_unconfirmed());
+            return is_unconfirmed.then(own_failures::unconfirmed_users);
         };
         let remote = client.remote.map_or(String::new(), |remote| format!(" at {remote}"));
         let who = format!("{}{remote}", client.login.name());

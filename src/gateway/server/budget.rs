@@ -1,15 +1,19 @@
-//! How many requests a gateway has in progress, and how its connections share them.
+//! Limits the number of requests that a gateway has in progress, and divides them among its
+//! connections.
 
 use crate::gateway::server::GRANTED;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
-    /// The transfers and reads in progress, over all connections. Above it, a connection is not
-    /// read until some of its own requests are answered.
+    /// The target for the number of transfers and reads in progress, over all connections. Above
+    /// it, the server stops reading from a connection until some of that connection's requests are
+    /// answered.
     pub in_flight: usize,
-    /// The requests that each connection may have in progress, whatever the others do.
+    /// The number of requests that each connection may have in progress, regardless of the load
+    /// from other connections.
     pub granted: usize,
-    /// The questions about the whole bank that do not wait. Each may hold a page of every shard.
+    /// The maximum number of non-blocking queries about the whole bank in progress. Each may hold a
+    /// page of entries from every shard.
     pub prompt_questions: usize,
 }
 
@@ -20,14 +24,16 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// How many requests each connection may have in progress while all connections together have
-    /// `all`: as many as are still free, so that busy clients leave room for each other.
+    /// Returns the number of requests that each connection may have in progress while all
+    /// connections together have `total`. That is the unused part of the budget, so that busy
+    /// clients leave capacity for each other.
     pub(super) fn allowance(self, all: usize) -> usize {
         self.in_flight.saturating_sub(all).max(self.granted)
     }
 
-    /// Whether a connection with `own` of `all` requests gets `BUSY` for a further one. That begins
-    /// well above `in_flight`, because many connections may use their share in the same turn.
+    /// Whether a connection that has `own` of the `total` requests in progress gets `BUSY` for
+    /// another one. Refusals begin well above `in_flight`, because many connections may use their
+    /// allowance in the same turn.
     pub(super) fn refuses(self, own: usize, all: usize) -> bool {
         own >= self.granted && all >= 2 * self.in_flight
     }

@@ -1,4 +1,4 @@
-//! Carries out the calls of programs, and sends their answers.
+//! Executes the calls of programs (clients that use the Rust library), and sends the answers.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::refusals;
 use crate::two_phase::{Input, Op, Outcome};
 
-/// The stamps that wait for a frame to one program.
+/// A batch of stamps for one program, which is sent as a single frame. A stamp is the answer to a
+/// successful transaction of named accounts.
 #[derive(Default)]
 pub(super) struct Stamps {
     token: usize,
@@ -41,18 +42,18 @@ impl Stamps {
 }
 
 impl Gateway {
-    /// Carries out an operation for a program.
+    /// Executes a call of the program on connection `token`.
     pub(crate) fn call(&mut self, now: Time, conns: &mut dyn Sockets, token: usize, call: Call) {
         let login = conns.login(token);
         match call.op {
             Op::Sequence { calls, stops_at_refusal } => {
-                self.call_sequence(now, conns, (token, call.tag), &calls.0, stops_at_refusal)
+                self.call_sequence(now, conns, token, call.tag, &calls.0, stops_at_refusal)
             }
-            _ => self.call_as(now, conns, (token, &login), call),
+            _ => self.call_as(now, conns, token, &login, call),
         }
     }
 
-    /// Carries out transactions of named accounts for a program.
+    /// Executes transactions of named accounts for the program on connection `token`.
     pub(crate) fn call_named(
         &mut self,
         now: Time,
@@ -62,7 +63,7 @@ impl Gateway {
     ) {
         let login = conns.login(token);
         for (tag, request) in calls {
-            self.call_as(now, conns, (token, &login), Call { tag, op: Op::ledger(request) });
+            self.call_as(now, conns, token, &login, Call { tag, op: Op::ledger(request) });
         }
     }
 
@@ -71,30 +72,33 @@ impl Gateway {
         &mut self,
         now: Time,
         conns: &mut dyn Sockets,
-        (token, login): (usize, &Result<Login, LoginError>),
+        token: usize,
+        login: &Result<Login, LoginError>,
         call: Call,
     ) {
         let tag = call.tag;
-        if let Some(result) =
-            self.begin_call(now, conns, (token, login), call, Requester::Program { token, tag })
-        {
+        let from = Requester::Program { token, tag };
+        if let Some(result) = self.begin_call(now, conns, token, login, call, from) {
             conns.answer_call(token, CallAnswer { tag, result });
         }
     }
 
-    /// Passes an operation to the coordinator, or returns the answer that needs none.
+    /// Passes a call to the coordinator, and returns `None`. Returns `Some` result instead if the
+    /// call is refused or can be answered without the coordinator.
     #[inline(always)]
     pub(super) fn begin_call(
         &mut self,
         now: Time,
         conns: &mut dyn Sockets,
-        (token, login): (usize, &Result<Login, LoginError>),
+        token: usize,
+        login: &Result<Login, LoginError>,
         Call { tag, mut op }: Call,
         from: Requester,
     ) -> Option<CallResult> {
         Some(match login {
             Err(why) => CallResult::Denied(why.to_string()),
-            // RESP and the library check this themselves, and the coordinator relies on it.
+            // The coordinator relies on well-formed operations. The RESP parser and the library run
+            // the same check themselves.
             Ok(_) if !is_well_formed(&op) => CallResult::Denied("no such operation exists".into()),
             Ok(login) => match login.check(&op) {
                 Err(denied) => {
@@ -105,8 +109,9 @@ impl Gateway {
                 Ok(()) if tag == Call::ROLE.tag && !self.is_dismissed && !conns.is_unconfirmed(token) => {
                     CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
                 }
-                // Programs send these two only to learn that this server serves them. A search for
-                // all leaders would hold up the transfers of others.
+                // Programs send these two operations only to confirm that this server serves them.
+                // Executing them would search for all leaders, and delay the transfers of other
+                // clients.
                 Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {
                     CallResult::Done(Outcome::Settled, None)
                 }
@@ -129,14 +134,16 @@ impl Gateway {
             && self.questions.have_room_for(op)
     }
 
-    /// Sends the outcome of an operation to the program that wants it.
+    /// Sends the outcome of an operation to the program that called it.
     #[inline(always)]
     pub(super) fn answer_call(
         &mut self,
         now: Time,
         conns: &mut dyn Sockets,
-        (token, tag): (usize, u64),
-        (op, mut outcome): (&Op, Outcome),
+        token: usize,
+        tag: u64,
+        op: &Op,
+        mut outcome: Outcome,
     ) {
         self.programs.ended(token, op);
         if let Outcome::Stamped(stamp) = outcome {
@@ -145,7 +152,7 @@ impl Gateway {
         if let Outcome::Opened(session) = outcome {
             self.coordinator.step(now, Input::Claim(session), &mut self.out);
         }
-        // Without a login, the connection has closed.
+        // If there is no login, the connection has closed.
         if let Ok(login) = conns.login(token) {
             login.redact(&mut outcome);
         }
@@ -155,7 +162,8 @@ impl Gateway {
     }
 }
 
-/// Keeps a question from holding its place for long after its program has gone.
+/// Caps the time for which a query blocks, so that it does not occupy its quota for long after its
+/// program has disconnected.
 fn shorten_wait(op: &mut Op) {
     if let Op::Query(query) = op
         && let Query::Stream { wait_ms, .. } = Arc::make_mut(query)
@@ -164,7 +172,7 @@ fn shorten_wait(op: &mut Op) {
     }
 }
 
-/// Whether an operation has a form that the coordinator can carry out.
+/// Whether an operation satisfies the limits that the coordinator assumes.
 fn is_well_formed(op: &Op) -> bool {
     match op {
         Op::Transaction { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),

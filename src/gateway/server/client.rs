@@ -1,5 +1,7 @@
-//! The state of one connection with RESP or HTTP: its protocol version, and its replies in the
-//! order of its requests.
+//! The state of one RESP or HTTP connection: its protocol version, its login, and its replies in
+//! the order of its requests.
+//!
+//! A *statement* is the reply to `HISTORY`. For *ledger reads*, see [`reads`](super::reads).
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -15,11 +17,11 @@ use crate::gateway::server::reads::Reads;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::security::Security;
 
-/// The size from which replies are passed on before the next one is encoded.
+/// Encoded replies are handed to the socket once they reach this size, before more are encoded.
 const PART: usize = 128 * 1024;
-/// Lines of statements that a connection may have asked for and not received.
+/// The maximum number of statement lines that a connection may have requested and not received.
 const MAX_STATEMENT_LINES: u32 = 65_536;
-/// A connection that once had more pending replies than this frees their memory afterwards.
+/// An empty reply queue frees its memory if its capacity exceeds this number of replies.
 const BURST: usize = 256;
 
 #[derive(Default)]
@@ -31,32 +33,35 @@ pub(super) struct Client {
     pub http: Option<Box<HttpState>>,
     /// The address of the client, once it has sent a request.
     pub remote: Option<SocketAddr>,
-    /// The rights under which the latest request runs.
+    /// The login under which the latest request runs.
     pub login: Login,
-    /// The user of the last password, until `RESET`.
+    /// The user who last logged in with a password, until `RESET`.
     pub logged_in: Option<Login>,
     pub logging_in: Option<LoggingIn>,
-    /// Requests behind a login whose password is being checked.
+    /// Requests that arrived after a login whose password is still being checked.
     pub held: VecDeque<resp::Request>,
     /// One entry for each unanswered request, oldest first. A reply uses the protocol version that
-    /// was in force when its request arrived.
+    /// was current when its request arrived.
     replies: VecDeque<(Protocol, Option<Reply>)>,
-    /// Requests answered before these.
+    /// The number of requests whose replies have been sent, which is also the number of the first
+    /// request in `replies`.
     answered: u64,
-    /// When the last of those replies left.
+    /// The time at which the last reply was sent.
     pub last_reply: Time,
-    /// The requests for statements among them, with the most lines that each may get.
+    /// The unanswered statement requests: the number of each request, and the maximum number of
+    /// lines in its reply.
     statements: VecDeque<(u64, u32)>,
+    /// The sum of the lines in `statements`.
     pub statement_lines: u32,
-    /// The reads of the past among them.
+    /// The unanswered ledger reads.
     pub reads: Reads,
-    /// The unsent rest of the oldest reply, if that has come in parts.
+    /// The unsent parts of the oldest reply, if that reply is already encoded.
     parts: VecDeque<Vec<u8>>,
-    /// Whether that reply will get further parts.
+    /// Whether the oldest reply will get further parts.
     awaits_parts: bool,
-    /// Requests that the coordinator is executing, without those reads.
+    /// The number of requests that the coordinator is executing, not including ledger reads.
     pub under_way: usize,
-    /// The connection closes after the last reply.
+    /// Whether the connection closes after its last reply.
     pub is_closing: bool,
 }
 
@@ -65,7 +70,8 @@ impl Client {
         Client { remote, ..Client::default() }
     }
 
-    /// The rights of the client: those of its password, or else of its certificate.
+    /// Returns the client's current login: that of its password, or else `certified`, the login of
+    /// its certificate.
     pub(crate) fn present_login(
         &self,
         security: Option<&Security>,
@@ -79,7 +85,7 @@ impl Client {
         }
     }
 
-    /// Whether the client follows an event stream that has begun.
+    /// Whether the client is receiving an event stream that has begun.
     pub(crate) fn is_streaming(&self) -> bool {
         self.http.as_ref().is_some_and(|http| http.exchange.is_streaming())
     }
@@ -89,7 +95,8 @@ impl Client {
         self.answered + self.replies.len() as u64
     }
 
-    /// Gives the reply to this request the version that is in force now.
+    /// Makes the reply to request `number` use the current protocol version, which `HELLO` may have
+    /// changed.
     pub(crate) fn answer_in_new_form(&mut self, number: u64) {
         let place = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
         if let Some((protocol, _)) = place {
@@ -97,18 +104,21 @@ impl Client {
         }
     }
 
-    /// Reserves the place of the reply to the latest request, or fills it if the reply is known.
+    /// Appends the entry for the latest request to the reply queue. `reply` is `None` if it comes
+    /// later.
     pub(crate) fn queue(&mut self, reply: Option<Reply>) {
         self.replies.push_back((self.protocol, reply));
     }
 
-    /// Puts a reply into its place. Returns whether that place exists.
+    /// Stores the reply to request `number`. Returns whether that request is in the reply queue.
     pub(crate) fn answer(&mut self, number: u64, reply: Reply) -> bool {
         let place = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
-        place.map(|(_, place)| *place = Some(reply)).is_some()
+        let Some((_, stored)) = place else { return false };
+        *stored = Some(reply);
+        true
     }
 
-    /// Gives the oldest request a reply that is encoded already, and leaves part by part.
+    /// Answers the oldest request with the parts that `encode` returns. They are sent one by one.
     pub(crate) fn answer_in_parts(&mut self, encode: impl FnOnce(Protocol) -> VecDeque<Vec<u8>>) {
         self.parts = self.replies.front().map(|(protocol, _)| encode(*protocol)).unwrap_or_default();
     }
@@ -119,7 +129,7 @@ impl Client {
         self.awaits_parts = !is_last;
     }
 
-    /// Accepts no more requests.
+    /// Stops accepting requests. The connection closes after its last reply.
     pub(crate) fn close(&mut self) {
         self.is_closing = true;
         if let Some(http) = &mut self.http {
@@ -127,19 +137,19 @@ impl Client {
         }
     }
 
-    /// The size of the parts that have yet to leave.
+    /// The size in bytes of the unsent parts, and of the incomplete page of an HTTP list.
     pub(crate) fn unsent_bytes(&self) -> usize {
         self.parts.iter().map(Vec::len).chain(self.http.as_ref().map(|http| http.exchange.bytes())).sum()
     }
 
-    /// Whether the oldest request is a read of the past that is ready for its next question.
+    /// Whether the oldest request is a ledger read that is ready for its next query.
     pub(crate) fn has_due_read(&self) -> bool {
         self.reads.is_due(self.answered) && self.parts.is_empty()
     }
 
-    /// Whether the connection may ask for a statement of so many lines. Together, they would take
-    /// too much memory if the client did not read them. If many are in progress, only clients with
-    /// few of them may.
+    /// Admits the next request as one for a statement of up to `lines` lines, and returns whether
+    /// it was admitted. The limit bounds the memory for a client that does not read its replies. If
+    /// `is_gateway_busy`, only a connection with few statement requests gets another one.
     pub(crate) fn expects(&mut self, lines: u32, are_many: bool) -> bool {
         let may = self.statement_lines + lines <= MAX_STATEMENT_LINES
             && (!are_many || self.statements.len() < GRANTED);
@@ -150,20 +160,20 @@ impl Client {
         may
     }
 
-    /// Whether the next reply is known.
+    /// Whether the reply to the oldest request is ready.
     pub(crate) fn has_reply(&self) -> bool {
         !self.parts.is_empty() || matches!(self.replies.front(), Some((_, Some(_))))
     }
 
-    /// Whether the next reply is known, and the connection has room for it. Long replies stay here
-    /// until the socket takes them, so that they count against their limits (Q4).
+    /// Whether the next reply is ready, and the connection has space for it. Long replies stay here
+    /// until the socket's queue is empty, so that they count against their limits (Q4).
     pub(crate) fn may_send(&self, conns: &dyn Sockets, token: usize) -> bool {
         let is_long = !self.parts.is_empty() || self.statement_lines > 0;
         self.has_reply() && conns.takes_replies(token) && (!is_long || conns.unread_bytes(token) == 0)
     }
 
-    /// Appends replies that have no missing reply before them to `bytes`, until these are many.
-    /// Returns the number of replies.
+    /// Appends the ready replies at the front of the queue to `bytes`, until that reaches
+    /// [`FLUSH_BYTES`]. Returns the number of completed replies.
     pub(crate) fn take_replies(&mut self, bytes: &mut Vec<u8>) -> usize {
         let mut count = 0;
         while let Some(part) = self.parts.pop_front_if(|_| bytes.len() < PART) {
@@ -190,7 +200,7 @@ impl Client {
         count
     }
 
-    /// Whether the connection is to close and has received all replies.
+    /// Whether the connection is closing and all of its replies have been sent.
     pub(crate) fn is_finished(&self) -> bool {
         self.is_closing && self.replies.is_empty() && self.logging_in.is_none()
     }

@@ -1,5 +1,5 @@
-//! Answers every admitted request in time, whatever holds its coordinator up, and reports a gateway
-//! that makes no progress (Q2).
+//! Answers every admitted request within a time limit, even if the coordinator is stuck, and
+//! reports a gateway that makes no progress (Q2).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use crate::two_phase::{Input, Op, Outcome};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Tracks whether the gateway still completes requests.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// When the coordinator last answered a request in time.
+    /// The time at which the coordinator last answered a request that had not timed out.
     pub last: Time,
     next_check: Time,
     is_stalled: bool,
 }
 
-/// The answer to an operation whose time is over.
+/// Returns the outcome that is reported for an operation that has timed out.
 fn timed_out(op: &Op) -> Outcome {
     match op {
         Op::Lookup(_) => Outcome::NoAnswer,
@@ -31,8 +32,8 @@ fn timed_out(op: &Op) -> Outcome {
 }
 
 impl Gateway {
-    /// Answers the requests whose time is over. They keep their places until the coordinator is
-    /// done with them.
+    /// Answers the requests that have timed out. They stay pending, and count against the limits,
+    /// until the coordinator has finished them.
     pub(super) fn answer_overdue(&mut self, now: Time, conns: &mut dyn Sockets) {
         if now < self.progress.next_check {
             return;
@@ -43,11 +44,13 @@ impl Gateway {
         let mut tags = BTreeSet::new();
         let mut oldest = now;
         for (tag, pending) in self.pending.iter_mut() {
-            // A client that does not read its statement holds its own requests up.
+            // Ignore a request that waits for earlier ones in its pipeline: a client that does not
+            // read its statement delays its own requests.
             if pending.since < oldest && !self.coordinator.is_behind_others(tag) {
                 oldest = pending.since;
             }
-            // A long pipeline may take a round for each request (O1).
+            // A long pipeline may need a round trip for each request (O1), so the time limit
+            // restarts with each reply.
             let is_stuck = || match pending.from {
                 Requester::Resp(request) => self
                     .clients
@@ -71,7 +74,7 @@ impl Gateway {
         log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
         self.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
         for (from, op, form) in overdue {
-            self.deliver(now, conns, from, (&op, form), timed_out(&op));
+            self.deliver(now, conns, from, &op, form, timed_out(&op));
         }
     }
 

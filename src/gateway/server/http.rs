@@ -1,5 +1,5 @@
-//! Serves the clients of the HTTP API. Their requests pass the same logins, rights, limits and
-//! deadlines as those of Redis clients, and a failure becomes a problem on its way out.
+//! Serves the clients of the HTTP API. Their requests are subject to the same logins, permissions,
+//! limits and deadlines as those of Redis clients. A failure is sent as a [`Problem`].
 
 use crate::base::types::Time;
 use crate::gateway::api::decoder::Message;
@@ -17,22 +17,23 @@ use crate::net::connections::login::{Login, LoginError, Visitor};
 use crate::net::connections::refusals;
 use crate::two_phase::Op;
 
-/// Further event streams are refused before they begin. One that has begun keeps its place.
+/// The maximum number of event streams. Further ones are refused before they begin; the limit never
+/// ends a stream that has begun.
 const MAX_EVENT_STREAMS: usize = 1024;
 
-/// The state that only a connection with HTTP has.
+/// The additional state of an HTTP connection.
 #[derive(Default)]
 pub(super) struct HttpState {
     pub exchange: Exchange,
-    /// The request that waits for the check of its password.
+    /// The request whose password is being checked.
     waiting: Option<Box<Message>>,
-    /// The credentials of the latest request. [`Client::logged_in`] has their user if they were
-    /// right.
+    /// The credentials of the latest request. If they were right, [`ClientState::logged_in`]
+    /// holds their user.
     credentials: Option<Credentials>,
 }
 
 impl HttpState {
-    /// The step that follows the result of a write, or of a read of an account.
+    /// Returns the step that follows the result of a write, or of a read of an account.
     pub(super) fn conclude(&mut self, result: Result<Success, Failure>) -> Step {
         match result {
             Ok(Success::Write(Written::Stamped { stamp, is_repeated })) => {
@@ -51,8 +52,8 @@ impl Client {
         self.http.get_or_insert_default()
     }
 
-    /// Keeps the login of the last request only for the same credentials, because a proxy sends the
-    /// requests of many users over one connection (A4).
+    /// Records the credentials of a request, and drops the previous login if they differ, because a
+    /// proxy sends the requests of many users over one connection (A4).
     fn present_credentials(&mut self, credentials: Option<&Credentials>) {
         if self.http_state().credentials.as_ref() != credentials {
             self.http_state().credentials = credentials.cloned();
@@ -62,7 +63,7 @@ impl Client {
 }
 
 impl Gateway {
-    /// Handles a request, or the problem that ends its connection.
+    /// Handles an HTTP request, or a decoding error that closes its connection.
     pub(crate) fn http_request(
         &mut self,
         now: Time,
@@ -82,7 +83,10 @@ impl Gateway {
         let from = RequestId { token, number: client.next_number() };
         client.queue(None);
         client.http_state().exchange = request.as_deref().map(Exchange::new).unwrap_or_default();
-        let admitted = request.and_then(|message| Ok((admit(conns, token, &message.head, login)?, message)));
+        let admitted = request.and_then(|message| {
+            let certified = admit(conns, token, &message.head, login)?;
+            Ok((certified, message))
+        });
         match admitted {
             Ok((certified, message)) => self.authenticate(now, from, certified, message),
             Err(problem) => {
@@ -97,7 +101,8 @@ impl Gateway {
         }
     }
 
-    /// Runs a request as the user of its password, or else of its connection's certificate.
+    /// Runs a request as the user of its password, or else as `certified`, the user of the
+    /// connection's certificate.
     fn authenticate(&mut self, now: Time, from: RequestId, certified: Login, message: Box<Message>) {
         let credentials = match message.head.authorization() {
             _ if self.security.is_none() => None,
@@ -112,7 +117,7 @@ impl Gateway {
         };
         match client.present_login(self.security.as_deref(), Ok(Login::Missing)) {
             Ok(login @ Login::User(..)) => self.begin_exchange(now, from, login, &message),
-            // The password is new on this connection, or its user has changed.
+            // The password is new on this connection, or the user's record has changed.
             _ => {
                 let credentials = credentials.clone();
                 client.logged_in = None;
@@ -124,7 +129,7 @@ impl Gateway {
         }
     }
 
-    /// Continues with the request whose password was right.
+    /// Resumes the waiting request after its password was found to be right.
     pub(super) fn resume_http(&mut self, now: Time, from: RequestId) {
         let client = self.clients.entry(from.token).or_default();
         if let (Some(message), Some(login)) = (client.http_state().waiting.take(), client.logged_in.clone()) {
@@ -190,7 +195,7 @@ impl Gateway {
     }
 }
 
-/// Returns the login of the connection itself, unless the request may not reach the bank at all.
+/// Checks the connection's login and the request's `Origin` and `Host`, and returns that login.
 fn admit(
     conns: &dyn Sockets,
     token: usize,

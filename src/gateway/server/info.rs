@@ -13,22 +13,25 @@ use crate::shard::Shard;
 /// libraries for this version set up connections.
 const REDIS_VERSION: &str = "7.2.0";
 
-/// Every server takes every request, and libraries send writes only to a master.
+/// The role that every server reports. Any server accepts any request, and libraries send writes
+/// only to a master.
 pub(super) const REDIS_ROLE: &str = "master";
 
-/// Counters of the gateway.
+/// The gateway's counters that `INFO` shows.
 pub(super) struct Load {
     pub uptime: Duration,
-    /// Connections: now, at most, and since the start.
+    /// The number of current connections.
     pub clients: usize,
     pub max_clients: u32,
+    /// The number of connections since the start.
     pub connected: u64,
     pub requests: u64,
 }
 
 type Fields = Vec<(&'static str, String)>;
 
-/// The text of these sections, or of all sections if none is named. Unknown sections are left out.
+/// Returns the text of `sections`, or of all sections if none is named. Unknown sections are
+/// omitted.
 pub(super) fn text(sections: &[String], shard: &Shard, load: &Load) -> String {
     let all = sections.is_empty()
         || sections.iter().any(|name| matches!(name.as_str(), "all" | "default" | "everything"));
@@ -42,15 +45,13 @@ pub(super) fn text(sections: &[String], shard: &Shard, load: &Load) -> String {
         ("CPU", &cpu),
         ("Keyspace", &|| keyspace(shard)),
     ];
-    let wanted = known
-        .into_iter()
-        .filter(|(name, _)| all || sections.iter().any(|section| name.eq_ignore_ascii_case(section)));
-    let texts: Vec<String> = wanted
-        .map(|(name, fields)| {
+    let mut texts = Vec::new();
+    for (name, fields) in known {
+        if all || sections.iter().any(|section| name.eq_ignore_ascii_case(section)) {
             let lines = fields().into_iter().map(|(field, value)| format!("{field}:{value}\r\n"));
-            format!("# {name}\r\n{}", lines.collect::<String>())
-        })
-        .collect();
+            texts.push(format!("# {name}\r\n{}", lines.collect::<String>()));
+        }
+    }
     texts.join("\r\n")
 }
 
@@ -89,7 +90,7 @@ fn clients(load: &Load) -> Fields {
     ]
 }
 
-/// The memory of the whole process, which may run several servers.
+/// Describes the memory of the whole process, which may run several servers.
 fn memory() -> Fields {
     let resident = usage::memory_bytes().map_or(0, |(_, resident)| resident).to_string();
     vec![
@@ -100,7 +101,8 @@ fn memory() -> Fields {
     ]
 }
 
-/// A server accepts requests only after it has read its log, and snapshots do not interrupt it.
+/// Returns constant values: a server accepts requests only after it has read its log, and snapshots
+/// do not interrupt it.
 fn persistence() -> Fields {
     vec![
         ("loading", "0".into()),
@@ -141,13 +143,13 @@ fn cpu() -> Fields {
     ]
 }
 
-/// The numbered and named accounts of this server's shard.
+/// Reports the numbered and named accounts of this server's shard as Redis keys.
 fn keyspace(shard: &Shard) -> Fields {
     let accounts = shard.bank().own_accounts() + shard.bank().ledger().opened_accounts();
     vec![("db0", format!("keys={accounts},expires=0,avg_ttl=0"))]
 }
 
-/// The parameters that `CONFIG GET` knows, under their names in Redis.
+/// Returns the parameters that `CONFIG GET` supports, under their names in Redis.
 pub(super) fn parameters(settings: &Settings) -> [(&'static str, String); 9] {
     [
         ("appendfsync", "always".into()),

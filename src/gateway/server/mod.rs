@@ -1,10 +1,11 @@
-//! Serves clients that speak RESP or HTTP. The gateway accepts requests for any shard and executes
-//! them as a client of the bank, in a session of its own.
+//! Serves clients that speak RESP or HTTP, and *programs*, which send calls through the Rust
+//! library. The gateway accepts requests for any shard, and executes them with its own coordinator,
+//! in its own session. A *token* identifies a connection.
 //!
-//! Each connection is a pipeline (O1), and receives its replies in the order of its requests. If a
-//! server dies, the clients of its gateway do not learn the outcomes of their open requests, as
-//! after the reply *unknown*. Without an id, a repeated transfer is a new transfer. With an id it
-//! is the same one, at any server.
+//! Each connection is a pipeline: its requests take effect in order (O1), and it receives the
+//! replies in that order. If a server dies, the outcomes of its clients' open requests are unknown
+//! to them, as after the reply `UNKNOWN`. A retry of a transfer without an id is a new transfer.
+//! With an id it is the same transfer, at any server.
 
 use std::sync::Arc;
 
@@ -59,19 +60,22 @@ use sequences::Sequences;
 pub(crate) use sockets::Sockets;
 use timing::Timing;
 
-/// Requests that each connection may have in progress, whatever the others do.
+/// The number of requests that each connection may have in progress, regardless of the load from
+/// other connections.
 const GRANTED: usize = 16;
-/// Requests for statements in progress, over all connections. Servers read one after the other.
+/// The maximum number of statement requests (`HISTORY`) in progress, over all connections. A server
+/// reads statements one at a time.
 const STATEMENTS: usize = 1024;
-/// Lines of statements that all connections may have asked for and not received, beyond one
-/// statement each.
+/// The maximum number of statement lines that all connections together may have requested and not
+/// received. Above it, each connection still gets one statement at a time.
 const STATEMENT_LINES: u64 = 512 * 1024;
-/// The bytes of names in all transactions in progress, above which large ones are refused with
-/// `BUSY`. The number of requests limits the small ones.
+/// The total size of the account names in all operations in progress, above which large operations
+/// are refused with `BUSY`. Small ones are bounded by the limit on the number of requests.
 const NAMES_BYTES: usize = 64 * 1024 * 1024;
+/// An operation whose account names take at most this many bytes is small.
 const SMALL_NAMES_BYTES: usize = 1024;
 
-/// The bytes of the names or numbers of the accounts in an operation.
+/// Returns the size in bytes of the account names or account numbers in an operation.
 fn names_bytes(op: &Op) -> usize {
     match op {
         Op::Ledger { request, .. } => request.names_bytes(),
@@ -82,7 +86,7 @@ fn names_bytes(op: &Op) -> usize {
     }
 }
 
-/// One request of one connection.
+/// Identifies a request by its connection and its sequence number on that connection.
 #[derive(Clone, Copy)]
 struct RequestId {
     token: usize,
@@ -95,12 +99,12 @@ impl RequestId {
     }
 }
 
-/// Who waits for an outcome.
+/// The party that waits for the outcome of an operation.
 #[derive(Clone, Copy)]
 enum Requester {
     Resp(RequestId),
     Http(RequestId),
-    /// A read of the past, which may have further questions.
+    /// A ledger read, which may consist of several queries; see [`reads`].
     Reader(RequestId),
     /// A program that sent a [call](crate::net::call::Call) with this tag.
     Program {
@@ -112,7 +116,7 @@ enum Requester {
         pipeline: PipelineId,
         index: u32,
     },
-    /// The request is overdue, and its client has had an answer.
+    /// Nobody waits: the request timed out, and its client has been answered.
     Nobody,
 }
 
@@ -122,16 +126,18 @@ struct Pending {
     op: Op,
     form: Form,
     since: Time,
-    /// These follow from the operation, which has left the cache by the time of its answer.
+    /// This field and the next are derived from `op` in advance, because `op` has left the CPU
+    /// cache by the time its answer arrives.
     timing: Option<Timing>,
     names_bytes: usize,
 }
 
-/// The form of the reply to a committed transaction, or to a read of a named account.
+/// The shape of the reply to a committed transaction, or to a read of a named account.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
+    /// A single value: `OK`, a stamp, or the balance of the account.
     One,
-    /// A list with one reply for each transfer, or with all fields of the account.
+    /// An array with one reply for each transfer, or with all fields of the account.
     Each,
 }
 
@@ -143,13 +149,13 @@ pub(crate) struct Gateway {
     clients: DenseMap<usize, Client>,
     /// The requests that the coordinator is executing, by tag.
     pending: Tagged<Pending>,
-    /// How many of them are requests for statements.
+    /// The number of pending statement requests.
     statements: usize,
-    /// The bytes of the names in them.
+    /// The total size of the account names in the pending requests.
     names_bytes: usize,
-    /// How many of them are questions about the past.
+    /// The numbers of pending queries, by kind.
     questions: Questions,
-    /// Connections whose read of the past may be ready for its next question.
+    /// Connections whose ledger read may be ready for its next query.
     reading: Vec<usize>,
     programs: Programs,
     sequences: Sequences,
@@ -158,27 +164,30 @@ pub(crate) struct Gateway {
     out: Output,
     /// Connections with replies to send, or to close.
     ready: Vec<usize>,
-    /// Such connections whose clients have to read earlier replies first.
+    /// Connections with replies that cannot be sent until the client has read earlier ones.
     unread: Vec<usize>,
 
     security: Option<Arc<Security>>,
     passwords: Passwords,
-    /// No more requests are accepted.
+    /// Whether the server is stopping, so that no more requests are accepted.
     is_dismissed: bool,
     /// Whether this server led its shard in the last turn.
     leads: bool,
     topology: Topology,
     served: Served,
     errors: ErrorCounts,
-    /// The failures of its own clients, and those that programs report to this server.
+    /// Counts the failures of this gateway's clients, and those that programs report to this
+    /// server.
     pub failures: Failures,
-    /// Connections that have ever sent a request, and all requests so far.
+    /// The number of connections that have ever sent a request.
     connected: u64,
+    /// The number of RESP and HTTP requests so far.
     requests: u64,
 }
 
 impl Gateway {
-    /// The gateway of a server. `waker` wakes its loop when a password is checked.
+    /// Creates the gateway of a server. `waker` wakes the server's event loop when a password check
+    /// has finished.
     pub(crate) fn of_server(context: &Context, settings: Settings, waker: Arc<Waker>, now: Time) -> Gateway {
         let topology = context.topology;
         let coordinator =
@@ -187,7 +196,7 @@ impl Gateway {
         Gateway { security: context.security().cloned(), passwords: Passwords::new(waker), ..open }
     }
 
-    /// A gateway that asks nobody for a login.
+    /// Creates a gateway that requires no login.
     pub(crate) fn new(coordinator: Coordinator, topology: Topology, settings: Settings) -> Gateway {
         Gateway {
             security: None,
@@ -220,7 +229,7 @@ impl Gateway {
         }
     }
 
-    /// What the gateway has done so far, and what is in progress.
+    /// Returns the statistics of the finished requests and of those in progress.
     pub(crate) fn served(&self) -> Served {
         Served {
             connections: self.clients.len() as u64,
@@ -230,22 +239,22 @@ impl Gateway {
         }
     }
 
-    /// The error replies to requests in RESP and HTTP so far.
+    /// Returns the counts of the error replies in RESP and HTTP so far.
     pub(crate) fn error_replies(&self) -> ErrorCounts {
         self.errors
     }
 
-    /// Gives the gateway another budget, so that the simulator reaches its end.
+    /// Replaces the budget, so that the simulator can exhaust it.
     pub(crate) fn with_budget(self, budget: Budget) -> Gateway {
         Gateway { budget, questions: Questions::within(budget), ..self }
     }
 
-    /// Handles the response of a server, or a change of the connection to it.
+    /// Handles a response from a server, or a change in the connection to a server.
     pub(crate) fn receive(&mut self, now: Time, input: Input) {
         self.coordinator.step(now, input, &mut self.out);
     }
 
-    /// Whether there is work that waits for no event.
+    /// Whether the next turn has work to do without waiting for an event.
     pub(crate) fn has_more(&self, conns: &dyn Sockets) -> bool {
         let may_send =
             |token: &usize| self.clients.get(token).is_some_and(|client| client.may_send(conns, *token));
@@ -255,12 +264,12 @@ impl Gateway {
             || !self.out.answers.is_empty()
     }
 
-    /// When the next turn is due if no event arrives.
+    /// Returns the time at which the next turn is due if no event arrives.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.coordinator.next_deadline()
     }
 
-    /// Accepts no more requests. Each connection closes after the replies to its earlier requests.
+    /// Stops accepting requests. Each connection closes after the replies to its earlier requests.
     pub(crate) fn dismiss(&mut self) {
         self.is_dismissed = true;
         for (token, client) in &mut self.clients {
@@ -275,7 +284,7 @@ impl Gateway {
         !self.clients.is_empty() || self.programs.wait()
     }
 
-    /// Notes that a connection is closed. Its requests continue.
+    /// Forgets a connection that has closed. Its requests continue to execute.
     pub(crate) fn disconnected(&mut self, token: usize) {
         if let Some(client) = self.clients.remove(&token) {
             client.reads.abandon(&mut self.coordinator);
@@ -283,7 +292,7 @@ impl Gateway {
         self.programs.disconnected(token);
     }
 
-    /// Drops all clients, because an operator disconnects the server. Their requests stay
+    /// Drops all clients, because an operator has disconnected the server. Their requests stay
     /// unanswered.
     pub(crate) fn cut_off(&mut self) {
         for client in std::mem::take(&mut self.clients).into_values() {
@@ -291,7 +300,7 @@ impl Gateway {
         }
     }
 
-    /// Handles a request, or a protocol error.
+    /// Handles a RESP request, or a protocol error.
     pub(crate) fn request(&mut self, now: Time, visitor: Visitor, request: resp::Request, shard: &Shard) {
         let Visitor { token, remote, login } = visitor;
         let client = self.clients.entry(token).or_insert_with(|| {
@@ -331,7 +340,7 @@ impl Gateway {
         self.clients.entry(token).or_default().queue(reply);
     }
 
-    /// Turns a failure into its reply, and counts it.
+    /// Converts a result into its reply, and counts it if it is a failure.
     #[inline]
     fn encode(&mut self, result: Result<Reply, Failure>) -> Reply {
         result.unwrap_or_else(|failure| {
@@ -340,7 +349,8 @@ impl Gateway {
         })
     }
 
-    /// Returns the reply to a request, or `None` if it follows later.
+    /// Passes a request through the connection's `MULTI` state, and executes it. Returns the reply,
+    /// or `None` if the reply comes later.
     #[inline(always)]
     fn follow(
         &mut self,
@@ -353,7 +363,8 @@ impl Gateway {
         match (client.transaction.step(&request), request) {
             (Step::Answer(result), _) => Some(result),
             (Step::Single, Err(failure)) => Some(Err(failure)),
-            // The most frequent request is spared the moves of the general path.
+            // A fast path for the most frequent request, which avoids moving the command through
+            // `execute`.
             (Step::Single, Ok(Command::Ledger(grammar::Command::Write(request)))) => {
                 self.submit(now, from, Op::ledger(request), Form::One).map(Err)
             }
@@ -372,7 +383,7 @@ impl Gateway {
         }
     }
 
-    /// Returns the reply, or `None` if the coordinator executes the request.
+    /// Executes a single command. Returns the reply, or `None` if the reply comes later.
     fn carry_out(
         &mut self,
         now: Time,
@@ -387,10 +398,12 @@ impl Gateway {
             Command::Numbered(Numbered::History { account, count }) => {
                 self.submit_history(now, from, account, count).map(Err)
             }
-            Command::Numbered(Numbered::Balance { account, local: true }) => self
-                .forbid(from.token, &Op::Read(account, Detail::Balance))
-                .map(Err)
-                .or_else(|| Some(replies::local_balance(account, shard))),
+            Command::Numbered(Numbered::Balance { account, local: true }) => {
+                match self.forbid(from.token, &Op::Read(account, Detail::Balance)) {
+                    Some(refusal) => Some(Err(refusal)),
+                    None => Some(replies::local_balance(account, shard)),
+                }
+            }
             Command::Numbered(request) => self.submit(now, from, request.into(), Form::One).map(Err),
             Command::Ledger(grammar::Command::Read(read)) => self.queue_read(from, *read).map(Err),
             Command::Ledger(command) => {
@@ -425,7 +438,7 @@ impl Gateway {
         }
     }
 
-    /// Passes an operation to the coordinator, or returns the failure that refuses it.
+    /// Passes an operation to the coordinator. Returns `Some` failure if it is refused instead.
     fn submit(&mut self, now: Time, from: RequestId, mut op: Op, form: Form) -> Option<Failure> {
         if let Some(refusal) = self.forbid(from.token, &op) {
             return Some(refusal);
@@ -459,7 +472,8 @@ impl Gateway {
         self.submit(now, from, Op::Statement(account, count), Form::One)
     }
 
-    /// Whether a connection has statements to receive, while all together have too many.
+    /// Whether a connection has undelivered statements while all connections together exceed
+    /// [`MAX_TOTAL_STATEMENT_LINES`].
     fn has_unread_statements(&self, token: usize) -> bool {
         self.clients.get(&token).is_some_and(|client| client.statement_lines > 0)
             && self.clients.values().map(|client| u64::from(client.statement_lines)).sum::<u64>()
@@ -470,7 +484,7 @@ impl Gateway {
         self.names_bytes < NAMES_BYTES || names_bytes(op) <= SMALL_NAMES_BYTES
     }
 
-    /// Lets the coordinator execute an operation that was accepted.
+    /// Passes an accepted operation to the coordinator, and records it as pending.
     #[inline(always)]
     fn begin(&mut self, now: Time, from: Requester, op: Op, form: Form) {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
@@ -485,8 +499,8 @@ impl Gateway {
         let pipeline = match from {
             Requester::Resp(request) => Some(request.pipeline()),
             Requester::Sequence { pipeline, .. } => Some(pipeline),
-            // Nothing else of its connection is in progress. As a sequence of one, it learns
-            // whether it is a repetition.
+            // The connection has no other request in progress. The transaction gets a pipeline of
+            // its own, because in this mode the coordinator reports whether the stamp is a replay.
             Requester::Http(_) | Requester::Reader(_) if op.is_transaction() => {
                 Some(self.sequences.new_pipeline(PipelineMode::UntilUnknown))
             }
@@ -515,7 +529,8 @@ impl Gateway {
         }
     }
 
-    /// Answers a request in RESP with the outcome of its operation, or continues one in HTTP.
+    /// Answers a RESP request with the outcome of its operation, or passes the outcome to the
+    /// exchange of an HTTP request.
     #[inline(always)]
     fn conclude(&mut self, now: Time, from: RequestId, op: &Op, form: Form, outcome: Outcome) {
         let obstacle = self.obstacle(now, op, &outcome);
@@ -532,14 +547,15 @@ impl Gateway {
         }
     }
 
-    /// The reason why a shard cannot answer, if the outcome is unknown and the reason is known.
+    /// Returns the reason why a shard cannot answer, if the outcome is unknown and the coordinator
+    /// knows a reason.
     #[inline]
     fn obstacle(&self, now: Time, op: &Op, outcome: &Outcome) -> Option<Reason> {
         if matches!(outcome, Outcome::Unknown) { self.coordinator.trouble(now, op) } else { None }
     }
 
-    /// Sends requests to servers through `links`, and replies to clients through `conns`. Returns
-    /// the connections to close once these replies are sent.
+    /// Runs one turn: sends requests to servers through `links`, and replies to clients through
+    /// `conns`. Returns the connections to close once these replies are sent.
     pub(crate) fn turn(
         &mut self,
         now: Time,
@@ -560,8 +576,8 @@ impl Gateway {
                 break;
             }
             for answer in answers.drain(..) {
-                // A second answer tells how an unknown transfer ended. The client has its reply
-                // already.
+                // The coordinator sends a second answer when an unknown outcome becomes known. It
+                // is dropped, because the client already has its reply.
                 let Some(Pending { from, op, form, since, timing, names_bytes }) =
                     self.pending.remove(answer.tag)
                 else {
@@ -577,7 +593,7 @@ impl Gateway {
                 }
                 if !matches!(from, Requester::Nobody) {
                     self.progress.last = now;
-                    self.deliver(now, conns, from, (&op, form), answer.outcome);
+                    self.deliver(now, conns, from, &op, form, answer.outcome);
                 }
             }
             self.out.reuse(answers);
@@ -590,14 +606,15 @@ impl Gateway {
         leaving
     }
 
-    /// Passes an outcome to whoever waits for it.
+    /// Passes an outcome to the requester that waits for it.
     #[inline(always)]
     fn deliver(
         &mut self,
         now: Time,
         conns: &mut dyn Sockets,
         to: Requester,
-        (op, form): (&Op, Form),
+        op: &Op,
+        form: Form,
         outcome: Outcome,
     ) {
         self.failures.count(op, &outcome);
@@ -609,15 +626,14 @@ impl Gateway {
                 self.conclude(now, from, op, form, outcome);
             }
             Requester::Reader(from) => self.take_reading(now, conns, from, op, outcome),
-            Requester::Program { token, tag } => self.answer_call(now, conns, (token, tag), (op, outcome)),
-            Requester::Sequence { pipeline, index } => {
-                self.answer_step(conns, (pipeline, index), op, outcome)
-            }
+            Requester::Program { token, tag } => self.answer_call(now, conns, token, tag, op, outcome),
+            Requester::Sequence { pipeline, index } => self.answer_step(conns, pipeline, index, op, outcome),
             Requester::Nobody => {}
         }
     }
 
-    /// Sends each reply that has no missing reply before it.
+    /// Sends the replies that are ready, in the order of each connection's requests. Returns the
+    /// connections to close.
     fn release(&mut self, now: Time, conns: &mut dyn Sockets) -> Vec<usize> {
         let mut leaving = Vec::new();
         let mut ready = std::mem::take(&mut self.ready);

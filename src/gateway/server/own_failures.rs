@@ -1,4 +1,4 @@
-//! The failures that a gateway finds by itself, without an outcome from a shard.
+//! The failures that a gateway detects itself, without an outcome from a shard.
 
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::passwords::UNCHECKED;
@@ -8,7 +8,7 @@ pub(super) fn no_login() -> Failure {
     Failure::new(Code::NoAuth, "log in first: AUTH user password, or HELLO 3 AUTH user password")
 }
 
-/// The user is unknown, or the password is not the user's.
+/// The user is unknown, or the password is wrong.
 pub(super) fn wrong_password() -> Failure {
     Failure::new(Code::WrongPass, "this bank has no user with this name and password")
 }
@@ -17,7 +17,7 @@ pub(super) fn unchecked_password() -> Failure {
     Failure::new(Code::Busy, format_args!("{UNCHECKED}; log in again later"))
 }
 
-/// The server cannot tell yet whether the user was removed while it was away.
+/// The server does not know yet whether the user was removed while the server was down.
 pub(super) fn unconfirmed_users() -> Failure {
     Failure::new(
         Code::Busy,
@@ -26,12 +26,12 @@ pub(super) fn unconfirmed_users() -> Failure {
     )
 }
 
-/// The server asks nobody for a password.
+/// The client sent a password to a server that has no users.
 pub(super) fn no_users() -> Failure {
     Failure::new(Code::Err, "there are no users and passwords here; leave AUTH out")
 }
 
-/// The server found no transfer of an account before its time for reading the log was over.
+/// The server ran out of time for reading the log before it found any transfer of the account.
 pub(super) fn history_timed_out() -> Failure {
     Failure::new(
         Code::Busy,
@@ -40,7 +40,8 @@ pub(super) fn history_timed_out() -> Failure {
     )
 }
 
-/// A transfer has neither a key nor an id, but the server's configuration requires one.
+/// A transfer has neither an idempotency key nor an id, but the server's configuration requires
+/// one.
 pub(super) fn id_required() -> Failure {
     Failure::new(
         Code::IdRequired,
@@ -49,7 +50,7 @@ pub(super) fn id_required() -> Failure {
     )
 }
 
-/// Other servers contradict this server's state, so it answers nothing from it (P4).
+/// Other servers report a different state, so this server does not answer from its own (P4).
 pub(super) fn disputed() -> Failure {
     Failure::new(
         Code::Busy,
@@ -57,7 +58,7 @@ pub(super) fn disputed() -> Failure {
     )
 }
 
-/// The server ends a wait, because it was told to stop.
+/// The server ends a blocking read, because it is stopping.
 pub(super) fn stopping() -> Failure {
     Failure::new(Code::Unavailable, "this server is stopping; send the same request to another one")
 }

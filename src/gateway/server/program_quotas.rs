@@ -1,4 +1,5 @@
-//! Counts the operations that programs have in progress, so that none of them keeps the others out.
+//! Counts the operations that programs (clients that use the Rust library) have in progress, so
+//! that no program starves the others.
 
 use crate::base::hash::DenseMap;
 use crate::gateway::server::reads::waits;
@@ -8,7 +9,8 @@ use crate::two_phase::Op;
 #[derive(Clone, Copy, Default)]
 struct Count {
     all: usize,
-    /// Those whose answers may be long. [`GRANTED`] of them fit into the connection's buffer.
+    /// The operations whose answers may be long. [`GUARANTEED_REQUESTS`] such answers fit into the
+    /// connection's buffer.
     long: usize,
 }
 
@@ -18,15 +20,17 @@ fn is_long(op: &Op) -> bool {
 
 #[derive(Default)]
 pub(super) struct Programs {
-    /// By connection, if it has any. Those of closed connections count only in `all`.
+    /// The counts of each open connection that has operations in progress. Operations of closed
+    /// connections are included only in `total`.
     open: DenseMap<usize, Count>,
-    /// Without those that wait for entries of the journal. Their programs ask another server.
+    /// The number of operations in progress, except those that block for new journal entries. A
+    /// stopping server does not wait for those, because their programs retry at another server.
     all: usize,
 }
 
 impl Programs {
-    /// Whether a connection may have this operation in progress, besides its others. It may have
-    /// `allowance` operations, and all clients together have `statements` requests for statements.
+    /// Whether connection `token` may start `op`. `allowance` is the number of operations that it
+    /// may have in progress, and `statements` is the number of statement requests of all clients.
     pub(crate) fn may_begin(&self, token: usize, op: &Op, allowance: usize, statements: usize) -> bool {
         let own = self.open.get(&token).copied().unwrap_or_default();
         let has_turn = !matches!(op, Op::Statement(..)) || statements < STATEMENTS;
@@ -50,7 +54,7 @@ impl Programs {
         }
     }
 
-    /// Forgets a connection. Its operations continue.
+    /// Forgets a connection. Its operations continue to execute.
     pub(crate) fn disconnected(&mut self, token: usize) {
         self.open.remove(&token);
     }
@@ -82,7 +86,7 @@ mod tests {
         assert!(programs.may_begin(1, &op, Budget::default().allowance(0), 0) && !programs.wait());
     }
 
-    /// Somebody who may only read asks as often as possible, and connects again and again.
+    /// A read-only user sends as many requests as possible, and keeps reconnecting.
     #[test]
     fn busy_programs_leave_room_for_others() {
         let read = Op::Read(AccountId(1), Detail::Balance);

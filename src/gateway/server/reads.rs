@@ -1,12 +1,14 @@
-//! Runs the requests in RESP and HTTP that read the past of named accounts.
+//! Runs *ledger reads*: the RESP and HTTP requests that read named accounts or their history
+//! through one or more queries ([`Op::Query`]), such as one for each page.
 //!
-//! Such a read begins when all earlier replies of its connection have left. So it sees the writes
-//! before it in a pipeline, and a connection has one question and one long reply at most. It keeps
-//! a place in the pipeline, so that it misses the writes behind it (O1). A blocked `XREAD` is a
-//! series of short waits, between which the gateway looks at its client again.
+//! A read begins once all earlier replies of its connection have been sent. So it sees the writes
+//! before it in the pipeline, and a connection has at most one query and one long reply at a time.
+//! The read reserves its position in the pipeline, so that it does not see the writes after it
+//! (O1). A blocking `XREAD` is a series of short waits, between which the gateway checks whether
+//! its client is still there.
 //!
-//! A read may end with a [write](FollowUp), as `REVERSE` does. It keeps its place until that is
-//! answered.
+//! A read may end with a [write](FollowUp), as `REVERSE` does. It then keeps its position until
+//! that write is answered.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,15 +32,18 @@ use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::refusals;
 use crate::two_phase::{Coordinator, Op, Outcome, Place};
 
-/// The accounts in the reads that wait on one connection, at most.
+/// The maximum number of accounts in all queued reads of one connection.
 const MAX_QUEUED_ACCOUNTS: usize = 16 * Query::MAX_ACCOUNTS;
-/// The size of the unsent entries and the buffers of all connections. Above it, replies of several
-/// pages are refused with `BUSY`, and so are all reads of clients that do not read (Q4).
+/// The limit on the unsent entries and the buffers of all connections together. Above it, replies
+/// of several pages are refused with `BUSY`, and so are all reads of clients that do not read their
+/// replies (Q4).
 const MAX_LISTED_BYTES: usize = 256 * 1024 * 1024;
 
-/// The questions that are in progress, over all connections and programs. Those that wait for an
-/// entry have places of their own, so that consumers keep no statement out. So have those about
-/// single accounts, which may wait for a lock (Q3).
+/// The numbers of queries in progress, over all connections and programs.
+///
+/// There are three quotas. Queries that block for a new journal entry have their own, so that
+/// consumers of the journal cannot starve statements. Queries about specific accounts also have
+/// their own, because they may wait for a lock (Q3). All other queries share the third.
 pub(super) struct Questions {
     max_prompt: usize,
     prompt: usize,
@@ -54,7 +59,7 @@ impl Questions {
         Questions { max_prompt: budget.prompt_questions, prompt: 0, waiting: 0, of_accounts: 0 }
     }
 
-    /// The number of questions of this kind, if the operation is one.
+    /// Returns the counter for the kind of `op`, or `None` if it is not a query.
     pub(super) fn count_of(&mut self, op: &Op) -> Option<&mut usize> {
         match op {
             Op::Query(query) if query.accounts().is_some() => Some(&mut self.of_accounts),
@@ -73,7 +78,7 @@ impl Questions {
     }
 }
 
-/// Whether an operation waits for entries of the journal.
+/// Whether an operation blocks until the journal has new entries.
 pub(super) fn waits(op: &Op) -> bool {
     matches!(op, Op::Query(query) if matches!(**query, Query::Stream { wait_ms: 1.., .. }))
 }
@@ -82,24 +87,27 @@ pub(super) fn waits(op: &Op) -> bool {
 #[derive(Default)]
 pub(super) struct Reads {
     jobs: VecDeque<Job>,
-    /// The number of the latest request that may wait for an entry.
+    /// The number of the latest request that may block for a new entry.
     last_blocking: Option<u64>,
+    /// The number of accounts that the queued reads name.
     accounts: usize,
-    /// The entries of the first one so far.
+    /// The entries that the oldest read has collected so far.
     listing: Listing,
 }
 
+/// One unanswered read.
 struct Job {
     number: u64,
     read: Read,
-    /// The rights under which it was accepted.
+    /// The login under which the read was accepted.
     login: Login,
-    /// When its first question left.
+    /// The time at which the read sent its first query.
     began: Option<Time>,
-    /// Whether the coordinator has a question of it.
+    /// Whether the coordinator is executing a query of this read, or its final write.
     is_asking: bool,
-    /// `None` if it or an earlier read may block. That read might wait for a later request of its
-    /// own connection. A read that ends with a write always has one.
+    /// The reserved position in the connection's pipeline. It is `None` if this read or an earlier
+    /// one may block, because the blocking read might wait for a later write of the same
+    /// connection. A read that ends with a write always has a position.
     place: Option<Place>,
 }
 
@@ -110,13 +118,13 @@ impl Job {
 }
 
 impl Reads {
-    /// Whether this request is a read that is ready for its next question.
+    /// Whether request `number` is the oldest read, and is ready for its next query.
     pub(super) fn is_due(&self, number: u64) -> bool {
         self.jobs.front().is_some_and(|job| job.number == number && !job.is_asking)
     }
 
-    /// Frees the places of a connection that has closed. The writes of its reads are dropped, so
-    /// the requests behind them must not run.
+    /// Releases the pipeline positions of a connection that has closed. A write that would have
+    /// followed a read is dropped, so the requests after it must not run either.
     pub(super) fn abandon(self, coordinator: &mut Coordinator) {
         if let Some(place) = self.jobs.iter().find_map(|job| job.read.follow_up().and(job.place)) {
             coordinator.stop_pipeline(place);
@@ -126,7 +134,7 @@ impl Reads {
         }
     }
 
-    /// Adds a read, unless too much waits already.
+    /// Adds a read unless that would exceed [`MAX_QUEUED_ACCOUNTS`]. Returns whether it was added.
     fn push(&mut self, job: Job) -> bool {
         let has_room = self.accounts + job.accounts() <= MAX_QUEUED_ACCOUNTS;
         if has_room {
@@ -136,7 +144,7 @@ impl Reads {
         has_room
     }
 
-    /// Removes the first read, and returns it with its entries.
+    /// Removes the oldest read, and returns it with its entries.
     fn pop(&mut self) -> Option<(Job, Listing)> {
         let job = self.jobs.pop_front()?;
         self.accounts -= job.accounts();
@@ -148,9 +156,10 @@ impl Reads {
 }
 
 impl Gateway {
-    /// Accepts a read, or returns the failure that refuses it.
+    /// Checks the client's permissions, and queues a read. Returns `Some` failure if it is refused.
     pub(super) fn queue_read(&mut self, from: RequestId, read: Read) -> Option<Failure> {
-        // The transfers of a reversal are not known yet, so its rights are checked later.
+        // Only a post can be checked here. The transfers of a reversal are not known yet, so its
+        // permissions are checked later.
         if let Some(FollowUp::Post(posting)) = read.follow_up()
             && let Some(refusal) = self.forbid(from.token, &Op::ledger(posting.request.clone()))
         {
@@ -164,7 +173,8 @@ impl Gateway {
         self.queue_read_as(from, read, login)
     }
 
-    /// Like [`Gateway::queue_read`], for a login that may ask this.
+    /// Like [`Gateway::queue_read`], but runs the read under `login` and does not check
+    /// permissions.
     pub(super) fn queue_read_as(&mut self, from: RequestId, read: Read, login: Login) -> Option<Failure> {
         let op = Op::Query(Arc::new(read.query().clone()));
         let client = self.clients.entry(from.token).or_default();
@@ -177,15 +187,18 @@ impl Gateway {
         if jobs.back().is_some_and(|job| job.read.may_block()) {
             *last_blocking = Some(from.number);
         }
-        let is_prompt = *last_blocking < jobs.front().map(|job| job.number);
-        if let Some(job) = jobs.back_mut().filter(|job| is_prompt || job.read.follow_up().is_some()) {
+        // `None` is less than any `Some`, so this also holds if no read has ever blocked.
+        let none_may_block = *last_blocking < jobs.front().map(|job| job.number);
+        if let Some(job) = jobs.back_mut()
+            && (none_may_block || job.read.follow_up().is_some())
+        {
             job.place = Some(self.coordinator.reserve(from.pipeline(), &op));
         }
         self.reading.push(from.token);
         None
     }
 
-    /// Passes the next question of each read that is ready for one to the coordinator.
+    /// Passes the next query of each ready read to the coordinator.
     pub(super) fn ask_questions(&mut self, now: Time, conns: &dyn Sockets) {
         for token in std::mem::take(&mut self.reading) {
             let Some(client) = self.clients.get_mut(&token).filter(|client| client.has_due_read()) else {
@@ -201,7 +214,8 @@ impl Gateway {
             job.login.sign(&mut op);
             job.is_asking = true;
             let from = Requester::Reader(RequestId { token, number: job.number });
-            // A further question takes the place of the one before it, so newcomers end no read.
+            // A later query reuses the quota of the previous one, so new reads cannot make a
+            // running read fail.
             let continues = !is_first || client.is_streaming();
             if continues || self.questions.have_room_for(&op) && self.has_room_for_names(&op) {
                 self.begin(now, from, op, Form::One);
@@ -212,7 +226,7 @@ impl Gateway {
         }
     }
 
-    /// Handles the answer to a question of a read.
+    /// Handles the outcome of a query of a read, or of the write that follows the read.
     pub(super) fn take_reading(
         &mut self,
         now: Time,
@@ -240,7 +254,8 @@ impl Gateway {
             job.read.may_block() || client.http.as_ref().is_some_and(|http| http.exchange.is_streaming());
         let reading = match results::of_read(op, outcome).and_then(Fetched::into_reading) {
             Ok(reading) => reading,
-            // One entry wakes all consumers, and they are more than a shard's reader queues.
+            // One new entry wakes all consumers of the journal, which may be more than a shard's
+            // reader can queue. They retry.
             Err(Failure::Unread(Unread::Busy(_))) if is_consumer && !is_leaving => {
                 return self.reading.push(token);
             }
@@ -265,7 +280,7 @@ impl Gateway {
         }
     }
 
-    /// Ends a read for RESP with this answer, or else lets the read ask again.
+    /// Completes a RESP read with `answer`, or schedules its next query.
     fn continue_reply(&mut self, conns: &dyn Sockets, token: usize, answer: Reading) {
         let Some(Client { reads, .. }) = self.clients.get_mut(&token) else { return };
         let Some(Job { read, .. }) = reads.jobs.front_mut() else { return };
@@ -296,7 +311,8 @@ impl Gateway {
         self.end_read(token, Ok(reply));
     }
 
-    /// Takes the step that ends a read for HTTP, or else lets the read ask again.
+    /// Completes an HTTP read with `step`, or schedules its next query if `step` is `None`.
+    /// `is_truncated` is set if the last page ended early because of its size.
     fn continue_exchange(
         &mut self,
         now: Time,
@@ -314,7 +330,7 @@ impl Gateway {
         self.take_step(now, from, step);
     }
 
-    /// Submits the write that follows a read, under the login with which that was accepted.
+    /// Submits the write that follows a read, under the login with which the read was accepted.
     fn begin_follow_up(
         &mut self,
         now: Time,
@@ -344,7 +360,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Ends all waits for entries, because the server stops.
+    /// Fails all blocking reads that have begun, because the server is stopping.
     pub(super) fn end_waits(&mut self) {
         let is_blocked = |job: &Job| job.began.is_some() && job.read.may_block();
         let blocked =
@@ -354,19 +370,21 @@ impl Gateway {
         }
     }
 
-    /// Whether a reply has to be refused, because it is long or its client does not read (Q4).
+    /// Whether a reply has to be refused: [`MAX_LISTED_BYTES`] is exceeded, and the reply is long
+    /// or its client does not read (Q4).
     fn lacks_room(&self, conns: &dyn Sockets, token: usize, is_long: bool) -> bool {
         (is_long || conns.unread_bytes(token) > 0) && self.listed_bytes(conns) > MAX_LISTED_BYTES
     }
 
     fn listed_bytes(&self, conns: &dyn Sockets) -> usize {
-        let own = |(token, client): (&usize, &Client)| {
-            client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token)
-        };
-        self.clients.iter().map(own).sum::<usize>() + conns.draining_bytes()
+        let mut bytes = 0;
+        for (token, client) in &self.clients {
+            bytes += client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token);
+        }
+        bytes + conns.draining_bytes()
     }
 
-    /// Removes the first read of a connection, and frees its place.
+    /// Removes the oldest read of a connection, and releases its pipeline position.
     fn pop_read(&mut self, token: usize) -> Option<(Job, Listing)> {
         let (job, listing) = self.clients.get_mut(&token)?.reads.pop()?;
         if let Some(place) = job.place {
@@ -375,7 +393,7 @@ impl Gateway {
         Some((job, listing))
     }
 
-    /// Answers the first read of a connection with its entries.
+    /// Answers the oldest read of a connection with the entries that it has collected.
     fn send_listing(&mut self, token: usize) {
         let Some((job, listing)) = self.pop_read(token) else { return };
         let Some(client) = self.clients.get_mut(&token) else { return };
@@ -383,7 +401,8 @@ impl Gateway {
         self.ready.push(token);
     }
 
-    /// Answers the first read of a connection without entries.
+    /// Answers the oldest read of a connection with `result`, and drops any entries that it has
+    /// collected.
     fn end_read(&mut self, token: usize, result: Result<Reply, Failure>) {
         if let Some((job, _)) = self.pop_read(token) {
             self.answer(token, job.number, result);

@@ -1,4 +1,4 @@
-//! Encodes results as replies of RESP.
+//! Encodes results as RESP replies.
 
 use crate::bank::numbered::statement::{End, Movement, Statement};
 use crate::base::types::{AccountId, Reason};
@@ -9,7 +9,7 @@ use crate::gateway::server::{Form, own_failures};
 use crate::shard::Shard;
 use crate::two_phase::Op;
 
-/// The reply with the result of an operation.
+/// Returns the reply for a successful operation.
 #[inline]
 pub(super) fn of_success(op: &Op, form: Form, success: Success) -> Result<Reply, Failure> {
     match success {
@@ -28,7 +28,7 @@ fn of_read(form: Form, fetched: Fetched) -> Result<Reply, Failure> {
             let texts = info.fields().into_iter().flat_map(|(name, value)| [name.into(), value]);
             Reply::Array(texts.map(bulk).collect())
         }
-        // The balance of `world` may be too large for an integer of RESP.
+        // The balance of the account `world` may be too large for a RESP integer.
         Fetched::Account(info) => {
             i64::try_from(info.balance).map_or_else(|_| bulk(info.balance.to_string()), Reply::Integer)
         }
@@ -39,7 +39,7 @@ fn of_read(form: Form, fetched: Fetched) -> Result<Reply, Failure> {
         }
         Fetched::Statement(statement) => listed(&statement),
         Fetched::Session(session) => bulk(session.to_string()),
-        // Some libraries turn every simple string into `true`.
+        // A bulk string, because some libraries turn every simple string into `true`.
         Fetched::Found(found) => bulk(found.to_string()),
         Fetched::Past(_) => unreachable!("a read of the past encodes its own answers"),
     })
@@ -49,14 +49,14 @@ fn bulk(text: String) -> Reply {
     Reply::Bulk(text.into_bytes())
 }
 
-/// An amount of a numbered account. All the money of a bank fits into the number.
+/// Encodes an amount of a numbered account. All the money of a bank fits into an `i64`.
 fn money(units: u64) -> Reply {
     Reply::Integer(i64::try_from(units).unwrap_or(i64::MAX))
 }
 
-/// Each transfer has its amount, which is positive for a credit and negative for a debit, the other
-/// account, its key or id, and the balance afterwards. Null at the end stands for older transfers
-/// that could not be read.
+/// Encodes a statement. Each transfer is an array of its amount (positive for a credit, negative
+/// for a debit), the other account, its idempotency key or id, and the balance afterwards. A final
+/// null means that older transfers could not be read.
 fn listed(statement: &Statement) -> Reply {
     let line = |movement: &Movement| {
         let name = movement.key.clone().unwrap_or_else(|| movement.id.to_string().into_bytes());
@@ -68,7 +68,7 @@ fn listed(statement: &Statement) -> Reply {
     Reply::Array(statement.movements.iter().map(line).chain(older).collect())
 }
 
-/// The balance that this server has applied.
+/// Returns the balance in this server's applied state, without asking the leader.
 pub(super) fn local_balance(account: AccountId, shard: &Shard) -> Result<Reply, Failure> {
     if shard.is_silent() {
         return Err(own_failures::disputed());

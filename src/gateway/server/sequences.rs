@@ -1,4 +1,5 @@
-//! Runs the ordered calls of programs. Each is a pipeline of its own, and has one answer.
+//! Runs *sequences*: calls in which a program sends several transactions that take effect in order.
+//! Each sequence is a separate pipeline, and gets one answer with all outcomes.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +9,14 @@ use crate::gateway::server::{Gateway, Requester};
 use crate::net::call::{Call, CallAnswer, CallResult, named};
 use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode, StepOutcome};
 
-/// The pipelines of RESP connections have lower numbers.
+/// The lowest pipeline number for sequences. The pipelines of RESP connections have lower numbers.
 const FIRST_PIPELINE: u64 = 1 << 63;
 
 struct Sequence {
     token: usize,
     tag: u64,
     outcomes: Vec<StepOutcome>,
+    /// The number of transactions that have no outcome yet.
     missing: usize,
 }
 
@@ -22,6 +24,7 @@ struct Sequence {
 #[derive(Default)]
 pub(super) struct Sequences {
     open: BTreeMap<u64, Sequence>,
+    /// The number of pipelines that have been created.
     count: u64,
 }
 
@@ -33,13 +36,15 @@ impl Sequences {
 }
 
 impl Gateway {
-    /// Begins the transactions up to the first one that the gateway refuses. The program sends the
-    /// rest again, and hears of that refusal when it concerns the first transaction.
+    /// Starts the transactions in `calls`, up to the first one that the gateway refuses. The
+    /// program resends the rest. It receives a refusal only if that concerns the first transaction
+    /// of a call.
     pub(super) fn call_sequence(
         &mut self,
         now: Time,
         conns: &mut dyn Sockets,
-        (token, tag): (usize, u64),
+        token: usize,
+        tag: u64,
         calls: &[u8],
         stops_at_refusal: bool,
     ) {
@@ -47,13 +52,16 @@ impl Gateway {
         let pipeline = self.sequences.new_pipeline(mode);
         let login = conns.login(token);
         let mut begun = 0;
-        let refusal = named::decode_calls(calls).into_iter().flatten().find_map(|(_, request)| {
+        let mut refusal = None;
+        for (_, request) in named::decode_calls(calls).into_iter().flatten() {
             let from = Requester::Sequence { pipeline, index: begun as u32 };
-            let refusal =
-                self.begin_call(now, conns, (token, &login), Call { tag, op: Op::ledger(request) }, from);
-            begun += usize::from(refusal.is_none());
-            refusal
-        });
+            let call = Call { tag, op: Op::ledger(request) };
+            refusal = self.begin_call(now, conns, token, &login, call, from);
+            if refusal.is_some() {
+                break;
+            }
+            begun += 1;
+        }
         if begun == 0 {
             let result = refusal.unwrap_or_else(|| CallResult::Denied("no such operation exists".into()));
             conns.answer_call(token, CallAnswer { tag, result });
@@ -67,7 +75,8 @@ impl Gateway {
     pub(super) fn answer_step(
         &mut self,
         conns: &mut dyn Sockets,
-        (pipeline, index): (PipelineId, u32),
+        pipeline: PipelineId,
+        index: u32,
         op: &Op,
         outcome: Outcome,
     ) {

@@ -1,5 +1,5 @@
-//! The connections of a gateway's clients. A server has real sockets, and the simulator has its
-//! own, so both run the same gateway.
+//! The gateway's interface to the connections of its clients. A server implements it with real
+//! sockets and the simulator with simulated ones, so both run the same gateway.
 
 use zerocopy::IntoBytes;
 
@@ -11,26 +11,29 @@ use crate::net::call::named::Stamped;
 use crate::net::connections::Conns;
 use crate::net::connections::login::{Login, LoginError, Visitor};
 
-/// The connections of clients, each of which is known by its token.
+/// The connections of clients, each identified by a token.
 pub(crate) trait Sockets {
-    /// The other end of a connection, for logs.
+    /// Describes the other end of a connection, for logs.
     fn name(&self, token: usize) -> String;
 
-    /// The identity that the other end has proved with its certificate.
+    /// Returns the identity that the other end has proved with its certificate.
     fn login(&mut self, token: usize) -> Result<Login, LoginError>;
 
+    /// Returns the address and the login of the other end.
     fn visitor(&mut self, token: usize) -> Visitor;
 
-    /// Lifts the limits for strangers from a client that has logged in.
+    /// Lifts the limits for anonymous clients from a client that has logged in.
     fn admit(&mut self, token: usize);
 
-    /// Whether a user asks on this connection, and may have been removed unnoticed (U2).
+    /// Whether the connection belongs to a user, while this server does not know yet which users
+    /// were removed (U2).
     fn is_unconfirmed(&mut self, token: usize) -> bool;
 
     /// Refuses an HTTP request for a host name that is not this server's (A2).
     fn check_host(&self, token: usize, host: Option<&str>) -> Result<(), Problem>;
 
-    /// Notes that the gateway no longer holds the bytes of an HTTP request.
+    /// Reports that the gateway has dropped the bytes of the connection's last HTTP request, which
+    /// frees their part of the input budget.
     fn release_request(&mut self, token: usize);
 
     /// Sets how many unanswered requests each Redis client may have.
@@ -39,25 +42,27 @@ pub(crate) trait Sockets {
     /// Whether the other end is gone, or has at least closed its side of the connection.
     fn has_hung_up(&self, token: usize) -> bool;
 
+    /// Whether the send buffer of a connection has space for more replies.
     fn takes_replies(&self, token: usize) -> bool;
 
-    /// The bytes that wait for the socket of a connection.
+    /// Returns the number of bytes that are queued for a connection and not yet written to its
+    /// socket.
     fn unread_bytes(&self, token: usize) -> usize;
 
-    /// The memory that the buffers of a connection occupy.
+    /// Returns the memory that the buffers of a connection occupy, in bytes.
     fn buffer_bytes(&self, token: usize) -> usize;
 
-    /// The bytes that closed connections have yet to send.
+    /// Returns the number of bytes that closed connections have yet to send.
     fn draining_bytes(&self) -> usize;
 
     /// Queues `count` replies in RESP or HTTP, encoded in `bytes`.
     fn reply(&mut self, token: usize, count: usize, bytes: &[u8]);
 
-    /// Queues an answer for a program. If there is no room, the connection is closed, so that the
-    /// program knows that an answer is lost.
+    /// Queues an answer for a program. If the buffer is full, closes the connection, so that the
+    /// program notices that an answer is lost.
     fn answer_call(&mut self, token: usize, answer: CallAnswer);
 
-    /// Like [`Sockets::answer_call`], for many transactions that have taken effect.
+    /// Like [`Sockets::answer_call`], for the stamps of many transactions that have taken effect.
     fn answer_stamps(&mut self, token: usize, stamps: &[Stamped]);
 }
 

@@ -1,4 +1,4 @@
-//! Decides in which statistics the duration of a request counts.
+//! Chooses the latency histogram in which the duration of a request is recorded.
 
 use crate::bank::numbered::transaction::validate;
 use crate::base::config::{BucketMap, Scope, Topology};
@@ -15,7 +15,7 @@ pub(super) enum Timing {
 }
 
 impl Timing {
-    /// `None` if there are no statistics for such an operation.
+    /// Classifies an operation. Returns `None` if its duration is not recorded.
     pub(super) fn of(topology: &Topology, map: &BucketMap, op: &Op) -> Option<Timing> {
         let is_within = match op {
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
@@ -31,7 +31,7 @@ impl Timing {
             }
             Op::Ledger { request, .. } if !request.kind().pays() => return None,
             Op::Ledger { request, .. } => !spans_shards(map, request),
-            // The time of a wait says nothing about the bank.
+            // The duration of a blocking read says nothing about the speed of the bank.
             Op::Query(_) if reads::waits(op) => return None,
             Op::Read(_, _) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
                 return Some(Timing::Read);

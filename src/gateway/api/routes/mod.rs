@@ -1,4 +1,4 @@
-//! The table of routes. The handler of each turns a message into a [`Plan`].
+//! The table of routes. The handler of each route turns a message into a [`RequestPlan`].
 
 mod reads;
 mod writes;
@@ -17,7 +17,7 @@ use crate::ledger::grammar::word::show;
 use crate::ledger::read::Read;
 use crate::ledger::{Account, Invalid, Query, Request, Stamp};
 
-/// The fields that every write takes besides its own.
+/// The fields that every write accepts in addition to those of its route.
 pub(super) const NOTES: &[&str] = &["memo", "date", "ref"];
 
 pub(super) static ROUTES: [Route; 23] = [
@@ -54,8 +54,9 @@ pub(super) static ROUTES: [Route; 23] = [
     get("/openapi.json", &[], |_| Ok(Plan::Describe)),
 ];
 
-/// A valid request, in the terms of the bank.
+/// A validated request, as the operation that the bank has to execute.
 pub(super) enum Plan {
+    /// Return the OpenAPI description.
     Describe,
     Write(Arc<Request>),
     Account(Account),
@@ -73,10 +74,11 @@ type Handler = fn(&Input<'_>) -> Planned;
 
 pub(super) struct Route {
     pub method: &'static str,
-    /// A segment in braces stands for any text.
+    /// A segment in braces matches any non-empty text.
     pub path: &'static str,
-    /// The names that the query of a read may have, or the body of a write.
+    /// The allowed names: of the query parameters of a read, or of the body fields of a write.
     pub names: &'static [&'static str],
+    /// Whether the status of a successful response is 201 (Created).
     pub creates: bool,
     handler: Handler,
 }
@@ -104,14 +106,18 @@ impl Route {
 
     fn matches(&self, path: &str) -> bool {
         let mut given = path.split('/');
-        let fits = |own: &str| {
-            given.next().is_some_and(|text| text == own || own.starts_with('{') && !text.is_empty())
-        };
-        self.path.split('/').all(fits) && given.next().is_none()
+        for pattern in self.path.split('/') {
+            let Some(segment) = given.next() else { return false };
+            let fills_placeholder = pattern.starts_with('{') && !segment.is_empty();
+            if segment != pattern && !fills_placeholder {
+                return false;
+            }
+        }
+        given.next().is_none()
     }
 }
 
-/// Finds the route of a message, and checks all that does not depend on the state of the bank.
+/// Finds the route of a message, and runs all checks that do not depend on the state of the bank.
 pub(super) fn plan(Message { head, body }: &Message) -> Result<(&'static Route, Plan), Problem> {
     let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
     let path = path.strip_prefix(PREFIX).unwrap_or_default().trim_end_matches('/');
@@ -150,7 +156,7 @@ fn find_route(head: &Head, path: &str) -> Result<&'static Route, Problem> {
     Err(Problem::new(Status::NotFound, detail))
 }
 
-/// A message as a handler sees it.
+/// The input of a route's handler.
 struct Input<'a> {
     head: &'a Head,
     route: &'a Route,
@@ -160,7 +166,8 @@ struct Input<'a> {
 
 impl Input<'_> {
     fn segment(&self, placeholder: &str) -> Result<String, Problem> {
-        let found = self.route.path.split('/').zip(self.path.split('/')).find(|(own, _)| *own == placeholder);
+        let found =
+            self.route.path.split('/').zip(self.path.split('/')).find(|(pattern, _)| *pattern == placeholder);
         percent_decode(found.expect("a handler reads only the placeholders of its route").1)
     }
 
@@ -174,7 +181,8 @@ impl Input<'_> {
         }
     }
 
-    /// The account of the path, which has to have lines and keys.
+    /// Returns the account in the path. Refuses `world`, which has neither a statement nor
+    /// idempotency keys.
     fn owner(&self) -> Result<Account, Problem> {
         let account = self.account()?;
         if account.is_world() { Err(Invalid::World(account).into()) } else { Ok(account) }

@@ -67,7 +67,7 @@ fn events(Input { head, route, fields, .. }: &Input<'_>) -> Planned {
     }
     let last = head.last_event_id.as_deref().map(str::parse::<Stamp>).transpose();
     let last = last.map_err(|why| Problem::malformed(format!("header Last-Event-ID: {why}")))?;
-    // A client that connects again keeps its first URL, so the header counts.
+    // A client that reconnects keeps its original URL, so the header takes precedence.
     let stream = EventStream::new(last.map_or(start(fields)?, |last| last.min(Stamp::MAX).next()));
     Ok(Plan::Read(stream.next_read().into(), View::Events(stream)))
 }
@@ -121,14 +121,14 @@ fn limit(fields: &Fields<'_>) -> Result<usize, Problem> {
     Ok(fields.within("limit", 1..=MAX_LIMIT as u64, "items")?.map_or(DEFAULT_LIMIT, |limit| limit as usize))
 }
 
-/// The lowest stamp of a range. A route has either `from` or `after`.
+/// Returns the lowest stamp of the requested range. A route has either `from` or `after`.
 fn start(fields: &Fields<'_>) -> Result<Stamp, Problem> {
     let behind = fields.time("after")?.map(|after| after.end().next());
     Ok(fields.time("from")?.map(Moment::start).or(behind).unwrap_or(Stamp::ZERO))
 }
 
-/// An empty page for the entries that lie both in the range of the parameters and in the cursor's.
-/// `subject` tells this list from others.
+/// Returns an empty page for the entries that lie both in the range of the parameters and in that
+/// of the cursor. `subject` identifies the list, so that a cursor of another list is refused.
 fn entry_page(fields: &Fields<'_>, subject: &str) -> Result<EntryPage, Problem> {
     let is_reversed = fields.choice("order", &["asc", "desc"])?.map(|order| order == "desc");
     let all = Selection { is_reversed: is_reversed.unwrap_or(false), ..Selection::ALL };
@@ -145,8 +145,6 @@ fn entry_page(fields: &Fields<'_>, subject: &str) -> Result<EntryPage, Problem> 
         );
     }
     let end = fields.time("to")?.map_or(Stamp::MAX, Moment::end);
-    Ok(EntryPage::new(
-        Cursor(rest.from(rest.from.max(start(fields)?)).to(rest.to.min(end)), list),
-        limit(fields)?,
-    ))
+    let range = rest.from(rest.from.max(start(fields)?)).to(rest.to.min(end));
+    Ok(EntryPage::new(Cursor(range, list), limit(fields)?))
 }

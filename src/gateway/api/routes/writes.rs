@@ -29,7 +29,7 @@ pub(super) fn hold(input: &Input<'_>) -> Planned {
     keyed(input, Request::single(Kind::Hold { seconds }, transfer(&input.fields)?))
 }
 
-/// Unless the body names both accounts, the request begins with a look-up of its key.
+/// Posts a hold. Unless the body names both accounts, the plan first looks the hold up by its key.
 pub(super) fn post(input: &Input<'_>) -> Planned {
     let account = input.owner()?;
     let key = input.key()?;
@@ -95,7 +95,7 @@ pub(super) fn cancel(input: &Input<'_>) -> Planned {
     write(input, Request::cancel(&input.key()?, &input.account()?))
 }
 
-/// A write whose key is in the header `Idempotency-Key`.
+/// Plans a write whose idempotency key is in the header `Idempotency-Key`.
 fn keyed(input: &Input<'_>, request: Request) -> Planned {
     write(input, Request { key: input.head.key.clone(), ..request })
 }
@@ -104,7 +104,7 @@ fn write(input: &Input<'_>, request: Request) -> Planned {
     Ok(Plan::Write(complete(input, request)?.into()))
 }
 
-/// Adds the fields that every write takes, and checks the whole request.
+/// Adds the fields that every write accepts, and validates the complete request.
 fn complete(Input { fields, .. }: &Input<'_>, request: Request) -> Result<Request, Problem> {
     let request = Request { date: fields.get("date")?, ..request }
         .memo(fields.text("memo")?.unwrap_or_default())
@@ -121,7 +121,8 @@ fn transfer(fields: &Fields<'_>) -> Result<NamedTransfer, Problem> {
     let from = fields.require("from", Fields::get)?;
     let to = fields.require("to", Fields::get)?;
     match fields.require("amount", Fields::number)? {
-        // The other mistakes of a transfer name its accounts, but this one needs its place.
+        // The other errors of a transfer name its accounts. This one does not, so it needs the
+        // label of the field.
         Amount(0) => Err(Problem::coded(
             Code::Invalid,
             format!("{}: {}", fields.place_of("amount"), Invalid::ZeroAmount),

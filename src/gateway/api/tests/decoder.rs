@@ -1,4 +1,4 @@
-//! Where requests begin and end, and the guards against browsers.
+//! Tests the boundaries of requests, and the guards against browsers.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -11,12 +11,12 @@ use crate::gateway::failure::{Advice, Failure};
 use crate::ledger::read::Read;
 use crate::ledger::{Cause, Entry, EntryKind, Page, Reading, Stamp};
 
-/// Neighbours in this journal have no stamp between them.
+/// Adjacent entries in this journal have consecutive stamps.
 fn stamps() -> impl DoubleEndedIterator<Item = Stamp> {
     (1..=8).map(|shard| Stamp::new(7, ShardId(shard)))
 }
 
-/// Answers a question in pages of three entries.
+/// Answers a query in pages of three entries.
 fn answer(read: &Read, memo_bytes: usize) -> Reading {
     let selection = read.query().selection().expect("a range");
     let mut wanted: Vec<Stamp> =

@@ -1,4 +1,4 @@
-//! The codec without a bank.
+//! Tests the HTTP codec without a bank.
 
 mod decoder;
 mod description;
@@ -19,7 +19,7 @@ fn decoded(text: &str) -> Message {
     }
 }
 
-/// Routes a request, which is written as its method, its path behind the prefix, and its body.
+/// Routes a request, which is written as its method, its path after the prefix, and its body.
 fn begin(request: &str, headers: &str) -> (Exchange, Step) {
     let mut parts = request.splitn(3, ' ');
     let [method, path, body] = std::array::from_fn(|_| parts.next().unwrap_or_default());

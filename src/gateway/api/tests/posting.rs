@@ -23,7 +23,7 @@ fn status(response: &[u8]) -> &str {
     str::from_utf8(&response[9..12]).expect("digits")
 }
 
-/// The response to a post that its shard takes for a repetition of the first one.
+/// Returns the response to a post that its shard treats as a retry of the first one.
 fn second_post(first_key: &str, second_key: &str) -> Vec<u8> {
     let mut line = Entry::new(stamp(), EntryKind::Post);
     line.annex.labels = post(first_key).1.labels.clone();

@@ -6,7 +6,7 @@ use crate::gateway::resp::transaction::Step;
 use crate::gateway::resp::{Reply, Transaction};
 
 /// Returns the first word of each reply, which is the code for errors, `-` for a request that is
-/// carried out alone, and the number of transfers that are carried out together.
+/// executed alone, and the number of transfers that are executed together.
 fn answers(lines: &str) -> Vec<String> {
     let mut transaction = Transaction::default();
     let one = |line: &str| match transaction
