@@ -1,5 +1,5 @@
-//! Decides who may talk to a server, from the hello that opens each connection, and from what the
-//! other end has proved.
+//! Decides who may talk to a server, based on the hello that opens each connection and on the
+//! identity that the other end has proved.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,11 @@ use crate::net::admin::connection::ALLOW_ADMIN;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::{Audience, Context, Role};
 
-/// While a peer has been silent for less than this, a second server with its name is refused.
+/// A second server with the name of a peer is refused until that peer has been silent for this
+/// long.
 const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a connection is turned away, in words that make sense in the logs of both ends.
+/// The reason why a connection is rejected, worded so that it makes sense in the logs of both ends.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Rejection {
     #[error(transparent)]
@@ -40,12 +41,12 @@ pub(crate) struct Handshake {
     heard: BTreeMap<NodeId, Heard>,
 }
 
-/// The last process that connected under the name of a peer.
+/// The last process that connected under a peer's name.
 struct Heard {
-    /// The incarnation of its disk.
+    /// The incarnation of the peer's disk: a random number that changes when the disk is formatted.
     disk: u128,
-    /// The process and its connection. `None` once that connection is closed, so that a restarted
-    /// process need not wait.
+    /// The random id of the process, and the token of its connection. `None` once that connection
+    /// has closed, so that a restarted process does not have to wait.
     from: Option<(u64, usize)>,
     at: Time,
 }
@@ -55,23 +56,31 @@ impl Handshake {
         Handshake { me, admin, heard: BTreeMap::new() }
     }
 
-    /// Notes that an admitted peer sent a message.
+    /// Records that an admitted peer sent a message.
     pub(crate) fn heard_from(&mut self, peer: NodeId, now: Time) {
-        self.heard.entry(peer).and_modify(|heard| heard.at = now);
+        if let Some(record) = self.heard.get_mut(&peer) {
+            record.at = now;
+        }
     }
 
-    /// Notes that the connection of an admitted peer is closed.
+    /// Records that the connection `token` of an admitted peer has closed.
     pub(crate) fn peer_closed(&mut self, peer: NodeId, token: usize) {
-        self.heard.entry(peer).and_modify(|heard| _ = heard.from.take_if(|(_, on)| *on == token));
+        if let Some(record) = self.heard.get_mut(&peer)
+            && record.from.is_some_and(|(_, open_token)| open_token == token)
+        {
+            record.from = None;
+        }
     }
 
-    /// The role of the other end of connection `token`, which came in at a listener for `audience`.
+    /// Checks the hello of connection `token`, which arrived at a listener for `audience`, and
+    /// returns the role of the other end.
     pub(crate) fn admit(
         &mut self,
         now: Time,
         context: &Context,
         token: usize,
-        (audience, login): (Option<Audience>, &Login),
+        audience: Option<Audience>,
+        login: &Login,
         hello: &Hello,
     ) -> Result<Role, Rejection> {
         hello.check(&context.hello(self.me, hello.opener))?;
@@ -87,11 +96,11 @@ impl Handshake {
             }
             (Opener::Peer { server, incarnation: disk, process }, _) => {
                 // A peer is refused while another server of the same name is connected.
-                let recent = self.heard.get(&server).filter(|heard| now.since(heard.at) < TWIN_TIMEOUT);
-                if let Some(heard) = recent
-                    && (heard.disk != disk || heard.from.is_some_and(|(other, _)| other != process))
+                let recent = self.heard.get(&server).filter(|record| now.since(record.at) < TWIN_TIMEOUT);
+                if let Some(record) = recent
+                    && (record.disk != disk || record.from.is_some_and(|(other, _)| other != process))
                 {
-                    return Err(Rejection::Twin { server, is_copy: heard.disk == disk });
+                    return Err(Rejection::Twin { server, is_copy: record.disk == disk });
                 }
                 self.heard.insert(server, Heard { disk, from: Some((process, token)), at: now });
                 Ok(Role::Peer(server))
@@ -130,7 +139,7 @@ mod tests {
         let context = Context { cluster_id: 7, topology, timeouts, addresses: BTreeMap::new() };
         let hello = context.hello(S1, Opener::Peer { server: S2, incarnation: disk, process });
         handshake
-            .admit(now, &context, token, (Some(Audience::Anybody), &Login::Open), &hello)
+            .admit(now, &context, token, Some(Audience::Anybody), &Login::Open, &hello)
             .map_err(|e| e.to_string())
     }
 

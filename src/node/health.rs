@@ -1,8 +1,11 @@
-//! How the clusters of a bank are, and what is wrong: one verdict for `bank status`, the prompt and
-//! the console.
+//! Derives the health of a bank's clusters from the status of their servers: one verdict for `bank
+//! status`, the prompt and the console.
 //!
-//! A bank is well if every server is ready, as its page `/readyz` says, none reports a fault, and
-//! every name has one owner.
+//! A bank is healthy if every server is ready, as its page `/readyz` defines it, no server reports
+//! a fault, and every account name belongs to exactly one shard.
+//!
+//! A *finding* is a server's report of a problem. In a split, a *cut* gives half of the *buckets*
+//! (groups of account names) of a *parent* shard to an added *child*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,39 +17,41 @@ use crate::net::admin::growth::counted_clusters;
 use crate::net::admin::status::{LedgerStatus, Role, Status};
 use crate::node::http::{Unready, readiness};
 
-/// A verdict has at most so many lines for one kind of finding.
+/// The maximum number of lines that a verdict has for one kind of finding.
 const LINES_OF_A_KIND: usize = 3;
 
-/// The servers that answer, with their status. All others are down.
+/// The status of each server that answered. All other servers are down.
 pub(crate) type Answers<'a> = BTreeMap<NodeId, &'a Status>;
 
-/// How one cluster is.
+/// The health of one cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Cluster {
     pub shard: ShardId,
     pub leader: Option<NodeId>,
-    /// Decided slots that the slowest server has not applied.
+    /// The number of decided slots that the slowest server has not applied.
     pub lag: u64,
+    /// The highest number of transactions in doubt on any connected server.
     pub in_doubt: u64,
-    /// The accounts that this cluster got after the bank began.
+    /// The number of numbered accounts that this cluster got after the bank was created.
     pub later_accounts: u64,
-    /// The figures of the server that has applied the most slots, among those that send any.
+    /// The ledger figures of the server that has applied the most slots, among those that report
+    /// any.
     pub ledger: Option<LedgerStatus>,
-    /// The buckets of that server, and its copy of a parent.
+    /// The buckets of that same server, and its progress in copying a parent shard.
     pub split: Option<SplitStatus>,
-    /// Whether the bank depends on the cluster. An added one counts from shortly before its cut
-    /// (G2).
+    /// Whether the cluster has joined the bank, so that the bank depends on it. An added cluster
+    /// joins shortly before its cut (G2).
     pub is_counted: bool,
-    /// Whether some server has the cut that gives this cluster its buckets.
+    /// Whether any server has the cut that gives this cluster its buckets.
     has_been_given_buckets: bool,
     /// Servers that do not answer or have stopped.
     down: Vec<NodeId>,
-    /// Servers that an operator, or the list of a set, disconnected.
+    /// Servers that were disconnected by an operator, or by the server list of a set in a set file.
     pub disconnected: Vec<NodeId>,
-    /// Why other servers are not ready.
+    /// The connected servers that are not ready, each with the reason.
     troubles: Vec<(NodeId, Unready)>,
-    /// What its connected servers report, apart from what absent servers explain, and what a
-    /// comparison of their states shows.
+    /// The findings of the connected servers, except those about absent servers, and the findings
+    /// from a comparison of their states.
     pub findings: Vec<(NodeId, Finding)>,
     has_majority: bool,
     /// The level of the rules by which the cluster applies its log.
@@ -85,7 +90,8 @@ impl Cluster {
             findings.extend(all.map(|finding| (status.server, finding)));
         }
         let cuts = known_cuts(topology, answers);
-        // Without a leader, all servers may still have to apply a cut.
+        // Check this only if there is a leader. Without one, all servers may still have to apply
+        // the cut.
         if let Some(cut) = cuts.iter().find(|cut| leader.is_some() && lacks_side(shard, cut, &connected)) {
             findings.extend(connected.iter().map(|status| (status.server, one_sided(shard, cut))));
         }
@@ -121,19 +127,20 @@ impl Cluster {
         self.has_majority && self.leader.is_some()
     }
 
-    /// Whether the bank needs the cluster, and it does not work.
+    /// Whether the cluster has joined the bank and does not work.
     pub(crate) fn is_out(&self) -> bool {
         self.is_counted && !self.works()
     }
 
-    /// Whether the cluster has yet to copy its cut, so that nobody serves its names.
+    /// Whether the cluster has yet to copy its parent's journal up to the cut, so that no shard
+    /// serves its account names.
     fn awaits_buckets(&self) -> bool {
         self.has_been_given_buckets
             && self.split.as_ref().is_some_and(|own| own.map.buckets(self.shard).is_empty())
     }
 
-    /// Whether the cluster serves its names, every server that counts is ready, and none reports a
-    /// fault.
+    /// Whether the cluster serves its account names, no server reports a fault, and, if the cluster
+    /// has joined the bank, all of its servers are ready.
     pub(crate) fn is_well(&self) -> bool {
         let has_fault = self.findings.iter().any(|(_, finding)| finding.severity == Severity::Fault);
         !has_fault
@@ -148,12 +155,13 @@ impl Cluster {
         absent
     }
 
-    /// What is wrong, in one line, or `None` if nothing is.
+    /// Describes in one line which servers are absent or not ready. Returns `None` if there are
+    /// none, or if the cluster has not joined the bank yet.
     pub(crate) fn complaint(&self) -> Option<String> {
-        self.unreadiness().filter(|_| self.is_counted)
+        if self.is_counted { self.unreadiness() } else { None }
     }
 
-    /// Like [`Cluster::complaint`], also for a cluster that does not count.
+    /// Like [`ClusterHealth::complaint`], but also for a cluster that has not joined the bank yet.
     pub(crate) fn unreadiness(&self) -> Option<String> {
         let name = format!("C{}", self.shard.0);
         let absent = self.absent();
@@ -179,7 +187,8 @@ impl Cluster {
     }
 }
 
-/// The cuts in the states of all servers that own names, and do not know themselves to be stale.
+/// Returns the cuts in the states of all servers that own account names and do not report
+/// themselves as stale.
 fn known_cuts(topology: &Topology, answers: &Answers<'_>) -> BTreeSet<Cut> {
     let mut cuts = BTreeSet::new();
     for (server, status) in answers {
@@ -192,7 +201,8 @@ fn known_cuts(topology: &Topology, answers: &Answers<'_>) -> BTreeSet<Cut> {
     cuts
 }
 
-/// Whether a shard took part in a cut, and none of its servers has that or will copy it (G12).
+/// Whether `shard` took part in `cut`, although none of its `servers` has that cut or is going to
+/// copy it (G12).
 fn lacks_side(shard: ShardId, cut: &Cut, servers: &[&Status]) -> bool {
     let mut states = servers.iter().filter_map(|status| Some(&status.growth.as_ref()?.split)).peekable();
     let has_side =
@@ -211,7 +221,8 @@ fn one_sided(shard: ShardId, cut: &Cut) -> Finding {
     Finding::new(Kind::ShardFromThePast, text)
 }
 
-/// Reports that other servers have another state than this one after the same slot (P4).
+/// Returns a finding if another server of the cluster has a different digest than `status` after
+/// the same slot (P4).
 fn difference(status: &Status, cluster: &[&Status]) -> Option<Finding> {
     let differs = |other: &&Status| other.applied == status.applied && other.digest != status.digest;
     cluster.iter().any(differs).then(|| {
@@ -223,8 +234,8 @@ fn difference(status: &Status, cluster: &[&Status]) -> Option<Finding> {
     })
 }
 
-/// The findings of these clusters as lines of a verdict, faults first. Servers with the same
-/// finding share a line. What [`Cluster::complaint`] says is not repeated.
+/// Returns the findings of `clusters` as lines of a verdict, faults first. Servers with the same
+/// finding share a line. Findings that [`ClusterHealth::complaint`] already shows are omitted.
 pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
     let mut kinds: BTreeMap<(Severity, &str), BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
     for cluster in clusters {
@@ -252,7 +263,7 @@ pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
     lines
 }
 
-/// One line for each added cluster that has no accounts yet.
+/// Returns one line for each added cluster that has no accounts yet.
 pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String> {
     clusters.iter().filter_map(|cluster| {
         let child = cluster.shard.0;
@@ -272,7 +283,8 @@ pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String>
         }
         let own = cluster.split.as_ref().filter(|own| own.map.buckets(cluster.shard).is_empty())?;
         let Some(copy) = own.copy else {
-            // A child that has lost its directories reports a fault, and no split would help it.
+            // A child that has lost its directories gets no line: it reports a fault, and no split
+            // would help it.
             let urgency = if cluster.is_counted { ", and sessions may not expire until then" } else { "" };
             let advice = || format!("C{child} has no accounts yet; `bank split` gives it some{urgency}");
             return (!cluster.has_been_given_buckets).then(advice);
@@ -294,7 +306,7 @@ pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String>
     })
 }
 
-/// Says that nothing is wrong with any cluster that counts.
+/// Returns the line that says that all clusters that have joined the bank are healthy.
 pub(crate) fn all_work(clusters: &[Cluster]) -> String {
     match clusters.iter().filter(|cluster| cluster.is_counted).count() {
         1 => "The cluster works, and all of its servers are up".to_string(),
@@ -302,12 +314,12 @@ pub(crate) fn all_work(clusters: &[Cluster]) -> String {
     }
 }
 
-/// A list such as `S5 and S6 are down`.
+/// Formats a phrase such as `S5 and S6 are down`.
 pub(crate) fn are(servers: &[NodeId], what: &str) -> String {
     format!("{} {} {what}", list(servers), if servers.len() > 1 { "are" } else { "is" })
 }
 
-/// A list such as `S4, S5 and S6`.
+/// Formats a list such as `S4, S5 and S6`.
 pub(crate) fn list(servers: &[NodeId]) -> String {
     let names: Vec<String> = servers.iter().map(NodeId::to_string).collect();
     match &names[..] {

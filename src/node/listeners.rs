@@ -1,5 +1,5 @@
-//! Accepts connections: at one listener for everybody, or at one for the servers of the cluster and
-//! another one for clients.
+//! Accepts connections, either at one listener for everybody, or at one listener for the servers of
+//! the cluster and another one for clients.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::base::types::{NodeId, Time};
 use crate::net::connections::{Audience, Conns, Item};
 use crate::net::{Accepted, SpareFd, accept};
 
-/// Pause before accepting again after the process ran out of file descriptors.
+/// The time to wait before accepting again after the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The maximum number of connections that one listener accepts in one turn.
@@ -22,7 +22,7 @@ struct Listener {
     token: Token,
     socket: TcpListener,
     audience: Audience,
-    /// When to accept again; `None` while nobody is waiting.
+    /// The time of the next attempt to accept; `None` while no connection is waiting.
     accept_at: Option<Time>,
 }
 
@@ -30,7 +30,7 @@ struct Listener {
 pub(crate) struct Listeners {
     all: Vec<Listener>,
     spare: SpareFd,
-    /// The process is out of file descriptors, and a warning has been logged.
+    /// Whether the process is out of file descriptors, and a warning has been logged.
     is_short: bool,
 }
 
@@ -39,7 +39,7 @@ impl Listeners {
     ///
     /// # Errors
     ///
-    /// No file descriptor is left, or a socket cannot be registered.
+    /// Fails if no file descriptor is left, or a socket cannot be registered.
     pub(crate) fn open(
         registry: &Registry,
         tokens: impl IntoIterator<Item = Token>,
@@ -66,7 +66,8 @@ impl Listeners {
         }
     }
 
-    /// When [`Listeners::accept`] should be called next; `None` to wait for an event.
+    /// Returns the time at which [`Listeners::accept`] should be called next, or `None` to wait for
+    /// an event.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.all.iter().filter_map(|listener| listener.accept_at).min()
     }
@@ -75,37 +76,45 @@ impl Listeners {
     pub(crate) fn accept(&mut self, me: NodeId, now: Time, conns: &mut Conns, received: &mut Vec<Item>) {
         for listener in self.all.iter_mut().filter(|listener| listener.accept_at.is_some_and(|at| at <= now))
         {
-            listener.accept_at = listener.accept(now, conns, received).unwrap_or_else(|e| {
-                if !std::mem::replace(&mut self.is_short, true) {
-                    log::warn!("{me} is out of file descriptors and refuses new connections: {e}");
+            match listener.accept(now, conns, received) {
+                Ok(next) => listener.accept_at = next,
+                Err(e) => {
+                    if !std::mem::replace(&mut self.is_short, true) {
+                        log::warn!("{me} is out of file descriptors and refuses new connections: {e}");
+                    }
+                    for _ in 0..ACCEPTED_IN_A_TURN {
+                        match self.spare.turn_away(&listener.socket) {
+                            Ok(Some(_)) => {}
+                            Ok(None) => break,
+                            Err(e) => {
+                                log::debug!("{me} could not refuse a connection: {e}");
+                                break;
+                            }
+                        }
+                    }
+                    listener.accept_at = Some(now + ACCEPT_PAUSE);
                 }
-                for _ in 0..ACCEPTED_IN_A_TURN {
-                    let refused = self.spare.turn_away(&listener.socket);
-                    let refused =
-                        refused.inspect_err(|e| log::debug!("{me} could not refuse a connection: {e}"));
-                    let Ok(Some(_)) = refused else { break };
-                }
-                Some(now + ACCEPT_PAUSE)
-            });
+            }
         }
         self.is_short &= self.all.iter().any(|listener| listener.accept_at.is_some());
     }
 }
 
 impl Drop for Listener {
-    /// Frees the address at once. A child that this process is starting has a copy of the socket
-    /// until it executes its program, so closing the socket is not enough.
+    /// Frees the address at once. Closing the socket is not enough, because a child process that is
+    /// being spawned holds a copy of it until its `exec`.
     fn drop(&mut self) {
         let _ = shutdown(&self.socket, Shutdown::Read);
     }
 }
 
 impl Listener {
-    /// Returns when to continue if more connections may be waiting.
+    /// Accepts up to [`MAX_ACCEPTS_PER_TURN`] connections. Returns the time at which to continue if
+    /// more may be waiting.
     ///
     /// # Errors
     ///
-    /// The process is out of file descriptors.
+    /// Fails if the process is out of file descriptors.
     fn accept(&self, now: Time, conns: &mut Conns, received: &mut Vec<Item>) -> io::Result<Option<Time>> {
         for _ in 0..ACCEPTED_IN_A_TURN {
             match accept(&self.socket) {

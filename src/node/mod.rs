@@ -1,11 +1,12 @@
-//! One server: its event loop, and what it offers to clients and operators.
+//! One server: its event loop, and its interfaces for clients and operators.
 //!
-//! [`event_loop`] runs on a thread of its own. [`listeners`] accepts connections, and
-//! [`handshake`] finds out who is at the other end. [`gateway`] serves clients that speak Redis'
-//! protocol, and [`http`] shows the server's state to monitoring and people. [`passwords`] checks
-//! logins. [`health`] judges all servers of a bank.
+//! [`event_loop`] runs on its own thread. [`listeners`] accepts connections, and [`handshake`]
+//! identifies the other end of each. [`turn_log`] publishes the server's status, and [`http`]
+//! serves it to monitoring systems and people. [`health`] derives one verdict from the status of
+//! all servers of a bank. The event loop hosts the [`gateway`](crate::gateway), which serves
+//! applications.
 //!
-//! Deliberately absent: protocol decisions. What a message means is decided in [`crate::shard`].
+//! Deliberately absent: protocol decisions. [`crate::shard`] decides what a message means.
 
 pub mod event_loop;
 pub(crate) mod handshake;

@@ -1,4 +1,5 @@
-//! Collects what happens in each turn of a server's event loop, and publishes the server's status.
+//! Collects the events of each turn (one iteration of a server's event loop), and publishes the
+//! server's status.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,13 +25,13 @@ use crate::wal::{Disk, Wal};
 
 /// The maximum number of distinct disk faults that a server reports.
 const REPORTED_FAULTS: usize = 1000;
-/// The time between two looks at the transactions in doubt.
+/// The interval between two checks of the transactions in doubt.
 const DOUBTS_EVERY: Duration = Duration::from_secs(1);
 
 /// A fault of the disk, with its description.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Damage {
-    /// It is in a file of the journal, which the server fetches again from a peer.
+    /// Damage in a file of the journal, which the server fetches again from a peer.
     Journal(String),
     Other(String),
 }
@@ -42,23 +43,24 @@ impl Damage {
     }
 }
 
-/// What the event loop reports. Counters run from the start of the server, and each publication
-/// empties the lists.
+/// The counters and events that the event loop reports. The counters run from the start of the
+/// server, and each publication empties the lists.
 #[derive(Default)]
 pub(crate) struct TurnLog {
     pub messages_in: u64,
     pub messages_out: u64,
-    /// For each slot that this server proposed and that was decided: its transactions, and the time
-    /// from proposal to application.
+    /// For each decided slot that this server proposed: the number of its transactions, and the
+    /// time from proposing it to applying it.
     pub led: Vec<(u64, Duration)>,
-    /// The duration of each commit to the log.
+    /// The duration of each commit (write and sync) of the write-ahead log.
     pub commits: Vec<Duration>,
     pub damage: Vec<Damage>,
-    /// The loss of data that stops the cluster (W2), if there is one.
+    /// A description of the data loss that stops the cluster (W2), if there is one.
     pub lost: Option<String>,
-    /// Whether a snapshot has replaced the state since the last inspection.
+    /// Whether a snapshot from another server has replaced the state since the last inspection.
     pub has_jumped: bool,
     pub wal_bytes: u64,
+    /// The elections that this server has won since the last publication.
     pub won: Vec<Won>,
     /// Whether a part of the journal has arrived from a peer.
     has_fetched: bool,
@@ -114,22 +116,24 @@ impl TurnLog {
 
 /// The part of a server's status that only its event loop knows.
 pub(crate) struct LoopState {
-    /// At the end of the turn.
+    /// The uptime at the end of the turn.
     pub uptime: Duration,
-    /// An operator has disconnected the server.
+    /// Whether an operator has disconnected the server.
     pub failed: bool,
-    /// The server is about to stop.
+    /// Whether the server is about to stop.
     pub leaving: bool,
-    /// Bytes of frames received and sent.
+    /// The bytes of all frames received, and of all frames sent.
     pub bytes: (u64, u64),
+    /// The number of messages that were discarded instead of sent.
     pub dropped: u64,
     pub served: Served,
     pub error_replies: ErrorCounts,
     pub failures: Failures,
 }
 
-/// Measures how long transactions stay in doubt. A busy shard always has some, so this follows
-/// those of one moment until all of them are decided.
+/// Measures how long transactions stay in doubt. A busy shard always has some in doubt, so this
+/// type takes the set at one point in time, and tracks it until all of its transactions are
+/// decided.
 #[derive(Default)]
 struct Doubts {
     followed: Vec<TxnId>,
@@ -159,8 +163,8 @@ pub(crate) struct StatusPublisher {
     turn: TurnLog,
     /// The highest slot that a leader has reported as decided.
     known_decided: Slot,
-    /// Every fault of the disk that was reported since the start. Those of the journal are left out
-    /// once they are repaired, so that they count again if they return.
+    /// Every disk fault that has been reported since the start. Faults of the journal are removed
+    /// once they are repaired, so that they are reported again if they recur.
     damage: BTreeSet<Damage>,
     samples: Samples,
     failures: Failures,
@@ -174,12 +178,12 @@ impl StatusPublisher {
         StatusPublisher { status, ..StatusPublisher::default() }
     }
 
-    /// The log to which the current turn adds.
+    /// Returns the log of the current turn.
     pub(crate) fn turn(&mut self) -> &mut TurnLog {
         &mut self.turn
     }
 
-    /// Notes that a leader reported all slots up to `decided` as decided.
+    /// Records that a leader reported all slots up to `decided` as decided.
     pub(crate) fn note_decided(&mut self, decided: Slot) {
         self.known_decided = self.known_decided.max(decided);
     }
@@ -189,14 +193,16 @@ impl StatusPublisher {
         self.status.lock().clone()
     }
 
-    /// The samples of the status that were taken after this uptime, and one of the present.
+    /// Returns the samples of the status that were taken after the uptime `after`, followed by one
+    /// of the current status.
     pub(crate) fn samples(&self, after: Option<Duration>) -> Vec<Sample> {
         let mut samples = self.samples.after(after);
         samples.push(sample(&self.status.lock(), self.turn.half_commits, self.failures));
         samples
     }
 
-    /// Publishes what takes too long to find out in every turn.
+    /// Publishes the findings and clock differences, which are too expensive to compute in every
+    /// turn.
     pub(crate) fn publish_inspection(&mut self, findings: Vec<Finding>, clocks: ClockDifferences) {
         let repair = |all: &[Finding]| all.iter().find(|finding| Kind::is_repair(&finding.kind)).cloned();
         let present = repair(&findings);
@@ -221,19 +227,20 @@ impl StatusPublisher {
         self.status.lock().volumes = volumes;
     }
 
+    /// Publishes the start time of the last backup, in seconds since 1970.
     pub(crate) fn publish_backup(&self, seconds: u64) {
         self.status.lock().last_backup = seconds;
     }
 
-    /// Publishes the reason why the server has stopped for good.
+    /// Publishes the reason why the server has stopped permanently.
     pub(crate) fn stopped(&self, error: &io::Error) {
         let mut status = self.status.lock();
         status.metrics.counts.digest_mismatches += u64::from(drive::divergence(error).is_some());
         status.stopped = Some(error.to_string());
     }
 
-    /// Logs the faults of this turn that are new. Every campaign and every read of the log finds
-    /// the same ones again.
+    /// Logs the disk faults of this turn that are new. Every election campaign and every read of
+    /// the log finds the same faults again.
     fn report_damage(&mut self, server: NodeId) {
         let damage = &mut self.turn.damage;
         damage.extend(self.turn.lost.take().map(Damage::Other));
@@ -263,7 +270,7 @@ impl StatusPublisher {
         }
     }
 
-    /// Publishes the server as it is at the end of this turn.
+    /// Publishes the status of the server at the end of this turn.
     pub(crate) fn publish<D: Disk>(&mut self, now: Time, shard: &Shard, wal: &Wal<D>, state: LoopState) {
         self.report_damage(shard.id());
         let replica = shard.replica();

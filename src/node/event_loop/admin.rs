@@ -1,8 +1,8 @@
-//! Commands of operators, which arrive over the control channel or over the wire.
+//! Executes the commands of operators, which arrive over the control channel or over the wire.
 //!
 //! A server that an operator disconnects closes its connections and refuses everybody except
-//! operators. Its listener stays open, so others see a connection that is closed at once, where a
-//! pulled cable would show silence.
+//! operators. Its listener stays open, so others see their connections closed at once, whereas a
+//! real network failure would leave them without an answer.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ use crate::runner::trace::What;
 use crate::shard::{Input, Shard};
 use crate::wal::SharedDisk;
 
-/// Where the report on a command goes.
+/// The destination of the report that answers a command.
 pub(super) enum ReplyTo {
     Channel(Sender<Report>),
     Connection(usize),
@@ -37,11 +37,12 @@ pub(super) enum ReplyTo {
 pub(super) struct PendingCommands {
     awaited_slots: Vec<(Slot, ReplyTo)>,
     handovers: Vec<ReplyTo>,
-    /// Carried out one after the other.
+    /// Listings of the log, which run one after the other.
     listings: Vec<(Box<ListingJob>, ReplyTo)>,
-    /// The newest wire version of each operator's connection.
+    /// The newest wire version that each operator's connection supports, by token.
     pub(super) versions: BTreeMap<usize, u32>,
-    /// Operators repeat each step of a split many times, and only the first one is logged.
+    /// The last step of a split that was logged. Operators send each step many times, and it is
+    /// logged only once.
     logged_step: Option<SplitStep>,
 }
 
@@ -50,10 +51,28 @@ impl PendingCommands {
     pub(super) fn has_work(&self) -> bool {
         !self.listings.is_empty()
     }
+
+    /// Whether the log should record who sent `command`. Remembers the step of a split, so that
+    /// each step is logged once.
+    fn should_log(&mut self, command: &AdminCommand) -> bool {
+        match command {
+            AdminCommand::Fail
+            | AdminCommand::Recover
+            | AdminCommand::HandOver(_)
+            | AdminCommand::Accounts { at_least: 1.. }
+            | AdminCommand::Audit(AuditQuestion::Begin)
+            | AdminCommand::Backup(
+                BackupQuestion::Freeze | BackupQuestion::Users | BackupQuestion::Done { .. },
+            ) => true,
+            AdminCommand::Absent(peers) => !peers.is_empty(),
+            AdminCommand::Split(Some(step)) => self.logged_step.replace(*step) != Some(*step),
+            _ => false,
+        }
+    }
 }
 
 impl<D: SharedDisk> Node<D> {
-    /// Carries out the commands in the control channel. Returns `false` if the server must stop at
+    /// Handles the messages in the control channel. Returns `false` if the server must stop at
     /// once.
     pub(super) fn take_commands(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) -> bool {
         loop {
@@ -72,7 +91,8 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Carries out the commands that have waited for the server to learn who was removed (U2).
+    /// Executes the commands that were held until the server knew which users have been removed
+    /// (U2).
     pub(super) fn resume_commands(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) {
         for (token, command) in self.users.as_mut().map(|users| users.release(now)).unwrap_or_default() {
             if self.conns.present_login(token).is_ok_and(|login| login.is_operator()) {
@@ -81,7 +101,8 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Carries out a command if the user who gives it may do that. Notes who gave it.
+    /// Executes a command from connection `token` if its user has the permission. Logs the sender
+    /// if [`PendingCommands::should_log`] selects the command.
     pub(super) fn command_over_the_wire(
         &mut self,
         state: &mut State<D>,
@@ -97,12 +118,14 @@ impl<D: SharedDisk> Node<D> {
             let why = format!("{}: this command needs a user with the role operator", self.me);
             return self.report(reply, Report::Failed(why));
         }
-        // U2: the operator may have been removed. A disconnected server hears no leader, though.
+        // U2: the operator may have been removed. `Recover` is exempt, because a disconnected
+        // server cannot reach a leader to confirm its users.
         let is_doubted =
             !(command.is_question() || command == AdminCommand::Recover) && self.conns.is_unconfirmed(token);
-        let command = match self.users.as_mut().filter(|_| is_doubted) {
+        let command = match &mut self.users {
             None => command,
-            // Waiting would defeat the purpose of this command.
+            Some(_) if !is_doubted => command,
+            // Holding this command would defeat its purpose, so it is refused.
             Some(_) if matches!(command, AdminCommand::Absent(_)) => {
                 let why = format!("{}: it does not know yet who its operators are", self.me);
                 return self.report(reply, Report::Failed(why));
@@ -115,26 +138,15 @@ impl<D: SharedDisk> Node<D> {
                 None => return,
             },
         };
-        // An activity lists the transfers that are in doubt.
+        // `Activity` needs the same permission as `Balances`, because it lists the transfers in
+        // doubt.
         if matches!(command, AdminCommand::Balances(_) | AdminCommand::Activity { .. })
             && let Err(denied) = self.conns.login(token).unwrap_or(&Login::Missing).check_numbered()
         {
             refusals::LOGINS.log(format_args!("{}: refused {who}: {denied}", self.me));
             return self.report(reply, Report::Failed(format!("{}: {denied}", self.me)));
         }
-        if matches!(
-            command,
-            AdminCommand::Fail
-                | AdminCommand::Recover
-                | AdminCommand::HandOver(_)
-                | AdminCommand::Accounts { at_least: 1.. }
-                | AdminCommand::Audit(AuditQuestion::Begin)
-                | AdminCommand::Backup(
-                    BackupQuestion::Freeze | BackupQuestion::Users | BackupQuestion::Done { .. }
-                )
-        ) || matches!(&command, AdminCommand::Absent(peers) if !peers.is_empty())
-            || matches!(command, AdminCommand::Split(Some(step)) if self.pending.logged_step.replace(step) != Some(step))
-        {
+        if self.pending.should_log(&command) {
             log::info!("{}: {who} sends {command:?}", self.me);
         }
         self.command(state, now, command, reply, inputs);
@@ -154,7 +166,8 @@ impl<D: SharedDisk> Node<D> {
                     log::info!("{} fails: an operator has disconnected it", self.me);
                     self.failed = true;
                     self.record_change(What::Down);
-                    // The core does not run while the server is disconnected. `Recover` tells it.
+                    // The core does not run while the server is disconnected. `Recover` sends it
+                    // `Input::Resume`.
                     self.conns.close_all(&mut Vec::new());
                     self.gateway.cut_off();
                     self.gateway_links.close_all(now, &mut self.gateway);
@@ -169,7 +182,7 @@ impl<D: SharedDisk> Node<D> {
                 if self.failed {
                     log::info!("{} recovers", self.me);
                     self.failed = false;
-                    // An inspection dials the servers with a trouble, which may have ended.
+                    // An inspection redials the unreachable servers, which may be reachable again.
                     self.inspect_at = now;
                     self.record_change(What::Up);
                     inputs.push(Input::Resume);
@@ -232,8 +245,8 @@ impl<D: SharedDisk> Node<D> {
         Report::Split(SplitReport { status: leads.then(|| state.shard.bank().split_status()), space })
     }
 
-    /// Drops what absent peers have sent before they went, which would make them seem alive, and
-    /// dials the others without a pause.
+    /// Closes the connections of the `absent` peers, because the messages that they sent before
+    /// they went down would make them seem alive. Ends the redial backoff for all other peers.
     fn note_absent(
         &mut self,
         state: &mut State<D>,
@@ -257,7 +270,7 @@ impl<D: SharedDisk> Node<D> {
 
     fn report(&mut self, reply: ReplyTo, report: Report) {
         match reply {
-            // The sender of the command may have given up waiting.
+            // The sender of the command may have stopped waiting.
             ReplyTo::Channel(channel) => _ = channel.send(report),
             ReplyTo::Connection(token) => {
                 let version = self.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
@@ -266,10 +279,10 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Answers the pending commands that this turn has fulfilled.
+    /// Answers the pending commands that this turn has completed.
     pub(super) fn answer_pending_commands(&mut self, state: &mut State<D>) {
         let applied = state.shard.bank().applied();
-        // Without space on the disk, the other slots may never be applied.
+        // Without disk space, the remaining slots may never be applied.
         let is_over = |slot: Slot| slot <= applied || !state.shard.replica().has_space();
         let over: Vec<_> = self.pending.awaited_slots.extract_if(.., |(slot, _)| is_over(*slot)).collect();
         for (slot, reply) in over {
@@ -293,7 +306,8 @@ impl<D: SharedDisk> Node<D> {
     }
 }
 
-/// Some transfers that are in doubt, unless this server's state is disputed (P4).
+/// Returns up to [`LISTED_IN_DOUBT`] transfers that are in doubt, or none if this server's state is
+/// disputed (P4).
 fn in_doubt(shard: &Shard) -> Vec<(TxnId, Transfer)> {
     let limit = if shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
     let locks = shard.bank().locks().iter();

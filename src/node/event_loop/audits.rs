@@ -1,5 +1,5 @@
-//! Answers the questions of audits and backups on a thread, because they read files and list all
-//! accounts.
+//! Answers the requests of audits and backups on a separate thread, because they read files and
+//! list all accounts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,22 +21,22 @@ use crate::net::security::users;
 use crate::shard::Shard;
 use crate::wal::{Disk, SharedDisk};
 
-/// The number of questions that may wait. An auditor asks one at a time.
+/// The maximum number of queued requests. An auditor sends one at a time.
 const MAX_QUEUED_QUESTIONS: usize = 64;
 
 enum Question {
-    /// With the state that the question takes.
+    /// A request of an audit, with a snapshot of the shard's state if the request begins an audit.
     Audit(AuditQuestion, Option<Box<Disclosure>>),
     Backup(BackupQuestion),
 }
 
 enum Job {
     Answer(ReplyTo, Question),
-    /// This connection has ended.
+    /// Drop the state of the connection with this token, which has closed.
     Forget(usize),
 }
 
-/// The thread for audits. It starts with the first question.
+/// A handle to the thread for audits and backups. The thread starts with the first request.
 pub(super) struct Audits {
     me: NodeId,
     /// The path of `users.toml`, in a secured bank.
@@ -50,7 +50,8 @@ impl Audits {
         Audits { me, users, worker: Worker::new(Some(me), "audits", waker) }
     }
 
-    /// Passes a question to the thread. Its report comes from [`Audits::next_report`].
+    /// Passes a request of an audit to the thread. [`Audits::next_report`] later returns its
+    /// report.
     pub(super) fn ask(
         &mut self,
         reply: ReplyTo,
@@ -71,7 +72,7 @@ impl Audits {
         self.pass(reply, Question::Audit(question, state), disk);
     }
 
-    /// Passes the question of a backup to the thread.
+    /// Passes a request of a backup to the thread.
     pub(super) fn ask_for_backup(
         &mut self,
         reply: ReplyTo,
@@ -98,7 +99,7 @@ impl Audits {
         self.worker.refuse((reply, Report::Failed(format!("{me}: {why}"))));
     }
 
-    /// Frees the state that a connection has taken.
+    /// Frees the snapshot and the frozen log of a connection that has closed.
     pub(super) fn forget(&self, token: usize) {
         self.worker.submit(Job::Forget(token));
     }
@@ -108,7 +109,7 @@ impl Audits {
     }
 }
 
-/// The loop of the thread.
+/// Runs the loop of the thread.
 fn run(
     me: NodeId,
     disk: &impl SharedDisk,
@@ -137,7 +138,8 @@ fn run(
     }
 }
 
-/// `pages` are the remaining ones of the state that this auditor has taken.
+/// Answers one request of an audit. `state` is a new snapshot if the request begins an audit.
+/// `pages` holds the remaining pages of this auditor's snapshot.
 fn answer(
     disk: &impl Disk,
     question: AuditQuestion,

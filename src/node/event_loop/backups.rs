@@ -1,6 +1,7 @@
-//! Answers the questions of `bank backup`, on the thread for audits.
+//! Answers the requests of `bank backup`, on the thread for audits.
 //!
-//! The time of the last backup is the name of an empty file, so that its metric outlives a restart.
+//! The time of the last backup is stored in the name of an empty file, so that its metric survives
+//! a restart.
 
 use std::io;
 use std::path::Path;
@@ -12,12 +13,13 @@ use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, finge
 use crate::net::admin::backup_log::OpenLog;
 use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read_frozen, read_identity};
 
-/// Begins the name of the file.
+/// The prefix of the name of the file that records the time of the last backup.
 const LAST_BACKUP: &str = "backup-";
-/// The number of the journal's files in one answer.
+/// The maximum number of journal files that one answer lists.
 const PAGE_FILES: usize = 8192;
 
-/// The log that one connection has frozen last. The first question about it opens it.
+/// The log that one connection froze most recently: its files as they were at that time. It is
+/// opened by the first request that reads it.
 #[derive(Default)]
 pub(super) struct FrozenLog {
     files: Option<Vec<FrozenFile>>,
@@ -35,7 +37,7 @@ impl FrozenLog {
     }
 }
 
-/// `users` is the path of `users.toml`, in a secured bank.
+/// Answers one request of a backup. `users` is the path of `users.toml`, in a secured bank.
 pub(super) fn answer(
     disk: &impl SharedDisk,
     users: Option<&Path>,
@@ -44,7 +46,8 @@ pub(super) fn answer(
 ) -> io::Result<BackupAnswer> {
     Ok(match question {
         BackupQuestion::Freeze => {
-            // After a failure, nobody may take the earlier log for the present one.
+            // Drop the earlier log first, so that it cannot be mistaken for the current one if
+            // freezing fails.
             *log = FrozenLog::default();
             let files = freeze(disk).map_err(|e| io::Error::other(e.what()))?;
             BackupAnswer::Frozen(log.files.insert(files).clone())
@@ -69,7 +72,8 @@ pub(super) fn answer(
     })
 }
 
-/// When the last backup began, in seconds since 1970, or 0 if the server has heard of none.
+/// Returns the start time of the last backup in seconds since 1970, or 0 if the server has no
+/// record of one.
 pub(crate) fn last_backup(disk: &impl Disk) -> u64 {
     disk.list().unwrap_or_default().iter().filter_map(|name| time_in(name)).max().unwrap_or(0)
 }
@@ -78,6 +82,7 @@ fn time_in(name: &str) -> Option<u64> {
     name.strip_prefix(LAST_BACKUP)?.parse().ok()
 }
 
+/// Records a complete backup that began `age` ago. Returns its start time in seconds since 1970.
 fn note(disk: &impl Disk, age: Duration) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let seconds = now.saturating_sub(age).as_secs();

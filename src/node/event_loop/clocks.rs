@@ -1,8 +1,9 @@
 //! Compares a server's wall clock with those of other servers (L4).
 //!
-//! The shard knows the clocks of its own cluster. Those of other clusters arrive with the
-//! testimonies of witnesses, and serve only to warn: nothing else shows a cluster whose clocks are
-//! all wrong. Each server judges its own clock, so the reporter of a finding is the one to mend.
+//! The shard tracks the clocks of its own cluster. Readings from other clusters arrive with the
+//! messages of witnesses (servers that watch each other for stale disks). They are used only for
+//! warnings, because nothing else reveals a cluster whose clocks are all wrong. Each server checks
+//! its own clock, so the server that reports a finding is the one to fix.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,24 +16,27 @@ use crate::net::admin::status::ClockDifferences;
 use crate::node::health::list;
 use crate::shard::Shard;
 
-/// Clocks agree if they are at most so far apart. NTP keeps them within milliseconds.
+/// Two clocks agree if they differ by at most this much. NTP keeps them within milliseconds.
 const TOLERANCE: Duration = Duration::from_secs(1);
-/// The election time-outs for which a reading from another cluster counts.
+/// The time for which a reading from another cluster is valid, in election timeouts.
 const READING_LIFETIME: u32 = 10;
-/// The election time-outs for which a clock has to differ before that is reported. A reading that
-/// has waited in a socket makes a clock seem slow, but the next one arrives sooner than this.
+/// The time for which a clock has to differ before it is reported, in election timeouts. A reading
+/// that has waited in a socket makes a clock seem slow, but the next reading arrives within this
+/// time.
 const PERSISTENCE: u32 = 5;
-/// The most servers that a finding names.
+/// The maximum number of servers that a finding lists by name.
 const MAX_NAMED: usize = 6;
-/// Stamps may be ahead of the clocks by so much before that is reported.
+/// Stamps (the times of transactions) may be ahead of the clocks by this much before that is
+/// reported.
 const MAX_LEAD: Duration = Duration::from_secs(600);
 
-/// A server's comparison of clocks. Their times are nanoseconds since 1970.
+/// The state of a server's comparison of clocks. Wall times are nanoseconds since 1970.
 pub(super) struct Clocks {
     election: Duration,
-    /// The last reading of each clock of another cluster, and when it arrived.
+    /// The last wall time from each server of another cluster, and the local time at which it
+    /// arrived.
     remote: BTreeMap<NodeId, (u64, Time)>,
-    /// Since when this server's clock has been at odds with the others.
+    /// The time since which this server's clock has disagreed with the others.
     differs_since: Option<Time>,
 }
 
@@ -41,31 +45,37 @@ impl Clocks {
         Clocks { election: timeouts.election(), remote: BTreeMap::new(), differs_since: None }
     }
 
-    /// Notes what the clock of a server of another cluster shows.
+    /// Records the wall time of a server of another cluster.
     pub(super) fn read(&mut self, now: Time, server: NodeId, wall: u64) {
         self.remote.insert(server, (wall, now));
     }
 
-    /// Returns how far the clocks are apart, and a finding if this server's own one is wrong.
+    /// Returns the differences between the clocks, and a finding if this server's own clock is
+    /// wrong.
     pub(super) fn compare(&mut self, now: Time, shard: &Shard) -> (ClockDifferences, Option<Finding>) {
         self.remote.retain(|_, (_, at)| now.since(*at) <= self.election * READING_LIFETIME);
-        let advanced = |(wall, at): &(u64, Time)| wall.saturating_add(now.since(*at).as_nanos() as u64);
-        let remote = self.remote.iter().map(|(server, reading)| (*server, advanced(reading)));
+        let extrapolate = |wall: u64, at: Time| wall.saturating_add(now.since(at).as_nanos() as u64);
+        let remote = self.remote.iter().map(|(server, (wall, at))| (*server, extrapolate(*wall, *at)));
         let clocks: BTreeMap<NodeId, u64> = shard.wall_clocks(now).chain(remote).collect();
+        let has_two_clocks = shard.wall_clocks(now).nth(1).is_some();
         let differences = ClockDifferences {
-            within_cluster: shard.wall_clocks(now).nth(1).map(|_| shard.clock_difference(now)),
+            within_cluster: has_two_clocks.then(|| shard.clock_difference(now)),
             between_clusters: between_clusters(shard.topology().roster(), shard.shard(), &clocks),
         };
         let finding = judge(shard.id(), &clocks);
-        self.differs_since = finding.as_ref().map(|_| self.differs_since.unwrap_or(now));
+        if finding.is_some() {
+            self.differs_since.get_or_insert(now);
+        } else {
+            self.differs_since = None;
+        }
         let persists =
             self.differs_since.is_some_and(|since| now.since(since) >= self.election * PERSISTENCE);
-        (differences, finding.filter(|_| persists))
+        (differences, if persists { finding } else { None })
     }
 }
 
-/// Reports a shard whose time is far ahead of its clocks. Stamps never fall, so this outlasts the
-/// wrong clock that caused it.
+/// Returns a finding if the shard's time is far ahead of its clocks. Stamps never decrease, so the
+/// finding outlasts the wrong clock that caused it.
 pub(super) fn stamps_ahead(now: Time, shard: &Shard) -> Option<Finding> {
     let lead =
         Duration::from_nanos(shard.bank().ledger().time().saturating_sub(shard.agreed_wall_time(now)?));
@@ -79,7 +89,8 @@ pub(super) fn stamps_ahead(now: Time, shard: &Shard) -> Option<Finding> {
     })
 }
 
-/// The largest difference between the time of the cluster of `home` and that of another cluster.
+/// Returns the largest difference between the median time of the cluster of shard `home` and that
+/// of any other cluster.
 fn between_clusters(roster: Roster, home: ShardId, clocks: &BTreeMap<NodeId, u64>) -> Option<Duration> {
     let time_of = |shard| median(roster.servers_of(shard).filter_map(|server| clocks.get(&server).copied()));
     let own = time_of(home)?;
@@ -87,7 +98,8 @@ fn between_clusters(roster: Roster, home: ShardId, clocks: &BTreeMap<NodeId, u64
     others.filter_map(time_of).map(|time| Duration::from_nanos(time.abs_diff(own))).max()
 }
 
-/// Reports the clock of `me` unless most clocks agree with it. Of two equal camps, both report.
+/// Returns a finding about the clock of `me` unless a majority of the clocks agrees with it. If the
+/// clocks form two groups of equal size, both groups report.
 fn judge(me: NodeId, clocks: &BTreeMap<NodeId, u64>) -> Option<Finding> {
     let own = *clocks.get(&me)?;
     let differs = |wall: u64| Duration::from_nanos(wall.abs_diff(own)) > TOLERANCE;
@@ -109,7 +121,7 @@ fn judge(me: NodeId, clocks: &BTreeMap<NodeId, u64>) -> Option<Finding> {
     Some(Finding::new(Kind::ClockDiffers, text))
 }
 
-/// A rounded duration, so that servers with the same wrong time have the same finding.
+/// Formats a duration coarsely, so that servers with the same wrong time report identical findings.
 pub(super) fn roughly(duration: Duration) -> String {
     let (unit, seconds) = match duration.as_secs() {
         ..100 => ("s", 1.0),
@@ -149,8 +161,9 @@ mod tests {
             Watcher { now, shard, clocks: Clocks::new(&timeouts) }
         }
 
-        /// Lets a second pass, after which the first servers report clocks that are off by so many
-        /// milliseconds. Returns both differences in milliseconds, and the cause in the finding.
+        /// Lets a second pass, after which the first servers report clocks that are off by the
+        /// given milliseconds. Returns both differences in milliseconds, and the cause in the
+        /// finding.
         fn second(&mut self, errors: &[i64]) -> ([Option<u128>; 2], Option<String>) {
             self.now = self.now + Duration::from_secs(1);
             for (from, error) in (1..).map(NodeId).zip(errors) {

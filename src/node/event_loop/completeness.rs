@@ -1,7 +1,8 @@
 //! Decides whether a server's journal and index are complete enough for it to be ready (J2, J3).
 //!
-//! The leader's index decides which keys the state forgets, so that of a healthy follower is often
-//! a moment behind. Such a lag is tolerated, but only of an index that has been keeping up.
+//! The state *forgets* an idempotency key once the leader's index covers it. The index of a healthy
+//! follower therefore often lags briefly behind the forgotten keys. This lag is tolerated, but only
+//! for an index that has been keeping up.
 
 use std::time::Duration;
 
@@ -9,14 +10,14 @@ use crate::base::types::Time;
 use crate::net::admin::findings::{Finding, Kind};
 use crate::shard::{Progress, Shard};
 
-/// A healthy index reaches the keys that the state has forgotten within this time.
+/// A healthy index covers the keys that the state has forgotten within this time.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// The facts about a journal at one moment.
+/// The facts about a journal at one point in time.
 #[derive(Clone, Copy)]
 pub(super) struct Facts {
     progress: Progress,
-    /// The position before which the state has forgotten the keys.
+    /// The journal position before which the state has forgotten the keys.
     forgotten: u64,
     is_whole: bool,
 }
@@ -31,24 +32,27 @@ impl Facts {
 
 #[derive(Default)]
 pub(super) struct Completeness {
-    /// Whether the index has been in time since the start, and since the last loss.
+    /// Whether the index is keeping up: it was complete at some time, and has not fallen behind for
+    /// too long, shrunk, or had a gap in its journal since.
     keeps_up: bool,
-    /// A position that the index has yet to reach, and since when. Under load it may never be
-    /// level.
+    /// The time at which the index fell behind, and the position that it has to reach. The position
+    /// is fixed, because under load the index may never catch up completely.
     owed: Option<(Time, u64)>,
-    /// How far the index was at the last look.
+    /// The position that the index had reached at the last check.
     indexed: u64,
-    /// Whether the journal has ever let this process be ready.
+    /// Whether the check has passed at least once in this process.
     has_passed: bool,
 }
 
 impl Completeness {
-    /// Notes that the state has jumped to a snapshot. The files may not show the gap yet.
+    /// Records that a snapshot has replaced the state. The files may not show the resulting gap in
+    /// the journal yet.
     pub(super) fn jumped(&mut self) {
         *self = Completeness { has_passed: self.has_passed, ..Completeness::default() };
     }
 
-    /// The finding about the journal, if there is one.
+    /// Updates the state with the latest `facts`, and returns the finding about the journal, if
+    /// there is one.
     pub(super) fn judge(&mut self, now: Time, facts: Facts) -> Option<Finding> {
         let Facts { progress: Progress { written, indexed, lacking, .. }, forgotten, is_whole } = facts;
         if let Some((since, _)) = self.owed.take_if(|(_, position)| *position <= indexed) {
@@ -60,13 +64,14 @@ impl Completeness {
         let is_late = self.owed.is_some_and(|(since, _)| now.since(since) > GRACE);
         let has_shrunk = indexed < std::mem::replace(&mut self.indexed, indexed);
         self.keeps_up = is_whole || self.keeps_up && !is_late && !has_shrunk && lacking == 0;
-        // J9: a cold directory that cannot be read has a finding of its own.
+        // J9: an unreadable cold directory has a separate finding.
         let is_uncompared = facts.progress.is_uncompared && !facts.progress.lacks_cold_files;
         let (kind, text) = if self.keeps_up && !is_uncompared {
             self.has_passed = true;
             return None;
         } else if self.keeps_up && self.has_passed {
-            // The server stays ready, because the volumes of all servers may return at once.
+            // The server stays ready, because the cold volumes of all servers may come back at the
+            // same time.
             let text = "its cold directory is back, and it looks whether all files are there";
             return Some(Finding::new(Kind::ColdUnavailable, text));
         } else if self.keeps_up {
@@ -86,7 +91,8 @@ impl Completeness {
             );
             (Kind::IndexBehind, text)
         } else {
-            // After a start, even an intact index covers nothing until then.
+            // After a start, even an intact index covers nothing until a majority has confirmed the
+            // state.
             let text =
                 "it compares the files of its journal with its state, once a majority has confirmed that";
             (Kind::JournalUnchecked, text.into())

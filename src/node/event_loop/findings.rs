@@ -1,4 +1,5 @@
-//! Finds out what is wrong with a server and around it; see [`crate::net::admin::findings`].
+//! Inspects a server and its connections for problems, and reports them as findings; see
+//! [`crate::net::admin::findings`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,21 +22,23 @@ use crate::paxos::Standing;
 use crate::shard::Rollback;
 use crate::wal::SharedDisk;
 
-/// The shortest time between two inspections that nobody has asked for.
+/// The minimum interval between two periodic inspections. A request for the status causes an
+/// additional one.
 const INSPECT_EVERY: Duration = Duration::from_millis(100);
-/// A certificate is reported for so many days before it expires.
+/// A certificate is reported for this many days before it expires.
 const WARNING_DAYS: i64 = 30;
 const DAY_SECONDS: i64 = 86_400;
 
-/// Idle connections to the client addresses of a server's own cluster. The gateway needs these
-/// addresses, but dials them only when it has requests.
+/// Idle connections that check the client addresses of a server's own cluster. The gateway needs
+/// these addresses, but dials them only when it has requests.
 pub(super) struct Probes {
     pub conns: Conns,
     servers: Vec<NodeId>,
 }
 
 impl Probes {
-    /// Returns `None` if each server has one address for all purposes.
+    /// Creates the probes. Returns `None` if no server of the cluster has a separate client
+    /// address.
     pub(crate) fn of(
         me: NodeId,
         context: &Context,
@@ -47,7 +50,7 @@ impl Probes {
         Ok(if servers.is_empty() { None } else { Some(Probes { conns: conns()?, servers }) })
     }
 
-    /// Dials, reads and writes. Returns the refusals that have arrived.
+    /// Dials, reads and writes. Returns the rejections that have arrived.
     fn turn(&mut self, now: Time) -> Vec<Item> {
         let mut received = Vec::new();
         self.conns.receive(now, &mut received);
@@ -63,10 +66,13 @@ impl Probes {
 impl<D: SharedDisk> Node<D> {
     /// Keeps the findings up to date. Called in every turn.
     pub(super) fn inspect_when_due(&mut self, state: &mut State<D>, now: Time) {
-        // No status may show the server as ready with the gap that a snapshot has left.
+        // Inspect at once after a snapshot, so that no status shows the server as ready with the
+        // gap that the snapshot left in its journal.
         let is_due = self.inspect_at <= now || self.publisher.turn().has_jumped;
-        // Probes need a turn after an event of theirs, and now and then to dial again.
-        if let Some(probes) = self.probes.as_mut().filter(|p| !self.failed && (is_due || p.conns.has_more()))
+        // The probes need a turn after an event on their sockets, and periodically to redial.
+        if let Some(probes) = &mut self.probes
+            && !self.failed
+            && (is_due || probes.conns.has_more())
         {
             for refusal in probes.turn(now) {
                 self.take(state, now, refusal, &mut Vec::new());
@@ -79,7 +85,7 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Publishes the present findings, and the differences between clocks.
+    /// Publishes the current findings, and the differences between clocks.
     pub(super) fn inspect(&mut self, state: &State<D>, now: Time) {
         let (clocks, wrong_clock) = self.clocks.compare(now, &state.shard);
         let mut findings = self.findings(state, now);
@@ -100,7 +106,8 @@ impl<D: SharedDisk> Node<D> {
         self.publisher.publish_inspection(findings, clocks);
     }
 
-    /// Logs each cut of this server's shard once in the life of the process.
+    /// Logs each cut (a transfer of accounts in a split) that involves this server's shard, once in
+    /// the lifetime of the process.
     fn log_cuts(&mut self, cuts: &[Cut]) {
         let me = self.me;
         let shard = self.conns.context.roster().shard_of(self.me);
@@ -114,7 +121,7 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Dials the servers of other clusters with a trouble, so that its end shows.
+    /// Redials the unreachable servers of other clusters, to notice when they are reachable again.
     fn redial(&mut self, now: Time) {
         let is_remote = |server: &NodeId| *server != self.me && !self.peers.contains(server);
         for server in self.troubles(now).into_keys().filter(is_remote).collect::<Vec<_>>() {
@@ -124,7 +131,8 @@ impl<D: SharedDisk> Node<D> {
 
     fn findings(&self, state: &State<D>, now: Time) -> Vec<Finding> {
         let mut findings = self.connection_findings(now);
-        // G2: a cluster that does not count yet may be stopped or deleted.
+        // G2: a cluster that has not joined the bank yet may be stopped or deleted, so its servers
+        // are not reported.
         let counted =
             state.shard.topology().roster().with_clusters(state.shard.bank().ledger().counted_clusters());
         let matters = |server| counted.has_server(server) || counted.same_cluster(server, self.me);
@@ -159,7 +167,7 @@ impl<D: SharedDisk> Node<D> {
             let text = "the disk is full, and a cluster without space refuses transfers; free some space";
             findings.push(Finding::new(Kind::DiskFull, text));
         }
-        // A limit of 0 turns keys off, and only the limit of the leader is in force.
+        // A limit of 0 turns idempotency keys off, and only the limit of the leader applies.
         let limit = state.shard.key_limit();
         if state.shard.replica().is_leader() && (1..=state.shard.keys_in_use()).contains(&limit) {
             let text = format!(
@@ -177,23 +185,24 @@ impl<D: SharedDisk> Node<D> {
         findings
     }
 
-    /// The servers that this one dials in vain. A disconnected server dials nobody.
+    /// Returns the servers to which this server cannot connect, each with the cause and the way in
+    /// which it is dialled. A disconnected server dials nobody.
     fn troubles(&self, now: Time) -> BTreeMap<NodeId, (Trouble<'_>, Opener)> {
-        let mut troubles = BTreeMap::new();
+        let mut failures = BTreeMap::new();
         if self.failed {
-            return troubles;
+            return failures;
         }
         for (server, trouble) in self.probes.iter().flat_map(|probes| probes.conns.troubles(now)) {
-            troubles.insert(server, (trouble, Opener::Client));
+            failures.insert(server, (trouble, Opener::Client));
         }
         for (server, trouble) in self.conns.troubles(now) {
             let opener = if self.peers.contains(&server) { self.opener } else { Opener::Client };
-            troubles.insert(server, (trouble, opener));
+            failures.insert(server, (trouble, opener));
         }
-        troubles
+        failures
     }
 
-    /// One finding for each server that this one dials in vain.
+    /// Returns one finding for each server to which this server cannot connect.
     fn connection_findings(&self, now: Time) -> Vec<Finding> {
         let finding = |(server, (trouble, opener))| {
             let (kind, why, remedy) = match trouble {
@@ -213,8 +222,8 @@ impl<D: SharedDisk> Node<D> {
         self.troubles(now).into_iter().filter_map(finding).collect()
     }
 
-    /// Whether these failing connections keep the server from its leader, or from a majority of its
-    /// cluster. Other clusters do not count, nor does a minority that is down.
+    /// Returns a finding if the failing `connections` keep the server from its leader, or from a
+    /// majority of its cluster. Other clusters do not matter, nor does a minority that is down.
     fn isolation(&self, state: &State<D>, now: Time, connections: &[Finding]) -> Option<Finding> {
         let is_connected = |peer| self.conns.dialled(peer).is_some_and(|token| self.conns.is_usable(token));
         let is_lost = |server: &NodeId| {
@@ -234,7 +243,8 @@ impl<D: SharedDisk> Node<D> {
     }
 }
 
-/// What is wrong with the secrets of a server at `date`, in seconds since 1970.
+/// Returns the findings about a server's certificates and security files at `date`, in seconds
+/// since 1970.
 fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Finding> {
     let ends = [
         (condition.expires, "its certificate", "`bank cert renew` makes a new one"),
@@ -244,7 +254,7 @@ fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Fi
             "replace it as docs/operating/security.md describes",
         ),
     ];
-    let near_its_end = move |(expires, what, remedy): (Option<i64>, &str, &str)| {
+    let expiry_finding = move |expires: Option<i64>, what: &str, remedy: &str| {
         let when = match (expires? - date).div_euclid(DAY_SECONDS) {
             ..0 => "has expired".to_string(),
             0 => "expires within a day".to_string(),
@@ -253,7 +263,9 @@ fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Fi
         };
         Some(Finding::new(Kind::CertificateExpires, format!("{what} {when}; {remedy}")))
     };
-    condition.refused.into_iter().map(Finding::file_refused).chain(ends.into_iter().filter_map(near_its_end))
+    let expiring =
+        ends.into_iter().filter_map(move |(expires, what, remedy)| expiry_finding(expires, what, remedy));
+    condition.refused.into_iter().map(Finding::file_refused).chain(expiring)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ impl GatewayLinks {
         GatewayLinks { conns, rejections: Refusals::default() }
     }
 
-    /// Passes everything that has arrived to the gateway.
+    /// Passes all received messages to the gateway.
     pub(super) fn receive(&mut self, now: Time, gateway: &mut Gateway) {
         let mut received = Vec::new();
         self.conns.dial_resolved(now);
@@ -32,7 +32,7 @@ impl GatewayLinks {
         self.pass_on(now, closed, gateway);
     }
 
-    /// Dials these addresses from now on.
+    /// Switches to new server addresses.
     pub(super) fn move_to(
         &mut self,
         now: Time,

@@ -1,8 +1,8 @@
-//! Stops a server in good order: no request fails, except on connections to the stopping server.
+//! Stops a server gracefully: no request fails, except on connections to the stopping server.
 //!
-//! The server accepts no more connections, transfers its leadership to another server of its
+//! The server stops accepting connections, transfers its leadership to another server of its
 //! cluster, finishes the requests in its gateway, and closes client connections once their replies
-//! have left. Each step has a time limit, and a second command to stop takes effect at once.
+//! are sent. Each step has a time limit, and a second command to stop takes effect at once.
 
 use std::time::Duration;
 
@@ -13,16 +13,17 @@ use crate::node::event_loop::state::State;
 use crate::shard::Input;
 use crate::wal::SharedDisk;
 
-/// How long the server waits for its clients, in total.
+/// The total time for which the server waits for its clients.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long it waits for another leader, in election time-outs. The cluster may have to elect one
-/// without its help.
+/// The time for which the server waits for another leader, in election timeouts. The cluster may
+/// have to elect one without its help.
 const LEADERSHIP_TRANSFER: u32 = 3;
 
+/// The state of a graceful shutdown in progress.
 pub(super) struct Leaving {
     by: Time,
     transfer_by: Time,
-    /// Client connections are being closed.
+    /// Whether the client connections are being closed.
     closing: bool,
 }
 
@@ -38,7 +39,7 @@ impl<D: SharedDisk> Node<D> {
         self.leaving = Some(Leaving { by: now + GRACE, transfer_by, closing: false });
     }
 
-    /// Stops after this turn, without waiting for anybody.
+    /// Makes the server stop after this turn, without waiting for clients or a new leader.
     pub(super) fn finish(&mut self, now: Time) {
         self.leaving = Some(Leaving { by: now, transfer_by: now, closing: false });
     }

@@ -1,5 +1,5 @@
-//! The threads of a server's journal: one keeps its files, and one reads them for clients. A cold
-//! directory adds three that may wait for it.
+//! The threads of a server's journal: the *keeper* maintains its files, and the *reader* reads them
+//! for clients. A cold directory (for old files) adds three threads that may block on it.
 
 use std::io;
 use std::sync::Arc;
@@ -15,15 +15,17 @@ use crate::journal::{self, Journal};
 use crate::shard::Shard;
 use crate::wal::SharedDisk;
 
-/// A keeper without a deadline waits for a job in steps of this length.
+/// The timeout with which the keeper waits for a job if it has no deadline.
 const IDLE: Duration = Duration::from_secs(3600);
-/// A server that stops waits so long for a cold directory, which may hang.
+/// The time for which a stopping server waits for the threads of the cold directory, which may
+/// hang.
 const COLD_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The threads end once their [`Journal`] is dropped, so this has to be dropped after it.
+/// The handles of the journal's threads. The threads end once their [`Journal`] is dropped, so this
+/// value has to be dropped after the journal.
 pub(super) struct JournalThreads {
     threads: Vec<JoinHandle<()>>,
-    /// Closes when the threads of the cold directory have ended.
+    /// A channel that disconnects when the threads of the cold directory have ended.
     cold_ended: Option<Receiver<()>>,
 }
 
@@ -39,9 +41,10 @@ pub(super) fn start<D: SharedDisk>(
     let workers = cold::attach(volume, &mut journal, &mut keeper, &mut reader)?;
     let cold_ended = workers.map(|workers| start_cold(workers, waker.clone())).transpose()?;
     let thread = |job| std::thread::Builder::new().name(format!("{} {job}", shard.id()));
-    // A wake fails only if the event loop has ended.
-    let wakers = [waker.clone(), waker.clone()].map(|waker| move || _ = waker.wake());
-    let [keeper_wakes, reader_wakes] = wakers;
+    // Waking fails only if the event loop has ended.
+    let wake_with = |waker: Arc<Waker>| move || _ = waker.wake();
+    let keeper_wakes = wake_with(waker.clone());
+    let reader_wakes = wake_with(waker.clone());
     let keeps = move || {
         while keeper.wait(keeper.next_deadline(clock.now()).map_or(IDLE, |due| until(clock.now(), due))) {
             keeper.work(clock.now());
@@ -73,10 +76,14 @@ fn start_cold<D: SharedDisk>(workers: Workers<D>, waker: Arc<Waker>) -> io::Resu
     Ok(ended)
 }
 
-/// The threads use the directory, which may be opened again at once.
+/// Waits for the threads, because they use the directory, which may be opened again at once.
 impl Drop for JournalThreads {
     fn drop(&mut self) {
-        if self.threads.drain(..).filter_map(|thread| thread.join().err()).count() > 0 {
+        let mut has_panicked = false;
+        for thread in self.threads.drain(..) {
+            has_panicked |= thread.join().is_err();
+        }
+        if has_panicked {
             log::error!("a thread of the journal has panicked; see its message above");
         }
         if let Some(ended) = &self.cold_ended {

@@ -6,17 +6,18 @@ use crate::net::admin::command::{LogDetail, Report, ServerLog, withheld};
 use crate::shard::history::committed_log::{Listing, Phase, Replay};
 use crate::wal::SharedDisk;
 
-/// The most transactions in one report. So many fit into one frame and into a server's memory.
+/// The maximum number of transactions in one report. This many fit into one frame and into a
+/// server's memory.
 const MAX_TRANSACTIONS: usize = 500_000;
-/// A key, or the name of an account, takes the room of so many transactions.
+/// The size of an idempotency key or an account name, measured in transactions.
 const TEXT_COUNTS_FOR: usize = 4;
 
-/// A list that is being read from the log.
+/// A listing that is being read from the log.
 pub(super) struct ListingJob {
     detail: LogDetail,
     replay: Replay,
     listing: Listing,
-    /// The size of the list, in transactions.
+    /// The size of the listing so far, measured in transactions.
     size: usize,
 }
 
@@ -27,13 +28,14 @@ impl ListingJob {
         ListingJob { detail, replay, listing: Listing::default(), size: 0 }
     }
 
-    /// Reads the next part. Returns the report once the list has ended.
+    /// Reads the next part. Returns the report once the listing is complete or has failed.
     pub(super) fn advance<D: SharedDisk>(&mut self, state: &mut State<D>) -> Option<Report> {
         let me = state.shard.id();
         let (mut part, is_last) = match self.replay.advance(&state.wal, &state.shard) {
             _ if state.shard.is_silent() => return withheld(&state.shard),
             Ok(read) => read,
-            // This damage concerns history only. The core finds damage to its own state by itself.
+            // This damage affects only the history. The core detects damage to its own state by
+            // itself.
             Err(e) => {
                 state.damage.push(e.what());
                 return Some(Report::Failed(format!("{me}: {}", e.what())));
@@ -57,7 +59,7 @@ impl ListingJob {
         let keys = self.listing.take_keys();
         let phases = std::mem::take(&mut self.listing.phases);
         let listing = std::mem::take(&mut self.listing);
-        let keys = Some(keys).filter(|_| self.detail != LogDetail::Transfers);
+        let keys = if self.detail == LogDetail::Transfers { None } else { Some(keys) };
         let mut log = ServerLog { listing, keys, phases, ..ServerLog::default() };
         if let LogDetail::Full { journal_end, .. } = self.detail {
             log.events = Some(RecentEvents::read(&state.shard, state.wal.disk(), journal_end));

@@ -1,13 +1,14 @@
-//! One server's event loop: poll, read, one turn of the core, write.
+//! One server's event loop: poll, read, run one turn of the core (the
+//! [`Shard`](crate::shard::Shard), which does no I/O), write.
 //!
 //! Each turn reads every ready socket up to a budget, passes the messages to the core, and runs
-//! [`drive::turn`]. The loop blocks only in `poll`, in the one sync of a turn, and while another
-//! thread reads its [`State`], which it locks once for each turn. A connection that fails is closed
-//! and logged, and does not affect the others.
+//! [`drive::turn`]. The loop blocks only in `poll`, in the single sync of a turn, and while another
+//! thread reads its [`NodeState`], which it locks once for each turn. A connection that fails is
+//! closed and logged, and does not affect the others. A *token* identifies a connection.
 //!
-//! [`admin`] carries out the commands of operators, [`outputs`] sends what the core has to say,
-//! [`findings`] and [`clocks`] look for what is wrong, [`settings`] follows changes of addresses
-//! and time-outs, [`users`] those of users, and [`graceful_shutdown`] stops the server.
+//! [`admin`] executes the commands of operators, [`outputs`] sends the messages of the core,
+//! [`findings`] and [`clocks`] detect problems, [`settings`] applies changes of addresses and
+//! timeouts, [`users`] applies changes of users, and [`graceful_shutdown`] stops the server.
 
 mod admin;
 mod audits;
@@ -83,30 +84,34 @@ use volumes::Volumes;
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
-/// The listener for clients, if peers have a listener of their own.
+/// The token of the listener for clients, if peers have a separate listener.
 const SECOND_LISTENER: Token = Token(2);
 const FIRST_CONN: usize = 3;
-/// Far above the number of connections that any server accepts in its life.
+/// The first token of the connections that the gateway dials. It is far above the number of
+/// connections that any server accepts in its lifetime.
 const GATEWAY_FIRST_CONN: usize = 1 << 48;
+/// The first token of the connections of [`Probes`].
 const FIRST_PROBE: usize = 1 << 49;
 
-/// How often the server removes log that is older than the retention allows.
+/// The interval at which the server removes the parts of its log that are older than the retention
+/// period.
 const RETIRE_EVERY: Duration = Duration::from_secs(3600);
 
 /// A message on the control channel of a server's thread.
 pub enum Control {
     Admin(AdminCommand, Sender<Report>),
-    /// Pause or resume the recovery of transactions in doubt (T4). This is no [`AdminCommand`],
-    /// because a program that ended during the pause would leave accounts locked in servers that
-    /// outlive it.
+    /// Pause (`true`) or resume the recovery of transactions in doubt (T4). This is not an
+    /// [`AdminCommand`], because a program that exited during the pause would leave accounts locked
+    /// in servers that outlive it.
     PauseRecovery(bool),
     /// The configuration file has changed.
     Configured(Arc<ConfigNews>),
-    /// Stop in good order; see [`graceful_shutdown`].
+    /// Stop gracefully; see [`graceful_shutdown`].
     Leave,
-    /// Stop in good order after this turn, because the whole bank stops.
+    /// Stop cleanly after this turn, without handing anything over, because the whole bank is
+    /// stopping.
     Finish,
-    /// Leave the loop at once, as if the process were killed: nothing is flushed or announced.
+    /// Exit the loop at once, as if the process were killed: nothing is flushed or announced.
     Stop,
 }
 
@@ -117,9 +122,10 @@ pub struct Setup<D: SharedDisk> {
     pub clock: Clock,
     pub poll: Poll,
     pub waker: Arc<Waker>,
-    /// At most two.
+    /// At most two listeners.
     pub listeners: Vec<(TcpListener, Audience)>,
-    /// Its `connections` must not exceed what the process has descriptors for.
+    /// `settings.connections` must not exceed the number of file descriptors that the process has
+    /// available.
     pub settings: Settings,
     pub control: Receiver<Control>,
     pub status: Arc<Mutex<Status>>,
@@ -135,6 +141,7 @@ pub fn poll_and_waker() -> io::Result<(Poll, Arc<Waker>)> {
     Ok((poll, Arc::new(waker)))
 }
 
+/// The state of one server's event loop.
 struct Node<D: SharedDisk> {
     me: NodeId,
     peers: Vec<NodeId>,
@@ -149,7 +156,7 @@ struct Node<D: SharedDisk> {
     listeners: Listeners,
     rejections: Refusals,
     handshake: Handshake,
-    /// The connections of clients whose release knows no splits.
+    /// The connections of clients whose release does not support splits.
     older_clients: BTreeSet<usize>,
     retire_at: Time,
     control: Receiver<Control>,
@@ -162,14 +169,15 @@ struct Node<D: SharedDisk> {
     volumes: Volumes,
     inspect_at: Time,
     logged_cuts: usize,
-    /// An operator has disconnected the server.
+    /// Whether an operator has disconnected the server with [`AdminCommand::Fail`].
     failed: bool,
     leaving: Option<Leaving>,
     pending: PendingCommands,
     audits: Audits,
     asked: Asked,
     statements: Statements<D>,
-    /// Requests to other clusters that could not be sent. The core learns of them in the next turn.
+    /// Inputs that report requests to other clusters which could not be sent. The core gets them in
+    /// the next turn.
     unsent: Vec<two_phase::Input>,
     users: Option<UserKeeper>,
     tap: Option<ServerTap>,
@@ -179,12 +187,13 @@ struct Node<D: SharedDisk> {
 ///
 /// # Errors
 ///
-/// The server has stopped for good: its disk failed, or its state differs from that of a majority.
+/// Fails if the server has stopped permanently: its disk failed, or its state differs from that of
+/// a majority.
 pub fn run<D: SharedDisk>(setup: Setup<D>) -> io::Result<()> {
     run_recorded(setup, None)
 }
 
-/// Like [`run`]. The recorder sees every turn while it is on.
+/// Like [`run`], but passes every turn to `recorder` while that is switched on.
 pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Recorder>) -> io::Result<()> {
     let (mut node, mut poll) = Node::new(setup)?;
     node.tap = recorder.map(|recorder| ServerTap::new(node.me, recorder));
@@ -307,8 +316,8 @@ impl<D: SharedDisk> Node<D> {
             }
             self.listeners.accept(self.me, now, &mut self.conns, &mut received);
             self.conns.receive(now, &mut received);
-            // L4: after a pause of the process, a request may be younger than the start of the
-            // turn.
+            // L4: read the clock again, because after a pause of the process a request may be newer
+            // than the start of the turn.
             let now = self.clock.now();
             inputs.push(Input::WallTime(wall_time()));
             self.conns.tend(now, &mut received);
@@ -322,14 +331,14 @@ impl<D: SharedDisk> Node<D> {
             if self.failed {
                 inputs.clear();
             } else {
-                inputs.extend(
-                    self.users.as_mut().and_then(|users| users.tend(now, &state.shard, &mut self.conns)),
-                );
+                if let Some(users) = &mut self.users {
+                    inputs.extend(users.tend(now, &state.shard, &mut self.conns));
+                }
                 self.gateway_links.receive(now, &mut self.gateway);
-                let leaving =
+                let finished =
                     self.gateway.turn(now, &mut self.conns, &mut self.gateway_links.conns, &state.shard);
                 self.gateway_links.flush(now, &mut self.gateway);
-                for token in leaving {
+                for token in finished {
                     self.conns.drain(token, "the client asked for that", &mut received);
                 }
                 self.conns.close_silent_peers(now, &self.peers, &mut received);
@@ -352,7 +361,7 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// How long `poll` may wait.
+    /// Returns the timeout for the next `poll`.
     fn timeout(&self, state: &State<D>) -> Duration {
         let now = self.clock.now();
         let work = state.shard.has_backlog() || state.wal.has_work() || !self.unsent.is_empty();
@@ -364,19 +373,20 @@ impl<D: SharedDisk> Node<D> {
         if backlog || self.pending.has_work() || self.conns.has_more() {
             return Duration::ZERO;
         }
-        let shard = (!self.failed).then(|| state.shard.next_deadline());
-        let redial = if self.failed { None } else { self.conns.redial_due(&self.peers) };
-        let gateway = if self.failed { None } else { self.gateway.next_deadline() };
-        let users =
-            self.users.as_ref().filter(|_| !self.failed).and_then(|users| users.next_deadline(&state.shard));
-        let deadline =
-            [shard, redial, gateway, users, self.listeners.next_deadline()].into_iter().flatten().min();
-        // The waker or a socket ends the wait for anything else.
+        let mut deadline = self.listeners.next_deadline();
+        if !self.failed {
+            let shard = Some(state.shard.next_deadline());
+            let redial = self.conns.redial_due(&self.peers);
+            let gateway = self.gateway.next_deadline();
+            let users = self.users.as_ref().and_then(|users| users.next_deadline(&state.shard));
+            deadline = [shard, redial, gateway, users, deadline].into_iter().flatten().min();
+        }
+        // Any other work ends the wait through the waker or a socket.
         let idle = Duration::from_millis(if self.leaving.is_some() { 10 } else { 1_000 });
-        deadline.map_or(idle, |d| until(now, d)).min(idle)
+        deadline.map_or(idle, |deadline| until(now, deadline)).min(idle)
     }
 
-    /// Runs one turn of the core on these inputs.
+    /// Runs one turn of the core on `inputs`.
     fn turn(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) -> io::Result<()> {
         self.conns.dial_resolved(now);
         for peer in self.peers.clone() {
@@ -410,8 +420,8 @@ impl<D: SharedDisk> Node<D> {
         self.journal.tend(shard, &mut ports)
     }
 
-    /// Lets the thread read the statements that the core has answered, and sends those that are
-    /// ready.
+    /// Passes the statement requests that the core has answered to the thread that reads
+    /// statements, and sends the statements that are ready.
     fn answer_statements(&mut self, state: &State<D>) {
         self.statements.begin(&mut self.asked, &state.wal);
         for (client, response) in self.statements.answers() {
@@ -419,7 +429,7 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Work on the log that no reply has to wait for.
+    /// Does the maintenance of the log that no reply has to wait for.
     fn tend_log(&mut self, state: &mut State<D>, now: Time) -> io::Result<()> {
         drive::remember(&mut state.shard, &mut state.wal)?;
         if self.retire_at <= now {
@@ -429,7 +439,7 @@ impl<D: SharedDisk> Node<D> {
         state.wal.prepare_ahead().map(drop)
     }
 
-    /// Records that an operator has disconnected this server, or connected it again.
+    /// Records in the trace that an operator has disconnected or reconnected this server.
     fn record_change(&self, what: What) {
         if let Some(tap) = self.tap.as_ref().filter(|tap| tap.is_on()) {
             tap.changed(tap.recorder().now(), what);
@@ -438,13 +448,13 @@ impl<D: SharedDisk> Node<D> {
 
     fn publish(&mut self, state: &mut State<D>, now: Time) {
         let (bytes_in, bytes_out) = self.conns.bytes();
-        let (own_in, own_out) = self.gateway_links.conns.bytes();
+        let (gateway_in, gateway_out) = self.gateway_links.conns.bytes();
         self.publisher.turn().damage.extend(state.damage.drain(..).map(Damage::Other));
         let figures = LoopState {
             uptime: uptime(self.clock.now()),
             failed: self.failed,
             leaving: self.leaving.is_some(),
-            bytes: (bytes_in + own_in, bytes_out + own_out),
+            bytes: (bytes_in + gateway_in, bytes_out + gateway_out),
             dropped: self.conns.dropped,
             served: self.gateway.served(),
             error_replies: self.gateway.error_replies(),
@@ -462,7 +472,10 @@ impl<D: SharedDisk> Node<D> {
             Received::Hello(hello) => return self.greet(now, token, &hello),
             Received::Capabilities(theirs) => return self.take_capabilities(token, role, theirs, inputs),
             Received::Testimony(testimony, wall) => {
-                return self.take_testimony(state, now, token, role, (testimony, wall), inputs);
+                if self.admit_witness(now, token, role, testimony.from, wall) {
+                    self.take_testimony(state, now, testimony, inputs);
+                }
+                return;
             }
             Received::Failures(failures) if role == Role::Client => {
                 return self.gateway.failures.add(&failures);
@@ -535,13 +548,15 @@ impl<D: SharedDisk> Node<D> {
     }
 
     fn take_request(&mut self, state: &State<D>, token: usize, request: Request, inputs: &mut Vec<Input>) {
-        // G6: such a coordinator cannot decode the answer *moved*, which precedes the cut, too.
+        // G6: an older coordinator cannot decode the answer *moved*, which a shard gives even
+        // before the cut.
         if state.shard.bank().ledger().added_clusters() > 0 && self.older_clients.contains(&token) {
             let why = "the bank has grown, and the coordinators of release 0.3.0 and earlier know no splits; \
                        upgrade this program";
             return self.turn_away(token, why);
         }
-        // U2: a probe only asks who leads, and may start the election that this server waits for.
+        // U2: a probe is exempt, because it only asks who leads, and may start the election that
+        // this server is waiting for.
         if self.conns.is_unconfirmed(token) && !matches!(request, Request::Probe { .. }) {
             let refusal = Response::Refused { request: request.number(), why: Refusal::NoQuorum };
             self.conns.send(token, kind::RESPONSE, &refusal);
@@ -564,35 +579,49 @@ impl<D: SharedDisk> Node<D> {
         self.conns.send(token, kind::USERS_ANSWER, &answer.unwrap_or(UsersAnswer::OnlyFile));
     }
 
+    /// Returns whether connection `token` may speak for the server `from` as a witness: a server
+    /// that remembers how far others have got, to detect stale disks. For a witness in another
+    /// cluster, also records its timeouts and `wall`, its clock in nanoseconds since 1970.
+    fn admit_witness(
+        &mut self,
+        now: Time,
+        token: usize,
+        role: Role,
+        from: NodeId,
+        wall: Option<u64>,
+    ) -> bool {
+        // A server of another cluster connects as a client.
+        let is_remote = self.conns.context.roster().has_server(from) && !self.peers.contains(&from);
+        if role == Role::Client
+            && is_remote
+            && self.conns.login(token).is_ok_and(|login| login.may_speak_for(from))
+        {
+            self.conns.exempt_witness(token, from);
+            self.note_timeouts(from, token);
+            if let Some(wall) = wall {
+                self.clocks.read(now, from, wall);
+            }
+            return true;
+        }
+        role == Role::Peer(from)
+    }
+
+    /// Passes the message of an admitted witness to the core.
     fn take_testimony(
         &mut self,
         state: &mut State<D>,
         now: Time,
-        token: usize,
-        role: Role,
-        (m, wall): (Box<Testimony>, Option<u64>),
+        testimony: Box<Testimony>,
         inputs: &mut Vec<Input>,
     ) {
-        // A server of another cluster connects as a client.
-        let is_remote = self.conns.context.roster().has_server(m.from) && !self.peers.contains(&m.from);
-        if role == Role::Client && is_remote && self.conns.login(token).is_ok_and(|l| l.may_speak_for(m.from))
-        {
-            self.conns.exempt_witness(token, m.from);
-            self.note_timeouts(m.from, token);
-            if let Some(wall) = wall {
-                self.clocks.read(now, m.from, wall);
-            }
-        } else if role != Role::Peer(m.from) {
-            return;
-        }
         let mut closed = Vec::new();
-        if let Some(process) = m.asks {
-            self.conns.has_started(now, m.from, process, &mut closed);
+        if let Some(process) = testimony.asks {
+            self.conns.has_started(now, testimony.from, process, &mut closed);
         }
         for item in closed {
             self.take(state, now, item, inputs);
         }
-        inputs.push(Input::Testimony(m));
+        inputs.push(Input::Testimony(testimony));
     }
 
     fn closed(&mut self, token: usize, role: Role, inputs: &mut Vec<Input>) {
@@ -617,7 +646,7 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Closes a connection, and tells the other end why.
+    /// Sends the reason `why` to the other end, and closes the connection.
     fn turn_away(&mut self, token: usize, why: &str) {
         refusals::LOGINS.log(format_args!("{} rejects {}: {why}", self.me, self.conns.name(token)));
         self.conns.send(token, kind::REJECT, &format!("{} turned it away: {why}", self.me));
@@ -628,9 +657,8 @@ impl<D: SharedDisk> Node<D> {
     fn greet(&mut self, now: Time, token: usize, hello: &Hello) {
         let audience = self.conns.audience(token);
         let login = self.conns.login(token).cloned().map_err(Rejection::from);
-        let admitted = login.and_then(|login| {
-            self.handshake.admit(now, &self.conns.context, token, (audience, &login), hello)
-        });
+        let admitted = login
+            .and_then(|login| self.handshake.admit(now, &self.conns.context, token, audience, &login, hello));
         match admitted {
             Err(why) => self.turn_away(token, &why.to_string()),
             Ok(role) if !self.failed || role == Role::Admin => self.conns.greet(token, role),

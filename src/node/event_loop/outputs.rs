@@ -1,4 +1,4 @@
-//! What the core sends, and where its events are logged and counted.
+//! Sends the messages of the core, and logs and counts its events.
 
 use std::time::Instant;
 
@@ -17,7 +17,7 @@ use crate::shard::{self, Notice, PeerMessage, Rollback, Shard};
 use crate::two_phase::{self, message};
 use crate::wal::CommitStats;
 
-/// The output of the core during one turn.
+/// The [`Ports`] through which the core's output leaves during one turn.
 pub(super) struct NodePorts<'a> {
     pub now: Time,
     pub me: NodeId,
@@ -25,10 +25,10 @@ pub(super) struct NodePorts<'a> {
     pub opener: Opener,
     pub conns: &'a mut Conns,
     pub turn: &'a mut TurnLog,
-    /// Receives the news of requests to other clusters that could not be sent.
+    /// Collects the inputs that report requests to other clusters which could not be sent.
     pub unsent: &'a mut Vec<two_phase::Input>,
     pub asked: &'a mut Asked,
-    /// When the sockets were last flushed, which is when the sync of this turn began.
+    /// The time at which the sockets were last flushed, which is when the sync of this turn began.
     pub flushed: Instant,
 }
 
@@ -118,8 +118,8 @@ impl Ports for NodePorts<'_> {
         self.turn.count_shard(&event);
         match &event {
             Led { transactions, latency, .. } => {
-                // The core's time stands still during a turn, and a server without peers proposes
-                // and decides in the same turn.
+                // The core's clock does not advance during a turn, and a server without peers
+                // proposes and decides in the same turn. So add the time that this turn has taken.
                 let latency = *latency + self.clock.now().since(self.now);
                 self.turn.led.push((*transactions, latency));
             }

@@ -1,4 +1,5 @@
-//! How a running server follows its configuration file, and the time-outs of other servers.
+//! Applies changes of the configuration file to a running server, and tracks the timeouts of other
+//! servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,32 +15,37 @@ use crate::node::health::list;
 use crate::shard::Input;
 use crate::wal::SharedDisk;
 
-/// The most servers that a finding names.
+/// The maximum number of servers that a finding lists by name.
 const MAX_NAMED: usize = 6;
 
-/// The time-outs of the servers that are connected to this one: its peers and its witnesses.
+/// The timeouts of the servers that are connected to this one: its peers, and its witnesses in
+/// other clusters.
 #[derive(Default)]
 pub(super) struct OtherTimeouts {
-    /// Each with the connection whose hello named them.
+    /// For each server, the token of the connection whose hello announced the timeouts, and the
+    /// timeouts.
     servers: BTreeMap<NodeId, (usize, Timeouts)>,
-    /// The core has yet to hear of a change.
+    /// Whether there is a change that has not been passed to the core yet.
     has_changed: bool,
 }
 
 impl OtherTimeouts {
     pub(super) fn closed(&mut self, token: usize) {
         let before = self.servers.len();
-        self.servers.retain(|_, (on, _)| *on != token);
+        self.servers.retain(|_, (connection, _)| *connection != token);
         self.has_changed |= self.servers.len() != before;
     }
 
-    /// Returns the input for the core, once after each change.
+    /// Returns the input that passes all timeouts to the core, once after each change.
     pub(super) fn take_change(&mut self) -> Option<Input> {
-        let all = || Input::Timeouts(self.servers.values().map(|(_, timeouts)| *timeouts).collect());
-        std::mem::take(&mut self.has_changed).then(all)
+        if !std::mem::take(&mut self.has_changed) {
+            return None;
+        }
+        Some(Input::Timeouts(self.servers.values().map(|(_, timeouts)| *timeouts).collect()))
     }
 
-    /// Names one time-out that differs from `own`, and the servers that have the same other value.
+    /// Returns a finding that names one timeout that differs from `own`, and all servers that have
+    /// the same different value.
     pub(super) fn finding(&self, own: &Timeouts) -> Option<Finding> {
         let differences = self.servers.iter().map(|(server, (_, theirs))| (*server, own.difference(theirs)));
         let first = differences.clone().find_map(|(_, difference)| difference)?;
@@ -58,14 +64,15 @@ impl OtherTimeouts {
 }
 
 impl<D: SharedDisk> Node<D> {
-    /// Notes the time-outs of a server that has proved its name on this connection.
+    /// Records the timeouts of a server that has proved its identity on connection `token`.
     pub(super) fn note_timeouts(&mut self, server: NodeId, token: usize) {
         let Some(timeouts) = self.conns.timeouts(token) else { return };
         let before = self.other_timeouts.servers.insert(server, (token, timeouts));
         self.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
     }
 
-    /// Uses the addresses in the configuration file, and reports what is wrong with it.
+    /// Switches to the addresses in the reloaded configuration file, and keeps its findings for the
+    /// next inspection.
     pub(super) fn follow_config(
         &mut self,
         state: &mut State<D>,

@@ -1,11 +1,11 @@
-//! A server's core and its log, behind one lock.
+//! A server's core and its write-ahead log, behind one mutex.
 //!
 //! The event loop takes the lock once for each turn, and never holds it while it polls. Other
-//! threads of the process [read](StateReader) between two turns, with the functions that also
+//! threads of the process [read](StateReader) between two turns, using the same functions that
 //! answer operators over TCP.
 //!
-//! A turn includes a sync, so a frozen disk keeps the lock taken. The health pages therefore read a
-//! published copy of the status instead.
+//! A turn includes a sync, so the lock stays held while a disk hangs. The health pages therefore
+//! read a published copy of the status instead.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,10 +24,10 @@ use crate::wal::{SharedDisk, Wal};
 pub struct State<D: SharedDisk> {
     pub(super) shard: Shard,
     pub(super) wal: Wal<D>,
-    /// Damage that readers of the log have found, until the loop publishes it.
+    /// Damage that readers of the log have found, and that the loop has not published yet.
     pub(super) damage: Vec<String>,
-    /// A turn that fails or panics leaves this set. Memory may then be ahead of the disk (P1), or
-    /// differ from that of the other servers (P4), so nobody reads it.
+    /// Set during a turn. A turn that fails or panics leaves it set. Memory may then be ahead of
+    /// the disk (P1), or differ from that of the other servers (P4), so nobody may read it.
     pub(super) is_in_turn: bool,
 }
 
@@ -66,7 +66,7 @@ impl<D: SharedDisk> State<D> {
     }
 }
 
-/// Why another thread could not read a server's state.
+/// The reason why another thread could not read a server's state.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Unreadable {
     /// The server has not finished its turn in time.
@@ -74,8 +74,8 @@ pub(crate) enum Unreadable {
     Stopped,
 }
 
-/// Reads the state of a server from another thread. It does not keep the files of a stopped server
-/// open.
+/// Reads the state of a server from another thread. It holds a weak reference, so it does not keep
+/// the files of a stopped server open.
 pub(crate) struct StateReader<D: SharedDisk>(Weak<Mutex<State<D>>>);
 
 impl<D: SharedDisk> StateReader<D> {
@@ -101,13 +101,14 @@ impl<D: SharedDisk> StateReader<D> {
         timeout: Duration,
         read: impl FnOnce(&mut State<D>) -> T,
     ) -> Result<T, Unreadable> {
-        let guarded = self.0.upgrade().ok_or(Unreadable::Stopped)?;
-        let mut state = guarded.try_lock_for(timeout).ok_or(Unreadable::TimedOut)?;
+        let shared_state = self.0.upgrade().ok_or(Unreadable::Stopped)?;
+        let mut state = shared_state.try_lock_for(timeout).ok_or(Unreadable::TimedOut)?;
         if state.is_in_turn {
             return Err(Unreadable::Stopped);
         }
         let result = read(&mut state);
-        // A waiting loop goes first, so that a long listing cannot delay its heartbeats.
+        // Hand the lock to a waiting event loop, so that a long listing cannot delay its
+        // heartbeats.
         MutexGuard::unlock_fair(state);
         Ok(result)
     }

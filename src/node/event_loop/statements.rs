@@ -1,7 +1,8 @@
-//! Answers requests for the last transfers of an account.
+//! Answers requests for a statement: the latest transfers of a numbered account.
 //!
-//! The core answers them like a read of the balance. The server then lets a thread read the
-//! transfers from the log, one request after the other, because that takes too long for its loop.
+//! The core first answers such a request like a read of the balance. A separate thread then reads
+//! the transfers from the log, one request at a time, because that would take too long for the
+//! event loop.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,14 +20,16 @@ use crate::shard::{Run, Shard};
 use crate::two_phase::message::{Request, Response};
 use crate::wal::{LogReader, SharedDisk, Wal};
 
-/// How long reading a statement may take. It then has the transfers that were found.
+/// The time limit for reading a statement. After it, the statement contains the transfers found so
+/// far.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a request may wait for the thread. Its client sends a new one soon after.
+/// The maximum time for which a request waits for the thread. Its client retries soon after that.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Requests that wait for the thread. Further ones get an answer without transfers.
+/// The maximum number of requests that wait for the thread. Further ones get a statement without
+/// transfers.
 const MAX_QUEUED_REQUESTS: usize = 64;
 
-/// A request whose transfers are to be read.
+/// A request whose transfers have yet to be read from the log.
 struct Task {
     client: ClientId,
     request: u64,
@@ -34,18 +37,19 @@ struct Task {
     since: Instant,
 }
 
-/// An answer without transfers.
+/// Returns a statement without transfers. `end` is the reason.
 fn nothing(request: u64, end: End) -> Response {
     Response::Statement { request, statement: Statement { end, ..Statement::default() } }
 }
 
-/// The requests that the core answers first.
+/// Tracks statement requests until the core has answered them with a balance.
 #[derive(Default)]
 pub(super) struct Asked {
-    /// By client and number of the request: the account, and how many transfers.
+    /// The account and the number of transfers of each unanswered request, by client and request
+    /// number.
     waiting: HashMap<(ClientId, u64), (AccountId, u32)>,
-    /// The state with which the core answers in this turn: the last slot, and the transactions that
-    /// the log does not list yet.
+    /// The state from which the core answers in this turn: the last applied slot, and the committed
+    /// transactions that the log does not list yet.
     state: (Slot, Vec<Run>),
     answered: Vec<Task>,
 }
@@ -63,23 +67,24 @@ impl Asked {
         }
     }
 
-    /// Remembers the state of the core, whose answers are about to leave.
+    /// Records the state of the core just before its answers are sent.
     pub(crate) fn stepped(&mut self, shard: &Shard) {
         if !self.waiting.is_empty() {
             self.state = (shard.bank().applied(), shard.unwritten_commits().collect());
         }
     }
 
-    /// Takes an answer of the core, unless it is for the client as it stands.
+    /// Intercepts the core's answer to a statement request, and queues a task for the thread.
+    /// Returns any other response unchanged, to be sent to the client.
     pub(crate) fn complete(&mut self, client: ClientId, response: Response) -> Option<Response> {
         if self.waiting.is_empty() {
             return Some(response);
         }
-        let asked = self.waiting.remove(&(client, response.number()));
+        let awaited = self.waiting.remove(&(client, response.number()));
         let (
             Some((account, count)),
             Response::Balance { request, balance: Ok(balance), reserved: Some(reserved) },
-        ) = (asked, &response)
+        ) = (awaited, &response)
         else {
             return Some(response);
         };
@@ -90,7 +95,7 @@ impl Asked {
     }
 }
 
-/// The thread that reads statements. It starts with the first one.
+/// A handle to the thread that reads statements. The thread starts with the first request.
 pub(super) struct Statements<D> {
     me: NodeId,
     worker: Worker<(Task, LogReader<D>), Answer>,
@@ -104,7 +109,7 @@ impl<D: SharedDisk> Statements<D> {
         Statements { me, worker: Worker::new(Some(me), "statements", waker), is_stopping: Arc::default() }
     }
 
-    /// Gives the requests that the core has answered to the thread.
+    /// Passes the requests that the core has answered to the thread.
     pub(crate) fn begin(&mut self, asked: &mut Asked, wal: &Wal<D>) {
         let me = self.me;
         for task in std::mem::take(&mut asked.answered) {
@@ -122,20 +127,21 @@ impl<D: SharedDisk> Statements<D> {
         }
     }
 
-    /// The answers that are ready.
+    /// Returns the answers that the thread has finished.
     pub(crate) fn answers(&self) -> impl Iterator<Item = Answer> + '_ {
         self.worker.results()
     }
 }
 
-/// Cuts the remaining tasks short, because the worker is dropped next and waits for them.
+/// Makes the thread skip its remaining tasks, because the worker is dropped next and waits for
+/// them.
 impl<D> Drop for Statements<D> {
     fn drop(&mut self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 }
 
-/// The loop of the thread.
+/// Runs the loop of the thread.
 fn run<D: SharedDisk>(
     me: NodeId,
     is_stopping: &AtomicBool,
@@ -146,15 +152,16 @@ fn run<D: SharedDisk>(
     for (Task { client, request, wanted, since }, log) in tasks {
         let deadline = Instant::now() + READ_TIMEOUT;
         let has_time = || Instant::now() < deadline && !is_stopping.load(Ordering::Relaxed);
-        let response = match since.elapsed() < QUEUE_TIMEOUT && has_time() {
-            true => reader.read(&log, &wanted, has_time).map_or_else(
-                |e| {
+        let response = if since.elapsed() < QUEUE_TIMEOUT && has_time() {
+            match reader.read(&log, &wanted, has_time) {
+                Ok(statement) => Response::Statement { request, statement },
+                Err(e) => {
                     log::error!("{me}: no statement of account {}: {}", wanted.account, e.what());
                     nothing(request, End::Unreadable)
-                },
-                |statement| Response::Statement { request, statement },
-            ),
-            false => nothing(request, End::TimeUp),
+                }
+            }
+        } else {
+            nothing(request, End::TimeUp)
         };
         answers.send((client, response));
     }

@@ -38,7 +38,7 @@ fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
     Node::new(setup).expect("a server")
 }
 
-/// A core that has counted an added cluster, as it does before a split (G2).
+/// A core whose bank an added cluster has joined, as happens before a split (G2).
 fn grown_shard() -> Shard {
     let mut bank = Bank::new(TOPOLOGY, ShardId(1)).with_shipped_rules();
     let mut blocks = Vec::new();

@@ -1,4 +1,5 @@
-//! Reports on a server's volumes: when each will be full, and what is wrong with the cold one.
+//! Reports on a server's storage volumes: when each will be full, and any problem with the cold
+//! directory, which holds old files of the journal.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -13,10 +14,11 @@ use crate::net::admin::findings::{Finding, Kind};
 use crate::net::admin::status::{ColdStatus, VolumeStatus};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-/// A forecast needs a quarter of an hour, and looks back for an hour.
+/// A forecast needs samples from at least a quarter of an hour, and uses those of the last hour.
 const MIN_SAMPLES: usize = 90;
 const MAX_SAMPLES: usize = 360;
-/// A disk is reported if it will be full within this time. The alert has the same limit.
+/// A disk is reported if it will be full within this time. The monitoring alert uses the same
+/// limit.
 const WARNING_TIME: Duration = Duration::from_secs(48 * 3600);
 
 /// The directories of a server that runs as a process.
@@ -26,7 +28,7 @@ pub struct Directories {
     pub cold: Option<ColdOptions>,
 }
 
-/// The recent history of the free space on one file system.
+/// Forecasts when a file system will be full, from recent samples of its free bytes.
 #[derive(Default)]
 struct Forecast {
     samples: VecDeque<(Time, u64)>,
@@ -34,6 +36,7 @@ struct Forecast {
 }
 
 impl Forecast {
+    /// Adds a sample. `space` is the free and the total bytes, or `None` if they are unknown.
     fn add(&mut self, now: Time, space: Option<(u64, u64)>) {
         match space {
             Some((free, _)) => self.samples.push_back((now, free)),
@@ -45,15 +48,25 @@ impl Forecast {
         self.bytes_per_second = self.rate().unwrap_or(0);
     }
 
-    /// Snapshots and merges take space for a while, so each third of the samples counts with its
-    /// most free space. The smaller of the two losses counts, so that one large file is no trend.
+    /// Returns the rate at which free space shrinks, in bytes per second, or `None` if there are
+    /// too few samples.
+    ///
+    /// Snapshots and merges use space temporarily, so each third of the samples is represented by
+    /// its maximum of free space. The rate is based on the smaller of the two decreases between the
+    /// thirds, so that one large file does not look like a trend.
     fn rate(&self) -> Option<u64> {
-        let third = Some(self.samples.len()).filter(|count| *count >= MIN_SAMPLES)? / 3;
+        if self.samples.len() < MIN_SAMPLES {
+            return None;
+        }
+        let third = self.samples.len() / 3;
         let most_free =
             |n: usize| self.samples.iter().rev().skip(n * third).take(third).map(|(_, free)| *free).max();
-        let [late, middle, early] = [most_free(0)?, most_free(1)?, most_free(2)?];
+        let late = most_free(0)?;
+        let middle = most_free(1)?;
+        let early = most_free(2)?;
         let lost = early.saturating_sub(middle).min(middle.saturating_sub(late));
-        (2 * lost).checked_div(self.samples[2 * third].0.since(self.samples[0].0).as_secs())
+        let two_thirds = self.samples[2 * third].0.since(self.samples[0].0);
+        (2 * lost).checked_div(two_thirds.as_secs())
     }
 
     fn finding(&self, directory: &str, remedy: &str) -> Option<Finding> {
@@ -75,7 +88,7 @@ pub(super) struct Volumes {
     data_forecast: Forecast,
     cold_forecast: Forecast,
     sample_due: Time,
-    /// Whether the log's last word on the cold directory is a fault.
+    /// Whether the last log message about the cold directory reported a fault.
     has_logged_fault: bool,
 }
 
@@ -92,7 +105,7 @@ impl Volumes {
         }
     }
 
-    /// Takes samples if that is due, and returns the present findings.
+    /// Takes samples if they are due, and returns the current findings.
     pub(super) fn inspect(&mut self, now: Time) -> impl Iterator<Item = Finding> + use<> {
         if self.sample_due <= now {
             self.sample_due = now + SAMPLE_INTERVAL;
@@ -129,7 +142,8 @@ impl Volumes {
     }
 }
 
-/// The server stays ready, because all servers may share one storage system.
+/// Returns the finding about the cold directory, if there is one. It leaves the server ready,
+/// because all servers may share one storage system.
 fn cold_finding(volume: &Volume) -> Option<Finding> {
     let (kind, what) = match volume.trouble()? {
         Trouble::Unreadable(why) => (
@@ -158,7 +172,8 @@ mod tests {
 
     const GB: u64 = 1_000_000_000;
 
-    /// The warning after so many minutes, for a disk with this free space at each second.
+    /// Returns the warning after the given minutes, for a disk whose free space is a function of
+    /// the second.
     fn warning(minutes: u64, free: impl Fn(u64) -> u64) -> Option<String> {
         let mut forecast = Forecast::default();
         for second in (0..=minutes * 60).step_by(10) {

@@ -1,6 +1,7 @@
 //! Decides who may see a page.
 //!
-//! Health checks need neither encryption nor a login: load balancers have no password.
+//! The paths of the health checks. They need neither encryption nor a login, because load balancers
+//! have no password.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::node::http::pages::{Answer, Pages};
 
 pub(super) const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
-/// Whether a request may see its page.
+/// The decision on whether a request may see its page.
 pub(super) enum Access {
     Granted(Login),
     Refused(Answer),
@@ -22,7 +23,7 @@ pub(super) enum Access {
     CheckPassword(Credentials),
 }
 
-/// Identifies the user of a request by its certificate or its login.
+/// Identifies the user of a request by the connection's certificate or by the request's password.
 pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Head) -> Access {
     if PROBES.contains(&path_of(request)) {
         return Access::Granted(Login::Missing);
@@ -30,7 +31,8 @@ pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Hea
     let security = pages.security().map(|security| &**security);
     match Login::of(security, connection.is_encrypted(), connection.peer()) {
         Ok(Login::Missing) => {}
-        // A2: only the console shows accounts. Probes and scrapers use any name.
+        // A2: check the host name only for the console, because only it shows accounts. Health
+        // checks and metric scrapers may use any name.
         Ok(_)
             if path_of(request) == "/console.json"
                 && !connection.is_encrypted()
@@ -54,19 +56,21 @@ fn path_of(request: &Head) -> &str {
     request.target.split('?').next().unwrap_or_default()
 }
 
-/// The login of a user whose password fits `hash`, unless the password has changed meanwhile.
+/// Returns the login of the user `name`, whose password was checked against `hash`. Returns `None`
+/// if the password has changed meanwhile.
 pub(super) fn login_of(security: Option<&Arc<Security>>, name: &str, hash: Option<&str>) -> Option<Login> {
     let users = security?.users().ok()?;
     let user = users.by_name.get(name).filter(|user| user.password.as_deref() == hash)?;
     Some(Login::User(name.into(), user.clone().into()))
 }
 
-/// The hash that the password of a user has to fit at present.
+/// Returns the current password hash of a user.
 pub(super) fn hash_of(security: Option<&Arc<Security>>, user: &str) -> Option<String> {
     security?.users().ok()?.by_name.get(user)?.password.clone()
 }
 
-/// The answer to a request without a login, or with a wrong one. Browsers then ask for a password.
+/// Returns the response to a request with a missing or wrong login. Browsers then prompt for a
+/// password.
 pub(super) fn no_login() -> Answer {
     Answer::new(401, "log in with the name and password of a user, or with a certificate")
 }

@@ -25,23 +25,23 @@ use crate::net::admin::status::{LedgerStatus, Role, Status};
 use crate::net::security::Condition;
 use crate::node::http::pages::{VERSION, name, readiness};
 
-/// The facts that the metrics show besides the status.
+/// The inputs of the metrics that are not part of the status.
 #[derive(Clone, Debug)]
 pub(super) struct Surroundings {
     pub roster: Roster,
-    /// When the process started, in seconds since 1970.
+    /// The start time of the process, in seconds since 1970.
     pub started: f64,
-    /// What the wall clock shows now, in the same unit.
+    /// The current wall time, in seconds since 1970.
     pub wall: f64,
-    /// The state of the server's secrets, in a secured bank.
+    /// The state of the server's certificates and users, in a secured bank.
     pub security: Option<Condition>,
-    /// How often a changed configuration file was refused.
+    /// The number of times that a changed configuration file was refused.
     pub refused_configs: u64,
     /// The available and the total bytes of the file system that holds the log.
     pub space: Option<(u64, u64)>,
 }
 
-/// The page of metrics. `now` is the uptime.
+/// Renders the metrics page. `uptime` is the current uptime of the process.
 pub(super) fn page(status: Status, now: Duration, around: Surroundings) -> String {
     let shard = around.roster.shard_of(status.server);
     let started = around.started;
@@ -420,8 +420,8 @@ impl EncodeMetric for Durations {
     }
 }
 
-/// Figures that the system reports about this process. Figures that it does not report are left
-/// out.
+/// Collects the figures that the operating system reports about this process. Unavailable figures
+/// are omitted.
 #[derive(Debug)]
 struct Process {
     started: f64,

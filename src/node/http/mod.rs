@@ -1,13 +1,13 @@
 //! Serves a server's pages over HTTP/1.1: `/metrics`, `/livez`, `/readyz` and `/status` for
 //! monitoring, and the [`console`] for people.
 //!
-//! One thread serves them, with an event loop of its own. It shares only the published status with
-//! the server's loop, and copies it for each page. So slow or numerous clients cannot delay the
+//! One thread serves the pages, with its own event loop. It shares only the published status with
+//! the server's loop, and copies that for each page. So slow or numerous clients cannot delay the
 //! server, and the lock is never held across a system call.
 //!
 //! Everything is bounded. Each connection serves one request and then closes. The request must fit
-//! into [`HEAD_BYTES`] and finish within a deadline. When [`CONNECTIONS`] are open and another
-//! client connects, the oldest connection closes, so idle connections keep nobody out.
+//! into [`HEAD_BYTES`] and arrive within a deadline. When [`MAX_CONNECTIONS`] are open and another
+//! client connects, the oldest connection closes, so idle connections cannot lock others out.
 //!
 //! [`access`] decides who may see a page.
 //!
@@ -41,21 +41,23 @@ const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
 const FIRST_CONN: usize = 2;
 
-/// The maximum size of a request, which is its first line and its headers.
+/// The maximum size of a request, which consists only of its first line and its headers.
 pub const HEAD_BYTES: usize = 8192;
 const HEADERS: usize = 64;
 
 /// The maximum number of open connections.
 const CONNECTIONS: usize = 16;
-/// A response may be larger, because the buffer takes anything while it is empty.
+/// The buffer limits of a connection. A response may exceed `send_bytes`, because an empty buffer
+/// accepts a message of any size.
 const LIMITS: Limits = Limits { frame_bytes: HEAD_BYTES, send_bytes: 1 };
-/// How long a request may take to arrive, and how long its response may make no progress.
+/// The time within which a request has to arrive, and for which sending its response may make no
+/// progress.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long, and how much, incoming data is discarded after the response. Closing at once could
-/// reset the connection and lose the response if the client is still sending.
+/// The time for which incoming data is discarded after the response, and the maximum amount of it.
+/// Closing at once could reset the connection and lose the response if the client is still sending.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: usize = 1 << 20;
-/// Pause before accepting again after the process ran out of file descriptors.
+/// The time to wait before accepting again after the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The HTTP server of one bank server. Dropping it ends the thread and frees the port.
@@ -70,7 +72,8 @@ pub(crate) struct Http {
 ///
 /// # Errors
 ///
-/// The address cannot be used (the error names it), or the system has no event loop or thread left.
+/// Fails if the address cannot be used (the error names it), or if the system cannot create a poll
+/// or a thread.
 pub(crate) fn serve(address: SocketAddr, pages: Pages) -> io::Result<Http> {
     serve_within(address, pages, REQUEST_TIMEOUT)
 }
@@ -122,7 +125,7 @@ struct Server {
     listener: TcpListener,
     registry: Registry,
     stop: Arc<AtomicBool>,
-    /// In the order of arrival.
+    /// The open connections by token, which is the order of their arrival.
     conns: BTreeMap<usize, Conn>,
     next_token: usize,
     accept_at: Option<Instant>,
@@ -137,13 +140,13 @@ struct Conn {
 }
 
 enum Stage {
-    /// The request arrives.
+    /// The request is being received.
     Asking,
-    /// Its password is being compared with this hash.
+    /// The password of the request is being checked against this hash.
     LoggingIn(Box<Head>, Option<String>),
-    /// The response leaves.
+    /// The response is being sent.
     Answering,
-    /// Bytes discarded since the response was sent.
+    /// The response has been sent. Holds the number of incoming bytes that were discarded since.
     Leaving(usize),
 }
 
@@ -182,7 +185,7 @@ impl Server {
         }
     }
 
-    /// Accepts waiting connections. Returns when to continue if more may be waiting.
+    /// Accepts waiting connections. Returns the time at which to continue if more may be waiting.
     fn accept(&mut self, now: Instant) -> Option<Instant> {
         for _ in 0..CONNECTIONS {
             match accept(&self.listener) {
@@ -216,7 +219,7 @@ impl Server {
         Ok(())
     }
 
-    /// Continues one connection as far as its socket allows, and closes it when it is done or
+    /// Advances one connection as far as its socket allows, and closes it when it is done or
     /// broken.
     fn step(&mut self, token: usize, now: Instant) {
         if !self.advance(token, now).unwrap_or(false) {
@@ -224,7 +227,7 @@ impl Server {
         }
     }
 
-    /// Returns whether the connection stays open.
+    /// Advances one connection, and returns whether it stays open.
     fn advance(&mut self, token: usize, now: Instant) -> io::Result<bool> {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(false) };
         if let Stage::Asking = conn.stage {
@@ -274,15 +277,17 @@ impl Server {
         Ok(())
     }
 
-    /// Answers the requests whose passwords are checked.
+    /// Answers the requests whose password checks have finished.
     fn finish_logins(&mut self, now: Instant) {
         for (token, verdict) in self.passwords.results() {
             let Some(conn) = self.conns.get_mut(&token) else { continue };
             let Stage::LoggingIn(request, hash) = &conn.stage else { continue };
             let user = request.credentials().map_or("", |credentials| &credentials.user);
             let login = access::login_of(self.pages.security(), user, hash.as_deref());
-            let login = login.filter(|_| verdict == Verdict::Right);
-            if let Some(security) = self.pages.security().filter(|_| login.is_none()) {
+            let login = if verdict == Verdict::Right { login } else { None };
+            if login.is_none()
+                && let Some(security) = self.pages.security()
+            {
                 security.count_failed_login();
             }
             let answer = match (login, verdict) {
@@ -298,7 +303,7 @@ impl Server {
 
 impl Conn {
     fn answer(&mut self, answer: &Answer, head_only: bool, deadline: Instant) {
-        // The buffer is empty, and takes one answer of any size.
+        // The buffer is empty, so it accepts one response of any size.
         let _ = self.connection.queue_encoded(&encode(answer, head_only));
         self.stage = Stage::Answering;
         self.deadline = deadline;
@@ -309,7 +314,7 @@ impl Conn {
 ///
 /// # Errors
 ///
-/// The answer that explains what is wrong.
+/// Returns the error response for a malformed request.
 pub fn parse_request(arrived: &[u8]) -> Result<Option<Head>, Answer> {
     match Head::parse(arrived, HeadLimits { bytes: HEAD_BYTES, headers: HEADERS }) {
         Ok(parsed) => Ok(parsed.map(|(head, _)| head)),

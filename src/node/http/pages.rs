@@ -27,14 +27,15 @@ use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A healthy loop turns at least once a second. One that has not turned for this long has stalled.
+/// A healthy event loop completes a turn at least once a second. A loop that has completed none for
+/// this long has stalled.
 const STALLED: Duration = Duration::from_secs(5);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const HTML: &str = "text/html; charset=utf-8";
 
-/// The source of one server's pages.
+/// Produces the HTTP pages of one server.
 pub(crate) struct Pages {
     server: NodeId,
     roster: Roster,
@@ -49,7 +50,7 @@ pub(crate) struct Pages {
     news: LatestNews,
 }
 
-/// One response.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
     pub code: u16,
@@ -57,7 +58,7 @@ pub struct Answer {
     pub body: String,
 }
 
-/// Why a server should get no clients.
+/// The reason why a server should not be sent clients.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{kind}: {text}")]
 pub(crate) struct Unready {
@@ -71,9 +72,9 @@ fn unready(kind: &str, text: impl Into<String>) -> Result<String, Unready> {
 }
 
 impl Pages {
-    /// `status` is published by the server's loop, which must use the same `clock`. Before the
-    /// first turn, the age of the status counts from the start of the clock, so a server that reads
-    /// a long log may appear stalled.
+    /// Creates the pages. `status` is published by the server's loop, which must use the same
+    /// `clock`. Before the first turn, the age of the status is measured from the start of the
+    /// clock, so a server that is reading a long log may appear stalled.
     ///
     /// The console finds the other servers through `context`.
     pub(crate) fn new(status: Arc<Mutex<Status>>, context: Context, clock: Clock) -> Pages {
@@ -96,12 +97,12 @@ impl Pages {
         }
     }
 
-    /// Lets the metrics show the space on the file system of this directory.
+    /// Makes the metrics show the space on the file system of `dir`.
     pub(crate) fn with_directory(self, dir: &Path) -> Pages {
         Pages { dir: Some(dir.into()), ..self }
     }
 
-    /// Lets the console and the metrics follow the configuration file.
+    /// Makes the console and the metrics follow changes of the configuration file.
     pub(crate) fn with_news(self, news: LatestNews) -> Pages {
         Pages { console: self.console.with_news(news.clone()), news, ..self }
     }
@@ -118,7 +119,7 @@ impl Pages {
         }
     }
 
-    /// Who may see the pages; `None` if everybody may.
+    /// The security settings that decide who may see the pages; `None` if everybody may.
     pub(super) fn security(&self) -> Option<&Arc<Security>> {
         self.security.as_ref()
     }
@@ -137,12 +138,12 @@ impl Pages {
         if !matches!(path, "/" | "/console.json" | "/metrics" | "/livez" | "/readyz" | "/status") {
             return Answer::new(404, "no such page; there are /, /metrics, /livez, /readyz and /status");
         }
-        // HAProxy probes with OPTIONS unless it is told otherwise.
+        // HAProxy sends its health checks with OPTIONS by default.
         if !(matches!(method, "GET" | "HEAD") || method == "OPTIONS" && PROBES.contains(&path)) {
             return Answer::new(405, "these pages can only be read: GET or HEAD");
         }
         let status = self.status.lock().brief();
-        // Read after the status, so that the status is never newer than `now`.
+        // Read the clock after the status, so that the status is never newer than `now`.
         let now = uptime(self.clock.now());
         let (content_type, body) = match path {
             "/livez" => return Answer::verdict(liveness(&status, now)),
@@ -160,9 +161,9 @@ impl Pages {
 }
 
 impl Answer {
-    /// A response with one line of text.
+    /// Creates a response with one line of text.
     pub fn new(code: u16, line: &str) -> Answer {
-        // Messages of the system may have several lines.
+        // Error messages of the operating system may have several lines.
         Answer { code, content_type: TEXT, body: line.replace(['\r', '\n'], " ") + "\n" }
     }
 
@@ -174,7 +175,8 @@ impl Answer {
     }
 }
 
-/// Whether the server's loop runs, with an explanation.
+/// Checks that the server's event loop is running at the uptime `now`. Both variants of the result
+/// carry an explanation.
 pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready> {
     let age = now.saturating_sub(status.uptime);
     match &status.stopped {
@@ -184,7 +186,8 @@ pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready
     }
 }
 
-/// Whether the server has a leader and can reach its own cluster, with an explanation.
+/// Checks that the server has a leader and can reach its own cluster at the uptime `now`. Both
+/// variants of the result carry an explanation.
 pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unready> {
     liveness(status, now)?;
     let led = now < status.led_until;
@@ -214,7 +217,7 @@ pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unread
     unready(kind, text)
 }
 
-/// The server as JSON, when its process has been running for `now`.
+/// Describes the server as JSON. `now` is the current uptime of its process.
 pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value {
     json!({
         "server": status.server.to_string(),
@@ -293,7 +296,7 @@ pub(crate) fn describe_finding(finding: &Finding) -> Value {
     })
 }
 
-/// A role as one word.
+/// Returns the name of a role as one word.
 pub(super) fn name(role: Role) -> String {
     role.name().replace(' ', "-")
 }

@@ -1,4 +1,4 @@
-//! The words of the page `/readyz` that programs read, and their decoding.
+//! The machine-readable words of the page `/readyz`, and their decoding.
 //!
 //! The page is one line: `ok: ROLE …` or `KIND: …`. The role and the kind are codes that all
 //! releases share. The rest of the line is for people, and may change.
@@ -13,18 +13,19 @@ pub(super) const FAILED: &str = "failed";
 pub(super) const LEARNER: &str = "learner";
 pub(super) const REPAIRING: &str = "repairing";
 
-/// Why a server is not ready, as far as it matters to a program that waits for it.
+/// The reason why a server is not ready, classified for a program that waits for it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cause {
-    /// It is connected, and becomes ready after a time that depends on the size of the bank.
+    /// The server is connected, and becomes ready after a time that depends on the size of the
+    /// bank.
     CatchingUp,
-    /// An operator has disconnected it, and only an operator ends that.
+    /// An operator has disconnected the server, and only an operator can reconnect it.
     Disconnected,
     Other,
 }
 
 impl Cause {
-    /// Classifies the kind of an [`Unready`](super::Unready), which may be of another release.
+    /// Classifies the kind of an [`Unready`](super::Unready), which may come from another release.
     pub(crate) fn of(kind: &str) -> Cause {
         match kind {
             FAILED => Cause::Disconnected,
@@ -35,8 +36,8 @@ impl Cause {
     }
 }
 
-/// Decodes an HTTP response. Returns the role of a ready server, or else the cause and the page's
-/// line.
+/// Decodes an HTTP response from `/readyz`. Returns the role of a ready server, or else the cause
+/// and the page's line.
 pub(crate) fn decode(response: &str) -> Result<Role, (Cause, &str)> {
     let line = response.lines().last().unwrap_or("its page is empty");
     let (kind, rest) = line.split_once(':').unwrap_or_default();

@@ -501,7 +501,7 @@ fn clients_that_hold_connections_open_keep_nobody_out() {
     for path in ["/livez", "/metrics", "/status"] {
         assert_eq!(get(http.address(), path).0, 200, "{path}");
     }
-    // The oldest connections closed first, long before their time-out.
+    // The oldest connections closed first, long before their timeout.
     for oldest in held.into_iter().take(2 * CONNECTIONS) {
         assert_eq!(rest(oldest), "");
     }

@@ -1,18 +1,19 @@
-//! Keeps users out of a server that has just started, until it knows who was removed while it was
-//! away (U2). Its disk and its file may both be old, so it asks the leaders.
+//! Keeps users out of a server that has just started, until it knows which users were removed while
+//! it was down (U2). Its disk and its file may both be stale, so it waits for the leaders of the
+//! shards.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::types::{ShardId, Time};
 
-/// How long the server waits for further leaders after the first one. A cluster that is down must
-/// not keep the others from serving.
+/// The time for which the server waits for further leaders after the first one. A cluster that is
+/// down must not keep the others from serving.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
-/// How long the requests of users wait for the first leader, before they are refused.
+/// The time for which the requests of users wait for the first leader before they are refused.
 const HOLD: Duration = Duration::from_secs(5);
 
-/// The treatment of the requests of users.
+/// The treatment that the requests of users currently get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Entry {
     Served,
@@ -22,11 +23,11 @@ pub(super) enum Entry {
 
 pub(super) struct Gate {
     started: Time,
-    /// The shards whose leaders have not told what they know.
+    /// The shards from whose leaders the server has not received the users yet.
     awaited: BTreeSet<ShardId>,
     first_leader: Option<Time>,
-    /// The server started with a state whose rules know no users, so its file is in force unless
-    /// its cluster turns out to have moved on.
+    /// Whether the server started with a state whose rules do not store users. Its file then
+    /// applies, unless its cluster turns out to have adopted newer rules.
     had_older_rules: bool,
 }
 
@@ -35,15 +36,16 @@ impl Gate {
         Gate { started: now, awaited, first_leader: None, had_older_rules }
     }
 
-    /// Notes that the server knows all users that the leader of this shard knows.
+    /// Records that the server has all user records that the leader of `shard` has.
     pub(super) fn heard_leader(&mut self, now: Time, shard: ShardId) {
         if self.awaited.remove(&shard) {
             self.first_leader.get_or_insert(now);
         }
     }
 
-    /// Notes that the server has caught up with its cluster, whose rules know no users. A new bank
-    /// is about to get newer ones, so a server with a new disk waits a little.
+    /// Records that the server has caught up with its cluster, whose rules do not store users. A
+    /// new bank is about to adopt newer rules, so a server with a new disk still waits for
+    /// [`LEADER_WAIT`].
     pub(super) fn caught_up_with_older_rules(&mut self, now: Time) {
         self.first_leader.get_or_insert(now);
         if self.had_older_rules {

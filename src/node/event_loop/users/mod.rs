@@ -1,9 +1,11 @@
-//! Keeps the users of a server equal to those of the whole bank (U1, U2).
+//! Keeps a server's list of users in sync with that of the whole bank (U1, U2).
 //!
-//! A server merges what it learns from its shard's state, its file, its neighbours and operators,
-//! and puts the result in force at once. Neighbours compare digests every second, and send their
-//! records if these differ. A leader proposes what its shard has not stored yet. No shard orders
-//! the changes, so a user can be removed whichever clusters are down.
+//! A server merges the user records from its shard's state, its file `users.toml`, its neighbours
+//! and operators, and enforces the result at once. Its *neighbours* are its witnesses, and all
+//! servers of the first cluster if its own has not joined the bank yet. Neighbours exchange *notes*
+//! with a digest of their records every second, and send the records if the digests differ. A
+//! leader proposes the records that its shard has not stored yet. No shard orders the changes, so a
+//! user can be removed no matter which clusters are down.
 
 mod gate;
 
@@ -30,12 +32,13 @@ use crate::shard::{Input, Shard};
 
 use gate::{Entry, Gate};
 
-/// The shortest time between two looks at the state and the file, and between two notes.
+/// The minimum interval between two checks of the state and the file, and between two notes.
 const TEND_EVERY: Duration = Duration::from_millis(20);
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
-/// How often a server that has just started asks its neighbours, and a leader repeats a proposal.
+/// The interval at which a server that has just started sends notes to its neighbours, and at which
+/// a leader retries a proposal.
 const REPEAT_EVERY: Duration = Duration::from_millis(200);
-/// A finding names at most so many users.
+/// The maximum number of users that a finding lists by name.
 const NAMED: usize = 3;
 
 const UNCONFIRMED: &str = "it has heard from no leader since it started, so it cannot tell who was \
@@ -45,19 +48,20 @@ const UNKNOWN_CLUSTER: &str = "no older cluster has told it who the users are, s
 
 pub(super) struct UserKeeper {
     me: NodeId,
-    /// How this server opens connections to its peers.
+    /// The identity with which this server opens connections to its peers.
     as_peer: Opener,
     security: Arc<Security>,
     neighbours: BTreeSet<NodeId>,
-    /// Why users are refused while the gate is closed.
+    /// The message with which users are refused while the gate is closed.
     unconfirmed: &'static str,
+    /// The merged records from all sources.
     known: UserRecords,
-    /// The users in `known`. They are in force once they [live in the
-    /// bank](Users::live_in_the_bank).
+    /// The users in `known`. They are enforced once [the bank manages
+    /// them](Users::live_in_the_bank).
     users: Arc<Users>,
-    /// The digest of the state's records when they were last merged.
+    /// The digest that the records in the shard's state had when they were last merged.
     merged_state: u64,
-    /// The file, and the digest of `known`, when they were last compared.
+    /// The users of the file, and the digest of `known`, at the time of their last comparison.
     compared: Option<(Arc<Users>, u64)>,
     about_the_file: Option<Finding>,
     /// `None` once users are served.
@@ -65,9 +69,10 @@ pub(super) struct UserKeeper {
     held_commands: BTreeMap<usize, AdminCommand>,
     /// The highest slot that a leader has reported as decided.
     leader_decided: Slot,
-    /// The neighbours that get a note soon, and whether it includes the records.
+    /// The neighbours that are due a note, each with whether the note includes the records.
     owed: BTreeMap<NodeId, bool>,
-    /// The digest and the leadership that all neighbours were last told.
+    /// The digest that was last announced to all neighbours, and whether this server led at that
+    /// time.
     announced: (u64, bool),
     tend_at: Time,
     announce_at: Time,
@@ -75,21 +80,24 @@ pub(super) struct UserKeeper {
 }
 
 impl UserKeeper {
-    /// Returns `None` in an open bank, and for a server that supports only older rules.
+    /// Creates the keeper. Returns `None` in a bank without security, and for a server that
+    /// supports only older rules.
     pub(super) fn start(now: Time, as_peer: Opener, shard: &Shard, conns: &mut Conns) -> Option<UserKeeper> {
-        let security = conns
-            .context
-            .security()
-            .filter(|_| Feature::StoredUsers.is_in(conns.capabilities.highest_level))?
-            .clone();
+        if !Feature::StoredUsers.is_in(conns.capabilities.highest_level) {
+            return None;
+        }
+        let security = conns.context.security()?.clone();
         let me = shard.id();
         let roster = conns.context.roster();
         let mut neighbours: BTreeSet<NodeId> =
             witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
         let counted = shard.bank().ledger().counted_clusters();
         let is_new = shard.shard().0 > counted;
-        neighbours.extend(roster.servers_of(ShardId(1)).filter(|_| is_new));
-        // U2: the leader of a cluster that does not count may never have heard of the bank's users.
+        if is_new {
+            neighbours.extend(roster.servers_of(ShardId(1)));
+        }
+        // U2: wait only for clusters that have joined the bank. The leader of any other cluster may
+        // never have received the bank's users.
         let shards = neighbours.iter().chain([&me]).map(|server| roster.shard_of(*server));
         let awaited = shards.filter(|shard| shard.0 <= counted).collect();
         let had_older_rules = shard.bank().applied() > Slot::ZERO && !has_rules(shard);
@@ -118,7 +126,7 @@ impl UserKeeper {
         Some(keeper)
     }
 
-    /// When [`UserKeeper::tend`] has work that no event announces.
+    /// Returns the time at which [`UserKeeper::tick`] has work to do even if no event arrives.
     pub(super) fn next_deadline(&self, shard: &Shard) -> Option<Time> {
         let is_unstored = leads(shard) && !self.is_stored(shard);
         (self.gate.is_some() || !self.owed.is_empty() || is_unstored).then_some(self.tend_at)
@@ -128,22 +136,24 @@ impl UserKeeper {
         self.leader_decided = self.leader_decided.max(decided);
     }
 
-    /// Why no user is served, if the server has waited for a leader in vain.
+    /// Returns the reason why no user is served, if the wait for a leader has timed out.
     pub(super) fn refusal(&self, now: Time) -> Option<&'static str> {
-        self.gate.as_ref().filter(|gate| gate.entry(now) == Entry::Refused).map(|_| self.unconfirmed)
+        let is_refused = self.gate.as_ref().is_some_and(|gate| gate.entry(now) == Entry::Refused);
+        is_refused.then_some(self.unconfirmed)
     }
 
-    /// Keeps the command of an operator while requests are held, and otherwise returns it.
+    /// Holds back the command of an operator while requests are held. Otherwise returns the
+    /// command.
     pub(super) fn hold(&mut self, now: Time, token: usize, command: AdminCommand) -> Option<AdminCommand> {
         if !self.holds(now) {
             return Some(command);
         }
-        // An operator waits for each answer, so one command for each connection is enough.
+        // An operator waits for each answer, so one command per connection is enough.
         self.held_commands.insert(token, command);
         None
     }
 
-    /// The kept commands with their connections, once requests are no longer held.
+    /// Returns the held commands by connection, once requests are no longer held.
     pub(super) fn release(&mut self, now: Time) -> BTreeMap<usize, AdminCommand> {
         if self.holds(now) { BTreeMap::new() } else { std::mem::take(&mut self.held_commands) }
     }
@@ -157,7 +167,8 @@ impl UserKeeper {
         unconfirmed.into_iter().chain(self.about_the_file.clone())
     }
 
-    /// Does the periodic work. A leader gets the input that stores new records.
+    /// Does the periodic work. On a leader, returns the input that proposes records which the shard
+    /// has not stored yet.
     pub(super) fn tend(&mut self, now: Time, shard: &Shard, conns: &mut Conns) -> Option<Input> {
         if now < self.tend_at {
             return None;
@@ -168,17 +179,19 @@ impl UserKeeper {
         self.follow_gate(now, shard, conns);
         self.send_notes(now, shard, conns);
         let proposes = self.propose_at <= now && leads(shard) && !self.is_stored(shard);
-        proposes.then(|| {
-            self.propose_at = now + REPEAT_EVERY;
-            Input::Users(self.known.records().clone())
-        })
+        if !proposes {
+            return None;
+        }
+        self.propose_at = now + REPEAT_EVERY;
+        Some(Input::Users(self.known.records().clone()))
     }
 
     fn is_stored(&self, shard: &Shard) -> bool {
         shard.bank().users().digest() == self.known.digest()
     }
 
-    /// Puts the newer ones of these records in force, and ends the connections that they outdate.
+    /// Merges `records` into the known ones, enforces the result, and closes the connections whose
+    /// logins are outdated by it.
     fn merge(&mut self, records: &Records, conns: &mut Conns) {
         if !self.known.merge(records) {
             return;
@@ -202,7 +215,7 @@ impl UserKeeper {
         }
     }
 
-    /// Checks that the bank may take these records.
+    /// Checks that the bank may accept `records`.
     fn check_merge(&self, records: &Records) -> Result<(), &'static str> {
         let mut merged = Records::clone(self.known.records());
         merged.merge(records);
@@ -218,17 +231,20 @@ impl UserKeeper {
         }
     }
 
-    /// Takes what commands have changed in the file, and reports the other differences.
+    /// Merges the changes that commands have made in the file, and reports any other difference as
+    /// a finding.
     fn merge_file(&mut self, conns: &mut Conns) {
-        let Some(file) = self.security.users_of_file().ok().filter(|_| self.users.live_in_the_bank()) else {
+        let Ok(file) = self.security.users_of_file() else { return };
+        if !self.users.live_in_the_bank() {
             return;
-        };
+        }
         let digest = self.known.digest();
         if self.compared.as_ref().is_some_and(|last| Arc::ptr_eq(&last.0, &file) && last.1 == digest) {
             return;
         }
         let news = file.news_for(&self.users);
-        self.about_the_file = match if news.is_empty() { Ok(()) } else { self.check_merge(&news) } {
+        let checked = if news.is_empty() { Ok(()) } else { self.check_merge(&news) };
+        self.about_the_file = match checked {
             Ok(()) => {
                 self.merge(&news, conns);
                 describe_file(&file, &self.users)
@@ -267,7 +283,8 @@ impl UserKeeper {
         let leads = leads(shard);
         let asks = self.gate.is_some();
         let has_changed = std::mem::replace(&mut self.announced, (digest, leads)) != (digest, leads);
-        // Under older rules a server only answers, because its neighbours may run release 0.2.0.
+        // Under older rules a server sends notes only in reply, because its neighbours may run
+        // release 0.2.0.
         if has_rules(shard) && (has_changed || self.announce_at <= now) {
             self.announce_at = now + if asks { REPEAT_EVERY } else { COMPARE_EVERY };
             for server in &self.neighbours {
@@ -285,7 +302,7 @@ impl UserKeeper {
         }
     }
 
-    /// Takes a note, if the certificate of its connection names its sender.
+    /// Handles a note from a neighbour, if the certificate of its connection names its sender.
     pub(super) fn hear(
         &mut self,
         now: Time,
@@ -303,10 +320,15 @@ impl UserKeeper {
             self.merge(records, conns);
         }
         let differs = digest != self.known.digest();
-        if let Some(gate) = self.gate.as_mut().filter(|_| leads && (records.is_some() || !differs)) {
+        let has_senders_records = records.is_some() || !differs;
+        if let Some(gate) = &mut self.gate
+            && leads
+            && has_senders_records
+        {
             gate.heard_leader(now, shard.topology().roster().shard_of(from));
         }
-        // Two servers that both ask would otherwise answer each other without a pause.
+        // Only a leader replies to `asks`. Otherwise two servers that both ask would answer each
+        // other endlessly.
         if differs || asks && shard.leads_up_to_date() {
             *self.owed.entry(from).or_default() |= differs;
         }
@@ -329,7 +351,7 @@ impl UserKeeper {
         if !self.security.is_required() || !has_rules(shard) {
             return UsersAnswer::OnlyFile;
         }
-        // The login of the connection may be older than the last change.
+        // Check the login again, because it may be older than the last change of the users.
         if !conns.present_login(token).is_ok_and(|login| login.is_operator()) {
             refusals::LOGINS.log(format_args!(
                 "{}: {} may not see or change users",
@@ -360,17 +382,17 @@ impl UserKeeper {
     }
 }
 
-/// Whether the shard has rules by which it stores users.
+/// Whether the shard applies rules under which it stores users.
 fn has_rules(shard: &Shard) -> bool {
     shard.bank().rules().has(Feature::StoredUsers)
 }
 
-/// Whether this server leads such a shard, and knows all users that it has stored.
+/// Whether this server leads a shard that stores users, and has applied all of their records.
 fn leads(shard: &Shard) -> bool {
     has_rules(shard) && shard.leads_up_to_date()
 }
 
-/// Says how the file differs from the users in force, if it does.
+/// Returns a finding if the file differs from the users that the bank enforces.
 fn describe_file(file: &Users, bank: &Users) -> Option<Finding> {
     let difference = file.difference_from(bank);
     let name = users::FILE;

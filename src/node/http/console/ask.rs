@@ -1,5 +1,4 @@
-//! The questions of the console to one server. Each blocks for a limited time, on a thread of its
-//! own.
+//! The console's requests to servers. Each runs on its own thread, and blocks for a limited time.
 
 use std::time::Duration;
 
@@ -16,24 +15,25 @@ use crate::net::admin::status::Status;
 use crate::net::connections::Context;
 use crate::two_phase::Op;
 
-/// How long a connection, and each answer, may take.
+/// The timeout for connecting, and for each answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same limit for a look-up. The gateway may ask every shard, and waits for those that have no
-/// leader.
+/// The timeout for a lookup. It is longer, because the gateway may query every shard, and waits for
+/// shards that have no leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The answer to a look-up, or the reason why there is none.
+/// The answer to a lookup, or the reason why there is none.
 pub(super) type Found = Result<Answer, Failure>;
 
-/// The answers of one server.
+/// The answers of one server to one poll.
 pub(super) struct Answers {
     pub status: Box<Status>,
     pub activity: Activity,
-    /// For each account that was asked for, its balance, or the reason why the server tells none.
+    /// For each requested account, its balance, or the reason why the server does not report one.
     pub balances: Vec<(AccountId, Result<u64, AskError>)>,
 }
 
-/// Asks a server for its status, for balances of its shard, and for what happened after an uptime.
+/// Requests the status of a server, the balances of `accounts` in its shard, and its activity since
+/// the uptime `after`.
 pub(super) fn ask(
     context: &Context,
     server: NodeId,
@@ -53,21 +53,22 @@ pub(super) fn ask(
         };
         balances = accounts.iter().copied().zip(held).collect();
     }
-    // The uptime of a server that was restarted begins again.
+    // If the server has restarted, its uptime began again at zero, so request all samples.
     let after = after.filter(|after| *after <= status.uptime);
-    // An earlier release does not know this command, and closes the connection.
+    // An older release does not support this command, and closes the connection.
     let mut activity = match connection.ask(&AdminCommand::Activity { after }) {
         Ok(Report::Activity(activity)) => activity,
         _ => Activity::default(),
     };
     if activity.samples.last().is_none_or(|last| last.uptime < status.uptime) {
-        // Release 0.2.0 sends no sample of the present.
+        // Release 0.2.0 sends no sample of the current state.
         activity.samples.push(Sample::of(&status, None));
     }
     Ok(Answers { status, activity, balances })
 }
 
-/// Asks the gateway of the first of these servers that answers, as programs do.
+/// Looks `target` up like a client program, through the gateway of the first of `servers` that
+/// answers.
 pub(super) fn look_up(context: &Context, servers: &[NodeId], sought: &Sought) -> Found {
     let relay = Relay::start_at(context, servers.to_vec()).map_err(|e| Failure::new(Code::Err, e))?;
     let fetch = |op: Op| {
@@ -88,7 +89,7 @@ pub(super) fn look_up(context: &Context, servers: &[NodeId], sought: &Sought) ->
     }
 }
 
-/// A failure as the page shows it.
+/// Formats a failure for the page.
 pub(super) fn trouble(failure: &Failure) -> String {
     format!("{} {failure}", failure.code())
 }

@@ -1,6 +1,7 @@
-//! The console's questions about the past of named accounts, and their answers as JSON.
+//! The console's lookups in the ledger of named accounts, and their answers as JSON. A *stamp* is
+//! the time and number of a transaction, and a *line* is one entry in the statement of an account.
 //!
-//! Amounts stay text, because the page would round large numbers.
+//! Amounts are encoded as strings, because JavaScript would round large numbers.
 
 use std::sync::Arc;
 
@@ -16,22 +17,24 @@ use crate::ledger::{
 };
 use crate::two_phase::Op;
 
-/// The rows on a page of a statement or a list.
+/// The number of rows on a page of a statement or a list.
 const LINES: usize = 10;
 const LATEST: usize = 10;
-/// The entries with one reference that the page shows.
+/// The maximum number of entries that the page shows for one reference.
 const REFERENCED: usize = 100;
-/// The transfers of an entry that a list shows.
+/// The maximum number of transfers that a list shows for each entry.
 const LISTED_TRANSFERS: usize = 3;
-/// The steps of the curve of a balance.
+/// The number of intervals in the chart of a balance.
 const STEPS: u64 = 60;
 
+/// A lookup in the ledger of named accounts.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Question {
-    /// The newest lines up to a stamp.
+    /// The newest lines of an account up to a stamp.
     Statement(Account, Stamp),
-    /// The balance at equal intervals, from the first line to the last one.
+    /// The balance of an account at equal intervals, from its first line to its last one.
     Curve(Account),
+    /// The lines of an account under an idempotency key.
     Key(Account, String),
     Stamp(Stamp),
     Reference(String),
@@ -43,7 +46,9 @@ pub(super) enum Question {
     Holds {
         cursor: Option<String>,
     },
+    /// The totals of each currency.
     Books,
+    /// The newest entries of the journal.
     Latest,
 }
 
@@ -63,7 +68,7 @@ impl Question {
         }
     }
 
-    /// An operation that needs the same rights.
+    /// Returns an operation that needs the same permissions as this lookup.
     pub(super) fn op(&self) -> Op {
         let selection = Selection::ALL;
         Op::Query(Arc::new(match self.clone() {
@@ -72,19 +77,20 @@ impl Question {
             }
             Question::Key(account, key) => Query::Lookup { account, key },
             Question::Stamp(_) | Question::Latest => Query::Stream { selection, wait_ms: 0 },
-            // Visitors share these answers, so no scope narrows them.
+            // All visitors share these answers, so they cannot be narrowed to a visitor's scope,
+            // and need the permission for the whole bank.
             Question::Books | Question::Reference(_) | Question::Accounts { .. } | Question::Holds { .. } => {
                 Query::Books
             }
         }))
     }
 
-    /// Gets the answer from a gateway.
+    /// Runs the lookup by sending its queries to `gateway`.
     pub(super) fn ask(&self, gateway: Gateway<'_>) -> Found {
         let newest = Selection::ALL.reversed();
         match self.clone() {
             Question::Statement(account, to) => {
-                // One more line tells whether another page follows.
+                // One extra line shows whether another page follows.
                 let mut lines = entries(
                     gateway,
                     Query::Statement { account, selection: newest.to(to).count(LINES + 1) },
@@ -98,8 +104,8 @@ impl Question {
                 let mut rows = Vec::new();
                 for line in entries(gateway, Query::Lookup { account, key })? {
                     let reversal = if line.kind.moves_money() {
-                        // A line lacks the transfers of other accounts.
-                        entry_at(gateway, line.stamp).and_then(|whole| find_reversal(gateway, whole.as_ref()))
+                        // A line omits the transfers of other accounts, so read the complete entry.
+                        entry_at(gateway, line.stamp).and_then(|entry| find_reversal(gateway, entry.as_ref()))
                     } else {
                         Ok(None)
                     };
@@ -146,11 +152,12 @@ impl Question {
     }
 }
 
-/// Sends one question to a gateway.
+/// A function that sends one query to a gateway, and returns the answer.
 type Gateway<'a> = &'a dyn Fn(Query) -> Result<Reading, Failure>;
 
-/// An answer that all visitors share. Its entries become JSON for each visitor, since a visitor may
-/// not see every owner of a key (U3).
+/// An answer that all visitors share. Its entries are converted to JSON separately for each
+/// visitor, because a visitor may not be allowed to see the account that owns an entry's
+/// idempotency key (U3).
 pub(super) struct Answer {
     pub fields: Value,
     rows: Option<Vec<Row>>,
@@ -161,17 +168,18 @@ struct Row {
     entry: Entry,
     /// The number of transfers that the page does not list.
     more: usize,
-    /// The stamp of the transaction that has undone it, if the bank could tell.
+    /// The stamp of the transaction that reversed the entry, if there is one. An error if the bank
+    /// could not determine that.
     reversal: Result<Option<Stamp>, Failure>,
 }
 
 impl Answer {
-    /// An answer without entries.
+    /// Creates an answer without entries.
     pub(super) fn plain(fields: Value) -> Answer {
         Answer { fields, rows: None }
     }
 
-    /// A list of entries, each with its first transfers.
+    /// Creates an answer that lists `entries`, each with only its first transfers.
     fn list(entries: Vec<Entry>, fields: Value) -> Answer {
         let shorten = |mut entry: Entry| {
             let more = entry.transfers.len().saturating_sub(LISTED_TRANSFERS);
@@ -208,14 +216,14 @@ impl Row {
             Ok(None) => {}
             Ok(Some(stamp)) => object["reversed_by"] = stamp.to_string().into(),
             // The entry is shown even while another shard is down. The failure may name accounts
-            // that the visitor does not see, so its message is left out.
+            // that the visitor may not see, so its message is omitted.
             Err(_) => object["is_reversal_unknown"] = true.into(),
         }
         object
     }
 }
 
-/// The entries that answer a question, over all its pages.
+/// Returns the entries from all pages of the answer to `query`.
 fn entries(gateway: Gateway<'_>, query: Query) -> Result<Vec<Entry>, Failure> {
     if let Query::Statement { account, .. } | Query::Lookup { account, .. } = &query
         && account.is_world()
@@ -234,19 +242,20 @@ fn entries(gateway: Gateway<'_>, query: Query) -> Result<Vec<Entry>, Failure> {
     }
 }
 
-/// The whole entry with this stamp, if there is one.
+/// Returns the complete entry with `stamp`, if there is one.
 fn entry_at(gateway: Gateway<'_>, stamp: Stamp) -> Result<Option<Entry>, Failure> {
     Ok(entries(gateway, Query::Stream { selection: Selection::ALL.from(stamp).to(stamp), wait_ms: 0 })?.pop())
 }
 
-/// The stamp of the transaction that has undone a whole entry, if one has.
+/// Returns the stamp of the transaction that reversed `entry`, if there is one. The entry must be
+/// complete, not a line.
 fn find_reversal(gateway: Gateway<'_>, entry: Option<&Entry>) -> Result<Option<Stamp>, Failure> {
     let Some((account, key)) = entry.and_then(reversal::key_of) else { return Ok(None) };
     let lines = entries(gateway, Query::Lookup { account, key })?;
     Ok(lines.iter().find(|line| line.kind == EntryKind::Transfer).map(|line| line.stamp))
 }
 
-/// One page of accounts or reservations.
+/// Fetches one page of accounts or reservations.
 fn list(gateway: Gateway<'_>, subject: Subject) -> Found {
     let mut read = Read::search(subject)?;
     let page = loop {
@@ -265,7 +274,8 @@ fn list(gateway: Gateway<'_>, subject: Subject) -> Found {
     })
 }
 
-/// Reads past balances instead of all lines, so a busy account costs no more than a quiet one.
+/// Fetches the chart of an account's balance. It reads past balances instead of all lines, so a
+/// busy account costs no more than a quiet one.
 fn curve(gateway: Gateway<'_>, account: &Account) -> Found {
     let end = |selection: Selection| {
         let lines =

@@ -1,9 +1,9 @@
-//! The thread that gathers what the console shows.
+//! The thread that gathers the data for the console.
 //!
-//! It is a loop on one channel. While somebody looks at the page, it asks every server once a
-//! second, each on a thread of its own, and publishes what it knows as soon as all have answered or
-//! [`GRACE`] is over. A server that does not answer in time appears in a later publication. While
-//! nobody looks, the thread sleeps and has forgotten everything.
+//! The thread is a loop on one channel. While somebody has the page open, it polls every server
+//! once a second, each on a separate thread, and publishes the results as soon as all servers have
+//! answered or [`PUBLISH_TIMEOUT`] has passed. A late answer appears in a later publication. While
+//! nobody has the page open, the thread sleeps and keeps no data.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,32 +25,36 @@ use crate::net::admin::connection::AskError;
 use crate::net::admin::status::{Status, Won};
 use crate::net::connections::Context;
 
-/// The time between two questions to a server.
+/// The interval between two polls of a server.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The same time after a server did not answer.
+/// The interval before polling a server that did not answer, and before repeating a lookup.
 const RETRY: Duration = Duration::from_secs(3);
-/// The books add up all accounts, so the pause after them is this many times as long as they took.
+/// The lookup of the totals adds up all accounts, so the interval before it is repeated is this
+/// multiple of the time that it took.
 const BOOKS_PAUSE: u32 = 10;
-/// How long the answers of a round are awaited before the others are published.
+/// The time after which a round publishes the answers that have arrived, without waiting for the
+/// rest.
 const GRACE: Duration = Duration::from_millis(300);
-/// How long the thread goes on after the last visit.
+/// The time for which the thread keeps polling after the last visit.
 const WATCHED: Duration = Duration::from_secs(10);
-/// How long an account or a transaction is remembered after somebody looked for it.
+/// The time for which an account or a lookup is remembered after somebody searched for it.
 const REMEMBERED: Duration = Duration::from_secs(5);
-/// Numbered accounts, and look-ups, that are remembered at the same time.
+/// The maximum number of numbered accounts, and of lookups, that are remembered at the same time.
 const SEARCHES: usize = 48;
-/// Look-ups that run at the same time. The page of a named account needs seven.
+/// The maximum number of lookups that run at the same time. The page of a named account needs
+/// seven.
 const LOOKUPS: usize = 10;
-/// The maximum number of servers that the console asks. In a larger bank, it shows the clusters of
+/// The maximum number of servers that the console polls. In a larger bank, it shows the clusters of
 /// the first servers, and the cluster of the server that serves the page.
 pub(super) const SERVERS: usize = 60;
 
-/// Asks one server; see [`ask`](super::ask::ask). Tests replace it.
+/// A function that polls one server; see [`poll_server`](super::ask::poll_server). Tests replace
+/// it.
 pub(super) type Ask =
     dyn Fn(&Context, NodeId, &[AccountId], Option<Duration>) -> Result<Answers, AskError> + Send + Sync;
 
 enum Event {
-    /// With the number of accounts in the bank.
+    /// A visitor's search, and the number of numbered accounts in the bank.
     Visit(Search, u64),
     Answered(NodeId, Result<Answers, AskError>),
     Found(Sought, Found),
@@ -100,13 +104,14 @@ impl Gatherer {
         Ok(Gatherer { events, published, thread: Some(thread) })
     }
 
-    /// Asks the servers at these addresses from now on.
+    /// Switches to the server addresses in a reloaded configuration.
     pub(crate) fn follow(&self, news: Arc<ConfigNews>) {
         // This fails only if the thread has panicked.
         let _ = self.events.send(Event::Configured(news));
     }
 
-    /// Notes a visit, and returns what is known so far. The bank has at least so many `accounts`.
+    /// Records a visit, and returns the published data as JSON. `accounts` is a lower bound for the
+    /// number of numbered accounts.
     pub(crate) fn show(
         &self,
         search: &Search,
@@ -118,13 +123,15 @@ impl Gatherer {
         let published = self.published.lock();
         let or_null = |text: Option<&String>| text.map_or("null", String::as_str).to_string();
         let account = or_null(search.account.and_then(|account| published.accounts.get(&account)));
-        let bank = or_null(published.bank.as_ref().filter(|_| overview));
+        let bank = or_null(if overview { published.bank.as_ref() } else { None });
         let mut found = BTreeMap::from([("txn", None), ("named", None)]);
         found.extend(search.sought.iter().map(|sought| (sought.field(), published.found.get(sought))));
-        let field = |(name, answer): (&str, Option<&Answer>)| {
-            format!("\"{name}\":{}", answer.map(|answer| answer.to_json(scope.as_ref())).unwrap_or_default())
-        };
-        let found = found.into_iter().map(field).collect::<Vec<_>>().join(",");
+        let mut fields = Vec::new();
+        for (name, answer) in found {
+            let value = answer.map(|answer| answer.to_json(scope.as_ref())).unwrap_or_default();
+            fields.push(format!("\"{name}\":{value}"));
+        }
+        let found = fields.join(",");
         let may = json!({"overview": overview, "journal": journal});
         format!("{{\"bank\":{bank},\"account\":{account},{found},\"may\":{may}}}\n")
     }
@@ -139,7 +146,7 @@ impl Drop for Gatherer {
     }
 }
 
-/// The clusters that the console shows, in order.
+/// Returns the shards that the console shows, in order.
 fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
     let roster = context.roster();
     let own = roster.shard_of(me);
@@ -152,18 +159,18 @@ fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
     shown
 }
 
-/// What the console knows about one server.
+/// The console's data about one server.
 #[derive(Default)]
 pub(super) struct Known {
-    /// A thread waits for its answers.
+    /// Whether a thread is polling the server.
     is_asked: bool,
-    /// When to ask again after it did not answer.
+    /// The earliest time for the next poll after a failed one.
     retry_at: Option<Instant>,
-    /// `None` before its first answer.
+    /// The status or the error from the last poll; `None` until the first poll has finished.
     pub said: Option<Result<Status, AskError>>,
-    /// When it gave its last answer.
+    /// The time of the server's last answer.
     pub heard: Seconds,
-    /// The last election that it won.
+    /// The last election that the server won.
     pub won: Option<Won>,
     pub course: Course,
     pub in_doubt: BTreeMap<TxnId, Doubt>,
@@ -172,17 +179,19 @@ pub(super) struct Known {
 
 /// A transaction in doubt.
 pub(super) struct Doubt {
-    /// `None` for a transaction of named accounts.
+    /// The first transfer, or `None` for a transaction of named accounts.
     pub first: Option<Transfer>,
+    /// The number of transfers that the server lists for the transaction.
     pub transfers: usize,
-    /// When it was first seen.
+    /// The time at which the console first saw the transaction.
     pub since: Seconds,
 }
 
 struct Lookup {
     wanted_until: Instant,
     is_running: bool,
-    /// When to ask again, because the answer may have changed. While it runs: when it began.
+    /// The time at which to repeat the lookup, because the answer may change. While the lookup is
+    /// running, the time at which it began.
     ask_at: Instant,
 }
 
@@ -192,19 +201,20 @@ struct Worker {
     ask: Arc<Ask>,
     shown: Vec<ShardId>,
     events: Receiver<Event>,
-    /// For the threads that ask.
+    /// The sending side of `events`, for the threads that poll servers and run lookups.
     sender: Sender<Event>,
     published: Arc<Mutex<Published>>,
     /// The origin of all [`Seconds`].
     begun: Instant,
     watched_until: Instant,
     round_at: Instant,
-    /// When to publish at the latest, after a round has begun.
+    /// The latest time at which to publish the results of the current round.
     publish_at: Option<Instant>,
     servers: BTreeMap<NodeId, Known>,
-    /// The number of accounts in the bank.
+    /// The number of numbered accounts in the bank.
     total: u64,
-    /// Accounts that somebody looks for, and how long to remember them.
+    /// The numbered accounts that somebody has searched for, each with the time at which to forget
+    /// it.
     accounts: BTreeMap<AccountId, Instant>,
     lookups: BTreeMap<Sought, Lookup>,
 }
@@ -244,7 +254,7 @@ impl Worker {
         }
     }
 
-    /// Drops everything, which would be out of date at the next visit.
+    /// Drops all data, which would be out of date at the next visit.
     fn forget(&mut self) {
         self.publish_at = None;
         self.servers.clear();
@@ -271,7 +281,7 @@ impl Worker {
         }
     }
 
-    /// Asks every server that is due.
+    /// Polls every server that is due.
     fn begin_round(&mut self, now: Instant) {
         self.round_at = now + PERIOD;
         self.publish_at = Some(now + GRACE);
@@ -292,7 +302,8 @@ impl Worker {
         }
     }
 
-    /// Asks a server on another thread, unless one asks it already.
+    /// Polls a server on another thread, unless a poll is already running or its retry is not due
+    /// yet.
     fn ask(&mut self, now: Instant, server: NodeId, accounts: Vec<AccountId>) {
         let known = self.servers.entry(server).or_default();
         if known.is_asked || known.retry_at.is_some_and(|at| now < at) {
@@ -318,7 +329,8 @@ impl Worker {
     fn answered(&mut self, server: NodeId, answers: Result<Answers, AskError>) {
         let now = Instant::now();
         let heard = self.seconds(now);
-        // Without an entry, nobody has looked at the page since the question.
+        // There is no entry if the data was dropped during the poll, because nobody had the page
+        // open.
         let Some(known) = self.servers.get_mut(&server) else { return };
         known.is_asked = false;
         known.balances.clear();
@@ -348,7 +360,7 @@ impl Worker {
         }
     }
 
-    /// Begins the look-ups that are due, on other threads.
+    /// Starts the lookups that are due, on other threads.
     fn look_up(&mut self, now: Instant) {
         let mut free = LOOKUPS.saturating_sub(self.lookups.values().filter(|l| l.is_running).count());
         let ready = |known: &Known| matches!(&known.said, Some(Ok(status)) if !status.failed);
@@ -393,8 +405,8 @@ impl Worker {
         let bank =
             overview::bank(self.me, &self.context, &self.shown, &self.servers, self.total, self.seconds(now));
         let accounts = self.accounts.keys().filter_map(|account| {
-            let said = overview::account(&self.context, *account, &self.servers)?;
-            Some((*account, said.to_string()))
+            let description = overview::account(&self.context, *account, &self.servers)?;
+            Some((*account, description.to_string()))
         });
         let bank = Some(bank.to_string());
         let accounts = accounts.collect();
@@ -410,7 +422,7 @@ impl Worker {
 }
 
 impl Known {
-    /// The status, if the server answers.
+    /// The server's status, if it answered the last poll.
     pub(crate) fn status(&self) -> Option<&Status> {
         self.said.as_ref()?.as_ref().ok()
     }

@@ -1,9 +1,9 @@
 //! The console: one page on which people see the whole bank.
 //!
-//! The first visit starts a thread, the [`Gatherer`], which asks the servers of the bank while
-//! somebody looks at the page. The thread of the pages only copies what the gatherer has published,
-//! so no server that is slow or silent can delay it. The page itself is `page.html`. It needs no
-//! other resource, and asks for `/console.json` once a second.
+//! The first visit starts a thread, the [`Gatherer`], which polls the servers of the bank while
+//! somebody has the page open. The HTTP thread only copies what the gatherer has published, so a
+//! slow or unresponsive server cannot delay it. The page itself is `page.html`. It needs no other
+//! resource, and fetches `/console.json` once a second.
 //!
 //! A visitor gets only what the same login could read through a gateway.
 //!
@@ -37,18 +37,18 @@ pub(super) struct Console {
     me: NodeId,
     context: Context,
     news: LatestNews,
-    /// Runs from the first visit on.
+    /// `None` until the first visit.
     gatherer: Mutex<Option<Gatherer>>,
 }
 
 /// The parts of the page that a visitor may see without searching.
 #[derive(Clone, Debug)]
 struct Rights {
-    /// The overview, which lists transfers of numbered accounts.
+    /// Whether the visitor may see the overview, which lists transfers of numbered accounts.
     overview: bool,
-    /// The books and the entries of the whole bank.
+    /// Whether the visitor may see the totals and the journal entries of the whole bank.
     journal: bool,
-    /// The names to which the visitor is bound, if it is.
+    /// The account names to which the visitor is restricted, if there is a restriction.
     scope: Option<Scope>,
 }
 
@@ -57,7 +57,7 @@ impl Console {
         Console { me, context, news: LatestNews::default(), gatherer: Mutex::new(None) }
     }
 
-    /// Lets the console follow servers that move.
+    /// Makes the console follow changes of server addresses.
     pub(crate) fn with_news(self, news: LatestNews) -> Console {
         Console { news, ..self }
     }
@@ -67,12 +67,13 @@ impl Console {
         self.context.host_names()
     }
 
-    /// The state of the bank, and of the things that `query` names, as JSON. The
-    /// bank has at least so many `accounts`.
+    /// Returns the state of the bank, and the results of the searches in `query`, as JSON.
+    /// `accounts` is a lower bound for the number of numbered accounts.
     ///
     /// # Errors
     ///
-    /// The query is malformed or not allowed, or the system has no thread left.
+    /// Fails if the query is malformed or not allowed, or if the gatherer's thread cannot be
+    /// started.
     pub(crate) fn answer(&self, query: &str, accounts: u64, login: &Login) -> Result<String, Answer> {
         let accounts = accounts.max(self.context.topology.accounts);
         let search = Search::parse(query, accounts).map_err(|why| Answer::new(400, &why.to_string()))?;
@@ -89,7 +90,9 @@ impl Console {
                 Some(started.map_err(|e| Answer::new(503, &format!("no thread for the console: {e}")))?);
         }
         let news = self.news.lock().clone();
-        for (gatherer, news) in gatherer.iter().zip(news) {
+        if let Some(gatherer) = gatherer.as_ref()
+            && let Some(news) = news
+        {
             gatherer.follow(news);
         }
         Ok(gatherer.as_ref().map(|gatherer| gatherer.show(&search, accounts, rights)).unwrap_or_default())

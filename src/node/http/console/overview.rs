@@ -1,4 +1,7 @@
-//! What the console shows, as JSON for the page. The page makes sentences of it.
+//! Builds the JSON for the console's overview and search results. The page turns it into sentences.
+//!
+//! A chart is divided into *steps* of equal length. A transaction is *in doubt* while a shard has
+//! voted YES and does not know the outcome.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +22,20 @@ use crate::net::connections::Context;
 use crate::node::health::{self, Cluster};
 use crate::node::http::pages::{VERSION, describe_clocks, describe_named, describe_split, readiness};
 
-/// Transfers in doubt that the page lists, the oldest first.
+/// The maximum number of transfers in doubt that the page lists, oldest first.
 const LISTED: usize = 20;
-/// The page lists a transfer after this time in doubt. Most are in doubt for milliseconds.
+/// The page lists a transfer once it has been in doubt for this long. Most are in doubt for only
+/// milliseconds.
 const NOTEWORTHY: Seconds = 2.0;
-/// The time over which the rate and the latency of a server are taken.
+/// The window over which the rate and the latency of a server are averaged.
 const LATELY: Seconds = 2.0;
-/// Curves end this long ago, so that the answers of the last round cover their last step.
+/// Charts end this long before the current time, so that the answers of the last round cover their
+/// last step.
 const DELAY: Seconds = 0.5;
 
 type Servers = BTreeMap<NodeId, Known>;
 
-/// The servers of a shard that the console knows.
+/// Returns the servers of a shard about which the console has data.
 fn members<'a>(
     context: &Context,
     shard: ShardId,
@@ -39,7 +44,7 @@ fn members<'a>(
     context.roster().servers_of(shard).filter_map(|server| Some((server, servers.get(&server)?)))
 }
 
-/// The whole bank, as far as it is known.
+/// Describes the whole bank, as far as it is known.
 pub(super) fn bank(
     me: NodeId,
     context: &Context,
@@ -69,7 +74,8 @@ pub(super) fn bank(
     })
 }
 
-/// One line for everything that is wrong, or one that nothing is.
+/// Returns the overall state with one line for each problem, or with one line that says that there
+/// is none.
 fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
     let refusal = servers.values().find_map(|known| match &known.said {
         Some(Err(AskError::Refused(why))) => Some(why),
@@ -100,19 +106,19 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
     json!({"state": state, "lines": lines})
 }
 
-/// One cluster with its servers.
+/// Describes one cluster and its servers.
 fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64, now: Seconds) -> Value {
     let topology = &context.topology;
     let accounts = topology.placement().first_accounts(cluster.shard);
     let members = || members(context, cluster.shard, servers);
     let newest = members().filter_map(|(_, known)| known.status()).map(|status| status.decided.0).max();
-    // Ballots grow with each election.
+    // Ballots increase with each election, so the highest one is that of the latest election.
     let won = members().filter_map(|(server, known)| Some((known.won?, server, known)));
     let election = won.max_by_key(|(won, ..)| won.ballot).and_then(|(won, server, known)| {
         let age = known.status()?.uptime.as_secs_f64() - won.at_us as f64 / 1e6 + now - known.heard;
         Some(json!({"server": server.to_string(), "seconds_ago": age}))
     });
-    let one = |(server, known): (NodeId, &Known)| describe_server(server, known, newest.unwrap_or(0));
+    let described = members().map(|(server, known)| describe_server(server, known, newest.unwrap_or(0)));
     json!({
         "name": format!("C{}", cluster.shard.0),
         "accounts": [accounts.start(), accounts.end()],
@@ -125,7 +131,7 @@ fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64,
         "works": cluster.works(),
         "leader": cluster.leader.map(|leader| leader.to_string()),
         "election": election,
-        "servers": members().map(one).collect::<Vec<_>>(),
+        "servers": described.collect::<Vec<_>>(),
     })
 }
 
@@ -164,9 +170,9 @@ fn role(status: &Status) -> &'static str {
     }
 }
 
-/// The servers of a cluster, with the one that knows the most about its transactions first. Every
-/// server counts them all, but one that catches up counts them late. Servers of release 0.2.0 are
-/// left out if there are others.
+/// Returns the servers of a cluster, starting with the one whose transaction counts are most up to
+/// date. Every server counts all transactions, but one that is catching up counts them late.
+/// Servers of release 0.2.0 are omitted if there are others.
 fn best<'a>(context: &Context, cluster: &Cluster, servers: &'a Servers) -> Vec<&'a Known> {
     let mut members: Vec<(NodeId, &Known)> = members(context, cluster.shard, servers).collect();
     if members.iter().any(|(_, known)| known.course.has_tallies()) {
@@ -178,7 +184,7 @@ fn best<'a>(context: &Context, cluster: &Cluster, servers: &'a Servers) -> Vec<&
     members.into_iter().map(|(_, known)| known).collect()
 }
 
-/// Transactions that committed per second in each step, over all clusters.
+/// Returns the committed transactions per second in each step, over all clusters.
 fn rates(context: &Context, clusters: &[Cluster], servers: &Servers, steps: &[Seconds]) -> Vec<Option<f64>> {
     let members: Vec<Vec<&Known>> = clusters.iter().map(|cluster| best(context, cluster, servers)).collect();
     let rate = |step: &[Seconds]| {
@@ -189,19 +195,20 @@ fn rates(context: &Context, clusters: &[Cluster], servers: &Servers, steps: &[Se
     steps.windows(2).map(rate).collect()
 }
 
-/// Whether Redis clients were at work in at least half as many steps as the leaders. Otherwise
-/// their curve would leave most of the bank's work out.
+/// Whether Redis clients were active in at least half as many steps as the leaders. If not, a chart
+/// of their latency would omit most of the bank's work.
 pub(super) fn is_mostly_redis(changes: &[Change]) -> bool {
     let steps = |of: fn(&Change) -> _| changes.iter().filter_map(|change| quantile(&of(change), 0.5)).count();
     2 * steps(|change| change.transfers) >= steps(|change| change.decisions).max(1)
 }
 
-/// The latency in each step: that of Redis clients' transfers, or else that of decisions.
+/// Returns the latency in each step: that of the transfers of Redis clients, or else that of the
+/// leaders' decisions.
 fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
     let in_step = |step: &[Seconds]| {
         let mut sum = Change::default();
-        for c in servers.values().filter_map(|known| known.course.between(step[0], step[1])) {
-            sum.add(&c);
+        for change in servers.values().filter_map(|known| known.course.between(step[0], step[1])) {
+            sum.add(&change);
         }
         sum
     };
@@ -214,8 +221,8 @@ fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
     json!({"of": if has_clients { "clients" } else { "decisions" }, "p50_ms": curve(0.5), "p99_ms": curve(0.99)})
 }
 
-/// The transactions of the last `seconds`: the commits in the logs, and the failures that clients
-/// saw.
+/// Summarizes the transactions of the last `seconds`: the commits in the logs, and the failures
+/// that clients saw.
 fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds: Seconds) -> Value {
     // A server that restarts may miss commits, or apply them again if it has lost its disk.
     let of_cluster = |cluster| {
@@ -243,12 +250,14 @@ fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds:
     })
 }
 
-/// Transfers between clusters that are not decided.
+/// Describes the transfers between clusters that are in doubt.
 fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Seconds) -> Value {
-    // A server that is behind has doubts that its cluster has resolved.
+    // Use the most up-to-date server of each cluster, because one that lags has transactions in
+    // doubt that its cluster has already resolved.
     let newest = |cluster: &Cluster| {
-        let answering =
-            || members(context, cluster.shard, servers).filter_map(|(_, k)| Some((k, k.status()?)));
+        let answering = || {
+            members(context, cluster.shard, servers).filter_map(|(_, known)| Some((known, known.status()?)))
+        };
         let leader = answering().find(|(_, status)| Some(status.server) == cluster.leader);
         leader.or_else(|| answering().max_by_key(|(_, status)| status.applied))
     };
@@ -261,7 +270,8 @@ fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Sec
         let entry = seen.entry(*id).or_insert((what, *since));
         entry.1 = entry.1.min(*since);
     }
-    // A transfer is usually in doubt at both of its clusters.
+    // Take the maximum and not the sum, because a transfer is usually in doubt at both of its
+    // clusters.
     let most = newest.iter().map(|(_, status)| status.in_doubt).max().unwrap_or(0);
     let mut old: Vec<(TxnId, Value, Seconds)> = seen
         .into_iter()
@@ -277,20 +287,23 @@ fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Sec
     json!({"count": most.max(old.len() as u64), "old": old.len(), "listed": listed})
 }
 
-/// The balance of an account on every server of its shard. `None` before the first answer.
+/// Describes the balance of a numbered account on every server of its shard. Returns `None` before
+/// the first answer.
 pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) -> Option<Value> {
     let shard = context.placement().home_of(account)?;
     let members = || members(context, shard, servers);
     let is_answered =
         |known: &Known| known.balances.contains_key(&account) || matches!(known.said, Some(Err(_)));
-    members().any(|(_, known)| is_answered(known)).then_some(())?;
+    if !members().any(|(_, known)| is_answered(known)) {
+        return None;
+    }
     let answers = members().filter_map(|(server, known)| Some((server, known.status()?))).collect();
     let cluster = Cluster::new(shard, &context.topology, &answers);
-    let leader = cluster.leader.filter(|_| cluster.works()).and_then(|leader| servers.get(&leader));
+    let leader = if cluster.works() { cluster.leader.and_then(|leader| servers.get(&leader)) } else { None };
     let current = leader.and_then(|leader| Some((leader.status()?, balance(leader, account)?)));
-    let one = |(server, known): (NodeId, &Known)| {
+    let describe_balance = |server: NodeId, known: &Known| {
         let held = known.status().zip(balance(known, account));
-        let stale = held.and_then(|held| staleness(held, current));
+        let stale = held.and_then(|(status, balance)| staleness(status, balance, current));
         let (balance, why) = match (known.balances.get(&account), &known.said) {
             (Some(Ok(balance)), _) => (Some(*balance), None),
             (Some(Err(why)), _) | (None, Some(Err(why))) => (None, Some(why.to_string())),
@@ -298,7 +311,7 @@ pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) 
         };
         json!({"name": server.to_string(), "balance": balance, "trouble": why, "stale": stale})
     };
-    let balances: Vec<Value> = members().map(one).collect();
+    let balances: Vec<Value> = members().map(|(server, known)| describe_balance(server, known)).collect();
     Some(json!({
         "account": account.0,
         "cluster": format!("C{}", shard.0),
@@ -311,8 +324,9 @@ fn balance(known: &Known, account: AccountId) -> Option<u64> {
     known.balances.get(&account)?.as_ref().ok().copied()
 }
 
-/// Why the balance on a server may be out of date, given that of a leader with a majority.
-fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>) -> Option<String> {
+/// Returns the reason why the `balance` on the server with `status` may be stale. `current` is the
+/// status and the balance of a leader with a majority, if there is one.
+fn staleness(status: &Status, balance: u64, current: Option<(&Status, u64)>) -> Option<String> {
     match current {
         _ if status.failed || status.role == Role::NoQuorum => Some(role(status).into()),
         None => Some("no leader confirms it".into()),
@@ -324,13 +338,14 @@ fn staleness((status, balance): (&Status, u64), current: Option<(&Status, u64)>)
     }
 }
 
-/// What became of a transaction.
+/// Describes the outcome of a transaction.
 pub(super) fn transaction(id: TxnId, found: &Found) -> Value {
     let end = found.as_ref().ok().map(|answer| &answer.fields);
     json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(trouble)})
 }
 
-/// The state of a named account. Amounts stay text, because the page would round large numbers.
+/// Describes the state of a named account. Amounts are strings, because JavaScript would round
+/// large numbers.
 pub(super) fn named_account(context: &Context, account: &Account, found: &Found, servers: &Servers) -> Value {
     let mut map = context.placement().founding_map();
     for growth in servers.values().filter_map(|known| known.status()?.growth.as_ref()) {

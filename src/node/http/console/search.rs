@@ -1,4 +1,4 @@
-//! The searches of the console, and the rights that each of them needs.
+//! Parses the searches of the console, and checks the permissions that each one needs.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -9,15 +9,15 @@ use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
 use crate::net::connections::login::{Denied, Login};
 use crate::two_phase::{Detail, Op};
 
-/// The parts of an address after the question mark.
+/// The searches in the query string of a URL.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Search {
     pub account: Option<AccountId>,
-    /// Each has another [field](Sought::field).
+    /// The lookups. Each has a different [field](SearchTarget::field).
     pub sought: Vec<Sought>,
 }
 
-/// Something that the console asks a gateway about.
+/// Something that the console looks up through a gateway.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Sought {
     Txn(TxnId),
@@ -36,7 +36,7 @@ impl Sought {
     }
 }
 
-/// Why an address is malformed. No text repeats what the visitor wrote.
+/// The reason why a query string is malformed. No message echoes the visitor's input.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum Malformed {
     #[error("an account is a whole number from 1 to {0}")]
@@ -65,7 +65,7 @@ pub(super) enum Malformed {
 }
 
 impl Search {
-    /// Parses the part of an address after the question mark.
+    /// Parses a query string. `accounts` is the number of numbered accounts in the bank.
     pub(super) fn parse(query: &str, accounts: u64) -> Result<Search, Malformed> {
         let parts = query.split('&').filter_map(|part| part.split_once('='));
         let parts: BTreeMap<&str, String> = parts.map(|(name, value)| (name, decode(value))).collect();
@@ -108,42 +108,49 @@ impl Search {
         Ok(search)
     }
 
-    /// Checks the rights of a visitor. The console asks in the name of its server, which may read
-    /// everything, and all visitors share the answers.
+    /// Checks the permissions of a visitor. The gateway cannot do that, because the console sends
+    /// its lookups as its server, which may read everything, and all visitors share the answers.
     pub(super) fn check(&self, login: &Login) -> Result<(), Denied> {
-        let op = |sought: &Sought| match sought {
+        let op = |target: &Sought| match target {
             Sought::Txn(id) => Op::Lookup(*id),
             Sought::Named(account) => Op::Account(account.clone()),
             Sought::Past(question) => question.op(),
         };
-        for op in self
-            .account
-            .map(|account| Op::Read(account, Detail::Balance))
-            .into_iter()
-            .chain(self.sought.iter().map(op))
-        {
-            login.check(&op)?;
+        if let Some(account) = self.account {
+            login.check(&Op::Read(account, Detail::Balance))?;
+        }
+        for target in &self.sought {
+            login.check(&op(target))?;
         }
         Ok(())
     }
 }
 
-/// Checks the cursor of a list. That of the first page is empty.
+/// Validates the cursor of a list. Returns `None` for an empty one, which stands for the first
+/// page.
 fn cursor<T: FromStr>(text: &str) -> Result<Option<String>, Malformed> {
-    (!text.is_empty())
-        .then(|| text.parse::<T>().map(|_| text.into()).map_err(|_| Malformed::Cursor))
-        .transpose()
+    if text.is_empty() {
+        return Ok(None);
+    }
+    text.parse::<T>().map_err(|_| Malformed::Cursor)?;
+    Ok(Some(text.into()))
 }
 
-/// Decodes bytes such as `%3A`. What is not valid stays as it is.
+/// Decodes percent escapes such as `%3A`. An invalid escape is left unchanged.
 fn decode(text: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
     while let [first, after @ ..] = rest {
-        let code = after.get(..2).and_then(|code| std::str::from_utf8(code).ok());
-        let byte = code.filter(|_| *first == b'%').and_then(|code| u8::from_str_radix(code, 16).ok());
-        bytes.push(byte.unwrap_or(*first));
-        rest = if byte.is_some() { &after[2..] } else { after };
+        if *first == b'%'
+            && let Some(hex) = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok())
+            && let Ok(byte) = u8::from_str_radix(hex, 16)
+        {
+            bytes.push(byte);
+            rest = &after[2..];
+        } else {
+            bytes.push(*first);
+            rest = after;
+        }
     }
     String::from_utf8_lossy(&bytes).into()
 }

@@ -31,7 +31,7 @@ fn context(clusters: u16) -> Context {
     Context { cluster_id: 1, topology, timeouts: Timeouts::default(), addresses: BTreeMap::new() }
 }
 
-/// A server in order. The first one of each cluster leads.
+/// A healthy server. The first one of each cluster leads.
 fn status(server: NodeId) -> Status {
     let leader = NodeId(server.0 - (server.0 - 1) % 3);
     let mut status = Status::new(server);

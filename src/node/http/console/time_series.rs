@@ -1,8 +1,8 @@
-//! The course of a server's counters over the last minutes, and the rates and latencies that follow
-//! from it.
+//! The time series of a server's counters over the last minutes, and the rates and latencies that
+//! are derived from it.
 //!
-//! Servers take their samples at different times. Counters are therefore interpolated at the edges
-//! of steps that are common to all servers.
+//! A chart is divided into *steps* of equal length, which are common to all servers. Servers take
+//! their samples at different times, so counters are interpolated at the edges of the steps.
 
 use std::time::Duration;
 
@@ -10,18 +10,20 @@ use crate::base::metrics::Durations;
 use crate::net::admin::activity::{Sample, WINDOW};
 use crate::net::admin::failures::Failures;
 
-/// The most steps of a curve.
+/// The maximum number of steps in a chart.
 const STEPS: f64 = 60.0;
-/// The lengths of a step. Curves use the shortest one with which they cover all samples.
+/// The possible lengths of a step. A chart uses the shortest one with which it covers all samples.
 const STEP_LENGTHS: [Seconds; 3] = [1.0, 2.0, LONGEST_STEP];
 const LONGEST_STEP: Seconds = WINDOW.as_secs() as f64 / STEPS;
-/// Ranges of durations, including the one without an upper bound.
+/// The number of ranges in a histogram of durations, including the one without an upper bound.
 const RANGES: usize = Durations::BOUNDS_US.len() + 1;
 
-/// Seconds on the clock of the gatherer. Earlier times are negative.
+/// A time in seconds since the gatherer started, or a duration. Times before that start are
+/// negative.
 pub(super) type Seconds = f64;
 
-/// Returns the length of a step, and the edges of the steps that fit between two times.
+/// Returns the length of a step, and the edges of the steps that fit between the times `first` and
+/// `last`.
 pub(super) fn steps(first: Seconds, last: Seconds) -> (Seconds, Vec<Seconds>) {
     let step = STEP_LENGTHS.into_iter().find(|step| last - first <= step * STEPS).unwrap_or(LONGEST_STEP);
     let end = (last / step).floor() * step;
@@ -38,7 +40,8 @@ pub(super) struct Course {
 #[derive(Clone, Copy)]
 struct Point {
     at: Seconds,
-    /// Counts the restarts of the server, at which its counters begin again.
+    /// Identifies the process: it increases with each restart of the server, which resets the
+    /// counters.
     process: u32,
     sample: Sample,
 }
@@ -46,23 +49,25 @@ struct Point {
 /// The change of the counters in one step.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(super) struct Change {
-    /// This shard's part in the committed transactions of the whole bank.
+    /// This shard's contribution to the number of committed transactions in the whole bank.
     pub committed: f64,
-    /// Numbers of transfers of RESP clients in each range of durations.
+    /// The histogram of the durations of RESP clients' transfers.
     pub transfers: [f64; RANGES],
-    /// The same for the decisions of a leader.
+    /// The histogram of the durations of a leader's decisions.
     pub decisions: [f64; RANGES],
 }
 
 /// The transactions that ended between the first and the last sample.
 #[derive(Default, PartialEq, Debug)]
 pub(super) struct Totals {
+    /// This shard's contribution to the committed transactions. Over all shards, each transaction
+    /// contributes 2.
     pub half_commits: u64,
     pub failures: Failures,
 }
 
-/// Returns the totals between two samples, or `None` if the server has restarted between them.
-/// Threads of one process keep its uptime, so only their counters show a restart.
+/// Returns the totals between two samples, or `None` if the server restarted between them. A server
+/// that runs as a thread keeps the uptime of its process, so only its counters reveal a restart.
 fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
     later.uptime.checked_sub(earlier.uptime)?;
     later.counts.committed.checked_sub(earlier.counts.committed)?;
@@ -76,7 +81,7 @@ fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
 }
 
 impl Course {
-    /// Adds the samples that arrived at `now`. The last one shows the present.
+    /// Adds the samples that arrived at `now`. The last sample is taken to be from that time.
     pub(crate) fn add(&mut self, now: Seconds, samples: &[Sample]) {
         let Some(latest) = samples.last() else { return };
         for sample in samples {
@@ -89,7 +94,7 @@ impl Course {
         self.forget(now);
     }
 
-    /// Drops the samples that the first step of a curve no longer needs.
+    /// Drops the samples that are too old for the first step of a chart.
     pub(crate) fn forget(&mut self, now: Seconds) {
         let old = self.points.partition_point(|point| point.at < now - (STEPS + 1.0) * LONGEST_STEP);
         self.points.drain(..old.saturating_sub(1));
@@ -100,23 +105,25 @@ impl Course {
         Some(self.points.first()?.at)
     }
 
-    /// Whether all samples come from one process, and begin at about this time or earlier.
-    pub(crate) fn is_unbroken_since(&self, begin: Seconds) -> bool {
+    /// Whether all samples come from one process, and start at about the time `start` or earlier.
+    pub(crate) fn is_unbroken_since(&self, start: Seconds) -> bool {
         let ends = self.points.first().zip(self.points.last());
-        ends.is_some_and(|(first, last)| first.process == last.process && first.at <= begin + LONGEST_STEP)
+        ends.is_some_and(|(first, last)| first.process == last.process && first.at <= start + LONGEST_STEP)
     }
 
-    /// The uptime of the last sample, after which the server has to be asked for more.
+    /// The uptime of the last sample. The next poll requests the samples after it.
     pub(crate) fn last_uptime(&self) -> Option<Duration> {
         Some(self.points.last()?.sample.uptime)
     }
 
-    /// Whether the server sends tallies, which release 0.2.0 does not.
+    /// Whether the server's samples include a tally of commits, failures and syncs. Those of
+    /// release 0.2.0 do not.
     pub(crate) fn has_tallies(&self) -> bool {
         self.points.last().is_some_and(|point| point.sample.tally.is_some())
     }
 
-    /// Returns the change between two times, or `None` if the server did not run all the time.
+    /// Returns the change between two times, or `None` if the samples of one process do not cover
+    /// that interval.
     pub(crate) fn between(&self, from: Seconds, to: Seconds) -> Option<Change> {
         let (before, first) = self.at(from)?;
         let (after, last) = self.at(to)?;
@@ -128,7 +135,7 @@ impl Course {
         })
     }
 
-    /// The process that ran at a time, and its counters.
+    /// Returns the process that ran at `time`, and its counters interpolated at that time.
     fn at(&self, time: Seconds) -> Option<(u32, Change)> {
         let before = self.points[..self.points.partition_point(|point| point.at <= time)].last()?;
         let after = self.points.get(self.points.partition_point(|point| point.at < time))?;
@@ -151,7 +158,7 @@ impl Course {
         Some((before.process, change))
     }
 
-    /// The totals of all processes that the samples have seen.
+    /// Returns the totals over all processes that appear in the samples.
     pub(crate) fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for run in self.points.chunk_by(|one, next| one.process == next.process) {
@@ -162,23 +169,24 @@ impl Course {
         totals
     }
 
-    /// The last sample, and the earlier ones of the same process from the newest on, if they are at
-    /// least `age` older.
+    /// Returns the last sample, and the samples of the same process that are at least `age` older,
+    /// newest first.
     fn looking_back(&self, age: Seconds) -> Option<(&Point, impl Iterator<Item = &Point>)> {
         let last = self.points.last()?;
         let same = self.points.iter().rev().take_while(|point| point.process == last.process);
         Some((last, same.filter(move |point| last.at - point.at >= age)))
     }
 
-    /// The transactions per second that this server has applied in the last seconds.
+    /// Returns the committed transactions per second that this server has applied in the last
+    /// `seconds`.
     pub(crate) fn rate(&self, seconds: Seconds) -> Option<f64> {
         let (last, mut earlier) = self.looking_back(seconds)?;
         let first = earlier.next()?;
         Some((last.sample.counts.committed - first.sample.counts.committed) as f64 / (last.at - first.at))
     }
 
-    /// The mean of some durations in the last seconds, in milliseconds. If there were none, this
-    /// looks back until it finds some.
+    /// Returns the mean of the durations that `of` selects over the last `seconds`, in
+    /// milliseconds. If there were none, looks further back until it finds some.
     pub(crate) fn mean(&self, seconds: Seconds, of: impl Fn(&Sample) -> Option<Durations>) -> Option<f64> {
         let (last, earlier) = self.looking_back(seconds)?;
         let last = of(&last.sample)?;
@@ -201,8 +209,9 @@ impl Change {
     }
 }
 
-/// The latency in milliseconds that a share of all durations does not exceed, estimated within its
-/// range. `None` if there was less than half a duration, which interpolation leaves over.
+/// Returns the latency in milliseconds that the given `fraction` of all durations does not exceed,
+/// interpolated within its range. Returns `None` if the counts add up to less than 0.5, which is
+/// only a residue of interpolation.
 pub(super) fn quantile(counts: &[f64; RANGES], share: f64) -> Option<f64> {
     let total: f64 = counts.iter().sum();
     if total < 0.5 {
