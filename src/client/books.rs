@@ -1,4 +1,6 @@
-//! Statements, past balances and the stream of a bank's named accounts.
+//! Reads the history of named accounts: statements, past balances, totals and the journal.
+//!
+//! A *stamp* is the time and the number of a transaction, and orders all entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,24 +16,25 @@ use crate::ledger::{
 use crate::two_phase::Op;
 
 impl Bank {
-    /// The lines of an account. They include every transaction that was acknowledged before the
-    /// call, and no line with a lower stamp than the last one is ever added.
+    /// Returns the statement lines of an account. They include every transaction that was
+    /// acknowledged before the call. No line is ever added later with a lower stamp than the last
+    /// line.
     ///
     /// # Errors
     ///
-    /// [`Error::Declined`] if nobody has opened the account, [`Error::Invalid`] for `world`,
-    /// [`Error::Unread`] if the bank could not answer until the time-out, and otherwise those of
-    /// [`Bank::account`].
+    /// [`Error::Declined`] if the account has not been opened, [`Error::Invalid`] for `world`,
+    /// [`Error::Unread`] if the bank could not answer before the timeout, and otherwise the same as
+    /// for [`Bank::account`].
     pub fn statement(&self, account: &Account, selection: Selection) -> Result<Vec<Entry>, Error> {
         Ok(self.all_pages(Query::Statement { account: not_world(account)?, selection })?.entries)
     }
 
-    /// The lines of the requests that have taken effect under a key of an account, however long
-    /// ago. There are two if a reservation has ended.
+    /// Returns the statement lines of the requests that took effect under an idempotency key of
+    /// `account`, however long ago. A reservation that has ended has two lines.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::statement`].
+    /// The same as for [`Bank::statement`].
     pub fn lookup_key(&self, account: &Account, key: &str) -> Result<Vec<Entry>, Error> {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Invalid::KeyLength { bytes: key.len() }.into());
@@ -39,42 +42,44 @@ impl Bank {
         Ok(self.all_pages(Query::Lookup { account: not_world(account)?, key: key.into() })?.entries)
     }
 
-    /// The entries of the whole bank, in the order of their stamps. Every server gives the same
-    /// sequence, so the stamp of the last entry is all that a consumer has to remember. A large
-    /// journal is read in several calls, with [`Selection::count`] and [`Selection::after`].
+    /// Returns the entries of the whole bank, in the order of their stamps. Every server returns
+    /// the same sequence, so a consumer only has to remember the stamp of the last entry. Read a
+    /// large journal in several calls, with [`Selection::count`] and [`Selection::after`].
     ///
     /// # Errors
     ///
-    /// [`Error::Unread`] while any shard has no majority, and otherwise those of [`Bank::account`].
+    /// [`Error::Unread`] while any shard has no majority, and otherwise the same as for
+    /// [`Bank::account`].
     pub fn journal(&self, selection: Selection) -> Result<Vec<Entry>, Error> {
         self.follow(selection, Duration::ZERO)
     }
 
-    /// Like [`Bank::journal`], but waits for an entry if there is none yet, at most for `patience`.
+    /// Like [`Bank::journal`], but waits up to `max_wait` for an entry if there is none yet.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::journal`].
+    /// The same as for [`Bank::journal`].
     pub fn follow(&self, selection: Selection, patience: Duration) -> Result<Vec<Entry>, Error> {
         let read = Read::unlimited(Query::Stream { selection, wait_ms: 0 }, Some(patience));
         Ok(self.read_pages(read)?.entries)
     }
 
-    /// A stamp that follows everything that was acknowledged before the call. No transaction will
-    /// ever get it or a lower one.
+    /// Returns a stamp for the current time. It follows everything that was acknowledged before the
+    /// call, and no future transaction gets this stamp or a lower one.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::journal`].
+    /// The same as for [`Bank::journal`].
     pub fn present(&self) -> Result<Stamp, Error> {
         Ok(self.all_pages(Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 })?.settled)
     }
 
-    /// The balances of up to 1000 accounts at one moment: `at`, or else the present.
+    /// Returns the balances of up to 1000 accounts at one point in time: at the stamp `at`, or at
+    /// the current time if it is `None`.
     ///
     /// # Errors
     ///
-    /// [`Error::Unread`] also if `at` is in the future, and otherwise those of [`Bank::statement`].
+    /// The same as for [`Bank::statement`], and [`Error::Unread`] if `at` is in the future.
     pub fn balances(&self, accounts: &[Account], at: Option<Stamp>) -> Result<Balances, Error> {
         let query = Query::Balances { accounts: accounts.to_vec(), at };
         if !query.is_valid() {
@@ -84,15 +89,16 @@ impl Bank {
         }
         match self.query(query)? {
             Reading::Balances(balances) => Ok(balances),
-            other => unreachable!("a gateway answers a question for balances with {other:?}"),
+            other => unreachable!("a gateway answers a query for balances with {other:?}"),
         }
     }
 
-    /// The trial balance: for each currency, the money from `world` and the sum of all accounts.
+    /// Returns the trial balance: for each currency, the money that came from `world` and the sum
+    /// of all accounts.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::journal`].
+    /// The same as for [`Bank::journal`].
     pub fn books(&self) -> Result<Books, Error> {
         self.totals(Query::Books)
     }
@@ -100,14 +106,15 @@ impl Bank {
     pub(super) fn totals(&self, query: Query) -> Result<Books, Error> {
         match self.query(query)? {
             Reading::Books(books) => Ok(books),
-            other => unreachable!("a gateway answers a question for the books with {other:?}"),
+            other => unreachable!("a gateway answers a query for the books with {other:?}"),
         }
     }
 
-    /// All accounts except `world`, as they were at one moment: `at`, or else the present. They are
-    /// fetched as the iterator advances, which ends after an error.
+    /// Lists all named accounts except `world`, as they were at one point in time: at the stamp
+    /// `at`, or at the current time if it is `None`. The iterator fetches the accounts as it
+    /// advances, and ends after an error.
     ///
-    /// The errors are those of [`Bank::balances`].
+    /// The errors are the same as for [`Bank::balances`].
     pub fn named_accounts(
         &self,
         at: Option<Stamp>,
@@ -119,7 +126,7 @@ impl Bank {
                     query = next.map(|first| Query::Accounts { first, at: Some(at) });
                     accounts.into_iter().map(Ok).collect()
                 }
-                Ok(other) => unreachable!("a gateway answers a question for accounts with {other:?}"),
+                Ok(other) => unreachable!("a gateway answers a query for accounts with {other:?}"),
                 Err(error) => vec![Err(error)],
             })
         });
@@ -130,14 +137,15 @@ impl Bank {
         self.read_pages(Read::unlimited(query, None))
     }
 
-    /// Asks until an answer is whole. Each page has its own time-out.
+    /// Fetches pages until `read` is complete, and joins their entries. Each page has its own
+    /// timeout.
     fn read_pages(&self, mut read: Read) -> Result<Page, Error> {
         let began = self.now();
         let mut entries = Vec::new();
         loop {
             let page = match self.query(read.question(self.now() - began))? {
                 Reading::Page(page) => page,
-                other => unreachable!("a gateway answers a question for entries with {other:?}"),
+                other => unreachable!("a gateway answers a query for entries with {other:?}"),
             };
             let goes_on = read.advance(&page).expect("the library's reads have no limit");
             entries.extend(page.entries);
@@ -147,11 +155,11 @@ impl Bank {
         }
     }
 
-    /// Repeats a question while it may yet get an answer.
+    /// Sends `query`, and retries it after temporary failures until the timeout.
     pub(crate) fn query(&self, query: Query) -> Result<Reading, Error> {
         match self.ask(Op::Query(Arc::new(query)), self.deadline())? {
             Fetched::Past(reading) => Ok(*reading),
-            other => unreachable!("a gateway answers a question with {other:?}"),
+            other => unreachable!("a gateway answers a query with {other:?}"),
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Executes a call of independent operations: passes them to the transport, and repeats them as the
-//! [retry rule](super::retry) says, until all have a result or the timeout has passed.
+//! Executes a call that consists of independent operations. It passes them to the transport, and
+//! retries them according to the [retry rule](super::retry) until all have a result or the call
+//! times out.
 
 use std::borrow::Borrow;
 use std::collections::VecDeque;
@@ -16,17 +17,18 @@ use crate::gateway::failure::Failure;
 use crate::gateway::results::{self, Fetched};
 use crate::two_phase::{Op, Outcome};
 
-/// Pause before an operation is repeated. A gateway looks for a majority at about the same pace.
+/// The backoff before an operation is retried. A gateway probes for a majority at about the same
+/// interval.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
-/// A transfer under an id, or several that take effect together.
+/// A transfer, or a transaction of several transfers, with a client-chosen id.
 pub(super) struct ClientIdOp {
     pub id: TxnId,
     op: Op,
 }
 
 impl ClientIdOp {
-    pub(crate) fn transfer((id, transfer): (TxnId, Transfer)) -> ClientIdOp {
+    pub(crate) fn transfer(id: TxnId, transfer: Transfer) -> ClientIdOp {
         ClientIdOp { id, op: Op::WithClientId { id, transfer } }
     }
 
@@ -50,8 +52,10 @@ pub(super) fn check_size(transfers: &[Transfer]) -> Result<(), Error> {
 /// When a call stops sending.
 #[derive(Clone, Copy)]
 pub(super) struct Expiry {
+    /// The end of the call's timeout, on the monotonic clock.
     pub deadline: Instant,
-    /// No attempt begins after this wall time. It also passes while the machine sleeps.
+    /// No attempt begins after this wall-clock time. Unlike the monotonic clock, the wall clock
+    /// also advances while the machine is suspended.
     pub last_attempt: Option<SystemTime>,
 }
 
@@ -62,12 +66,13 @@ impl From<Instant> for Expiry {
 }
 
 impl Bank {
-    /// Executes a read or a look-up, or opens a session.
+    /// Executes a read or a lookup, or opens a session.
     pub(super) fn ask(&self, op: Op, deadline: Instant) -> Result<Fetched, Error> {
         self.call(&[op], deadline.into(), |op, outcome, _| results::of_read(op, outcome)).remove(0)
     }
 
-    /// Executes orders under their ids; see [`Session::submit_all`](super::Session::submit_all).
+    /// Executes transactions with client-chosen ids; see
+    /// [`Session::submit_all`](super::Session::submit_all).
     pub(super) fn carry_out(&self, orders: &[ClientIdOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
         let ops: Vec<&Op> = orders.iter().map(|order| &order.op).collect();
         self.call(&ops, deadline.into(), |op, outcome, obstacle| {
@@ -76,8 +81,9 @@ impl Bank {
         })
     }
 
-    /// Executes operations that are safe to repeat. Those of one numbered account keep their order.
-    /// `interpret` finds the result of an attempt in its outcome and its obstacle.
+    /// Executes operations that are safe to retry. Operations on the same numbered account keep
+    /// their order. `interpret` converts the outcome of one attempt, and the obstacle that the
+    /// gateway reported with it, into a result.
     pub(super) fn call<T>(
         &self,
         ops: &[impl Borrow<Op>],
@@ -90,7 +96,7 @@ impl Bank {
         }
     }
 
-    /// Like [`Bank::call`], with the errors that `encode` makes of the failures.
+    /// Like [`Bank::call`], but `encode` converts each final failure into an error.
     pub(super) fn retry_all<T, E>(
         &self,
         ops: &[impl Borrow<Op>],
@@ -104,7 +110,8 @@ impl Bank {
         let mut results: Vec<Option<Result<T, E>>> = ops.iter().map(|_| None).collect();
         let mut attempts = vec![Attempts::default(); ops.len()];
         let mut left = ops.len();
-        // All pauses have the same length, so the queue is sorted by time.
+        // The operations that await a retry, as (due time, index in `ops`). All backoffs have the
+        // same length, so the queue is sorted by time.
         let mut paused: VecDeque<(Instant, usize)> = VecDeque::new();
         let mut rejection = None;
         let (to, replies) = unbounded();
@@ -130,7 +137,7 @@ impl Bank {
             for mut reply in first.into_iter().chain(replies.try_iter()).flatten() {
                 let number = reply.number;
                 let op = ops[number].borrow();
-                // A lane has returned it unsent.
+                // A lane has returned the operation without sending it.
                 if matches!(reply.outcome, Outcome::Skipped) {
                     paused.push_front((now, number));
                     continue;
@@ -161,8 +168,9 @@ impl Bank {
             .collect()
     }
 
-    /// Whether a payment may have met the lock of an earlier call that took another lane, and is
-    /// therefore repeated. The second half of the timeout is left for a definite answer.
+    /// Whether a payment is retried because it may have met the lock of this program's own earlier
+    /// call, which took another lane. Such retries stop halfway through the timeout, to leave time
+    /// for a definite answer.
     #[inline]
     fn has_met_own_lock(&self, op: &Op, reply: &Reply, began: Instant, deadline: Instant) -> bool {
         matches!((op, &reply.outcome), (Op::Ledger { .. }, Outcome::Aborted(Reason::LockContention)))
@@ -170,7 +178,7 @@ impl Bank {
             && self.shared.lanes.as_ref().is_some_and(|lanes| lanes.may_have_overtaken(began))
     }
 
-    /// Makes one attempt. Returns `None` if it has no reply at the deadline.
+    /// Makes one attempt. Returns `None` if no reply has arrived by `deadline`.
     pub(super) fn attempt(&self, op: Op, deadline: Instant) -> Option<Reply> {
         let (to, replies) = unbounded();
         self.shared.transport.submit(vec![(0, op)], &to, None);
@@ -190,7 +198,8 @@ impl Bank {
     }
 }
 
-/// Lets each operation wait for the earlier ones of its numbered accounts.
+/// Returns a scheduler in which each operation waits for the earlier operations on the same
+/// numbered accounts.
 fn schedule(ops: &[impl Borrow<Op>]) -> Scheduler {
     let mut scheduler = Scheduler::new(MAX_IN_FLIGHT);
     let mut accounts = Vec::new();

@@ -19,13 +19,15 @@ use crate::net::security::certificate::Subject;
 use crate::net::security::users::check_name;
 use crate::net::security::{OPERATOR, Security, Tls};
 
-/// The environment variable that names the user whose certificate a program shows.
+/// The environment variable that names the user whose certificate a program presents.
 pub const USER: &str = "BANK_USER";
 /// The environment variable that names the directory of certificates and keys.
 pub const CERTIFICATES: &str = "BANK_CERTIFICATES";
-/// That directory, if neither the variable nor the configuration names one.
+/// The directory of certificates and keys if neither [`CERTIFICATES`] nor the configuration names
+/// one.
 const DEFAULT_CERTIFICATES: &str = "certificates";
 
+/// The contents of `cluster.toml`, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -58,7 +60,7 @@ struct LimitsTable {
     connections: Option<u32>,
 }
 
-/// Rules for clients that speak RESP or HTTP. Each server may have its own.
+/// The `[clients]` table, with the rules for RESP and HTTP clients. It may differ between servers.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClientsTable {
@@ -77,12 +79,13 @@ pub struct ClusterConfig {
     pub allow_admin: bool,
 }
 
-/// Parses the name of a founding server in either spelling: `S4` or `n4`.
+/// Parses the name of a server, spelled `S4` or `n4`. Accepts only the servers with which the bank
+/// was created.
 pub fn parse_server(name: &str, topology: &Topology) -> Result<NodeId, String> {
     server_in(topology.roster(), name).map_err(|e| e.message)
 }
 
-/// Like [`parse_server`], for any roster.
+/// Like [`parse_server`], but accepts every server of `roster`.
 pub(crate) fn server_in(roster: Roster, name: &str) -> Result<NodeId, Fault> {
     let digits = name.strip_prefix(['S', 's', 'N', 'n']).unwrap_or("");
     let server = digits.parse().ok().map(NodeId).filter(|server| roster.has_server(*server));
@@ -104,7 +107,7 @@ pub enum ConfigError {
     User(Fault),
 }
 
-/// A mistake in a configuration.
+/// An error in a configuration, with its line if that is known.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Fault {
@@ -117,7 +120,7 @@ impl Fault {
         Fault { line: None, message: message.to_string() }
     }
 
-    /// A mistake in this table or setting.
+    /// Creates an error whose message begins with `location`, the name of a table or setting.
     fn within(place: impl Display, message: impl Display) -> Fault {
         Fault::new(format_args!("{place} {message}"))
     }
@@ -128,8 +131,8 @@ pub fn load(path: &Path) -> Result<ClusterConfig, String> {
     load_with_certificates(path).map(|(config, _)| config)
 }
 
-/// Like [`load`]. Also returns the directory for certificates, which an open bank has not created
-/// yet.
+/// Like [`load`], but also returns the directory for certificates. A bank without TLS has not
+/// created that directory yet.
 pub fn load_with_certificates(path: &Path) -> Result<(ClusterConfig, PathBuf), String> {
     let text = std::fs::read_to_string(path).map_err(|e| ConfigError::Unreadable(path.into(), e));
     text.and_then(|text| check_with_certificates(path, &text)).map_err(|e| e.to_string())
@@ -154,10 +157,10 @@ fn check_with_certificates(path: &Path, text: &str) -> Result<(ClusterConfig, Pa
     Ok((config, dir))
 }
 
-/// How the configuration protects connections.
+/// The settings that protect connections.
 struct Secrets {
     tls: Tls,
-    /// The directory of certificates and keys, from that of the configuration.
+    /// The directory of certificates and keys, relative to the directory of the configuration file.
     dir: Option<PathBuf>,
 }
 
@@ -172,7 +175,8 @@ fn address(value: &toml::Value) -> Result<Address, Fault> {
     Ok(address)
 }
 
-/// Parses one address for everything, or a table of addresses.
+/// Parses the entry of one server: either a single address for all purposes, or a table of
+/// addresses.
 fn endpoints(entry: &toml::Value) -> Result<Endpoints, Fault> {
     let table = match entry {
         toml::Value::Table(table) => table,
@@ -189,8 +193,8 @@ fn endpoints(entry: &toml::Value) -> Result<Endpoints, Fault> {
     Ok(Endpoints { peer: needed("peer")?, client: needed("client")?, admin: given("admin")? })
 }
 
-/// The addresses of all servers, each of which may occur only once. Servers beyond those of the
-/// founding form added clusters.
+/// Parses the addresses of all servers. Each address may occur only once. Servers beyond those with
+/// which the bank was created form added clusters.
 fn addresses(
     servers: &BTreeMap<String, toml::Value>,
     topology: &Topology,
@@ -249,10 +253,15 @@ fn parse(text: &str) -> Result<(ClusterConfig, Secrets), Fault> {
     let locks = locks.map_err(|e| Fault::within("locks:", e))?;
     let tls = file.tls.as_deref().map_or(Ok(Tls::default()), Tls::from_str);
     let tls = tls.map_err(|e| Fault::within("tls", e))?;
-    let cluster_id =
-        u128::from_str_radix(&file.cluster_id, 16).ok().filter(|_| file.cluster_id.len() == 32).ok_or_else(
-            || Fault::new(format!("cluster_id {:?}: must be 32 hexadecimal digits", file.cluster_id)),
-        )?;
+    let cluster_id = match u128::from_str_radix(&file.cluster_id, 16) {
+        Ok(id) if file.cluster_id.len() == 32 => id,
+        _ => {
+            return Err(Fault::new(format!(
+                "cluster_id {:?}: must be 32 hexadecimal digits",
+                file.cluster_id
+            )));
+        }
+    };
     let mut addresses = addresses(&file.servers, &topology).map_err(|e| Fault::within("[servers]", e))?;
     let host_names = &file.clients.host_names;
     if let Some(name) = host_names.iter().find(|name| format!("{name}:80").parse::<Address>().is_err()) {
@@ -302,7 +311,7 @@ mod tests {
         assert_eq!(parse(&textbook).expect("a sound file").settings.locks, Locks::Exclusive);
     }
 
-    /// Replaces a part of a sound file. Returns the line and the text of the error.
+    /// Replaces a part of a valid file. Returns the line and the text of the error.
     fn error_with(from: &str, to: &str) -> (Option<usize>, String) {
         let Err(Fault { line, message: what }) = parse(&GOOD.replacen(from, to, 1)) else {
             panic!("it is unsound")

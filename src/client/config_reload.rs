@@ -1,7 +1,7 @@
-//! A configuration file that is read again while a program runs.
+//! Reloads the configuration file while a program runs.
 //!
-//! Only the addresses of other servers take effect at once. A file that cannot be read, is invalid
-//! or describes another bank changes nothing.
+//! Only changed addresses of other servers take effect without a restart. A file that cannot be
+//! read, is invalid or describes another bank changes nothing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,15 +24,15 @@ pub(crate) struct ReloadedConfig {
     contents: Reloaded<ClusterConfig>,
 }
 
-/// A handle to the thread that watches the file of a server. The thread ends when the handle is
-/// dropped. Nobody waits for that, because a file system may hang.
+/// A handle to the thread that watches a server's configuration file. The thread ends when the
+/// handle is dropped. It is not joined, because a file system may hang.
 pub(crate) struct Watcher {
     _alive: Sender<()>,
 }
 
 impl ReloadedConfig {
-    /// Reads the configuration. Also returns its file, unless that is a pipe or the like, which
-    /// cannot be read again.
+    /// Reads the configuration. Also returns a `ReloadedConfig`, unless `path` is not a regular
+    /// file, such as a pipe, and so cannot be read again.
     pub(crate) fn open(path: &Path) -> Result<(ClusterConfig, Option<ReloadedConfig>), String> {
         let Some(whole) = std::path::absolute(path).ok().filter(|whole| whole.is_file()) else {
             return Ok((config_file::load(path)?, None));
@@ -42,7 +42,7 @@ impl ReloadedConfig {
         Ok((config, Some(ReloadedConfig { path: whole, contents })))
     }
 
-    /// The last valid contents. This looks at the file at most once a second.
+    /// Returns the last valid contents. Checks the file for changes at most once a second.
     fn present(&self) -> Arc<ClusterConfig> {
         let read = |earlier: Option<&ClusterConfig>| {
             let config = config_file::load(&self.path)?;
@@ -56,12 +56,13 @@ impl ReloadedConfig {
         self.contents.get(read).expect("the file was valid when it was opened")
     }
 
-    /// The present addresses for a program that uses `context`.
+    /// Returns the current server addresses for a program that uses `context`.
     pub(crate) fn addresses(&self, context: &Context) -> BTreeMap<NodeId, Endpoints> {
         moved(context, &self.present().context)
     }
 
-    /// The meaning of the file for the server `me`, which runs with `started`.
+    /// Compares the current file with `started`, the configuration with which the server `me` runs.
+    /// Returns the addresses to use and the findings to report.
     fn news(&self, me: NodeId, started: &ClusterConfig) -> ConfigNews {
         let present = self.present();
         let mut addresses = moved(&started.context, &present.context);
@@ -81,8 +82,9 @@ impl ReloadedConfig {
         ConfigNews { addresses, findings, listed_clusters, failed_reloads }
     }
 
-    /// Starts a thread that looks at the file every second, so that the event loop of the server
-    /// `me` does not have to. It calls `tell` whenever there are news.
+    /// Starts a thread that checks the file every second, so that the event loop of the server `me`
+    /// does not have to. The thread calls `on_change` whenever the result of [`Self::compare_with`]
+    /// changes.
     pub(crate) fn watch(
         self,
         me: NodeId,
@@ -109,7 +111,8 @@ impl ReloadedConfig {
     }
 }
 
-/// The first key that shows that two configurations do not describe the same bank.
+/// Returns the name of the first setting that shows that two configurations describe different
+/// banks.
 fn other_bank(one: &Context, other: &Context) -> Option<&'static str> {
     let ours = one.topology;
     let theirs = other.topology;
@@ -123,19 +126,23 @@ fn other_bank(one: &Context, other: &Context) -> Option<&'static str> {
     keys.into_iter().find_map(|(key, differs)| differs.then_some(key))
 }
 
-/// The addresses of `present`, with the protection of those in `used`. The roster is fixed while a
-/// process runs, so a deleted cluster keeps its addresses.
+/// Returns the addresses in `current`, combined with the TLS settings of the addresses in `used`.
+/// The roster is fixed while a process runs, so a cluster that was deleted from the file keeps its
+/// addresses.
 fn moved(used: &Context, present: &Context) -> BTreeMap<NodeId, Endpoints> {
     let follow = |server, at: &Endpoints| at.moved_to(present.addresses.get(server).unwrap_or(at));
     used.addresses.iter().map(|(server, at)| (*server, follow(server, at))).collect()
 }
 
-/// The parts of `present` that the server `me` does not follow until it restarts.
+/// Returns the names of the settings that have changed in `current`, and that the server `me`
+/// applies only after a restart.
 fn needs_restart(me: NodeId, started: &ClusterConfig, present: &ClusterConfig) -> Vec<&'static str> {
     let old = started.settings;
     let new = present.settings;
-    let [old_tls, new_tls] = [started, present].map(|config| config.context.security());
-    let [old_dir, new_dir] = [old_tls, new_tls].map(|tls| std::path::absolute(tls?.dir()).ok());
+    let old_tls = started.context.security();
+    let new_tls = present.context.security();
+    let old_dir = old_tls.and_then(|tls| std::path::absolute(tls.dir()).ok());
+    let new_dir = new_tls.and_then(|tls| std::path::absolute(tls.dir()).ok());
     let parts = [
         (
             "this server's own address",

@@ -7,78 +7,81 @@ use crate::gateway::failure::Failure;
 use crate::ledger::{Account, Cause, Invalid, Unread};
 use crate::two_phase::Op;
 
-/// Why a call has no result. [`Error::is_definite`] tells whether the program may send a transfer
-/// again under another id.
+/// The reason why a call failed. [`Error::is_definite`] says whether the program may send a
+/// transfer again under another id.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The operation changed nothing. A transfer will never take effect under this id, and a
-    /// repetition gets the same answer. `id` is `None` for a read and for
+    /// The operation changed nothing. A transfer will never take effect under this id, and a retry
+    /// gets the same answer. `id` is `None` for a read and for
     /// [`Bank::transact`](super::Bank::transact).
     #[error("{}aborted: {reason}", .id.map_or(String::new(), |id| format!("{id} ")))]
     Aborted { id: Option<TxnId>, reason: Reason },
-    /// The transfer may or may not take effect; its outcome was unknown until the time-out. Look
-    /// the id up, or repeat the transfer under the same id: under another id, the money could move
-    /// twice. `refusal` is the reason if a server rejected this client meanwhile.
+    /// The transfer may or may not take effect; its outcome was still unknown at the timeout. Look
+    /// the id up, or retry the transfer under the same id. Under another id, the money could move
+    /// twice. If a server rejected this client during the call, `refusal` has the reason.
     #[error(
         "unknown: {id} may or may not take effect; look it up, or repeat it under the same id{}",
         in_brackets(.refusal)
     )]
     Unknown { id: TxnId, refusal: Option<String> },
-    /// The session of the id expired because nobody used it for as long as the configuration
-    /// allows, or it was never opened. With `ruled_out`, the transfer was not executed and never
-    /// will be. Otherwise the bank has forgotten the outcome, and only the balances can tell.
+    /// The session of the id was never opened, or has expired after its idle timeout. If
+    /// `ruled_out` is true, the transfer was not executed and never will be. Otherwise the bank has
+    /// forgotten the outcome, and only the balances can show it.
     #[error(fmt = write_expired)]
     SessionExpired { id: TxnId, ruled_out: bool },
-    /// The sequence number is 0 or beyond the end of a session. Nothing was done, and never will
-    /// be.
+    /// The sequence number is 0 or larger than a session allows. Nothing was done, and nothing ever
+    /// will be.
     #[error("{id} aborted: no session has an id with this number")]
     NoSuchId { id: TxnId },
-    /// A transaction has 1 to 1000 transfers, and this one had another number. Nothing was sent.
+    /// The transaction had no transfers or more than 1000. Nothing was sent.
     #[error("{transfers} transfers; a transaction has 1 to {}", Transfer::MAX_PER_TRANSACTION)]
     TransactionSize { transfers: usize },
     /// A cluster still follows the rules of an older release, which has no transactions of several
     /// transfers. This call sent nothing.
     #[error("{id} was not sent: {}", Failure::Unsupported)]
     Unsupported { id: TxnId },
-    /// Like [`Error::Unknown`], for transfers with a key. Send them again with the same key.
-    /// `refusal` may also say why a shard could not answer. The key is empty if an account was to
-    /// be opened, which needs none.
+    /// Like [`Error::Unknown`], for a request with an idempotency key. Retry it with the same key.
+    /// `refusal` may also say why a shard could not answer. `key` is empty if the request opens an
+    /// account, which needs no key.
     #[error(
         "unknown: it may or may not take effect; send it again{}{key}{}",
         if .key.is_empty() { "" } else { " with the key " },
         in_brackets(.refusal)
     )]
     UnknownKey { key: String, refusal: Option<String> },
-    /// A key has 1 to 128 bytes, and this one had another number. Nothing was sent.
+    /// The key was empty or longer than 128 bytes. Nothing was sent.
     #[error("a key of {bytes} bytes; it has 1 to {MAX_KEY_BYTES}")]
     KeyLength { bytes: usize },
-    /// The bank cannot remember another key now, or its rules are too old; the text says why. This
-    /// call did nothing, but an earlier one may have used the key, so repeat it under the same key.
+    /// The bank cannot store another key at present, or follows the rules of a release that is too
+    /// old; the text says which. This call did nothing, but an earlier call may have used the key,
+    /// so retry with the same key.
     #[error("{0}")]
     KeyRefused(String),
-    /// No money is reserved under the key: it never was, it was given back, or its time is over.
-    /// Nothing was done.
+    /// No money is reserved under the key: it was never reserved, has been released, or the
+    /// reservation has expired. Nothing was done.
     #[error("{}", Failure::NotReserved)]
     NotReserved,
-    /// The key of a numbered account was ruled out. Nothing was done.
+    /// The key of a numbered account was cancelled with [`Bank::cancel`](super::Bank::cancel).
+    /// Nothing was done.
     #[error("{}", Failure::Cancelled)]
     Cancelled,
-    /// A request of named accounts, or a part of one, has a mistake. Nothing was sent.
+    /// A request for named accounts, or a part of it, is invalid. Nothing was sent.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// A named account, or its key, stands in the way of the request. This call did nothing.
+    /// The state of a named account, or of one of its keys, prevents the request. This call did
+    /// nothing.
     #[error("{}", .cause.explain(.account))]
     Declined { cause: Cause, account: Account },
-    /// A question about the past of named accounts has no answer.
+    /// A read of the history of named accounts failed.
     #[error(transparent)]
     Unread(Unread),
-    /// The user has no right to do that; the text says why. This call did nothing, but an earlier
-    /// one may have used the key or id.
+    /// The user has no permission for the request; the text says why. This call did nothing, but an
+    /// earlier call may have used the key or id.
     #[error("not allowed: {0}")]
     Denied(String),
-    /// No server could answer the read or look-up, or open the session, until the time-out. No
-    /// transfer was sent. Without a reason, there was no answer at all.
+    /// No server could answer the read or lookup, or open the session, before the timeout. No
+    /// transfer was sent. `reason` is `None` if there was no answer at all.
     #[error(
         "not available: {}; ask again later",
         .reason.map_or("no answer before the time-out".into(), |why| why.to_string())
@@ -88,7 +91,7 @@ pub enum Error {
     /// bank or has another configuration. The text names the server and the difference.
     #[error("{0}")]
     Refused(String),
-    /// The configuration cannot be read, or is invalid. The text names the file and the fault.
+    /// The configuration cannot be read, or is invalid. The text names the file and the error.
     #[error("{0}")]
     Config(String),
     /// The library's thread could not be started, or has ended. The log has the reason. This call
@@ -98,7 +101,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Encodes the final failure of an operation.
+    /// Converts the final failure of `op` into an error.
     pub(super) fn of(op: &Op, failure: Failure) -> Error {
         let id = op.id();
         match (failure, id) {
@@ -151,7 +154,7 @@ impl Error {
         match self {
             Error::Unknown { .. } | Error::UnknownKey { .. } => false,
             Error::SessionExpired { ruled_out, .. } => *ruled_out,
-            // This call sent nothing, but an earlier one may have sent the same id or key.
+            // This call sent nothing, but an earlier call may have sent the same id or key.
             Error::Broken(_) | Error::Unsupported { .. } | Error::KeyRefused(_) | Error::Denied(_) => false,
             _ => true,
         }
@@ -167,7 +170,8 @@ fn unknown_key(op: &Op, obstacle: Option<Reason>, detail: Option<String>) -> Err
     Error::UnknownKey { key, refusal: detail.or(obstacle.map(|why| why.obstacle().into())) }
 }
 
-/// The cause of an unknown outcome as the end of a message, if it is known.
+/// Formats the cause of an unknown outcome as the suffix of a message. Returns an empty string for
+/// `None`.
 fn in_brackets(cause: &Option<String>) -> String {
     cause.as_ref().map_or(String::new(), |cause| format!(" ({cause})"))
 }

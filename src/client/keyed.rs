@@ -1,4 +1,5 @@
-//! Transfers with keys of the program's own, which need no session.
+//! Transfers and reservations of numbered accounts under idempotency keys, which the program
+//! chooses. They need no session.
 
 use std::time::Duration;
 
@@ -10,17 +11,18 @@ use crate::gateway::results;
 use crate::ledger::grammar::check_numbered;
 use crate::two_phase::Op;
 
-/// How far the clock of a machine may be set forward while a transfer is under way. A longer time
-/// counts as sleep.
+/// How far the wall clock may be set forward while a transfer is in progress. A longer jump is
+/// treated as a suspension of the machine.
 const JUMP: Duration = Duration::from_secs(600);
 
 impl Bank {
-    /// Carries out these transfers together or not at all, and at most once with this key. The key
-    /// belongs to the account that pays, or to the one with the lowest number if several pay. It
-    /// has 1 to 128 bytes.
+    /// Executes `transfers` atomically, and at most once for the idempotency key `key`, which has 1
+    /// to 128 bytes. The key belongs to the paying account, or to the payer with the lowest number
+    /// if several accounts pay.
     ///
-    /// A program that lost track calls this again with the same arguments. The result is `Ok` if
-    /// the money has moved, whoever moved it.
+    /// A program that does not know the outcome of a call, for example after a crash, calls this
+    /// again with the same arguments. The result is `Ok` if the money has moved, in this call or in
+    /// another one.
     ///
     /// ```no_run
     /// # use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
@@ -34,69 +36,73 @@ impl Bank {
     ///
     /// # Errors
     ///
-    /// [`Error::Aborted`] without an id if nothing was done by this call. Another call with the
-    /// same key may still succeed, and one that did not return, or returned [`Error::UnknownKey`],
-    /// may take effect up to ten minutes after a server has read it. A suspended server reads it
-    /// only when it resumes, so repeat such a call with the same key. The reason is
-    /// [`Reason::IdReused`](crate::base::types::Reason) if the key stands for other transfers.
+    /// [`Error::Aborted`] without an id if this call did nothing. Another call with the same key
+    /// may still succeed. A call that did not return, or returned [`Error::UnknownKey`], may take
+    /// effect up to ten minutes after a server has read it. A suspended server reads it only when
+    /// it resumes, so retry such a call with the same key. The reason is
+    /// [`Reason::IdReused`](crate::base::types::Reason) if the key was used for different
+    /// transfers.
     ///
-    /// [`Error::UnknownKey`] if the outcome was unknown until the time-out, or for as long as the
-    /// bank remembers a key; [`Error::TransactionSize`]; [`Error::KeyLength`];
+    /// [`Error::UnknownKey`] if the outcome was still unknown at the timeout, or stayed unknown for
+    /// as long as the bank remembers a key; [`Error::TransactionSize`]; [`Error::KeyLength`];
     /// [`Error::KeyRefused`]; [`Error::Broken`].
     pub fn transact(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
         check_size(transfers)?;
         self.ask_with_key(key.as_ref(), transfers, Intent::Pay)
     }
 
-    /// Reserves the money of a transfer for some time. Until then, [`Bank::post`] makes the
-    /// transfer, or a part of it, and [`Bank::void`] gives the money back. After that the bank does
-    /// so itself.
+    /// Reserves the money of `transfer` for the duration `time`. Until the reservation expires,
+    /// [`Bank::post`] executes the transfer or a part of it, and [`Bank::void`] releases the money.
+    /// When it expires, the bank releases the money itself.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::transact`].
+    /// The same as for [`Bank::transact`].
     pub fn hold(&self, key: impl AsRef<[u8]>, transfer: Transfer, time: Duration) -> Result<(), Error> {
         let most = Duration::from_secs(MAX_RESERVATION_SECONDS);
         let ms = time.min(most).as_millis().max(1) as u64;
         self.ask_with_key(key.as_ref(), &[transfer], Intent::Hold(Ttl(ms)))
     }
 
-    /// Makes a transfer with the money that [`Bank::hold`] reserved under this key. A lower amount
-    /// releases the rest.
+    /// Executes a transfer with the money that [`Bank::hold`] reserved under `key`. If the amount
+    /// is lower than the reservation, the rest is released.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::transact`], and [`Error::NotReserved`].
+    /// The same as for [`Bank::transact`], and [`Error::NotReserved`].
     pub fn post(&self, key: impl AsRef<[u8]>, transfer: Transfer) -> Result<(), Error> {
         self.ask_with_key(key.as_ref(), &[transfer], Intent::Post)
     }
 
-    /// Gives the money back that [`Bank::hold`] reserved for a transfer from this account.
+    /// Releases the money that [`Bank::hold`] reserved under `key` in the account `from`.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::post`].
+    /// The same as for [`Bank::post`].
     pub fn void(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
         self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Void)
     }
 
-    /// Rules an unused key of this account out, for as long as the bank remembers keys. Every
-    /// request with it then ends with [`Error::Cancelled`].
+    /// Cancels an unused key of the account `from`, for as long as the bank remembers keys. Every
+    /// request with this key then fails with [`Error::Cancelled`].
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::transact`]. The reason [`Reason::IdReused`](crate::base::types::Reason)
-    /// says that a request with the key has taken effect.
+    /// The same as for [`Bank::transact`]. The reason
+    /// [`Reason::IdReused`](crate::base::types::Reason) means that a request with the key has
+    /// already taken effect.
     pub fn cancel(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
         self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Cancel)
     }
 
-    /// Like [`Bank::transact`], for a key that belongs to this payer instead of the lowest one. A
-    /// repetition that lists other transfers is then certain to meet the key.
+    /// Like [`Bank::transact`], but the key belongs to the payer `account` instead of the payer
+    /// with the lowest number. The bank then detects a reuse of the key even if the later call
+    /// lists different transfers.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::transact`], and [`Error::Invalid`] if the account pays in no transfer.
+    /// The same as for [`Bank::transact`], and [`Error::Invalid`] if `account` is not the payer of
+    /// any transfer.
     pub fn transact_for(
         &self,
         account: AccountId,
@@ -106,12 +112,12 @@ impl Bank {
         self.ask_for(account, key.as_ref(), transfers, Intent::Pay)
     }
 
-    /// Like [`Bank::post`] for the first transfer, in one transaction with the others, such as a
-    /// fee.
+    /// Like [`Bank::post`] for the first transfer. The other transfers, such as a fee, are executed
+    /// in the same transaction.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::post`].
+    /// The same as for [`Bank::post`].
     pub fn post_all(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
         check_size(transfers)?;
         self.ask_for(transfers[0].from, key.as_ref(), transfers, Intent::Post)
@@ -140,8 +146,9 @@ impl Bank {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Error::KeyLength { bytes: key.len() });
         }
-        // Later, the bank may have forgotten the key, and would pay again. The deadline alone does
-        // not notice that the machine sleeps.
+        // After `last_attempt`, the bank may have forgotten the key, and a retry would pay again.
+        // The monotonic deadline is not enough, because it ignores the time during which the
+        // machine is suspended.
         let last_attempt = self.wall_time() + self.shared.key_lifetime.min(self.timeout + JUMP);
         let expiry = Expiry { deadline: self.deadline(), last_attempt: Some(last_attempt) };
         let interpret = |op: &Op, outcome, obstacle| results::of_write(op, &outcome, obstacle).map(drop);

@@ -1,16 +1,17 @@
-//! Spreads the payments of a busy program over the gateways, so that more shards carry more.
+//! Spreads the payments of a busy program over the gateways, so that throughput grows with the
+//! number of shards.
 //!
-//! A *lane* is a further relay, to a follower of one shard. It takes the first attempts of the
-//! payments that belong to this shard's accounts. Everything else goes through the main relay,
-//! which may use any server: reads, ordered calls, retries, and the payments of a lane that is not
-//! ready.
+//! A *lane* is an additional [`Relay`], connected to a follower of one shard. It sends the first
+//! attempts of the payments that belong to this shard's accounts. Everything else goes through the
+//! main relay, which may use any server: reads, ordered calls, retries, and the payments of a lane
+//! that is not ready.
 //!
-//! The gateways tell their lanes of splits. A child that the program's file lacks shares the lane
-//! of its parent.
+//! The gateways report splits to their lanes. A child shard that is missing from the program's
+//! configuration file shares the lane of its parent.
 //!
-//! A request may overtake the outcome of an earlier one that took another gateway (T3), and meet
-//! its lock. The library then repeats it. With exclusive locks that would be the usual case, so
-//! such a bank gets no lanes.
+//! A request may overtake the outcome of an earlier request that went through another gateway (T3),
+//! and meet its lock. The library then retries the request. With exclusive locks that would be the
+//! usual case, so a bank with exclusive locks gets no lanes.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,17 +31,19 @@ use crate::net::connections::Context;
 use crate::two_phase::Op;
 use crate::two_phase::named::owner_home;
 
-/// The number of payments in progress from which a program is busy.
+/// Lanes are used once at least this many payments are in progress.
 const BUSY_PAYMENTS: usize = 128;
-/// A call of so many payments is divided. A smaller one takes the lane of its first payment.
+/// A call with at least this many payments is divided among the lanes. A smaller call takes the
+/// lane of its first payment.
 const DIVIDED_PAYMENTS: usize = 1024;
-/// How often a lane that is not ready is asked to connect.
+/// The interval between attempts to connect a lane that is not ready.
 const CONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 struct Lane {
-    /// `None` if its thread could not be started.
+    /// Started on first use. `None` if the relay's thread could not be started.
     relay: OnceLock<Option<Relay>>,
+    /// When the relay was last requested to connect.
     asked: Mutex<Option<Instant>>,
 }
 
@@ -48,14 +51,16 @@ pub(super) struct Lanes {
     context: Context,
     map: Mutex<BucketMap>,
     file: Option<Arc<ReloadedConfig>>,
-    /// By shard.
+    /// The lanes, indexed by shard. Empty if the bank has exclusive locks.
     all: Vec<Lane>,
+    /// The number of payments in all current [`PaymentCall`]s.
     in_progress: AtomicUsize,
     /// When a call that used lanes last sent payments or ended.
     used: Mutex<Option<Instant>>,
 }
 
-/// A call that has only payments. They count as in progress until this is dropped.
+/// A call that consists only of payments. They are included in `Lanes::in_progress` until this
+/// value is dropped.
 pub(super) struct Payments<'a> {
     lanes: &'a Lanes,
     count: usize,
@@ -65,8 +70,11 @@ pub(super) struct Payments<'a> {
 impl Lanes {
     pub(super) fn new(config: &ClusterConfig, file: Option<Arc<ReloadedConfig>>) -> Lanes {
         let context = config.context.clone();
-        let shards = context.roster().shards().filter(|_| config.settings.locks != Locks::Exclusive);
-        let all = shards.map(|_| Lane::default()).collect();
+        let all = if config.settings.locks == Locks::Exclusive {
+            Vec::new()
+        } else {
+            context.roster().shards().map(|_| Lane::default()).collect()
+        };
         Lanes {
             map: Mutex::new(context.topology.placement().founding_map()),
             context,
@@ -77,28 +85,30 @@ impl Lanes {
         }
     }
 
-    /// Begins a call, if lanes may take its operations.
+    /// Registers a call. Returns `None` if there are no lanes, or if any of `ops` is not a payment.
     pub(super) fn begin<'o>(&self, mut ops: impl ExactSizeIterator<Item = &'o Op>) -> Option<Payments<'_>> {
         let count = ops.len();
         let pays = |op: &Op| matches!(op, Op::Ledger { request, .. } if request.kind().pays());
-        (!self.all.is_empty() && ops.all(pays)).then(|| {
-            self.in_progress.fetch_add(count, Ordering::Relaxed);
-            Payments { lanes: self, count, uses_lanes: Cell::new(false) }
-        })
+        if self.all.is_empty() || !ops.all(pays) {
+            return None;
+        }
+        self.in_progress.fetch_add(count, Ordering::Relaxed);
+        Some(Payments { lanes: self, count, uses_lanes: Cell::new(false) })
     }
 
     pub(super) fn note_use(&self) {
         *self.used.lock() = Some(Instant::now());
     }
 
-    /// Whether a call that began then may have met the lock of an earlier call of this program. A
-    /// recoverer ends such a lock if its gateway does not (T4).
+    /// Whether a call that started at `began` may have met the lock of an earlier call of this
+    /// program. If the earlier call's gateway does not release such a lock, a recoverer does (T4).
     pub(super) fn may_have_overtaken(&self, began: Instant) -> bool {
         let lock_time = self.context.timeouts.in_doubt() + self.context.timeouts.unreachable();
         self.used.lock().is_some_and(|used| used.min(began).elapsed() < lock_time)
     }
 
-    /// The relay of a lane, if it is ready. Otherwise the lane gets ready for later calls.
+    /// Returns the relay of the lane to `shard` if it is ready. Otherwise makes the lane connect,
+    /// for later calls.
     fn ready(&self, shard: ShardId) -> Option<&Relay> {
         let lane = &self.all[shard.index()];
         let start = || {
@@ -121,7 +131,8 @@ impl Lanes {
 }
 
 impl Payments<'_> {
-    /// Passes payments to their lanes, and leaves those that the main relay has to send.
+    /// Submits the payments in `ops` to their lanes. Leaves in `ops` the payments that the main
+    /// relay has to send.
     pub(super) fn divert(&self, ops: &mut Vec<(usize, Op)>, to: &ReplyTo) {
         let lanes = self.lanes;
         if ops.is_empty() || lanes.in_progress.load(Ordering::Relaxed) < BUSY_PAYMENTS {

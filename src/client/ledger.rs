@@ -10,28 +10,30 @@ use crate::ledger::{Account, AccountInfo, Request, Stamp};
 use crate::two_phase::{Op, Outcome};
 
 impl Bank {
-    /// Carries out a transaction of named accounts, and returns its stamp.
+    /// Executes a transaction of named accounts, and returns its stamp.
     ///
-    /// While the outcome is unknown, the call repeats the request until its time-out. A program
-    /// that lost track calls this again with the same request, and gets the first stamp if there is
-    /// one. A change of an account without a key gets a random one, so that it takes effect once.
+    /// While the outcome is unknown, the call retries the request until it times out. A program
+    /// that does not know the outcome, for example after a crash, calls this again with the same
+    /// request, and gets the original stamp if the request has taken effect. A request that changes
+    /// an account and has no idempotency key gets a random key, so that it takes effect only once.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the request has a mistake, [`Error::Declined`] if an account or the
-    /// key stands in its way, and [`Error::Aborted`] if undecided transactions do. This call has
-    /// done nothing then. An earlier one that did not return, or returned [`Error::UnknownKey`],
-    /// may take effect at any later time, unless [`Request::cancel`] rules its key out.
+    /// [`Error::Invalid`] if the request is invalid, [`Error::Declined`] if the state of an account
+    /// or of the key prevents it, and [`Error::Aborted`] if undecided transactions prevent it. In
+    /// these cases this call has done nothing. An earlier call that did not return, or returned
+    /// [`Error::UnknownKey`], may take effect at any later time, unless [`Request::cancel`] cancels
+    /// its key.
     ///
-    /// [`Error::UnknownKey`] if the outcome was unknown until the time-out; [`Error::Denied`];
+    /// [`Error::UnknownKey`] if the outcome was still unknown at the timeout; [`Error::Denied`];
     /// [`Error::KeyRefused`] if a server runs an older release; [`Error::Broken`].
     pub fn execute(&self, request: Request) -> Result<Stamp, Error> {
         self.execute_all([request]).remove(0)
     }
 
     /// Like [`Bank::execute`], for many independent transactions at once, which is much faster.
-    /// Each has its own result, and they may take effect in any order, unlike those of
-    /// [`Bank::execute_in_order`]. All share one time-out.
+    /// Each transaction has its own result, and all share one timeout. They may take effect in any
+    /// order; use [`Bank::execute_in_order`] if the order matters.
     pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
         let requests = requests.into_iter();
         let mut ops = Vec::with_capacity(requests.size_hint().0);
@@ -50,18 +52,23 @@ impl Bank {
         }
         let count = ops.len() + mistakes.len();
         let mut results = results.into_iter();
-        let result =
-            |number| mistakes.remove(&number).map(|mistake| Err(mistake.into())).or_else(|| results.next());
-        (0..count).filter_map(result).collect()
+        let mut merged = Vec::with_capacity(count);
+        for number in 0..count {
+            match mistakes.remove(&number) {
+                Some(mistake) => merged.push(Err(mistake.into())),
+                None => merged.extend(results.next()),
+            }
+        }
+        merged
     }
 
-    /// The balance, limit and state of a named account. The read is linearizable, except that the
-    /// parts of `world` are read one by one.
+    /// Returns the balance, limit and state of a named account. The read is linearizable, except
+    /// for `world`, whose parts in the shards are read one by one.
     ///
     /// # Errors
     ///
-    /// [`Error::Declined`] if nobody has opened the account, [`Error::Refused`] if a server runs an
-    /// older release, and otherwise those of [`Bank::balance`].
+    /// [`Error::Declined`] if the account has not been opened, [`Error::Refused`] if a server runs
+    /// an older release, and otherwise the same as for [`Bank::balance`].
     pub fn account(&self, account: &Account) -> Result<AccountInfo, Error> {
         match self.ask(Op::Account(account.clone()), self.deadline())? {
             Fetched::Account(info) => Ok(*info),
@@ -70,13 +77,13 @@ impl Bank {
     }
 }
 
-/// Gives a random key to a request that has none and would be safe to repeat with one.
+/// Adds a random idempotency key to a request that has no key and needs one to be safe to retry.
 #[inline]
 pub(crate) fn with_made_up_key(request: Request, random: impl FnOnce() -> u128) -> Request {
     if request.lacks_key() { request.key(&format!("{:032x}", random())) } else { request }
 }
 
-/// The result of one attempt with a request of named accounts.
+/// Converts the outcome of one attempt of a request for named accounts into a result.
 #[inline]
 pub(super) fn executed(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> Result<Executed, Failure> {
     match results::of_write(op, outcome, obstacle)? {

@@ -1,5 +1,5 @@
-//! The client library, for Rust programs that use a bank whose servers run elsewhere. Every call
-//! blocks until it has its answer.
+//! The client library, for Rust programs that use a bank whose servers run in other processes.
+//! Every call blocks until it has a result.
 //!
 //! ```no_run
 //! use shardpaxosbank::client::{AccountId, Bank, Error};
@@ -20,23 +20,23 @@
 //! # Named accounts
 //!
 //! Applications open accounts with names and currencies, such as `alice/EUR`. [`Bank::execute`]
-//! carries out a transaction of such accounts, [`Bank::execute_all`] many independent ones,
-//! and [`Bank::execute_in_order`] many that depend on each other. [`Bank::account`] reads one. The
-//! module [`ledger`](crate::ledger) has their types and an example. The next three sections are
-//! about numbered accounts.
+//! executes one transaction on named accounts, [`Bank::execute_all`] many independent transactions,
+//! and [`Bank::execute_in_order`] many that depend on each other. [`Bank::account`] reads an
+//! account. The module [`ledger`](crate::ledger) has the types and an example. The next three
+//! sections are about numbered accounts.
 //!
 //! # Exactly once
 //!
-//! Each transfer has an id, which consists of its session's name and a sequence number. The id is
-//! fixed before the transfer is sent. While its outcome is unknown, the library keeps sending the
-//! transfer under this id, to any server, until the call's time-out. However often and by
-//! whomever it is sent, the same transfer under the same id takes effect at most once (B3, T1). If
-//! the outcome is still unknown at the time-out, the error carries the id. The program can then ask
-//! with [`Bank::look_up`], which changes nothing, or call [`Bank::repeat`], which sends the
+//! Each transfer has an id, which consists of the name of its session and a sequence number. The id
+//! is fixed before the transfer is sent. While the outcome is unknown, the library retries the
+//! transfer under this id, through any server, until the call times out. The same transfer under
+//! the same id takes effect at most once, no matter how often it is sent or by which program (B3,
+//! T1). If the outcome is still unknown at the timeout, the error carries the id. The program can
+//! then call [`Bank::look_up`], which changes nothing, or [`Bank::repeat`], which sends the
 //! transfer again under the same id and returns its final outcome.
 //!
-//! A program that must not lose track when it is killed takes its ids first, stores them together
-//! with the transfers, and then submits these:
+//! A program that must know the outcomes even after a crash first takes the ids, stores them
+//! together with the transfers, and only then submits the transfers:
 //!
 //! ```no_run
 //! # use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
@@ -56,20 +56,19 @@
 //! # }
 //! ```
 //!
-//! The bank remembers the outcomes of a session's transfers while the session lives, which is until
-//! ten minutes after its last use, unless `session_idle_timeout_ms` in the configuration says
-//! otherwise.
+//! The bank remembers the outcomes of a session's transfers until the session expires. By default,
+//! that is ten minutes after its last use; see `session_idle_timeout_ms` in the configuration.
 //!
 //! # Keys instead of ids
 //!
-//! [`Bank::transact`] takes a key of the program's own, such as the number of an order, and needs
-//! no session. Under one key money moves at most once, for as long as the bank remembers it: 24
-//! hours after the transfer, unless `key_hours` in the configuration says otherwise.
+//! [`Bank::transact`] takes an idempotency key that the program chooses, such as an order number,
+//! and needs no session. Money moves at most once under one key, for as long as the bank remembers
+//! the key. By default, that is 24 hours after the transfer; see `key_hours` in the configuration.
 //!
 //! # Several transfers at once
 //!
-//! [`Session::transaction`] carries out up to 1000 transfers together or not at all, over any
-//! accounts. They count as one moment: money that comes in with one of them can pay another one.
+//! [`Session::transaction`] executes up to 1000 transfers atomically, over any accounts. They take
+//! effect at the same instant, so money that one transfer brings in can pay for another.
 //!
 //! ```no_run
 //! # use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
@@ -83,19 +82,20 @@
 //!
 //! # Secured banks
 //!
-//! If `cluster.toml` asks for encryption, the program shows the certificate of the user whom the
-//! environment variable `BANK_USER` names, or else that of `operator`. The files are beside the
-//! configuration. What the user may not do ends with [`Error::Denied`].
+//! If `cluster.toml` enables encryption, the program presents the certificate of the user in the
+//! environment variable `BANK_USER`, by default `operator`. The certificate files are next to the
+//! configuration. A call that the user has no permission for fails with [`Error::Denied`].
 //!
-//! # Threads and time-outs
+//! # Threads and timeouts
 //!
 //! [`Bank`] and [`Session`] are handles. They are cheap to clone, and any number of threads may use
-//! them at the same time. All clones share one thread, and its connection to a server. While they
-//! have many payments in progress, they add one of each for every shard. A call gives up after the
-//! time-out of its handle, which is [`TIMEOUT`] unless [`Bank::with_timeout`] changed it.
+//! them at the same time. All clones share one background thread and its connection to a server.
+//! While many payments are in progress, the library adds a thread and a connection for each shard.
+//! A call fails after the timeout of its handle, which is [`TIMEOUT`] unless [`Bank::with_timeout`]
+//! changed it.
 //!
-//! Deliberately absent: futures; retries under another id, because only the program knows whether
-//! it still wants an aborted transfer; stale reads; admin commands.
+//! The library deliberately has no futures, stale reads or admin commands. It never retries under
+//! another id, because only the program knows whether it still wants an aborted transfer.
 
 mod books;
 mod call;
@@ -139,28 +139,28 @@ pub use error::Error;
 pub use ordered::Executed;
 pub use session::Session;
 
-/// The default time-out of a call. With default settings, a bank whose leader dies answers again
-/// within about two seconds.
+/// The default timeout of a call. With default settings, a bank responds again within about two
+/// seconds after a leader fails.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The longest time-out. Adding it to the current time cannot overflow.
+/// The longest allowed timeout. Adding it to the current time cannot overflow.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Confirms that a transfer took effect. It is durable on a majority of the servers of each shard
-/// that takes part.
+/// Confirms that a transfer took effect. The transfer is durable on a majority of the servers of
+/// each participating shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub struct Receipt {
     pub id: TxnId,
 }
 
-/// The money of an account.
+/// The available and the reserved money of a numbered account.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub struct FullBalance {
-    /// What the account can spend.
+    /// The money that the account can spend.
     pub balance: u64,
-    /// The money that is reserved.
+    /// The money that [`Bank::hold`] has reserved. It is not included in `balance`.
     pub reserved: u64,
 }
 
@@ -171,18 +171,20 @@ pub struct Bank {
     timeout: Duration,
 }
 
+/// The state that all clones of a [`Bank`] share.
 struct Shared {
     transport: Box<dyn Transport>,
+    /// The additional connections for payments under high load. `None` in the simulator.
     lanes: Option<Lanes>,
-    /// The numbered accounts with which the bank began.
+    /// The number of numbered accounts with which the bank was created.
     accounts: u64,
-    /// How long the bank remembers a key of a numbered account.
+    /// How long the bank remembers an idempotency key of a numbered account.
     key_lifetime: Duration,
 }
 
 impl Bank {
     /// Reads `cluster.toml` and connects; see [`Bank::connect_to`]. When a server fails, the
-    /// library reads the addresses again, and so finds servers that have moved.
+    /// library reloads the addresses from the file, so that it finds servers that have moved.
     ///
     /// # Errors
     ///
@@ -198,9 +200,9 @@ impl Bank {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if the user's certificate cannot be read, [`Error::Refused`] if no
-    /// server accepts the program and one reported that the configuration or the certificate does
-    /// not match, and [`Error::Broken`] if the system has no threads or file descriptors left.
+    /// [`Error::Config`] if the user's certificate cannot be read; [`Error::Refused`] if no server
+    /// accepts the connection and one of them reported that the configuration or the certificate
+    /// does not match; [`Error::Broken`] if the system has no threads or file descriptors left.
     pub fn connect_to(config: &ClusterConfig) -> Result<Bank, Error> {
         Bank::start(config, None)
     }
@@ -228,41 +230,42 @@ impl Bank {
         Ok(Bank { shared: shared.into(), timeout: TIMEOUT })
     }
 
-    /// A handle that sends everything through this transport, for the simulator.
+    /// Creates a handle that sends everything through `transport`, for the simulator.
     pub(crate) fn over(transport: Box<dyn Transport>, accounts: u64, key_lifetime: Duration) -> Bank {
         Bank { shared: Shared { transport, lanes: None, accounts, key_lifetime }.into(), timeout: TIMEOUT }
     }
 
-    /// Returns a handle to this bank with another time-out for each call. The longest time-out is
-    /// one day. Sessions that this handle opens inherit the time-out.
+    /// Returns a handle to the same bank whose calls use `timeout`, which is capped at one day.
+    /// Sessions opened through the new handle inherit the timeout.
     pub fn with_timeout(&self, timeout: Duration) -> Bank {
         Bank { shared: self.shared.clone(), timeout: timeout.min(LONGEST_TIMEOUT) }
     }
 
-    /// The number of accounts with which the bank began. They are numbered from 1. The bank may
-    /// have more by now.
+    /// The number of numbered accounts with which the bank was created. They are numbered from 1.
+    /// More accounts may have been added since.
     pub fn accounts(&self) -> u64 {
         self.shared.accounts
     }
 
-    /// Opens a session, which gives transfers their ids.
+    /// Opens a session, which provides the ids of transfers.
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] with [`Reason::NoSession`] if the bank has no room for another
-    /// session, or with another reason if no shard could open one in time; [`Error::Refused`];
+    /// [`Error::Unavailable`] with [`Reason::NoSession`] if the bank has reached its limit of
+    /// sessions, or with another reason if no shard could open one in time; [`Error::Refused`];
     /// [`Error::Broken`].
     pub fn session(&self) -> Result<Session, Error> {
         Session::open(self.clone())
     }
 
-    /// The balance of an account. The read is linearizable: it reflects one moment between call and
-    /// return, and includes every transfer that was committed before the call (P5).
+    /// Returns the balance of a numbered account. The read is linearizable: it reflects one point
+    /// in time between call and return, and includes every transfer that was committed before the
+    /// call (P5).
     ///
     /// # Errors
     ///
-    /// [`Error::Aborted`] without an id if there is no such account; [`Error::Unavailable`] if the
-    /// account's shard had no majority until the time-out, or an unfinished transfer kept the
+    /// [`Error::Aborted`] without an id if the account does not exist; [`Error::Unavailable`] if,
+    /// until the timeout, the account's shard had no majority or an unfinished transfer kept the
     /// account locked; [`Error::Refused`]; [`Error::Broken`].
     pub fn balance(&self, account: AccountId) -> Result<u64, Error> {
         match self.ask(Op::Read(account, Detail::Balance), self.deadline())? {
@@ -271,11 +274,12 @@ impl Bank {
         }
     }
 
-    /// The balance of an account, and the money that [`Bank::hold`] reserved beside it.
+    /// Returns the balance of a numbered account, and separately the money that [`Bank::hold`] has
+    /// reserved.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::balance`].
+    /// The same as for [`Bank::balance`].
     pub fn full_balance(&self, account: AccountId) -> Result<FullBalance, Error> {
         match self.ask(Op::Read(account, Detail::WithReserved), self.deadline())? {
             Fetched::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
@@ -283,58 +287,60 @@ impl Bank {
         }
     }
 
-    /// The last transfers of an account, at most `count` of them and at most 1000, newest first.
-    /// The bank reads them from its log, which may not reach back to the first one:
-    /// [`Statement::end`].
+    /// Returns the latest `count` transfers of a numbered account, newest first. `count` is capped
+    /// at 1000. The bank reads the transfers from its log, which may not reach back to the
+    /// account's first transfer; see [`Statement::end`].
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::balance`], and [`Error::Refused`] if a server runs an older release.
+    /// The same as for [`Bank::balance`], and [`Error::Refused`] if a server runs an older release.
     pub fn history(&self, account: AccountId, count: u32) -> Result<Statement, Error> {
         match self.ask(Op::Statement(account, count.min(MAX_HISTORY)), self.deadline())? {
             Fetched::Statement(statement) => Ok(statement),
 
-            other => unreachable!("a gateway answers a question with {other:?}"),
+            other => unreachable!("a gateway answers a query with {other:?}"),
         }
     }
 
-    /// The outcome of the transfer with this id, whichever program sent it. The call asks every
-    /// shard and changes nothing. A copy of the transfer may still be on its way, so the answer
-    /// after [`Found::NeverSeen`] may differ. The answer of [`Bank::repeat`] is final.
+    /// Returns the outcome of the transfer with this id, whichever program sent it. The call
+    /// queries every shard and changes nothing. [`Found::NeverSeen`] is not final, because a copy
+    /// of the transfer may still be in flight. Use [`Bank::repeat`] to get a final outcome.
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if a shard had no majority until the time-out; [`Error::Refused`];
+    /// [`Error::Unavailable`] if a shard had no majority until the timeout; [`Error::Refused`];
     /// [`Error::Broken`].
     pub fn look_up(&self, id: TxnId) -> Result<Found, Error> {
         match self.ask(Op::Lookup(id), self.deadline())? {
             Fetched::Found(found) => Ok(found),
-            other => unreachable!("a gateway answers a question with {other:?}"),
+            other => unreachable!("a gateway answers a query with {other:?}"),
         }
     }
 
-    /// Executes a transfer under an id that this or another program took from [`Session::next_id`],
-    /// unless that has already happened. A repetition changes nothing and returns the original
+    /// Executes a transfer under an id that this or another program took from [`Session::next_id`].
+    /// If the transfer has already been executed, the call changes nothing and returns the original
     /// outcome.
     ///
     /// # Errors
     ///
-    /// Those of [`Session::submit`].
+    /// The same as for [`Session::submit`].
     pub fn repeat(&self, id: TxnId, transfer: Transfer) -> Result<Receipt, Error> {
         self.repeat_all(&[(id, transfer)]).remove(0)
     }
 
-    /// Repeats many transfers; see [`Session::submit_all`].
+    /// Like [`Bank::repeat`], for many transfers; see [`Session::submit_all`].
     pub fn repeat_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
-        let orders: Vec<ClientIdOp> = orders.iter().copied().map(ClientIdOp::transfer).collect();
+        let orders: Vec<ClientIdOp> =
+            orders.iter().map(|&(id, transfer)| ClientIdOp::transfer(id, transfer)).collect();
         self.carry_out(&orders, self.deadline())
     }
 
-    /// Repeats a transaction of several transfers; see [`Session::submit_transaction`].
+    /// Like [`Bank::repeat`], for a transaction of several transfers; see
+    /// [`Session::submit_transaction`].
     ///
     /// # Errors
     ///
-    /// Those of [`Session::submit_transaction`].
+    /// The same as for [`Session::submit_transaction`].
     pub fn repeat_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
         self.carry_out(&[ClientIdOp::transaction(id, transfers)?], self.deadline()).remove(0)
     }

@@ -1,7 +1,9 @@
-//! Executes transactions of named accounts in their order (O1, O4, O5).
+//! Executes transactions of named accounts in the order in which the caller lists them (O1, O4,
+//! O5).
 //!
-//! A call has one *sequence* under way at a time, which a gateway runs as a pipeline. That pipeline
-//! stops when a transaction has no definite result, and the next sequence begins with it.
+//! A call has one *sequence* in flight at a time: a batch of requests that a gateway executes in
+//! order, as a pipeline. The pipeline stops at the first transaction without a definite result, and
+//! the next sequence begins with that transaction.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -18,7 +20,8 @@ use crate::ledger::{Request, Stamp};
 use crate::net::call::named::encode_sequence;
 use crate::two_phase::{Op, Outcome, StepOutcome};
 
-/// The length of the first sequence. Its transactions may take a round each, and have one answer.
+/// The number of requests in the first sequence. It is small because each transaction may need a
+/// round trip of its own, and the gateway answers the whole sequence at once.
 const FIRST_WINDOW: usize = 256;
 
 const MISSED_TURN: &str = "its answer was lost, and it has probably been refused; it was not sent again, \
@@ -31,11 +34,12 @@ const BEHIND_UNSUPPORTED: &str = "this call did not try the request, because one
 #[non_exhaustive]
 pub struct Executed {
     pub stamp: Stamp,
-    /// Whether the bank had it already: from an earlier call, or from an attempt of this call whose
-    /// answer was lost.
+    /// Whether the transaction had already taken effect: in an earlier call, or in an attempt of
+    /// this call whose answer was lost.
     pub is_repeated: bool,
-    /// Whether the answer to an attempt was lost, and a later request of the call with a common
-    /// account has taken effect first. In its turn, the bank may have refused this one.
+    /// Whether the transaction took effect out of order: the answer to one of its attempts was
+    /// lost, and a later request of the call that shares an account took effect first. In the
+    /// intended order, the bank might have refused this transaction.
     pub is_late: bool,
 }
 
@@ -45,49 +49,56 @@ impl Executed {
     }
 }
 
-/// A request of the call, and what its attempts have shown.
+/// A request of an ordered call, with the state of its attempts.
 struct Open {
+    /// The position of the request in the call, from 0.
     number: usize,
     op: Op,
     attempts: Attempts,
 }
 
-/// The errors with which a call ends.
+/// The point at which an ordered call stops.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Until {
+    /// After the last request, whatever errors occur.
     End,
+    /// At the first [`Error::Denied`].
     Denial,
+    /// At the first error of any kind.
     Refusal,
 }
 
 struct OrderedCall<'a> {
     bank: &'a Bank,
     until: Until,
-    /// The requests without a result, in their order.
+    /// The requests that have no result yet, in call order.
     open: VecDeque<Open>,
     /// The requests that have taken effect.
     done: Vec<(Open, Stamp)>,
-    /// Whether an answer was lost since the last look at the keys.
+    /// Whether an answer was lost since the idempotency keys were last looked up.
     has_new_doubts: bool,
     results: Vec<Option<Result<Executed, Error>>>,
-    /// The last cause that a server gave for rejecting this client.
+    /// The latest reason that a server gave for rejecting this client.
     refusal: Option<String>,
 }
 
 impl Bank {
-    /// Like [`Bank::execute_all`], but transactions that share an account take effect in their
-    /// order, so the results are those of one [`Bank::execute`] after the other.
+    /// Like [`Bank::execute_all`], but transactions that share an account take effect in the given
+    /// order. The results are the same as if [`Bank::execute`] were called for one request after
+    /// the other.
     ///
-    /// The whole call waits while undecided transactions are in the way or a shard is down, and its
-    /// time-out counts from the last result.
+    /// The whole call waits while undecided transactions block a request or a shard is down. The
+    /// timeout restarts with each result.
     ///
-    /// If an answer is lost, the call looks up the keys. A request that has no effect, although a
-    /// later one of its accounts has, is not sent again, and ends with [`Error::UnknownKey`]. The
-    /// others are repeated, and a refusal is then that error, too. Should one still take effect
-    /// after a later one, as when the user may not look up keys, it has [`Executed::is_late`].
+    /// If an answer is lost, the call looks up the idempotency keys of the unanswered requests. If
+    /// a request has not taken effect, but a later request for one of its accounts has, it is not
+    /// sent again and fails with [`Error::UnknownKey`]. The other requests are retried, and a
+    /// refused retry also fails with that error. A retry may still take effect after a later
+    /// request, for example if the user may not look up keys. Its result then has
+    /// [`Executed::is_late`] set.
     ///
-    /// If the rules of the bank are too old for the next request, that one and all later ones end
-    /// with [`Error::KeyRefused`]. An earlier call may have executed any of them.
+    /// If the bank follows rules that are too old for the next request, that request and all later
+    /// ones fail with [`Error::KeyRefused`]. An earlier call may have executed any of them.
     pub fn execute_in_order(
         &self,
         requests: impl IntoIterator<Item = Request>,
@@ -100,7 +111,8 @@ impl Bank {
     /// later requests are unknown, too. After any other error, this call has executed none of them,
     /// but an earlier call may have.
     ///
-    /// Consecutive transactions with a common shard share their rounds. Others take one each.
+    /// Consecutive transactions that have a shard in common share their round trips. Any other
+    /// transaction takes a round trip of its own.
     pub fn execute_until_refused(
         &self,
         requests: impl IntoIterator<Item = Request>,
@@ -108,8 +120,8 @@ impl Bank {
         OrderedCall::new(self, requests, Until::Refusal).run()
     }
 
-    /// Like [`Bank::execute_in_order`], but nothing is sent after an [`Error::Denied`]. The results
-    /// end there, or with the last request that has one by then.
+    /// Like [`Bank::execute_in_order`], but sends nothing after an [`Error::Denied`]. The results
+    /// end with the denied request, or with a later request that already has a result by then.
     pub(crate) fn execute_until_denied(
         &self,
         requests: impl IntoIterator<Item = Request>,
@@ -145,7 +157,7 @@ impl<'a> OrderedCall<'a> {
             let sent = self.bank.now();
             self.attempt(window.size(), deadline);
             window.adapt(before - self.open.len(), self.bank.now() - sent);
-            // In a call that ends at a refusal, no request can overtake a refused one (O4).
+            // In a call that stops at a refusal, no request can overtake a refused one (O4).
             if std::mem::take(&mut self.has_new_doubts) && self.until != Until::Refusal {
                 self.give_up_overtaken(deadline);
             }
@@ -169,6 +181,7 @@ impl<'a> OrderedCall<'a> {
         self.results.into_iter().flatten().collect()
     }
 
+    /// Records `error` as the result of `failed`, and ends the call if `until` requires that.
     fn fail(&mut self, failed: &Open, error: Error) {
         self.results[failed.number] = Some(Err(error.clone()));
         match (self.until, &error) {
@@ -195,8 +208,9 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Ends the requests whose answer was lost, and which could now only take effect out of their
-    /// turn (O5). Half of the time is left for those about which the bank cannot tell.
+    /// Fails the requests whose answer was lost, and which could only take effect out of order if
+    /// they were retried (O5). The key lookups use at most half of the remaining time. The other
+    /// half is left to retry the requests whose lookup fails.
     fn give_up_overtaken(&mut self, deadline: Instant) {
         let unsure: Vec<&Open> = self.open.iter().filter(|open| open.attempts.is_unsure()).collect();
         let Some(first) = unsure.first() else { return };
@@ -219,7 +233,8 @@ impl<'a> OrderedCall<'a> {
         self.open.retain(|open| self.results[open.number].is_none());
     }
 
-    /// Marks the requests that have taken effect out of their turn all the same (O5).
+    /// Sets [`Executed::is_late`] for the requests that took effect out of order despite the key
+    /// lookups (O5).
     fn mark_late(&mut self) {
         if !self.done.iter().any(|(open, _)| open.attempts.is_unsure()) {
             return;
@@ -232,7 +247,7 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Sends the first requests, at most `window`, and waits for the answer.
+    /// Sends up to `window` pending requests as one sequence, and waits for the answer.
     fn attempt(&mut self, window: usize, deadline: Instant) {
         let (calls, count) = encode_sequence(self.open.iter().take(window).map(Open::request));
         let op = Op::Sequence { calls, stops_at_refusal: self.until == Until::Refusal };
@@ -247,7 +262,7 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Takes the outcomes of a sequence.
+    /// Records the outcomes of a sequence.
     fn take_steps(&mut self, steps: &[StepOutcome]) {
         self.has_new_doubts |= steps.contains(&StepOutcome::Unknown);
         let needs_newer_rules = steps.first() == Some(&StepOutcome::Unsupported)
@@ -261,8 +276,9 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Ends all open requests, which would each wait for newer rules, too. The bank has not looked
-    /// at them, so it may have any of them.
+    /// Fails all pending requests after one that needs newer rules, because each of them would wait
+    /// for those rules too. The bank has not checked them, so an earlier call may have executed any
+    /// of them.
     fn give_up_behind_unsupported(&mut self) {
         while let Some(open) = self.open.pop_front() {
             let error = if open.attempts.is_unsure() {
@@ -274,8 +290,8 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Takes the results of an attempt with the first requests. Those that have to be sent again
-    /// stay in their order.
+    /// Records `results`, which belong to the first pending requests. Requests that have to be
+    /// retried stay pending, in their order.
     fn take(&mut self, results: impl IntoIterator<Item = Result<Executed, Failure>>) {
         let mut again = Vec::new();
         for result in results {
@@ -285,7 +301,8 @@ impl<'a> OrderedCall<'a> {
                     self.results[open.number] = Some(Ok(executed));
                     self.done.push((open, executed.stamp));
                 }
-                // A refusal counts only if the earlier requests have succeeded.
+                // If the call stops at a refusal, a refusal is final only once all earlier requests
+                // have succeeded.
                 Some(Err(failure)) if again.is_empty() || self.until != Until::Refusal => {
                     self.fail(&open, Error::of(&open.op, failure))
                 }
@@ -297,11 +314,12 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Executes one request at a gateway of a release without sequences.
+    /// Executes the first pending request on its own, for a gateway whose release has no sequences.
     fn execute_first(&mut self) {
         let Some(open) = self.open.front() else { return };
         let Request { account, key, .. } = open.request();
-        // Its answer does not tell a repetition.
+        // Such a gateway does not report whether the request had already taken effect, so look up
+        // the existing stamps first.
         let earlier: Vec<Stamp> = match key {
             Some(key) => {
                 self.bank.lookup_key(account, key).into_iter().flatten().map(|entry| entry.stamp).collect()
@@ -322,7 +340,7 @@ impl<'a> OrderedCall<'a> {
     }
 }
 
-/// Those of these requests that a later one of their accounts has overtaken.
+/// Returns the requests that were overtaken by a later request for one of their accounts.
 fn find_overtaken(mut known: Vec<(&Open, Effect)>) -> Vec<(&Open, Effect)> {
     known.sort_unstable_by_key(|(open, _)| open.number);
     let requests: Vec<_> = known.iter().map(|(open, effect)| (open.request(), *effect)).collect();

@@ -1,12 +1,15 @@
-//! The retry rule: what an answer proves, given the earlier attempts of its operation (T8).
+//! The retry rule: decides what an answer proves, given the earlier attempts of the same operation
+//! (T8).
 //!
-//! An attempt with an unknown outcome may take effect at any later time. After it, a refusal of
-//! the next attempt proves nothing, and a caller that took it for *nothing was done* would pay
-//! again under another key. Only a success counts then, or a refusal that lasts for ever.
+//! An attempt with an unknown outcome may take effect at any later time. After such an attempt, the
+//! refusal of a retry proves nothing. A caller that took it for *nothing was done* would pay again
+//! under another idempotency key. From then on, only a success or a permanent refusal is
+//! conclusive.
 //!
-//! [`Attempts`] is a pure state machine. Single calls, batches, ordered calls, imports and
-//! `bank client` all pass their results through it. They decide when and where to send, and
-//! may stop early: with an unknown outcome, if [`Attempts::is_unsure`] says so.
+//! [`AttemptHistory`] is a pure state machine. Single calls, batches, ordered calls, imports and
+//! `bank client` all pass their results through it. These callers decide when and where to send.
+//! They may stop early, and then report an unknown outcome if
+//! [`AttemptHistory::has_unknown_attempt`] is true.
 
 use crate::base::types::Reason;
 use crate::gateway::failure::Failure;
@@ -16,31 +19,31 @@ use crate::two_phase::Op;
 
 const REFUSED_AFTER_LOSS: &str = "the answer to an attempt was lost, and the next one was refused";
 
-/// The kinds of callers. They differ in the failures after which they try again, and never in what
+/// The kind of caller, which determines the failures that are retried. It has no influence on what
 /// an answer proves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Caller {
     /// A call of the library with independent operations, which waits for shards that are down.
     Independent,
-    /// An ordered call. It also waits for locks, and cannot repeat a refused request in its turn
-    /// (O5).
+    /// An ordered call of the library. It also waits for locks. It does not retry a refused
+    /// request, because the retry would run out of order (O5).
     Ordered,
     /// `bank client`, which tries one other server if the first cannot reach a shard.
     Command,
 }
 
-/// The evidence that the attempts of one operation have given so far.
+/// A summary of the attempts that one operation has had so far.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Attempts {
     /// Whether an attempt with an unknown outcome may still take effect.
     is_unsure: bool,
-    /// The last failure after which the operation was to be sent again.
+    /// The latest failure that led to a retry.
     last: Option<Box<Failure>>,
 }
 
 impl Attempts {
-    /// Takes the result of an attempt. Returns the final result, or `None` if the operation has to
-    /// be sent again.
+    /// Records the result of an attempt. Returns the final result, or `None` if the operation has
+    /// to be retried.
     #[inline]
     pub(crate) fn record<T>(
         &mut self,
@@ -60,7 +63,8 @@ impl Attempts {
         let retries = self.retries(caller, op, &failure, is_conclusive);
         self.is_unsure |= is_unknown;
         if retries {
-            // A shard's reason for refusing a question says more than a later silence.
+            // A shard's reason for refusing a read is more informative than a later `Unreached`, so
+            // keep it.
             if failure != Failure::Unreached || self.last.is_none() {
                 self.last = Some(failure.into());
             }
@@ -73,14 +77,15 @@ impl Attempts {
         })
     }
 
-    /// Whether this caller sends the operation again. The failure `is_conclusive` if it tells the
-    /// outcome of all attempts so far.
+    /// Whether `caller` retries `op` after `failure`. `is_conclusive` means that the failure
+    /// settles the outcome of all attempts so far.
     fn retries(&self, caller: Caller, op: &Op, failure: &Failure, is_conclusive: bool) -> bool {
-        // Another copy would be another transfer.
+        // Without an id or a key, a retry would be a second transfer.
         if !is_conclusive && !op.is_identified() {
             return false;
         }
-        // An id keeps its abort.
+        // A denial is final. So is a conclusive failure under an id, because the bank stores the
+        // abort under that id.
         if matches!(failure, Failure::Denied(_)) || is_conclusive && op.id().is_some() {
             return false;
         }
@@ -98,14 +103,15 @@ impl Attempts {
         }
     }
 
-    /// The failure of an operation whose time is over. `rejection` is the reason if a server has
-    /// rejected the program meanwhile.
+    /// Returns the failure to report for an operation that has timed out. `rejection` is the
+    /// reason, if a server rejected the program during the call.
     pub(crate) fn give_up(&self, caller: Caller, op: &Op, rejection: Option<String>) -> Failure {
         let last = self.last.as_deref();
         if !op.is_transaction() {
             return rejection.map(Failure::Rejected).or(last.cloned()).unwrap_or(Failure::Unreached);
         }
-        // Only an ordered call records every attempt. Other callers may have one under way.
+        // Only an ordered call records every attempt. Other callers may still have an attempt in
+        // flight.
         let is_contended = last == Some(&Failure::Aborted(Reason::LockContention));
         if caller == Caller::Ordered && is_contended && !self.is_unsure {
             return Failure::Aborted(Reason::LockContention);
@@ -118,7 +124,7 @@ impl Attempts {
         self.is_unsure
     }
 
-    /// The failure that leaves the outcome open. `detail` says why the caller stops.
+    /// Returns the failure that reports an unknown outcome. `detail` says why the caller stops.
     pub(crate) fn unknown(&self, op: &Op, detail: Option<String>) -> Failure {
         let obstacle = match self.last.as_deref() {
             Some(Failure::Unknown { obstacle, .. }) => *obstacle,
@@ -128,7 +134,8 @@ impl Attempts {
     }
 }
 
-/// Whether this failure also tells how all earlier attempts of the operation have ended.
+/// Whether `failure` is permanent, so that it also settles the outcome of all earlier attempts of
+/// `op`.
 fn lasts(op: &Op, failure: &Failure) -> bool {
     match failure {
         // The bank stores the outcome under the id.
@@ -136,8 +143,9 @@ fn lasts(op: &Op, failure: &Failure) -> bool {
         Failure::SessionFull { .. } | Failure::SessionClosed | Failure::SessionForgotten => true,
         Failure::Cancelled | Failure::ReversedOtherwise(_) => true,
         Failure::Declined { cause: Cause::Cancelled | Cause::KeyReused | Cause::Exists, .. } => true,
-        // A closed account in another shard proves nothing: an earlier attempt may have paid it
-        // after this one had looked at the key.
+        // Only the account that owns the key is conclusive. A closed account in another shard
+        // proves nothing: an earlier attempt may have paid into it after this attempt checked the
+        // key.
         Failure::Declined { cause: Cause::Closed, account } => {
             matches!(op, Op::Ledger { request, .. } if request.account() == account)
         }

@@ -1,8 +1,8 @@
-//! Decides which transfers of a call may run concurrently, if the program chose their ids.
+//! Decides which transfers of a call may run concurrently, for transfers with client-chosen ids.
 //!
-//! The library repeats such a transfer at any gateway, so no gateway's pipeline can keep its order.
-//! Each *row* of the call therefore waits for the previous row of each of its accounts. The lowest
-//! unfinished row waits for none, so there is no deadlock and no starvation.
+//! The library may retry such a transfer at any gateway, so no gateway's pipeline can keep the
+//! order. Instead, each *row* (one operation of the call) waits for the previous row of each of its
+//! accounts. The lowest unfinished row never waits, so there is no deadlock and no starvation.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
@@ -11,16 +11,18 @@ use smallvec::SmallVec;
 
 use crate::base::types::AccountId;
 
-/// Releases rows in their order, as far as they may run concurrently. Rows are numbered from 0.
+/// Releases the rows of a call in order, as soon as they may run. Rows are numbered from 0.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Scheduler {
     max_in_flight: usize,
     rows: Vec<Row>,
     /// The last row of each account. Only looked up by key, so the map's own order has no effect.
     last: HashMap<AccountId, usize>,
-    /// Rows that wait only for the limit of rows in flight. The lowest runs first. Those that never
-    /// waited for another row come in order, and need no heap.
+    /// Rows whose predecessors have finished, and that wait only for `max_in_flight`. The lowest
+    /// row of `ready` and `independent` runs first.
     ready: BinaryHeap<Reverse<usize>>,
+    /// Rows that never had to wait for a predecessor. They are added in order, so they need no
+    /// heap.
     independent: VecDeque<usize>,
     in_flight: usize,
 }
@@ -28,13 +30,13 @@ pub(crate) struct Scheduler {
 #[derive(Clone, Debug)]
 struct Row {
     state: State,
-    /// The rows that wait for this one, once for each account.
+    /// The rows that wait for this row. A row appears once for each shared account.
     successors: SmallVec<[usize; 2]>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// So many of the row's accounts have an earlier row that is unfinished.
+    /// The row has not started. The number counts its accounts that have an unfinished earlier row.
     Waiting(u32),
     InFlight,
     Finished,
@@ -47,12 +49,13 @@ impl Scheduler {
         Scheduler { max_in_flight, ..Scheduler::default() }
     }
 
-    /// Adds the next row with its accounts.
+    /// Adds the next row, which uses `accounts`.
     pub(crate) fn push(&mut self, accounts: &[AccountId]) {
         let index = self.rows.len();
         let mut awaited = 0;
         for account in accounts {
-            // A row that names an account twice finds itself, and is not among the rows yet.
+            // If the row lists an account twice, `last` yields the row itself. It is not in `rows`
+            // yet, so it does not wait for itself.
             let previous = self.last.insert(*account, index).and_then(|row| self.rows.get_mut(row));
             if let Some(previous) = previous.filter(|row| row.state != State::Finished) {
                 previous.successors.push(index);
@@ -65,7 +68,8 @@ impl Scheduler {
         self.rows.push(Row { state: State::Waiting(awaited), successors: SmallVec::new() });
     }
 
-    /// Returns the next row that may run now. It counts as in flight until it is finished.
+    /// Returns the next row that may run now. The row is in flight until [`Self::finish`] is called
+    /// for it.
     pub(crate) fn next(&mut self) -> Option<usize> {
         if self.in_flight == self.max_in_flight {
             return None;
@@ -77,8 +81,8 @@ impl Scheduler {
         Some(index)
     }
 
-    /// Records that the outcome of a row is known, or cannot be known yet. Rows behind it may then
-    /// run.
+    /// Records that a row has its result, even if that is an unknown outcome. Its successors may
+    /// then run.
     pub(crate) fn finish(&mut self, index: usize) {
         assert!(self.is_in_flight(index), "row {index} finished but not in flight");
         self.in_flight -= 1;
@@ -94,7 +98,7 @@ impl Scheduler {
         }
     }
 
-    /// Whether this row is in flight.
+    /// Whether the row `index` is in flight.
     fn is_in_flight(&self, index: usize) -> bool {
         self.rows.get(index).is_some_and(|row| row.state == State::InFlight)
     }
@@ -145,7 +149,7 @@ mod tests {
 
     proptest! {
         /// In whatever order rows finish, conflicting rows start and finish in their order, the
-        /// limit holds, every free row starts at once, and all rows run.
+        /// limit holds, every unblocked row starts at once, and all rows run.
         #[test]
         fn conflicting_rows_keep_file_order(
             rows in proptest::collection::vec(proptest::collection::vec((0..6u64).prop_map(AccountId), 0..3), 1..60),

@@ -1,4 +1,4 @@
-//! Finds accounts, reservations and entries, and reverses an entry.
+//! Searches named accounts, their reservations and their entries, and reverses an entry.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,13 @@ use crate::ledger::{
 };
 
 impl Bank {
-    /// A page of at most `count` accounts, and at most 1000, with the cursor of the next page. All
-    /// pages show one moment. They have only the accounts that the user may read, and no `world`.
+    /// Returns a page of up to `count` accounts, and the cursor of the next page if there is one.
+    /// `count` is capped at 1000. All pages show the same point in time. They contain only the
+    /// accounts that the user may read, and never `world`.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if no name can pass the filter, and otherwise those of
+    /// [`Error::Invalid`] if no name can match the filter, and otherwise the same as for
     /// [`Bank::balances`].
     pub fn list_accounts(
         &self,
@@ -30,11 +31,11 @@ impl Bank {
     }
 
     /// Like [`Bank::list_accounts`], for the entries of open reservations. Each page shows the
-    /// present, and a reservation that stays open is on exactly one of them.
+    /// current state, and a reservation that stays open appears on exactly one page.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::list_accounts`].
+    /// The same as for [`Bank::list_accounts`].
     pub fn list_holds(
         &self,
         cursor: &HoldCursor,
@@ -46,23 +47,25 @@ impl Bank {
         }
     }
 
-    /// Adds up the accounts whose names begin with `prefix`, at one moment: `at`, or else the
-    /// present. Returns that moment, and the sum of each currency.
+    /// Adds up the balances of the accounts whose names begin with `prefix`, at the stamp `at`, or
+    /// at the current time if it is `None`. Returns the stamp that was used, and the sum for each
+    /// currency.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::list_accounts`].
+    /// The same as for [`Bank::list_accounts`].
     pub fn sum(&self, prefix: &str, at: Option<Stamp>) -> Result<(Stamp, BTreeMap<String, i128>), Error> {
         let books =
             self.totals(checked(Subject::Sum(Filter { prefix: prefix.into(), currency: None, at }))?)?;
         Ok((books.at, books.currencies.into_iter().map(|(name, totals)| (name, totals.held)).collect()))
     }
 
-    /// Like [`Bank::books`], for a moment in the past, for one currency, or both.
+    /// Like [`Bank::books`], but optionally at the past stamp `at`, and optionally for one
+    /// `currency` only.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::list_accounts`].
+    /// The same as for [`Bank::list_accounts`].
     pub fn books_at(&self, at: Option<Stamp>, currency: Option<&str>) -> Result<Books, Error> {
         self.totals(checked(Subject::Books(Filter {
             prefix: String::new(),
@@ -71,42 +74,45 @@ impl Bank {
         }))?)
     }
 
-    /// The entries with a [reference](Request::reference), in the order of their stamps. A user who
-    /// is bound to names sees only the transfers of those accounts.
+    /// Returns the entries that have this [reference](Request::reference), in the order of their
+    /// stamps. A user who is restricted to certain account names sees only the transfers of those
+    /// accounts.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if no reference has this size, and otherwise those of [`Bank::journal`].
+    /// [`Error::Invalid`] if the length of `reference` is invalid, and otherwise the same as for
+    /// [`Bank::journal`].
     pub fn find(&self, reference: &str, selection: Selection) -> Result<Vec<Entry>, Error> {
         Ok(self.all_pages(checked(Subject::Reference { text: reference.into(), selection })?)?.entries)
     }
 
-    /// The entry with this stamp, as far as the user may see it.
+    /// Returns the entry with this stamp, limited to the parts that the user may see.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::journal`].
+    /// The same as for [`Bank::journal`].
     pub fn entry(&self, stamp: Stamp) -> Result<Option<Entry>, Error> {
         Ok(self.all_pages(Subject::Entry(stamp).into())?.entries.pop())
     }
 
-    /// Undoes all transfers of the entry with this stamp, and returns the stamp of that
-    /// transaction. It happens at most once, whoever asks for it, and however often.
+    /// Undoes all transfers of the entry with this stamp, and returns the stamp of the reversing
+    /// transaction. An entry is reversed at most once, no matter who requests it or how often.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::reversal`] and of [`Bank::execute`].
+    /// The same as for [`Bank::reversal`] and [`Bank::execute`].
     pub fn reverse(&self, stamp: Stamp) -> Result<Stamp, Error> {
         self.execute(self.reversal(stamp)?)
     }
 
-    /// The request that [`Bank::reverse`] executes. The caller may give it a memo, a date or
-    /// another reference, or force it. Its key and its transfers have to stay.
+    /// Builds the request that [`Bank::reverse`] executes. The caller may add a memo, a date or
+    /// another reference, or force the request, but must not change its idempotency key or its
+    /// transfers.
     ///
     /// # Errors
     ///
     /// [`Error::Invalid`] if no entry with this stamp has moved money, [`Error::Denied`] if the
-    /// user may not see all of it, and otherwise those of [`Bank::journal`].
+    /// user may not see the whole entry, and otherwise the same as for [`Bank::journal`].
     pub fn reversal(&self, stamp: Stamp) -> Result<Request, Error> {
         Reversal::of(stamp).request(&self.query(Subject::Original(stamp).into())?).map_err(|why| match why {
             Irreversible::Hidden => Error::Denied(why.to_string()),
@@ -119,7 +125,7 @@ impl Bank {
         loop {
             let part = match self.query(read.query().clone())? {
                 Reading::List(part) => part,
-                other => unreachable!("a gateway answers a question for a list with {other:?}"),
+                other => unreachable!("a gateway answers a query for a list with {other:?}"),
             };
             if let Some(page) = read.collect(part) {
                 return Ok(page);

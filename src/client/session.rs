@@ -1,4 +1,4 @@
-//! Sessions, which give transfers their ids.
+//! Sessions, which provide the ids of transfers between numbered accounts.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,22 +13,22 @@ use crate::client::{Bank, Error, Receipt};
 use crate::gateway::results::Fetched;
 use crate::two_phase::{Found, Op, Outcome};
 
-/// Gives transfers their ids and executes them. Clones share the session and never hand out the
-/// same id twice.
+/// Assigns ids to transfers and executes them. Clones share the session and never hand out the same
+/// id twice.
 ///
-/// A session of the bank has 4096 ids and expires when it is idle. This handle opens a new session
-/// in time, so the handle itself never expires. An id that was taken and not submitted stays valid
-/// for half of the servers' `session_idle_timeout_ms`, which is five minutes by default. It may
-/// expire sooner if clients open more sessions than the bank keeps. The old session is left to
-/// expire by itself, so the outcomes of its transfers stay known.
+/// A session in the bank has 4096 ids and expires when it is idle. This handle opens a new session
+/// when necessary, so the handle itself never expires. An id that was taken but not submitted stays
+/// valid for half of the servers' `session_idle_timeout_ms`, that is for five minutes by default.
+/// It may expire sooner if clients open more sessions than the bank keeps. A replaced session is
+/// left to expire on its own, so the outcomes of its transfers stay known until then.
 #[derive(Clone)]
 pub struct Session {
     bank: Bank,
     ids: Arc<Mutex<Ids>>,
 }
 
-/// How long to wait for the answer whether a session is still open. A session does not expire while
-/// a shard is unavailable.
+/// The timeout for checking whether a session is still open. Without an answer the session is
+/// assumed to be open, because it does not expire while a shard is unavailable.
 const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The unused ids of the current session.
@@ -38,8 +38,9 @@ struct Ids {
     last: u64,
     /// When the session was last used, or opened.
     used_at: Time,
-    /// The bank has reported that the session expired, or may be unable to confirm it: a server
-    /// that does not know a session asks the shard that issued it, which may have no majority.
+    /// Whether the bank has reported that the session expired, or may be unable to confirm that it
+    /// exists. A server that does not know a session queries the issuing shard, which may have no
+    /// majority.
     is_unusable: bool,
 }
 
@@ -49,17 +50,17 @@ impl Session {
         Ok(Session { bank, ids: Arc::new(Mutex::new(ids)) })
     }
 
-    /// The same session with another time-out for each call, up to a day.
+    /// Returns a handle to the same session whose calls use `timeout`, which is capped at one day.
     pub fn with_timeout(&self, timeout: Duration) -> Session {
         Session { bank: self.bank.with_timeout(timeout), ids: self.ids.clone() }
     }
 
-    /// An id for one transfer, which no other caller gets. This sends nothing unless a new session
-    /// must be opened.
+    /// Takes an id for one transfer. No other caller gets the same id. The call usually sends
+    /// nothing; it contacts the bank to open a new session, or to check one that has been idle.
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::session`].
+    /// The same as for [`Bank::session`].
     pub fn next_id(&self) -> Result<TxnId, Error> {
         Ok(self.next_ids(1)?[0])
     }
@@ -68,7 +69,7 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// Those of [`Bank::session`].
+    /// The same as for [`Bank::session`].
     pub fn next_ids(&self, count: usize) -> Result<Vec<TxnId>, Error> {
         self.take_ids(count, self.bank.deadline())
     }
@@ -77,8 +78,8 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// Those of [`Session::next_id`], after which nothing was sent, and those of
-    /// [`Session::submit`].
+    /// The errors of [`Session::next_id`], in which case the transfer was not sent, and the errors
+    /// of [`Session::submit`].
     pub fn transfer(&self, from: AccountId, to: AccountId, amount: i64) -> Result<Receipt, Error> {
         self.batch(&[Transfer { from, to, amount }])?.remove(0)
     }
@@ -87,12 +88,12 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// Those of [`Session::next_ids`], after which nothing was sent. The list holds the outcome of
-    /// each transfer.
+    /// The errors of [`Session::next_ids`], in which case no transfer was sent. Otherwise the
+    /// returned list holds the outcome of each transfer.
     pub fn batch(&self, transfers: &[Transfer]) -> Result<Vec<Result<Receipt, Error>>, Error> {
         let deadline = self.bank.deadline();
         let ids = self.take_ids(transfers.len(), deadline)?;
-        let orders = ids.into_iter().zip(transfers.iter().copied()).map(ClientIdOp::transfer);
+        let orders = ids.into_iter().zip(transfers).map(|(id, transfer)| ClientIdOp::transfer(id, *transfer));
         Ok(self.carry_out(&orders.collect::<Vec<_>>(), deadline))
     }
 
@@ -102,40 +103,43 @@ impl Session {
     ///
     /// [`Error::Aborted`] with the reason; [`Error::SessionExpired`] if the id was kept for too
     /// long; [`Error::NoSuchId`]; [`Error::Broken`]; and [`Error::Unknown`] if the outcome was
-    /// unknown until the time-out. The [module documentation](super) explains how to continue then.
+    /// still unknown at the timeout. The [module documentation](super) explains how to continue in
+    /// that case.
     pub fn submit(&self, id: TxnId, transfer: Transfer) -> Result<Receipt, Error> {
         self.submit_all(&[(id, transfer)]).remove(0)
     }
 
     /// Executes many transfers and returns their outcomes in the same order. Transfers without
     /// common accounts run at the same time. A transfer that shares an account with earlier ones
-    /// waits for them, so the outcomes are as if the transfers ran one after the other. The
-    /// time-out applies to the whole call.
+    /// waits for them, so the outcomes are as if the transfers ran one after the other. The timeout
+    /// applies to the whole call.
     pub fn submit_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
-        let orders: Vec<ClientIdOp> = orders.iter().copied().map(ClientIdOp::transfer).collect();
+        let orders: Vec<ClientIdOp> =
+            orders.iter().map(|&(id, transfer)| ClientIdOp::transfer(id, transfer)).collect();
         self.carry_out(&orders, self.bank.deadline())
     }
 
-    /// Executes 1 to 1000 transfers together or not at all, under the next id. They take effect at
-    /// one moment: only what an account pays in all beyond what it gets has to be there.
+    /// Executes 1 to 1000 transfers atomically, under the next id. They take effect at the same
+    /// instant, so an account only needs enough money for its net payment: its debits minus its
+    /// credits.
     ///
     /// # Errors
     ///
-    /// Those of [`Session::next_id`], after which nothing was sent, and those of
-    /// [`Session::submit_transaction`].
+    /// The errors of [`Session::next_id`], in which case the transaction was not sent, and the
+    /// errors of [`Session::submit_transaction`].
     pub fn transaction(&self, transfers: &[Transfer]) -> Result<Receipt, Error> {
         let deadline = self.bank.deadline();
         let id = self.take_ids(1, deadline)?[0];
         self.carry_out(&[ClientIdOp::transaction(id, transfers)?], deadline).remove(0)
     }
 
-    /// Executes several transfers together under an id that this session handed out. The id stands
-    /// for the whole list, in this order.
+    /// Executes several transfers atomically under an id that this session handed out. The id is
+    /// bound to the whole list, including its order.
     ///
     /// # Errors
     ///
-    /// Those of [`Session::submit`]; [`Error::TransactionSize`]; and [`Error::Unsupported`] during
-    /// an upgrade from a release without such transactions.
+    /// The same as for [`Session::submit`]; [`Error::TransactionSize`]; and [`Error::Unsupported`]
+    /// during an upgrade from a release that has no transactions of several transfers.
     pub fn submit_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
         self.carry_out(&[ClientIdOp::transaction(id, transfers)?], self.bank.deadline()).remove(0)
     }
@@ -165,10 +169,10 @@ impl Session {
             return Err(Error::Unavailable { reason: None });
         };
         let mut taken = Vec::with_capacity(count);
-        let lives =
-            count == 0 || ids.last < ids.next || ids.lives(&self.bank, self.bank.shared.transport.uptime());
+        let uses_current = count > 0 && ids.next <= ids.last;
+        let is_expiring = uses_current && !ids.lives(&self.bank, self.bank.shared.transport.uptime());
         while taken.len() < count {
-            if ids.next > ids.last || !lives && taken.is_empty() {
+            if ids.next > ids.last || (is_expiring && taken.is_empty()) {
                 *ids = Ids::open(&self.bank, deadline)?;
             }
             taken.push(TxnId { session: ids.session, seq: ids.next });
@@ -180,8 +184,8 @@ impl Session {
 
 impl Ids {
     fn open(bank: &Bank, deadline: Instant) -> Result<Ids, Error> {
-        // Taken before the bank starts counting, so that this side never overestimates the
-        // remaining time.
+        // Read before the bank starts the session's idle timer, so that the client never
+        // overestimates the remaining time.
         let used_at = bank.shared.transport.uptime();
         match bank.ask(Op::Open, deadline)? {
             Fetched::Session(session) => Ok(Ids {
@@ -195,10 +199,12 @@ impl Ids {
         }
     }
 
-    /// Whether the next ids will stay valid for half of the idle time-out. The issuing shard may
-    /// have recorded the last use up to a sixteenth of the time-out too early.
+    /// Whether the next ids will stay valid for half of the idle timeout. The issuing shard may
+    /// have recorded the last use up to 1/16 of the timeout too early, so the session must have
+    /// been idle for less than 7/16 of it.
     fn lives(&self, bank: &Bank, now: Time) -> bool {
-        // The program's own configuration may be older than that of the servers.
+        // Use the gateway's timeout, because the program's own configuration may be older than the
+        // servers'.
         let Some(idle) = bank.shared.transport.gateway_timeouts(SESSION_CHECK_TIMEOUT).session_idle() else {
             return true;
         };
@@ -206,14 +212,14 @@ impl Ids {
         if self.is_unusable || unused >= idle * 7 / 16 {
             return false;
         }
-        // The bank may have expired the session early to make room for others.
-        unused < idle / 16 || {
-            let next = TxnId { session: self.session, seq: self.next };
-            let reply = bank.attempt(Op::Lookup(next), bank.now() + SESSION_CHECK_TIMEOUT);
-            !matches!(
-                reply.map(|reply| reply.outcome),
-                Some(Outcome::Found(Found::Finished | Found::Aborted(_)))
-            )
+        // The bank may have expired the session early to free capacity for other sessions. Unless
+        // it was used recently, check by looking up the next id.
+        if unused < idle / 16 {
+            return true;
         }
+        let next = TxnId { session: self.session, seq: self.next };
+        let reply = bank.attempt(Op::Lookup(next), bank.now() + SESSION_CHECK_TIMEOUT);
+        let outcome = reply.map(|reply| reply.outcome);
+        !matches!(outcome, Some(Outcome::Found(Found::Finished | Found::Aborted(_))))
     }
 }

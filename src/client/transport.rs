@@ -1,5 +1,5 @@
-//! Everything that the library needs from the world around it: a way to a gateway, clocks, and
-//! random numbers. Programs use a [`Relay`], and the simulator has a transport of its own.
+//! The library's interface to its environment: a connection to a gateway, clocks, and random
+//! numbers. Programs use a [`Relay`], and the simulator has its own transport.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,24 +12,26 @@ use crate::client::relay::{Relay, Reply, ReplyTo};
 use crate::two_phase::Op;
 
 pub(crate) trait Transport: Send + Sync {
-    /// Submits operations. Each gets one reply, under the number that comes with it. A caller that
-    /// has nothing to do before `idle_until` or the next reply may get control back only then.
+    /// Submits operations, each with a number that the caller chooses. Each operation gets one
+    /// reply on `to`, which carries that number. If `idle_until` is set, the caller has nothing
+    /// else to do, and the call may block until that time or the next reply.
     fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, idle_until: Option<Instant>);
 
-    /// Waits for the next replies. Returns `None` at `until`, or if none can come any more.
+    /// Waits for the next replies. Returns `None` at `until`, or if no more replies can arrive.
     fn receive(&self, replies: &Receiver<Vec<Reply>>, until: Instant) -> Option<Vec<Reply>>;
 
-    /// The timeouts of the gateway. After a change of the gateway, the first caller waits up to
-    /// `timeout` for those of the next one.
+    /// Returns the timeouts of the current gateway. After a switch to another gateway, the first
+    /// caller waits up to `timeout` for the new gateway's values.
     fn gateway_timeouts(&self, timeout: Duration) -> Timeouts;
 
-    /// Whether the transport has failed for good.
+    /// Whether the transport has failed permanently.
     fn has_ended(&self) -> bool;
 
-    /// The time for deadlines. It stands still while the machine sleeps.
+    /// The monotonic time for deadlines. It does not advance while the machine is suspended.
     fn now(&self) -> Instant;
 
-    /// A time that goes on while the machine sleeps, as that of the bank's sessions does.
+    /// A monotonic time that also advances while the machine is suspended, as the idle timers of
+    /// the bank's sessions do.
     fn uptime(&self) -> Time;
 
     fn wall_time(&self) -> SystemTime;
@@ -37,7 +39,7 @@ pub(crate) trait Transport: Send + Sync {
     fn random(&self) -> u128;
 }
 
-/// The transport of a program.
+/// The transport of a real program: a relay, and the system's clocks and random numbers.
 pub(super) struct Network {
     pub relay: Relay,
     pub clock: Clock,

@@ -1,7 +1,8 @@
-//! Finds the requests of an ordered call that have missed their turn (O5).
+//! Finds the requests of an ordered call that were overtaken by later requests (O5). Here, a
+//! request's *turn* is its position in the order of the call.
 //!
-//! A refusal leaves no trace in the bank. If its answer is lost, another attempt could succeed with
-//! money that only a later request of the call has brought.
+//! A refusal leaves no trace in the bank. If the answer that reports it is lost, a retry could
+//! succeed with money that only a later request of the call has brought in.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,14 +17,15 @@ use crate::two_phase::Op;
 /// Whether a request has taken effect, as far as the client knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
+    /// The request took effect with this stamp.
     At(Stamp),
-    /// It has none so far.
+    /// The request has not taken effect so far.
     Absent,
-    /// The bank could not tell.
+    /// The request has no idempotency key, or the lookup of its key failed.
     Unknown,
 }
 
-/// The accounts that a request changes, except `world`, which orders nothing (O1).
+/// Returns the accounts that a request changes, except `world`, which imposes no order (O1).
 pub(crate) fn changed_accounts(request: &Request) -> impl Iterator<Item = &Account> {
     let paid = if request.kind().pays() { request.transfers() } else { &[] };
     let owner = paid.is_empty().then(|| request.account());
@@ -31,8 +33,8 @@ pub(crate) fn changed_accounts(request: &Request) -> impl Iterator<Item = &Accou
     sides.chain(owner).filter(|account| !account.is_world())
 }
 
-/// Tells for each of these requests, which are in their order, whether a later one with a common
-/// account has taken effect first.
+/// Returns for each request whether a later request that shares an account has taken effect first.
+/// `requests` must be in call order.
 pub(super) fn overtaken(requests: &[(&Request, Effect)]) -> Vec<bool> {
     let mut earliest_successors: HashMap<&Account, Stamp> = HashMap::new();
     let mut overtaken = vec![false; requests.len()];
@@ -55,7 +57,8 @@ pub(super) fn overtaken(requests: &[(&Request, Effect)]) -> Vec<bool> {
 }
 
 impl Bank {
-    /// Looks up the keys of these requests, all at once.
+    /// Looks up the idempotency keys of `requests` concurrently. Returns one result for each
+    /// request.
     pub(super) fn effects_of(&self, requests: &[&Request], deadline: Instant) -> Vec<Effect> {
         let lookups: Vec<Op> = requests.iter().filter_map(|request| lookup_for(request)).collect();
         let read = |op: &Op, outcome, _| results::of_read(op, outcome)?.into_reading();

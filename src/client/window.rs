@@ -1,16 +1,20 @@
-//! Chooses how many requests to send together, if they have only one answer.
+//! Adapts the number of requests in a batch, for batches that get a single answer.
 
 use std::time::Duration;
 
-/// A batch should take this long, or up to [`MAX_TIME`] if even the fastest one was slow.
+/// The target duration of a batch. If even the fastest batch was slow, the target is three times
+/// its duration, up to [`MAX_TIME`].
 const USUAL_TIME: Duration = Duration::from_millis(400);
 const MAX_TIME: Duration = Duration::from_secs(8);
+/// The largest factor by which the size grows after one batch.
 const MAX_GROWTH: f64 = 4.0;
 
+/// The size of the next batch, in requests.
 pub(crate) struct Window {
     size: usize,
     max_size: usize,
-    /// A distant bank may take this long for a batch of any size.
+    /// The duration of the fastest batch, as an estimate of the round-trip time. A distant bank may
+    /// take this long for a batch of any size.
     fastest: Duration,
 }
 
@@ -23,16 +27,18 @@ impl Window {
         self.size
     }
 
-    /// Notes how many requests of a batch have their results. Little is sent in vain while batches
-    /// stop early.
+    /// Adjusts the size after a batch that lasted `took`, and in which `finished` requests got
+    /// their results. The new size is based on `finished`, so that few requests are sent in vain
+    /// while batches stop early.
     pub(crate) fn adapt(&mut self, finished: usize, took: Duration) {
         if finished <= 1 || took < self.fastest {
             self.fastest = took;
         }
         let growth = (3 * self.fastest).clamp(USUAL_TIME, MAX_TIME).div_duration_f64(took).min(MAX_GROWTH);
         let size = finished as f64 * growth;
-        // A small window would never change if this rounded towards its present size.
-        self.size = (if growth > 1.0 { size.ceil() } else { size } as usize).clamp(1, self.max_size);
+        // Round away from the current size. Otherwise a small window would never change.
+        let rounded = if growth > 1.0 { size.ceil() } else { size.floor() };
+        self.size = (rounded as usize).clamp(1, self.max_size);
     }
 }
 

@@ -1,8 +1,8 @@
 //! The callers' side of a relay, and the thread that runs its loop.
 //!
-//! Passing a single call to another thread and back costs more than sending it. The thread
-//! therefore lets go of the loop when it has nothing to do, and a caller that finds the loop free
-//! runs it until its own reply has come.
+//! Passing a single call to another thread and back costs more than sending it. The relay's thread
+//! therefore *lends* its loop out when it is idle. A caller that finds the loop free runs it until
+//! its own reply has arrived.
 
 use std::io;
 use std::sync::Arc;
@@ -19,18 +19,20 @@ use crate::net::connections::Context;
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::two_phase::Op;
 
-/// After this time the thread takes the loop back, so that it notices a broken connection.
+/// The relay's thread takes a lent loop back after this time, so that it notices a broken
+/// connection.
 const LOAN: Duration = Duration::from_millis(500);
 
 /// A handle for a relay. Dropping it stops the thread, and the gateway finishes the transactions in
 /// progress.
 pub struct Relay {
     thread: ClientThread<Batch>,
-    /// The loop, while nobody runs it.
+    /// The loop, while it is lent out. A caller holds the mutex while it runs the loop.
     lent: Arc<Mutex<Option<Driver>>>,
     told: Arc<Mutex<GatewayInfo>>,
 }
 
+/// The relay's loop, with everything that a thread needs to run it.
 struct Driver {
     relay: RelayLoop,
     poller: Poller,
@@ -50,8 +52,8 @@ impl Driver {
     /// Runs the loop whenever no caller does, until the handle is dropped.
     fn run(mut self, lent: &Mutex<Option<Driver>>) -> Option<()> {
         loop {
-            // Discards an earlier wake-up, which would end the next loan at once. This turn serves
-            // it.
+            // Discard an earlier wake-up, which would end the next loan at once. The following turn
+            // does the work that it announced.
             std::thread::park_timeout(Duration::ZERO);
             self.turn(Duration::MAX)?;
             if !self.has_work() {
@@ -71,13 +73,13 @@ impl Relay {
         Relay::start_at(context, shuffled_servers(context))
     }
 
-    /// Starts a relay that tries these servers in turn.
+    /// Starts a relay that tries `servers` in the given order.
     pub fn start_at(context: &Context, servers: Vec<NodeId>) -> io::Result<Relay> {
         Relay::spawn(context, servers, None, false)
     }
 
-    /// Like [`Relay::start_at`]. Whenever a server fails, the relay looks for new addresses in
-    /// `file`.
+    /// Like [`Relay::start_at`]. Whenever a server fails, the relay reloads the addresses from
+    /// `file`. `is_lane` makes the relay a [lane](crate::client::lanes).
     pub(in crate::client) fn spawn(
         context: &Context,
         servers: Vec<NodeId>,
@@ -95,11 +97,12 @@ impl Relay {
         ClientThread::spawn("relay", context.clone(), run).map(|thread| Relay { thread, lent, told })
     }
 
-    /// The time-outs of the gateway. After a change of the gateway, the first caller waits up to
-    /// `patience` for those of the next one.
+    /// Returns the timeouts of the current gateway. After a switch to another gateway, the first
+    /// caller waits up to `max_wait` for the new gateway's values.
     pub(in crate::client) fn gateway_timeouts(&self, patience: Duration) -> Timeouts {
         if std::mem::take(&mut self.told.lock().is_outdated) {
-            // The relay pings a gateway before the first call.
+            // Any call will do: the relay pings a new gateway first, and the answer carries the
+            // timeouts.
             let _ = self.ask(Op::Settle, patience);
         }
         self.told.lock().timeouts
@@ -110,18 +113,19 @@ impl Relay {
         self.told.lock().suitable_until.is_some_and(|until| Instant::now() < until) && !self.has_ended()
     }
 
-    /// Adds the cuts that this lane has heard of to a map.
+    /// Adds the cuts that this lane's gateway has reported to `map`.
     pub(in crate::client) fn add_cuts_to(&self, map: &mut BucketMap) {
         map.learn(&self.told.lock().cuts);
     }
 
-    /// Submits operations. Each gets one reply, under the number that comes with it.
+    /// Submits operations, each with a number that the caller chooses. Each operation gets one
+    /// reply on `to`, which carries that number.
     pub(crate) fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo) {
         self.thread.send((ops, to.clone()));
     }
 
-    /// Like [`Relay::submit`], for a caller that has nothing to do before `until` or the next
-    /// reply. It may return only then.
+    /// Like [`Relay::submit`], but runs the loop on the caller's thread if it is lent out. The call
+    /// may then block until the next reply, or until the time `until`.
     pub(in crate::client) fn submit_and_help(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, until: Instant) {
         let mut lent = self.lent.try_lock();
         let Some(driver) = lent.as_deref_mut().and_then(Option::as_mut).filter(|driver| driver.relay.is_lent)
@@ -129,13 +133,15 @@ impl Relay {
             return self.submit(ops, to);
         };
         self.thread.queue((ops, to.clone()));
-        // The first turn finds out whether the connection has broken, before it sends anything.
-        let mut patience = Some(Duration::ZERO);
-        while patience.and_then(|patience| driver.turn(patience)).is_some() && to.is_empty() {
-            patience = until.checked_duration_since(Instant::now()).filter(|_| driver.relay.gateway.is_ready);
+        // The first turn detects a broken connection before it sends anything.
+        let mut patience = Duration::ZERO;
+        while driver.turn(patience).is_some() && to.is_empty() && driver.relay.gateway.is_ready {
+            let Some(remaining) = until.checked_duration_since(Instant::now()) else { break };
+            patience = remaining;
         }
         if driver.has_work() {
-            // The next caller would otherwise take the loop again, and with it this wake-up.
+            // End the loan. Otherwise the next caller would take the loop again, and consume this
+            // wake-up.
             driver.relay.is_lent = false;
             self.thread.wake();
         }
@@ -145,7 +151,7 @@ impl Relay {
     ///
     /// # Errors
     ///
-    /// There was no reply within `patience`, or the thread has ended.
+    /// No reply arrived within `max_wait`, or the thread has ended.
     pub fn ask(&self, op: Op, patience: Duration) -> Result<Reply, RecvTimeoutError> {
         let (to, replies) = unbounded();
         self.thread.send((vec![(0, op)], to));

@@ -1,23 +1,26 @@
-//! The thread that passes the operations of a program to the gateway of a server.
+//! The relay, a thread that passes the operations of a program to a server's *gateway*, which
+//! coordinates the transactions.
 //!
-//! A program has no coordinator of its own. It would have to write to the logs of shards, and a
-//! program that does so could prepare only the receiving half of a transfer, report it as
-//! committed, and so create money.
+//! A program has no coordinator of its own. A coordinator writes to the logs of the shards, so a
+//! program with one could prepare only the receiving half of a transfer, report it as committed,
+//! and create money.
 //!
 //! The relay uses one gateway at a time, because a gateway sends the outcome of a transaction ahead
-//! of the next request that needs the same accounts (T3). All calls of a turn leave in one write,
-//! without waiting for earlier answers. The relay turns to another server in four cases:
+//! of the next request that needs the same accounts (T3). All calls of one *turn* (iteration) of
+//! the loop are sent in one write, without waiting for earlier answers. The relay switches to
+//! another server in four cases:
 //!
 //! * The connection breaks.
 //! * The server does not answer a ping. A new connection carries no call before its first ping is
 //!   answered, so a server that hangs or rejects the program leaves no outcome in doubt.
 //! * The server is stopping.
-//! * The server cannot reach a shard, and the next server can. The relay finds that out with a
-//!   *probe*, a copy of the failed call. It does not move on without this evidence: only the
-//!   present gateway may know that the program's session exists.
+//! * The server cannot reach a shard, and the next server can. The relay finds that out by sending
+//!   a *probe*, a copy of the failed call, to the next server. It does not switch without this
+//!   evidence, because the current gateway may be the only one that knows that the program's
+//!   session exists.
 //!
-//! A transaction that a former gateway has left unanswered is *unknown* (T8). Only its caller sends
-//! it again.
+//! A transaction that the previous gateway left unanswered has an *unknown* outcome (T8). The relay
+//! does not retry it; its caller does.
 
 mod handle;
 
@@ -48,24 +51,25 @@ pub use handle::Relay;
 /// The number of calls in progress that a gateway accepts from its only client.
 pub(super) const MAX_IN_FLIGHT: usize = 8192;
 
-/// For so long, a server that had too much to do gets a call only in place of an answered one.
+/// After a server answers `Busy`, the number of calls in flight does not grow for this long.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often a lane with calls asks whether its gateway leads.
+/// The interval at which a lane that has calls checks whether its gateway is a leader.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often each server is tried before operations are given up. The second attempt may do without
-/// encryption.
+/// How often each server is tried before the waiting operations fail. The second attempt may be
+/// unencrypted.
 const ATTEMPTS_PER_SERVER: usize = 2;
 
-/// How long an operation waits to be sent, in time-outs for unreachable servers.
+/// How long an operation may wait to be sent, as a multiple of the timeout for unreachable servers.
 pub(super) const MAX_WAIT: u32 = 4;
 
-/// How often the relay looks at the time while it has work, and while it has none.
+/// The interval at which the relay checks its timeouts while it has work.
 const TICK: Duration = Duration::from_millis(10);
+/// The interval at which the relay wakes up while it is idle.
 const IDLE_TICK: Duration = Duration::from_secs(60);
 
-/// The tags of the relay's own calls. Those of operations lie between them.
+/// The tags of the relay's own calls. The tags of operations lie between `PROBE` and `PING`.
 const PING: u64 = Call::PING.tag;
 const PROBE: u64 = 1;
 
@@ -76,14 +80,16 @@ pub struct Reply {
     pub outcome: Outcome,
     /// Why a server rejected this program. Only set if a shard could not be reached.
     pub refusal: Option<String>,
-    /// Why a shard cannot answer, if the outcome is unknown and the reason is known.
+    /// Why a shard cannot answer, if the outcome is unknown and the gateway knows the reason.
     pub trouble: Option<Reason>,
-    /// Why the user may not do that. Nothing was done, and `outcome` means nothing.
+    /// Why the user has no permission for the operation. If set, nothing was done, and `outcome` is
+    /// meaningless.
     pub denied: Option<String>,
 }
 
 impl Reply {
-    /// The result of the attempt, which `interpret` finds in an outcome and its obstacle.
+    /// Converts the reply into the result of the attempt. Unless the operation was denied,
+    /// `interpret` derives the result from `outcome` and `obstacle`.
     #[inline]
     pub(crate) fn into_result<T>(
         self,
@@ -96,23 +102,26 @@ impl Reply {
     }
 }
 
-/// Takes the replies of each turn together.
+/// The channel on which a caller receives its replies, in one list for each turn of the relay.
 pub(crate) type ReplyTo = Sender<Vec<Reply>>;
 
-/// Operations with their callers' numbers, and the channel for the replies.
+/// The operations that a caller submits, each with the caller's number for it, and the channel for
+/// the replies.
 type Batch = (Vec<(usize, Op)>, ReplyTo);
 
-/// The facts about the gateway that callers see.
+/// Information about the current gateway, which the relay's loop shares with the callers.
 struct GatewayInfo {
-    /// Those of the last gateway that has answered a ping, and the program's own before that.
+    /// The timeouts of the last gateway that answered a ping. Initially, the program's own
+    /// timeouts.
     timeouts: Timeouts,
-    /// The relay has left that gateway, and the next one may have others.
+    /// Whether the relay has left the gateway that reported `timeouts`. The next gateway may use
+    /// other values.
     is_outdated: bool,
-    /// Until when a [lane](super::lanes) may get payments. Its gateway has lately said that it
-    /// takes them, and leads no other server.
+    /// The time until which a [lane](super::lanes) may get payments. It is set when the gateway has
+    /// recently answered that it is not a leader, or is the only server of its cluster.
     suitable_until: Option<Instant>,
-    /// The cuts that a lane's gateway has told, as far as the program has addresses for the
-    /// children.
+    /// The cuts (splits of shards) that a lane's gateway has reported, limited to child shards
+    /// whose addresses the program knows.
     cuts: Vec<Cut>,
 }
 
@@ -142,8 +151,8 @@ fn is_unreached(outcome: &Outcome) -> bool {
     )
 }
 
-/// Whether another copy of the operation does no harm after this outcome. It would if the outcome
-/// was an abort, or if nothing identifies the transaction.
+/// Whether it is safe to send `op` again after `outcome`. For a transaction, it is safe only if the
+/// outcome is unknown and an id or a key identifies the transaction.
 fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
     !op.is_transaction() || op.is_identified() && *outcome == Outcome::Unknown
 }
@@ -164,7 +173,7 @@ fn first_version(op: &Op) -> u32 {
     }
 }
 
-/// The wire version of a gateway, by its answer to a ping.
+/// Returns the wire version of a gateway, given its answer to a ping.
 fn version_in(answer: &CallResult) -> u32 {
     match answer {
         CallResult::Version(version, _) => *version,
@@ -173,7 +182,8 @@ fn version_in(answer: &CallResult) -> u32 {
     }
 }
 
-/// The call with which to try the next server after this outcome, if that may help.
+/// Returns the operation with which to probe the next server after `outcome`, or `None` if a probe
+/// would not help or is unsafe.
 fn probe_for(op: &Op, outcome: &Outcome) -> Option<Op> {
     match (op, outcome) {
         (Op::Sequence { calls, .. }, Outcome::Sequence(steps))
@@ -185,67 +195,79 @@ fn probe_for(op: &Op, outcome: &Outcome) -> Option<Op> {
     }
 }
 
-/// An operation without an answer.
+/// An operation that has no answer yet.
 struct Pending {
     op: Op,
+    /// When the relay queued the operation.
     since: Time,
-    /// `None` for a [replay](RelayLoop::decided).
+    /// The caller's number for the operation, and its reply channel. `None` for a
+    /// [replay](RelayLoop::decided).
     caller: Option<(usize, Arc<ReplyTo>)>,
 }
 
-/// The state of the server that the relay uses.
+/// The relay's view of the server that it currently uses.
 #[derive(Default)]
 struct Gateway {
-    /// When it last answered, or was pinged, or had nothing to answer.
+    /// The last time at which the gateway answered, was pinged, or had no call to answer.
     silent_since: Time,
     is_pinged: bool,
-    /// Whether it has answered its first ping.
+    /// Whether the gateway has answered its first ping.
     is_ready: bool,
-    /// Its wire version. It would close the connection at a call that came later.
+    /// The gateway's wire version. The gateway would close the connection on a call from a later
+    /// version.
     version: u32,
-    /// It gets no more calls, and has until then to answer the transactions in progress.
+    /// Set when the relay has decided to switch. The gateway gets no more calls, and has until this
+    /// time to answer the transactions in progress.
     leave_by: Option<Time>,
-    /// When a lane asks for its role again. A lane leaves a leader as soon as it has no calls.
+    /// When a lane next queries the gateway's role.
     role_due: Time,
+    /// Whether the gateway of a lane leads a cluster of several servers. The lane leaves such a
+    /// gateway as soon as it has no calls.
     leads: bool,
 }
 
 struct RelayLoop {
     conns: Conns,
-    /// The first one is the gateway, and the second one gets the probes.
+    /// The servers in the order in which they are tried. The first is the gateway, and the second
+    /// gets the probes.
     servers: Vec<NodeId>,
     gateway: Gateway,
     told: Arc<Mutex<GatewayInfo>>,
     file: Option<Arc<ReloadedConfig>>,
-    /// Whether the relay is a lane, and therefore asks its gateway whether it leads.
+    /// Whether the relay is a [lane](super::lanes), and therefore checks whether its gateway is a
+    /// leader.
     is_lane: bool,
-    /// Whether a caller runs the loop. It leaves new connections to the thread, because they need
-    /// files, which may hang.
+    /// Whether the loop is lent to callers; see `handle.rs`. A caller leaves new connections to the
+    /// relay's thread, because connecting reads files, which may hang.
     is_lent: bool,
+    /// Whether the addresses must be reloaded from `file` before the gateway is dialled.
     are_addresses_stale: bool,
+    /// Whether the connection for `probe` has yet to be opened.
     is_probe_undialled: bool,
-    /// Replays come first.
+    /// The operations that wait to be sent. Replays come first.
     unsent: VecDeque<Pending>,
     sent: Tagged<Pending>,
-    /// How many of those are replays.
+    /// The number of replays in `sent`.
     sent_replays: usize,
-    /// No operation without an answer came before this time.
+    /// A lower bound on `since` for all operations in `unsent` and `sent`.
     oldest: Time,
-    /// Since the gateway was last busy: until when it gets no more calls than it had accepted then,
-    /// and their number.
+    /// The limit that applies after the gateway has answered `Busy`: when it ends, and the number
+    /// of calls that may be in flight until then, which is the number that the gateway had
+    /// accepted.
     restraint: (Time, usize),
-    /// The latest transactions with ids that were decided, and when. A gateway that fails may not
-    /// have told the shards their outcomes. The relay then *replays* them at the next gateway,
-    /// which moves no money but frees their locks. Other calls wait for that, because the locks
-    /// could abort them.
+    /// The latest decided transactions with client-chosen ids, each with the time of its answer. A
+    /// gateway that fails may not have sent their outcomes to the shards. The relay then *replays*
+    /// them: it sends them again to the next gateway, which moves no money but releases their
+    /// locks. Other calls wait for the replays, because those locks could abort them.
     decided: VecDeque<(Time, Op)>,
-    /// When the last probe is given up, and its operation.
+    /// The deadline and the operation of the latest probe.
     probe: Option<(Time, Op)>,
-    /// How many servers in a row have failed the operations that wait.
+    /// The number of servers in a row that have failed while operations were waiting.
     failures: usize,
-    /// The reason of each server that has rejected this program and not served it since.
+    /// The servers that have rejected this program and have not served it since, each with its
+    /// reason.
     refusals: BTreeMap<NodeId, String>,
-    /// The replies of this turn.
+    /// The replies of this turn, grouped by reply channel.
     replies: Vec<(Arc<ReplyTo>, Vec<Reply>)>,
 }
 
@@ -278,12 +300,13 @@ impl RelayLoop {
         self.unsent.is_empty() && self.sent.is_empty()
     }
 
-    /// Waits for at most `patience`, then runs one turn. Returns `None` to stop.
+    /// Waits up to `max_wait` for events, then runs one turn. Returns `None` if the loop has to
+    /// stop.
     fn turn(&mut self, poller: &mut Poller, batches: &Receiver<Batch>, patience: Duration) -> Option<()> {
         let timeout = if self.is_idle() { IDLE_TICK } else { TICK };
         let (now, received) = poller.receive(&mut self.conns, timeout.min(patience))?;
-        for item in received {
-            self.take(now, item);
+        for event in received {
+            self.take(now, event);
         }
         if self.is_idle() {
             self.gateway.silent_since = now;
@@ -343,7 +366,8 @@ impl RelayLoop {
 
     #[inline(always)]
     fn on_answer(&mut self, now: Time, CallAnswer { tag, result }: CallAnswer) {
-        // Any answer counts, because the ping may have found no room behind many calls.
+        // Any answer shows that the gateway is alive. The ping itself may not have fitted into the
+        // send buffer after many calls.
         self.gateway.silent_since = now;
         self.gateway.is_pinged = false;
         if tag == PING {
@@ -353,7 +377,8 @@ impl RelayLoop {
             self.refusals.remove(&self.servers[0]);
             let timeouts = match result {
                 CallResult::Version(_, timeouts) => timeouts,
-                // Release 0.2.0 serves only programs that have its own.
+                // Release 0.2.0 reports no timeouts, but serves only programs whose timeouts equal
+                // its own.
                 _ => self.conns.context.timeouts,
             };
             let mut told = self.told.lock();
@@ -383,7 +408,7 @@ impl RelayLoop {
             CallResult::Busy => {
                 self.restraint = (now + BUSY_PAUSE, self.sent.len());
                 self.unsent.push_front(pending);
-                // A server takes a few calls of every client, unless it is stopping.
+                // A server accepts a few calls from every client, unless it is stopping.
                 if self.sent.is_empty() {
                     self.gateway.leave_by = Some(now);
                 }
@@ -391,8 +416,8 @@ impl RelayLoop {
         }
     }
 
-    /// Notes a transaction whose locks may still be in place. After these outcomes, the shards have
-    /// recorded their votes, so a replay cannot change anything.
+    /// Adds a transaction to `decided` if its locks may still be held. Only outcomes for which the
+    /// shards have recorded their votes qualify, so that a replay cannot change anything.
     fn remember(&mut self, now: Time, pending: &Pending, outcome: &Outcome) {
         let has_votes = matches!(outcome, Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance));
         if has_votes && pending.op.id().is_some() && pending.caller.is_some() {
@@ -406,7 +431,7 @@ impl RelayLoop {
     #[inline(always)]
     fn reply(&mut self, pending: Pending, outcome: Outcome, trouble: Option<Reason>, denied: Option<String>) {
         let Some((number, to)) = pending.caller else { return };
-        let refusal = self.refusals.values().next().filter(|_| is_unreached(&outcome)).cloned();
+        let refusal = if is_unreached(&outcome) { self.refusals.values().next().cloned() } else { None };
         let reply = Reply { number, outcome, refusal, trouble, denied };
         match self.replies.last_mut() {
             Some((last, replies)) if Arc::ptr_eq(last, &to) => replies.push(reply),
@@ -414,7 +439,7 @@ impl RelayLoop {
         }
     }
 
-    /// Prepares to ask the next server for an operation that failed at the gateway.
+    /// Prepares a probe of the next server with `op`, which has failed at the gateway.
     fn begin_probe(&mut self, now: Time, op: &Op) {
         let is_probing = self.probe.as_ref().is_some_and(|(until, _)| now < *until);
         if is_probing || self.gateway.leave_by.is_some() || self.servers.len() == 1 {
@@ -432,7 +457,8 @@ impl RelayLoop {
         let Some((until, op)) = self.probe.as_mut().filter(|(until, _)| now < *until) else { return };
         match received {
             Received::Established(_) => _ = self.conns.send(token, kind::CALL, &Call::PING),
-            // A suspended server would carry the copy out when it resumes, however late that is.
+            // Send the copy only after the ping is answered. A suspended server would execute it
+            // when it resumes, however late that is.
             Received::CallAnswer(CallAnswer { tag: PING, result }) => {
                 if first_version(op) <= version_in(&result) {
                     self.conns.send(token, kind::CALL, &Call { tag: PROBE, op: op.clone() });
@@ -466,7 +492,7 @@ impl RelayLoop {
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
     }
 
-    /// Turns to the next server. Operations that move no money are sent there again.
+    /// Switches to the next server. Unanswered operations that move no money are sent there again.
     fn change_gateway(&mut self, now: Time) {
         self.hang_up(self.servers[0]);
         self.servers.rotate_left(1);
@@ -483,7 +509,8 @@ impl RelayLoop {
                 Some(_) => self.unsent.push_back(pending),
             }
         }
-        // The recoverers have had time to free the locks of older transactions (T4).
+        // Replay only recent transactions. The recoverers have had time to release the locks of
+        // older ones (T4).
         let recovery = self.told.lock().timeouts.in_doubt() + self.conns.context.timeouts.unreachable() * 2;
         for (_, op) in self.decided.drain(..).filter(|(at, _)| now.since(*at) < recovery) {
             self.unsent.push_front(Pending { op, since: now, caller: None });
@@ -491,16 +518,17 @@ impl RelayLoop {
         self.failures += 1;
     }
 
-    /// Gives up all unsent operations if no server can be reached, and otherwise those that have
-    /// waited for too long. This machine may have slept meanwhile, and the bank may have forgotten
-    /// their keys (B4).
+    /// Fails all unsent operations if no server can be reached, and otherwise those that have
+    /// waited too long. This machine may have been suspended meanwhile, and the bank may have
+    /// forgotten their idempotency keys (B4).
     fn give_up_unsent(&mut self, now: Time) {
         let is_hopeless = self.failures > ATTEMPTS_PER_SERVER * self.servers.len();
         if is_hopeless {
             self.failures = 0;
         }
         let patience = self.conns.context.timeouts.unreachable() * MAX_WAIT;
-        // Thousands may wait, and a busy relay takes thousands of turns in a second.
+        // Avoid the scan: thousands of operations may wait, and a busy relay runs thousands of
+        // turns a second.
         if !is_hopeless && now.since(self.oldest) < patience {
             return;
         }
@@ -512,12 +540,13 @@ impl RelayLoop {
                 self.unsent.push_back(pending);
             }
         }
-        // Those that were sent may come back.
+        // Include the sent operations, because they may return to `unsent`.
         let all = self.unsent.iter().chain(self.sent.iter());
         self.oldest = all.map(|pending| pending.since).min().unwrap_or(now);
     }
 
-    /// Dials the gateway, pings it, and sends the calls that wait, as far as each is due.
+    /// Dials the gateway, pings it, and sends the waiting calls. Each step is taken only if it is
+    /// due.
     fn send(&mut self, now: Time) {
         if !self.is_lent && std::mem::take(&mut self.is_probe_undialled) && self.probe.is_some() {
             self.conns.dial(now, self.servers[1], Opener::Client);
@@ -570,7 +599,8 @@ impl RelayLoop {
         }
     }
 
-    /// Skips the payments that wait in a lane. Their callers repeat them through the main relay.
+    /// Answers the payments that wait in a lane with `Skipped`. Their callers resubmit them through
+    /// the main relay.
     fn return_payments(&mut self) {
         self.told.lock().suitable_until = None;
         let (payments, others): (VecDeque<_>, _) =
@@ -587,7 +617,7 @@ impl RelayLoop {
         if now < until { accepted } else { MAX_IN_FLIGHT }
     }
 
-    /// Sends the first operation that waits. Returns `false` if the connection has no room.
+    /// Sends the first unsent operation. Returns `false` if the connection's send buffer is full.
     fn send_next(&mut self, token: usize) -> bool {
         let tag = self.sent.next_tag();
         let is_sent = |next: &mut Pending| self.conns.send(token, kind::CALL, &Call { tag, op: &next.op });
@@ -597,7 +627,8 @@ impl RelayLoop {
         true
     }
 
-    /// Like `send_next`, for a frame full of named transactions. These are never replays.
+    /// Like `send_next`, but fills one frame with transactions of named accounts. These are never
+    /// replays.
     fn send_named(&mut self, now: Time, token: usize) -> bool {
         let window = self.window(now);
         self.conns.send_with(token, kind::NAMED_CALLS, |out| {

@@ -1,4 +1,4 @@
-//! Runs a relay against servers whose part the test plays.
+//! Runs a relay against servers that the test simulates.
 
 use crossbeam::channel::unbounded;
 use std::io::{Read, Write};
@@ -27,7 +27,7 @@ fn keyed() -> Op {
     Op::Keyed { owner: None, key: b"rent"[..].into(), transfers: [PAYMENT].into(), intent: Intent::Pay }
 }
 
-/// A relay and the listeners of its servers. No time-out passes during a test.
+/// A relay and the listeners of its servers. No timeout passes during a test.
 struct Program {
     relay: Relay,
     listeners: [TcpListener; 3],
@@ -83,7 +83,7 @@ impl Program {
         gateway
     }
 
-    /// Lets a lane connect to a server, which tells its role.
+    /// Lets a lane connect to a server, which reports its role.
     fn lane_gateway(&self, server: usize, leads: bool) -> Server {
         self.submit(&[READ]);
         let mut gateway = self.gateway(server);
@@ -94,7 +94,8 @@ impl Program {
         gateway
     }
 
-    /// Submits a transfer once the loop is free for its caller, and helps for so long.
+    /// Submits a transfer once the loop is free for its caller, and runs the loop for up to
+    /// `max_wait`.
     fn help(&self, patience: Duration) {
         while !self.relay.is_lent() {
             self.submit(&[]);
@@ -190,7 +191,7 @@ fn a_server_that_leaves_its_ping_unanswered_puts_no_transfer_in_doubt() {
 }
 
 /// The locks of the first transfer could abort the last one. The aborted transfer with an unknown
-/// account has no votes, so a replay could carry it out after the bank has grown.
+/// account has no votes, so a replay could execute it after the bank has grown.
 #[test]
 fn the_next_gateway_finishes_decided_transactions_before_it_gets_new_ones() {
     let (program, mut first) = Program::connected();
