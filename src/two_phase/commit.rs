@@ -1,9 +1,10 @@
-//! The commit phase: derives the decision from the votes, and tells the clients and the
-//! participants.
+//! The commit phase: derives the decision from the votes, answers the clients, and sends the
+//! outcome to the participants.
 //!
 //! A transaction commits if and only if every vote is YES (T2). The votes are durable, so the
-//! client is answered before the participants hear the outcome (T3). The group ends when all of
-//! them have confirmed it (T7).
+//! client is answered before the participants receive the outcome (T3). A *group*, a batch of
+//! transactions with the same participants, ends when all participants have confirmed the outcome
+//! (T7). Only then may the session's low-water *mark* pass it.
 
 use crate::base::types::{NodeId, Reason, Time, TxnId};
 use crate::two_phase::coordinator::Coordinator;
@@ -14,7 +15,7 @@ use crate::two_phase::links::link::TaskKind;
 use crate::two_phase::transaction::Block;
 
 impl Coordinator {
-    /// Takes every step that the present votes of a group allow.
+    /// Advances a group as far as its current votes allow.
     pub(super) fn evaluate(&mut self, now: Time, group_id: u64, out: &mut Output) {
         let group = &self.groups[&group_id];
         if group.home.is_some() {
@@ -26,7 +27,8 @@ impl Coordinator {
         }
     }
 
-    /// All votes are known: answers the client, then sends the outcome to the participants (T3).
+    /// Decides a group whose votes are all known: answers the clients, then sends the outcome to
+    /// the participants (T3).
     fn decide(&mut self, now: Time, group_id: u64, out: &mut Output) {
         let verdicts = self.groups[&group_id].verdicts();
         let commits = verdicts.iter().all(|verdict| *verdict == Verdict::Commit);
@@ -62,7 +64,7 @@ impl Coordinator {
         }
     }
 
-    /// A participant has applied the outcome of a group.
+    /// Records that the shard of link `index` has applied the outcome of a group.
     pub(super) fn on_confirmed(&mut self, index: usize, group_id: u64) {
         let Some(group) = self.groups.get_mut(&group_id) else { return };
         let part = group.index(self.links[index].shard);
@@ -72,8 +74,8 @@ impl Coordinator {
         }
     }
 
-    /// A participant has another decision than the one that all votes gave (T2). Nobody can confirm
-    /// this group any more, so no mark may pass it (T7), and its session is of no further use.
+    /// Handles a participant whose decision differs from the one that the votes gave (T2). The
+    /// group can never be confirmed, so no mark may pass it (T7), and its session becomes unusable.
     pub(super) fn on_contradicted(&mut self, from: NodeId, group_id: u64, out: &mut Output) {
         let Some(group) = self.groups.get(&group_id) else { return };
         let what = format!("it contradicts the outcome of {:?}", group.range);
@@ -84,8 +86,8 @@ impl Coordinator {
         }
     }
 
-    /// Forgets a group. Every participant has confirmed its outcome, so the marks may pass its
-    /// sequence numbers (T7).
+    /// Removes a group whose outcome every participant has confirmed, so that the marks may pass
+    /// its sequence numbers (T7).
     pub(super) fn finish(&mut self, group_id: u64) {
         if self.groups[&group_id].home.is_some() {
             return self.recoveries.finish(group_id, &mut self.groups);
@@ -97,10 +99,12 @@ impl Coordinator {
     }
 }
 
-/// Sends the outcome to the participants, except to those where another client's transaction
-/// has one of the ids. An abort would end that transaction (T2). Such a shard finishes the
-/// other transactions of the group itself (T4), and this group never ends, so that no mark
-/// passes them (T7). The caller finishes the group if no confirmation is missing.
+/// Sends the outcome to the participants. `commits` says for each transaction whether it commits.
+/// The caller finishes the group if no confirmation is missing afterwards.
+///
+/// A shard in which another client's transaction has one of the ids gets no outcome, because an
+/// abort would end that transaction (T2). That shard recovers the group's other transactions itself
+/// (T4). The group then never ends, so that no mark passes them (T7).
 pub(super) fn send_outcome(group_id: u64, group: &mut Group, commits: Vec<bool>, links: &mut Links) {
     let may_harm = !group.has_client_id() && commits.contains(&false);
     let latest = group.latest_time(&commits);

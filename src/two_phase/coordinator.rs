@@ -1,4 +1,4 @@
-//! The coordinator's state, and its single entry point.
+//! The coordinator's state, and its single entry point, [`Coordinator::step`].
 
 use crate::bank::client_id_window;
 use crate::bank::command::Range;
@@ -20,7 +20,7 @@ use crate::two_phase::reads::waiters::Waiters;
 use crate::two_phase::recovery::{InDoubt, Recoveries};
 use crate::two_phase::retry::Retrier;
 use crate::two_phase::sessions::clients::ClientSessions;
-use crate::two_phase::sessions::expiry::Retirements;
+use crate::two_phase::sessions::expiry::{Retirement, Retirements};
 use crate::two_phase::sessions::own::OwnSession;
 
 /// Drives transactions across shards. [`crate::two_phase`] describes the path of a transfer
@@ -34,17 +34,19 @@ pub struct Coordinator {
     pub(super) placement: Placement,
     pub(super) timeouts: Timeouts,
     pub(super) limits: Limits,
-    /// Whether nothing is under way, so that a turn without input has nothing to do. The other
-    /// fields determine this flag, but computing it takes a look at every link. In a large bank, a
-    /// server would spend most of its time on that if it did so in each turn.
+    /// Whether nothing is in progress, so that a turn without input has nothing to do. The flag
+    /// could be computed from the other fields, but that visits every link. In a large bank, a
+    /// server that did so in each turn would spend most of its time on it.
     pub(super) dormant: bool,
-    /// Whether the added clusters are asked for cuts, because an owner cannot be reached.
+    /// Whether the added clusters are being asked for cuts (splits of shards), because the owner of
+    /// a bucket cannot be reached and may have given it to a child.
     pub(super) seeks_children: bool,
     pub(super) links: Links,
     pub(super) groups: Groups,
     pub(super) session: OwnSession,
     pub(super) client_sessions: ClientSessions,
-    /// The model checker submits no pipelines, so it need not compare them.
+    /// `Incidental` excludes the pipelines from the model checker's comparison of states, because
+    /// it submits none.
     pub(super) pipelines: Incidental<Pipelines>,
     pub(super) admission: AdmissionQueue,
     pub(super) accounts: KnownAccounts,
@@ -56,7 +58,8 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// A client's coordinator. It opens a session of its own through the log of some shard.
+    /// Creates a client's coordinator. It opens its own session through the log of one of the
+    /// shards.
     pub fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
         Coordinator {
             topology,
@@ -80,25 +83,26 @@ impl Coordinator {
         }
     }
 
-    /// The coordinator inside a server that only finishes the transactions of others.
+    /// Creates a server's recoverer, which only finishes the transactions of other coordinators.
     pub(crate) fn recoverer(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
         Coordinator { session: OwnSession::for_recoverer(), ..Coordinator::hosted(topology, timeouts, now) }
     }
 
-    /// The coordinator that a server hosts for its own clients. Without clients it sends nothing to
-    /// other servers.
+    /// Creates the coordinator that a server hosts for its own clients. While it has no clients, it
+    /// sends nothing to other servers.
     pub(crate) fn hosted(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
         let eager = Coordinator::new(topology, timeouts, now);
         Coordinator { links: eager.links.into_lazy(), dormant: true, ..eager }
     }
 
-    /// Declares that the bank does not grow while this coordinator runs. It can then reject an
-    /// unknown account even if the shard has no majority.
+    /// Declares that no numbered accounts are added while this coordinator runs. It can then reject
+    /// an unknown account even if the account's shard has no majority.
     pub(crate) fn alone(self) -> Coordinator {
         Coordinator { accounts: KnownAccounts::fixed(), ..self }
     }
 
-    /// Adds the clusters that came after the founding, before the first step.
+    /// Adds the clusters that were added after the bank was created. Call this before the first
+    /// step.
     pub fn with_roster(self, roster: Roster, now: Time) -> Coordinator {
         let links = Links::new(roster, self.placement.founding_map(), now);
         Coordinator { links: if self.links.is_lazy() { links.into_lazy() } else { links }, ..self }
@@ -114,17 +118,18 @@ impl Coordinator {
         self.session.current()
     }
 
-    /// The owners of the buckets, as far as this coordinator knows.
+    /// The map from buckets to their owning shards, as far as this coordinator knows it.
     pub(crate) fn map(&self) -> &BucketMap {
         self.links.map()
     }
 
-    /// Adds the cuts that the shard of the hosting server knows.
+    /// Adds cuts that the hosting server's shard knows to the bucket map.
     pub(crate) fn learn(&mut self, cuts: &[Cut]) {
         self.links.learn(cuts);
     }
 
-    /// The tags of the operations that have these ids in a group in progress, in order.
+    /// Returns the tags of the operations that have the ids in `range`, in order, if these belong
+    /// to a group in progress.
     pub(crate) fn tags_of(&self, range: Range) -> Option<&[u64]> {
         self.links.iter().find_map(|link| {
             let mut groups = link.unfinished.range((range.session, 0)..=(range.session, range.first));
@@ -134,7 +139,8 @@ impl Coordinator {
         })
     }
 
-    /// The tag of the operation for which this request to a server reads a balance.
+    /// Returns the tag of the read operation that the request with the number `request` to `server`
+    /// belongs to.
     pub(crate) fn reader_of(&self, server: NodeId, request: u64) -> Option<u64> {
         let link = &self.links[self.links.index_of(server)];
         let tasks = link.sent_reads.get(&request)?.tasks.iter();
@@ -144,22 +150,23 @@ impl Coordinator {
         })
     }
 
-    /// Whether all founders but one are known to have a feature.
+    /// Whether every founding shard other than `except` is known to support `feature`.
     pub(crate) fn others_have(&self, except: ShardId, feature: Feature) -> bool {
         self.links.founders().iter().all(|link| link.shard == except || link.level.has(feature))
     }
 
-    /// An upper bound for the bytes that all present retirements may still send to any one shard.
+    /// An upper bound for the bytes that all session expiries in progress may still send to any one
+    /// shard.
     pub(crate) fn retiring_bytes(&self) -> u64 {
         self.retirements.bytes()
     }
 
-    /// How often this coordinator has repeated a transfer.
+    /// The number of retries that this coordinator has made.
     pub(crate) fn repetitions(&self) -> u64 {
         self.retrier.count()
     }
 
-    /// Whether at least `count` transactions are pausing between two attempts.
+    /// Whether at least `count` transactions are waiting in the backoff between two attempts.
     pub(crate) fn has_pausing(&self, now: Time, count: usize) -> bool {
         self.retrier.has_pausing(now, count)
     }
@@ -169,22 +176,24 @@ impl Coordinator {
         self.pipelines.0.waiting()
     }
 
-    /// Whether this operation has unanswered predecessors in its pipeline.
+    /// Whether the operation `tag` has unanswered predecessors in its pipeline.
     pub(crate) fn is_behind_others(&self, tag: u64) -> bool {
         self.pipelines.0.is_behind(tag)
     }
 
-    /// Keeps a place in a pipeline for a read of several steps, which the caller submits after the
-    /// earlier operations. Later ones do not overtake it until [`Coordinator::release`].
+    /// Reserves a position in a pipeline for a read of several steps, which the caller submits
+    /// after the earlier operations. Later operations do not overtake the read until
+    /// [`Coordinator::release`] is called.
     pub(crate) fn reserve(&mut self, pipeline: PipelineId, op: &Op) -> Place {
         self.pipelines.0.reserve(pipeline, op)
     }
 
-    /// Skips the operations that have not started in the pipeline of a reserved place.
+    /// Stops the pipeline of a reserved position: its operations that have not started are skipped.
     pub(crate) fn stop_pipeline(&mut self, place: Place) {
         self.pipelines.0.stop(place);
     }
 
+    /// Releases a reserved position, so that later operations of its pipeline may start.
     pub(crate) fn release(&mut self, place: Place) {
         self.dormant = false;
         self.pipelines.0.release(place);
@@ -200,7 +209,7 @@ impl Coordinator {
         self.topology.roster().has_shard(session.shard()) && session.number() > 0
     }
 
-    /// When this coordinator needs a turn even if nothing arrives.
+    /// The time at which this coordinator needs a turn even if no input arrives.
     pub fn next_deadline(&self) -> Option<Time> {
         if self.dormant {
             return None;
@@ -209,13 +218,15 @@ impl Coordinator {
             return Some(Time::default());
         }
         let links = self.links.iter().filter_map(|link| link.next_deadline(self.is_idle(link)));
-        let wants_session = self.admission.wants_session();
-        let session =
-            wants_session.then(|| self.session.next_deadline(&self.links, self.timeouts.read())).flatten();
+        let session = if self.admission.wants_session() {
+            self.session.next_deadline(&self.links, self.timeouts.read())
+        } else {
+            None
+        };
         links.chain(session).chain(self.admission.next_deadline(&self.links, &self.timeouts)).min()
     }
 
-    /// Whether no client waits for anything that this shard could answer.
+    /// Whether no client waits for anything that the shard of `link` could answer.
     pub(super) fn is_idle(&self, link: &ShardLink) -> bool {
         if !link.is_owner {
             return link.tasks.is_empty() && !self.seeks_children && !self.waiters.need_leaders();
@@ -227,7 +238,7 @@ impl Coordinator {
             && !self.waiters.need_leaders()
     }
 
-    /// The single entry point.
+    /// Handles one input, and appends the resulting requests, answers and events to `out`.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
         self.dormant &=
             matches!(input, Input::TurnEnd | Input::Connected(_) | Input::Disconnected(_) | Input::Hint(_));
@@ -257,9 +268,10 @@ impl Coordinator {
                 self.recoveries.begin(now, txn, self.limits.recoveries, &mut self.groups, &mut self.links);
             }
             Input::Retire { session, live, expired, clusters } => {
-                // Otherwise, the leader asks again later.
+                // If too many expiries are in progress, the leader requests this one again later.
                 if self.retirements.len() < self.limits.recoveries {
-                    self.retirements.begin(now, session, (live, expired), clusters, &mut self.links, out);
+                    let retirement = Retirement::new(live, expired, clusters);
+                    self.retirements.begin(now, session, retirement, &mut self.links, out);
                 }
                 // G11: the expiry may be waiting for a shard that has been upgraded since.
                 if self.links.is_added(session.shard()) {
@@ -286,7 +298,7 @@ impl Coordinator {
         self.pipelines.0.answered(&mut out.answers[earlier_answers..]);
     }
 
-    /// Submits the operations whose predecessors are all answered.
+    /// Submits the operations in the pipelines whose predecessors are all answered.
     pub(super) fn start_free(&mut self, now: Time, out: &mut Output) {
         while let Some((tag, held)) = self.pipelines.0.next_free(out) {
             match held {
@@ -299,10 +311,12 @@ impl Coordinator {
         }
     }
 
-    /// Looks for the leaders that a transaction of this coordinator needs.
+    /// Starts the search for the leaders of `participants`, if this coordinator searches only on
+    /// demand.
     pub(super) fn find_leaders(&mut self, now: Time, participants: &[ShardId]) {
         if self.links.is_lazy() {
-            // The first founder that answers opens the session.
+            // Without a session, search all founding shards. The first one that answers opens the
+            // session.
             let opens = self.session().is_none() && !self.admission.has_waiting();
             let founders = self.topology.roster();
             let all = self

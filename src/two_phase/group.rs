@@ -1,6 +1,10 @@
-//! A group: consecutive transactions with the same participants. Each participant votes on all of
-//! them in one request, and each transaction has its own verdict. They share retries and fences: if
-//! one of them is unknown, the others usually are, too.
+//! A group: transactions with consecutive ids and the same participants. Each participant votes on
+//! all of them in one request, and each transaction has its own decision. They share
+//! retransmissions and fences, because if the outcome of one is unknown, the others usually are,
+//! too.
+//!
+//! A *register* stores a shard's vote on one transaction. A *fence* returns that vote, and writes
+//! NO if there is none yet. Methods identify a transaction by its position `i` in the group.
 
 use crate::bank::command::{self, Range};
 use crate::bank::{Fingerprint, KeyAnswer, Note, Status};
@@ -19,15 +23,16 @@ use crate::two_phase::transaction::{Address, Block, Votes};
 pub(crate) enum Verdict {
     Commit,
     Abort(Reason),
-    /// No shard remembers the transaction, so its outcome is lost for good (T7).
+    /// No shard remembers the transaction, so its outcome is lost permanently (T7).
     Forgotten,
-    /// An abort because of the transaction's key.
+    /// An abort because of the state of the transaction's idempotency key, or because an account
+    /// has moved to another shard.
     Keyed(KeyAnswer),
-    /// An abort for a cause in the notes of the votes.
+    /// An abort whose cause is in the [notes](Note) that came with the votes.
     Declined,
 }
 
-/// The answer that a client has received for one transaction so far.
+/// The kind of answer that the client of a transaction has received so far.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Told {
     Nothing,
@@ -37,35 +42,42 @@ pub(crate) enum Told {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Group {
+    /// The ids of the transactions.
     pub range: Range,
     /// In ascending order. Only a transaction of several transfers may have more than two.
     pub participants: Vec<ShardId>,
-    /// Empty if this group recovers a transaction, because fences and outcomes do not need it.
+    /// The transactions. Empty in a recovery, because fences and outcomes need only the ids.
     pub contents: Contents,
-    /// See [`Block::bytes`].
+    /// The cached value of [`TxnBlock::bytes`] for `contents`.
     pub contents_bytes: usize,
-    /// What the id stands for, if a client chose it. The group then has one transaction.
+    /// The fingerprint of the transfers, if the client chose the id. The group then has one
+    /// transaction.
     pub fingerprint: Option<Fingerprint>,
+    /// The caller's tag for each transaction. Empty in a recovery.
     pub tags: Vec<u64>,
+    /// For each transaction, the kind of answer that its client has received. A transaction that is
+    /// retried in another group is `Final` here.
     pub told: Vec<Told>,
-    /// The votes, by participant.
+    /// The votes, by participant and then by transaction. `None` until the participant has voted.
     pub votes: Vec<Option<Vec<Status>>>,
-    /// The notes that came with them, in the same order, if there are any.
+    /// The notes that came with the votes, indexed like `votes`. Empty if the group keeps no notes.
     pub notes: Vec<Vec<Option<Note>>>,
-    /// Which transactions commit. Set once the votes determine that.
+    /// For each transaction, whether it commits. Set once the votes determine that.
     pub commits: Option<Vec<bool>>,
-    /// Whether each participant has applied the outcome.
+    /// For each participant, whether it has applied the outcome.
     pub confirmed: Vec<bool>,
     pub first_sent: Option<Time>,
-    /// The group is not executed any more. Fences replace the remaining requests.
+    /// Whether the coordinator has stopped executing the group. Fences replace the remaining
+    /// requests.
     pub fencing: bool,
-    /// The group is fenced because a participant lacks disk space, not a majority.
+    /// Whether the group is fenced because a participant is out of disk space, and not because it
+    /// has no majority.
     pub full: bool,
-    /// For a recovery: the shard that has the transaction in doubt.
+    /// In a recovery, the shard that has the transaction in doubt. `None` for all other groups.
     pub home: Option<ShardId>,
     /// The conditions under which the transactions may take effect, if they have any (O2).
     pub guards: Option<Box<Guards>>,
-    /// Whether a transaction has to keep its place among others (O1).
+    /// Whether any of the transactions has to keep its order in a pipeline (O1).
     pub is_ordered: bool,
 }
 
@@ -107,20 +119,22 @@ impl Group {
         self.contents.txn(i, &self.participants)
     }
 
+    /// Returns the position of `shard` in `participants`.
     pub(crate) fn index(&self, shard: ShardId) -> usize {
         self.participants.iter().position(|p| *p == shard).expect("T1: only participants answer for a group")
     }
 
     pub(crate) fn set_votes(&mut self, part: usize, votes: Vec<Status>, notes: Vec<Option<Note>>) {
         self.votes[part] = Some(votes);
-        // Other groups get notes only if another client has used its ids.
+        // Any other group gets notes only if another client has used the same ids. Ignore these.
         if self.home.is_some() || self.contents.has_notes() {
             self.notes.resize(self.votes.len(), Vec::new());
             self.notes[part] = notes;
         }
     }
 
-    /// The vote of every participant on a transaction that commits, unless it is repeated.
+    /// The vote that every participant gives when a transaction commits, unless the request is a
+    /// duplicate.
     fn yes(&self) -> Status {
         if self.participants.len() > 1 { Status::Yes } else { Status::Committed }
     }
@@ -129,7 +143,7 @@ impl Group {
     pub(crate) fn verdicts(&self) -> Vec<Verdict> {
         let yes = self.yes();
         let count = self.range.count as usize;
-        // The most frequent case.
+        // Fast path: everything commits.
         if self
             .votes
             .iter()
@@ -140,8 +154,8 @@ impl Group {
         (0..count).map(|i| self.verdict(i).expect("T2: all votes give a decision")).collect()
     }
 
-    /// The decision that the present votes determine for transaction `i`: an abort as soon as one
-    /// vote is NO, a commit when all of them are YES (T2).
+    /// Returns the decision that the current votes determine for transaction `i`: an abort as soon
+    /// as one vote is NO, a commit when all are YES (T2), and otherwise `None`.
     pub(crate) fn verdict(&self, i: usize) -> Option<Verdict> {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
         let across = self.participants.len() > 1;
@@ -149,12 +163,14 @@ impl Group {
             return Some(Verdict::Commit);
         }
         let no = |vote| match vote {
-            // A client hears of such a NO only if a stalled shard prevents the retry.
+            // A NO from a failed guard reaches the client only if a stalled shard prevents the
+            // retry.
             _ if self.may_be_put_off(vote) => Some(Reason::NoQuorum),
             Status::Aborted(reason) => Some(reason),
             Status::Contended => Some(Reason::LockContention),
-            // The register belongs to another transaction: one of the two is a transfer inside a
-            // shard, the other across shards. It will never have a vote on this one (B3).
+            // The register belongs to another transaction with the same id: one of the two is
+            // inside a shard, the other across shards. The register will never hold a vote on this
+            // transaction (B3).
             Status::Committed if across => Some(Reason::IdReused),
             Status::Yes | Status::YesCommitted | Status::YesAborted if !across => Some(Reason::IdReused),
             _ => None,
@@ -171,7 +187,7 @@ impl Group {
         if votes().any(|vote| vote == Status::Declined) {
             return Some(Verdict::Declined);
         }
-        // A session that was closed is a reason only if there is no other one.
+        // A closed session is the reason only if there is no other reason.
         let closed = || votes().any(|vote| vote == Status::Closed).then_some(Reason::NoQuorum);
         if let Some(reason) = reasons().min().or_else(closed) {
             let full = self.full && reason == Reason::NoQuorum;
@@ -199,14 +215,14 @@ impl Group {
         Some(if in_doubt { Verdict::Abort(Reason::NoQuorum) } else { Verdict::Forgotten })
     }
 
-    /// The answer to the client of transaction `i`.
+    /// Returns the answer for the client of transaction `i`.
     pub(crate) fn outcome(&self, i: usize, verdict: Verdict) -> Outcome {
         let votes = self.votes_on(i);
         match verdict {
             Verdict::Commit => self.contents.success(votes.commit_time()),
             Verdict::Keyed(KeyAnswer::Done) => self.contents.success(votes.first_time()),
             Verdict::Abort(_) if self.has_client_id() && self.never_executed(i) => Outcome::Closed,
-            // An earlier attempt may have taken effect under the key.
+            // An earlier attempt may have taken effect under the idempotency key.
             Verdict::Abort(_) | Verdict::Declined if !self.has_judged_key(i, verdict) => Outcome::Unknown,
             Verdict::Abort(reason) => Outcome::Aborted(reason),
             Verdict::Forgotten if self.has_client_id() => Outcome::Forgotten,
@@ -216,25 +232,26 @@ impl Group {
             Verdict::Keyed(KeyAnswer::Gone) => Outcome::NotReserved,
             Verdict::Keyed(KeyAnswer::Taken) => Outcome::Aborted(Reason::IdReused),
             Verdict::Keyed(KeyAnswer::Pending | KeyAnswer::Late) => Outcome::Unknown,
-            // The account belongs to another shard by now, and the retries have run out (G6).
+            // The account has moved to another shard, and the retries have timed out (G6).
             Verdict::Keyed(KeyAnswer::Moved) => self.contents.identity(i).unsent(Reason::NoQuorum),
         }
     }
 
-    /// Whether the shard of the key has looked at it for transaction `i`, which has this refusal. A
-    /// fence does not look at keys.
+    /// Whether the shard that owns the idempotency key has checked it for transaction `i`, whose
+    /// decision is `refusal`. True if there is no key. A fence does not check keys.
     fn has_judged_key(&self, i: usize, refusal: Verdict) -> bool {
         let Some(home) = self.contents.identity(i).key_home() else { return true };
         match self.votes[self.index(home)].as_ref().map(|votes| votes[i]) {
             None | Some(Status::Closed | Status::Finished | Status::Expired) => false,
             Some(Status::Aborted(Reason::NoQuorum)) => false,
             Some(vote) if self.may_be_put_off(vote) => false,
-            // An id that another client has used, too, says nothing about the key either.
+            // A collision with another client's id says nothing about the key either.
             Some(_) => refusal != Verdict::Abort(Reason::IdReused),
         }
     }
 
-    /// Answers the client of transaction `i`, unless it has had this answer or a final one.
+    /// Answers the client of transaction `i`, unless the client already has a final answer, or
+    /// would get *unknown* a second time.
     pub(crate) fn tell(&mut self, i: usize, outcome: Outcome, out: &mut Output) {
         let Some(tag) = self.tags.get(i).copied() else { return };
         let told = if outcome == Outcome::Unknown { Told::Unknown } else { Told::Final };
@@ -249,8 +266,8 @@ impl Group {
         }
     }
 
-    /// Like [`Group::tell`], for a group without notes in which everything has committed.
-    /// It is much faster.
+    /// Like [`TxnGroup::answer_client`] for all transactions, in a group without notes in which all
+    /// have committed. It is much faster.
     pub(crate) fn tell_committed(&mut self, out: &mut Output) {
         let answer = |tag: &u64| Answer {
             tag: *tag,
@@ -267,13 +284,14 @@ impl Group {
         self.told.fill(Told::Final);
     }
 
-    /// Whether a status tells the value of a register, or that the register will stay empty for
-    /// good.
+    /// Whether `status` reports the value of a register, or that the register will stay empty
+    /// permanently.
     pub(crate) fn is_vote(status: Status) -> bool {
         !matches!(status, Status::Busy | Status::Done | Status::Invalid)
     }
 
-    /// Whether this vote on a transaction across shards shows that its id belongs to another one.
+    /// Whether `vote`, on a transaction across shards, shows that the id belongs to another
+    /// transaction.
     pub(crate) fn is_foreign(vote: Status) -> bool {
         matches!(vote, Status::Committed | Status::Aborted(Reason::IdReused))
     }
@@ -295,7 +313,8 @@ impl Group {
             })
     }
 
-    /// Whether transaction `i` failed only because others in progress hold money that it needs.
+    /// Whether transaction `i` failed only because other transactions in progress have locked money
+    /// that it needs.
     pub(crate) fn is_contended(&self, i: usize) -> bool {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
         votes().any(|vote| vote == Status::Contended)
@@ -314,8 +333,8 @@ impl Group {
         self.votes.iter().all(Option::is_some)
     }
 
-    /// Appends the blocks that ask a participant to execute the transactions, or to vote on them.
-    /// Returns their number.
+    /// Appends the blocks that ask the participant of `link` to execute the transactions, or to
+    /// vote on them. Returns the number of blocks.
     pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> BlockCount {
         let guards = self.put_guards(link, out);
         let address = Address { range: self.range, participants: &self.participants, link, topology };
@@ -355,8 +374,8 @@ impl Group {
         outcome.max(self.contents_bytes) + self.guard_bytes()
     }
 
-    /// Why the group cannot be executed at present. A group that is fenced for lack of space stays
-    /// so.
+    /// Returns the reason why the group cannot be executed at present, if there is one. For a group
+    /// that was fenced for lack of disk space, there always is.
     pub(super) fn obstacle(&self, now: Time, links: &Links) -> Option<Reason> {
         let obstacle = links.obstacle(now, &self.participants);
         let obstacle = obstacle.filter(|why| {
@@ -365,7 +384,7 @@ impl Group {
         obstacle.or(self.full.then_some(Reason::StorageFull))
     }
 
-    /// Whether a participant is known to lack a majority.
+    /// Whether any participant is known to have no majority.
     pub(super) fn lacks_quorum(&self, links: &Links) -> bool {
         self.participants.iter().any(|p| links.lacks_quorum(*p))
     }

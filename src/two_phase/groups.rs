@@ -1,4 +1,5 @@
-//! The table of the groups in progress. Tasks refer to a group by its id.
+//! The table of the groups in progress. A group is a batch of transactions with the same
+//! participants. Tasks refer to a group by its id.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -7,10 +8,11 @@ use crate::two_phase::group::Group;
 use crate::two_phase::io::Output;
 use crate::two_phase::op::Outcome;
 
-/// Ids ascend and are never reused, so a late answer cannot reach another group.
+/// The groups by id. Ids ascend and are never reused, so a late answer cannot reach another group.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Groups {
-    /// A pipeline may have thousands of groups, and the tree moves its values.
+    /// The groups are boxed because a pipeline may have thousands of them, and a `BTreeMap` moves
+    /// its values.
     by_id: BTreeMap<u64, Box<Group>>,
     last_id: u64,
 }
@@ -39,7 +41,7 @@ impl Groups {
         self.by_id.get_mut(group_id).map(Box::as_mut)
     }
 
-    /// The groups that were added after this one.
+    /// The groups that were added after the group `group_id`.
     pub(super) fn after_mut(&mut self, group_id: u64) -> impl Iterator<Item = (&u64, &mut Box<Group>)> {
         self.by_id.range_mut(group_id + 1..)
     }

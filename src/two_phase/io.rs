@@ -9,24 +9,26 @@ use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
 use crate::two_phase::message::{Request, Response};
 use crate::two_phase::op::{Op, Outcome};
 
-/// Names a pipeline. Its caller chooses the number.
+/// Identifies a pipeline: a sequence of operations that take effect in their order. The caller
+/// chooses the number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct PipelineId {
     pub number: u64,
     pub mode: PipelineMode,
 }
 
-/// The kinds of pipelines. One that can stop has only transactions of named accounts, gets all of
-/// them in one turn, and tells [`Outcome::Repeated`] from a first success.
+/// The kinds of pipelines. `UntilUnknown` and `UntilRefused` can stop early. Such a pipeline has
+/// only transactions of named accounts, gets all of them in one turn, and distinguishes
+/// [`Outcome::Repeated`] from a first success.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum PipelineMode {
-    /// As many transactions as possible are sent ahead of the answers to their predecessors.
+    /// As many transactions as possible are sent before their predecessors are answered.
     Overlapping,
-    /// None is sent ahead of a transaction across shards. The pipeline never meets its own locks
-    /// then, and the logs show no needless attempts.
+    /// No transaction is sent before a cross-shard predecessor is answered. The pipeline then never
+    /// meets its own locks, and the logs show no needless attempts.
     LocalOverlap,
-    /// It stops when a transaction has to be submitted again, so that the caller can do that in
-    /// order (O4).
+    /// The pipeline stops at a transaction that has to be submitted again, so that the caller can
+    /// resubmit in order (O4).
     UntilUnknown,
     /// Each transaction takes effect only if all earlier ones have, whatever their accounts are
     /// (O4).
@@ -35,7 +37,7 @@ pub enum PipelineMode {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
-    /// The caller chooses `tag`, and the answer returns it.
+    /// Submits an operation. The caller chooses `tag`, and the answer carries it.
     Submit {
         tag: u64,
         op: Op,
@@ -55,44 +57,48 @@ pub enum Input {
     /// The connection was closed, or could not be opened. Requests that were sent on it may or may
     /// not have arrived.
     Disconnected(NodeId),
-    /// The buffer of the connection had no room for this request, so it was not sent (Q1).
+    /// The request did not fit into the connection's send buffer, so it was not sent (Q1).
     Unsent {
         to: NodeId,
         request: u64,
     },
-    /// Nobody waits any longer for the operations with these tags, so no transaction among them may
-    /// begin to take effect (Q2).
+    /// The callers have stopped waiting for the operations with these tags, so no transaction among
+    /// them may begin to take effect (Q2).
     GiveUp(BTreeSet<u64>),
-    /// The server to ask first in its shard. If the shard has no leader, this server campaigns.
+    /// The server to contact first in its shard. If the shard has no leader, this server campaigns.
     Hint(NodeId),
-    /// These servers of the bank are said to be down, and no others. That only shortens searches.
+    /// The complete list of the servers that are reported to be down. It only shortens the search
+    /// for leaders.
     Absent(Vec<NodeId>),
-    /// Report a session that was just opened as used. Where room is needed, unused sessions expire
-    /// first, and a program may take long before it uses its own.
+    /// Marks a newly opened session as used. When the bank needs capacity, unused sessions expire
+    /// first, and a program may not use its session for a long time.
     Claim(Session),
-    /// Finish a transaction that is in doubt in its participant `home` (T4).
+    /// Finishes a transaction that the participant `home` has in doubt (T4).
     Recover {
         id: TxnId,
-        /// What the id stands for, if a client chose it.
+        /// The fingerprint of the transfers, if a client chose the id.
         fingerprint: Option<Fingerprint>,
         participants: Vec<ShardId>,
         home: ShardId,
     },
-    /// Let a session of this server's shard expire (T7). If there is no span of `expired` ones
-    /// around it, `live` has the older sessions that have not expired.
+    /// Expires a session that this server's shard has issued (T7). `expired` is a span around the
+    /// session in which all other sessions have expired. If it is `None`, `live` is used instead,
+    /// which lists the older sessions that have not expired.
     Retire {
         session: Session,
         live: Vec<Session>,
         expired: Option<Span>,
-        /// The number of clusters that the shard counts (G2).
+        /// The number of clusters that have joined the bank, according to the issuing shard (G2).
         clusters: u16,
     },
-    /// Stop all recoveries: this server lost the leadership, or leads in another ballot.
+    /// Stops all recoveries and session expiries, because this server lost the leadership or leads
+    /// in another ballot.
     Abandon,
-    /// The end of a turn: act on its inputs and on the time.
+    /// Ends a turn: the coordinator acts on the turn's inputs and on its timeouts.
     TurnEnd,
 }
 
+/// The answer to a submitted operation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Answer {
     pub tag: u64,
@@ -102,11 +108,11 @@ pub struct Answer {
     pub retries: Retries,
 }
 
-/// The further attempts of a transaction that met locks.
+/// Statistics on the retries of a transaction that met locks.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Retries {
     pub count: u32,
-    /// The time from each abort until the next attempt was sent, in total.
+    /// The total time from each abort until the next attempt was sent, in microseconds.
     pub paused_us: u32,
 }
 
@@ -119,22 +125,23 @@ impl Retries {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
     SessionOpened(Session),
-    /// The window of the session cannot move, so another session replaces it.
+    /// The session's window of sequence numbers cannot advance, so another session replaces it.
     SessionRenewed,
     /// A shard has closed the session, or let it expire. Another session replaces it (T7).
     SessionLost {
         session: Session,
         expired: bool,
     },
-    /// These transfers failed only because of others in progress, and are repeated.
+    /// This many transfers failed only because of other transactions in progress, and are retried.
     Repeating {
         transfers: usize,
     },
-    /// These guarded transactions return to their pipelines (O2).
+    /// This many transactions failed a guard, and return to their pipelines (O2).
     PutOff {
         transfers: usize,
     },
-    /// No shard remembers these transactions, so their outcomes are lost for good.
+    /// No shard remembers the `count` transactions from `id` on, so their outcomes are lost
+    /// permanently.
     Forgotten {
         id: TxnId,
         count: u32,
@@ -162,11 +169,11 @@ pub enum Event {
     RecoveryDropped {
         id: TxnId,
     },
-    /// This leader lets a session expire (T7).
+    /// This leader has begun to expire a session (T7).
     Retiring {
         session: Session,
     },
-    /// A transaction of the session is still in doubt in this shard.
+    /// The expiry has to wait, because `shard` still has a transaction of the session in doubt.
     RetirementWaits {
         session: Session,
         shard: ShardId,
@@ -195,7 +202,8 @@ pub struct Output {
 }
 
 impl Output {
-    /// Lets later answers use the memory of earlier ones, which a busy turn has by the megabyte.
+    /// Takes back a processed list of answers to reuse its allocation, which can be megabytes after
+    /// a busy turn.
     pub(crate) fn reuse(&mut self, mut answers: Vec<Answer>) {
         if self.answers.capacity() == 0 {
             answers.clear();
@@ -203,7 +211,7 @@ impl Output {
         }
     }
 
-    /// Answers an operation of which nothing was sent.
+    /// Answers an operation for which nothing was sent to a server.
     pub(super) fn answer(&mut self, tag: u64, outcome: Outcome) {
         self.answers.push(Answer { tag, outcome, first_sent: None, retries: Retries::default() });
     }

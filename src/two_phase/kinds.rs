@@ -1,5 +1,6 @@
-//! Joins the kinds of transactions, and turns each [`Op`] into one of them. The rest of the
-//! coordinator sees a [`Txn`] and the [`Contents`] of a group only through their traits.
+//! Unifies the transactions of numbered and named accounts, and turns each [`Op`] into one of them.
+//! The rest of the coordinator uses an [`AnyTxn`] and the [`GroupContents`] of a group only through
+//! their traits.
 
 use std::sync::Arc;
 
@@ -30,14 +31,14 @@ use crate::two_phase::order::Held;
 use crate::two_phase::reads::{Question, Read};
 use crate::two_phase::transaction::{Address, Block, Identity, Participants, Retry, Transaction, Votes};
 
-/// A valid transaction.
+/// A valid transaction of either kind of account.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Txn {
     Numbered(NumberedTxn),
     Named(NamedTxn),
 }
 
-/// The transactions of a group.
+/// The transactions of a group, which all have the same [`BlockKind`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Contents {
     Plain(PlainTransfers),
@@ -45,7 +46,8 @@ pub(crate) enum Contents {
     Named(NamedTxns),
 }
 
-/// Transactions can share a group only if they agree in this.
+/// The encoding of a transaction in the log. Transactions can share a group only if they have the
+/// same kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BlockKind {
     Plain,
@@ -53,7 +55,7 @@ pub(crate) enum BlockKind {
     Named,
 }
 
-/// Evaluates an expression for the transaction inside, whichever kind that has.
+/// Evaluates `$body` with `$inner` bound to the transaction inside an [`AnyTxn`].
 macro_rules! any_txn {
     ($txn:expr, $inner:ident => $body:expr) => {
         match $txn {
@@ -63,7 +65,7 @@ macro_rules! any_txn {
     };
 }
 
-/// Evaluates an expression for the block inside, whichever kind that has.
+/// Evaluates `$body` with `$inner` bound to the block inside a [`GroupContents`].
 macro_rules! any_block {
     ($contents:expr, $inner:ident => $body:expr) => {
         match $contents {
@@ -222,7 +224,8 @@ impl Txn {
         if let Txn::Named(txn) = self { Some(txn) } else { None }
     }
 
-    /// The transfer, if this is a *plain* one: a single transfer without an id or a key.
+    /// The transfer, if this transaction is *plain*: a single transfer with neither a client-chosen
+    /// id nor an idempotency key.
     #[inline]
     pub(crate) fn as_plain(&self) -> Option<Transfer> {
         self.as_numbered()?.as_plain()
@@ -236,7 +239,8 @@ impl Txn {
         }
     }
 
-    /// Whether the key is used, if the outcome of its read tells that.
+    /// Whether the transaction's idempotency key is used, according to `read`, the outcome of
+    /// reading the key. `None` if the outcome does not say.
     pub(crate) fn is_key_used(&self, read: &Outcome) -> Option<bool> {
         match self {
             Txn::Numbered(_) => (*read == Outcome::Aborted(Reason::StorageFull)).then_some(false),
@@ -244,7 +248,8 @@ impl Txn {
         }
     }
 
-    /// Lets the transaction go on as a repetition.
+    /// Records that the idempotency key is used, so that the transaction continues as a duplicate
+    /// of the earlier request.
     pub(crate) fn note_used_key(&mut self) {
         if let Txn::Named(txn) = self {
             txn.note_used_key();
@@ -265,7 +270,7 @@ impl Contents {
         Contents::Plain(PlainTransfers(transfers))
     }
 
-    /// The contents of one or more transactions of the same kind of account.
+    /// Collects one or more transactions of the same kind of account.
     pub(crate) fn of(txns: Vec<Txn>) -> Contents {
         const MIXED: &str = "a group has one kind of account";
         if txns[0].as_named().is_some() {
@@ -287,7 +292,7 @@ impl Contents {
         }
     }
 
-    /// Transaction `i` of a group with these participants.
+    /// Returns a copy of transaction `i`. `participants` are those of the group.
     pub(crate) fn txn(&self, i: usize, participants: &[ShardId]) -> Txn {
         match self {
             Contents::Plain(block) => {
@@ -298,12 +303,12 @@ impl Contents {
         }
     }
 
-    /// Whether the group may use the reserve of a full log.
+    /// Whether the group may use the space that a full log reserves for urgent transactions.
     pub(crate) fn uses_reserve(&self) -> bool {
         matches!(self, Contents::Named(block) if block.txns[0].reserve() == Reserve::Claimed)
     }
 
-    /// Whether the votes have timestamps, which a block of guards can raise in all participants.
+    /// Whether the votes carry stamps, which a block of guards can raise in all participants.
     pub(crate) fn has_raisable_time(&self) -> bool {
         matches!(self, Contents::Named(block) if block.is_whole)
     }
@@ -322,11 +327,11 @@ impl Coordinator {
         let may_start = self.pipelines.0.push(pipeline, tag, &op, self.links.next_request());
         let txn = match op {
             Op::Transfer(transfer) if may_start => return self.submit_transfer(now, tag, transfer, out),
-            // B4: the time limit of a key counts from now, so such a transaction passes admission
-            // before it waits.
+            // B4: the time limit for an attempt with a key starts now, so such a transaction passes
+            // admission before it waits in the pipeline.
             op if may_start || op.intent().is_some() => return self.submit(now, tag, op, out),
-            Op::Transfer(transfer) if let Some(homes) = self.usual_homes(transfer) => {
-                Ok(Txn::Numbered(NumberedTxn::plain(transfer, Participants::pair(homes))))
+            Op::Transfer(transfer) if let Some((from, to)) = self.usual_homes(transfer) => {
+                Ok(Txn::Numbered(NumberedTxn::plain(transfer, Participants::pair(from, to))))
             }
             Op::Transfer(transfer) => {
                 NumberedTxn::transfer(&self.topology, None, transfer).map(Txn::Numbered)
@@ -343,9 +348,9 @@ impl Coordinator {
         }
     }
 
-    /// Does the [step](Coordinator::step) for an [`Op::Transfer`], without building the input. The
-    /// usual transfer is between accounts with which the bank began, and needs nothing but a
-    /// sequence number.
+    /// Performs the [step](Coordinator::step) for an [`Op::Transfer`] without building an
+    /// [`Input`](super::Input). The fast path is a transfer between accounts with which the bank
+    /// was created, which needs nothing but a sequence number.
     #[inline(always)]
     pub(crate) fn submit_transfer(&mut self, now: Time, tag: u64, transfer: Transfer, out: &mut Output) {
         self.dormant = false;
@@ -354,20 +359,24 @@ impl Coordinator {
                 if self.links.is_lazy() {
                     self.find_leaders(now, &[from, to]);
                 }
-                self.admission.push_plain(tag, transfer, (from, to));
+                self.admission.push_plain(tag, transfer, from, to);
             }
             None => self.submit(now, tag, Op::Transfer(transfer), out),
         }
     }
 
-    /// The shards of a valid transfer between accounts with which the bank began.
+    /// Returns the shards of the payer and the payee, if the transfer is valid and the bank was
+    /// created with both accounts.
     #[inline(always)]
     fn usual_homes(&self, transfer: Transfer) -> Option<(ShardId, ShardId)> {
-        self.placement.first_homes_of(transfer.from, transfer.to).filter(|_| check_form(&transfer).is_ok())
+        let shards = self.placement.first_homes_of(transfer.from, transfer.to)?;
+        check_form(&transfer).ok()?;
+        Some(shards)
     }
 
-    /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. Usually all shards are known
-    /// to have named accounts, and no earlier operation waits for anything but a sequence number.
+    /// Like [`Coordinator::submit_transfer`], for an [`Op::Ledger`]. The fast path applies if all
+    /// founding shards are known to support the request, and no earlier operation waits for
+    /// anything but a sequence number.
     pub(crate) fn submit_request(
         &mut self,
         now: Time,
@@ -430,7 +439,7 @@ impl Coordinator {
         }
     }
 
-    /// Why a shard cannot execute this operation at present, if the coordinator knows a reason.
+    /// Returns the reason why a shard cannot execute `op` at present, if the coordinator knows one.
     pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
         if let Op::Ledger { request, .. } = op {
             return self.links.obstacle(now, &named::transaction::participants(self.links.map(), request));

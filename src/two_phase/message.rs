@@ -1,4 +1,5 @@
-//! The messages between clients and servers. A server that recovers a transaction is a client, too.
+//! The messages between a coordinator and the servers of a shard. Here, *client* means the sender
+//! of a request, which may be a server that recovers a transaction.
 
 use std::sync::Arc;
 
@@ -11,65 +12,68 @@ use crate::base::config::Cut;
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
 
-/// A message from a client to a server. The client numbers its requests, and each response repeats
-/// the number.
+/// A message from a client to a server. The client numbers its requests in the field `request`, and
+/// each response carries the same number.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Request {
-    /// Blocks for the shard's log, see [`crate::bank::command`]. All of them get into one slot, in
-    /// this order.
+    /// Submits blocks to the shard's log; see [`crate::bank::command`]. All of them go into one
+    /// slot, in this order.
     Submit { request: u64, blocks: Value },
     /// Asks whether the server leads. The leader answers after a majority has confirmed it, as for
     /// a read (P5). If `campaign` is set, a server without a leader campaigns at once.
     Probe { request: u64, campaign: bool },
-    /// Asks what this shard knows about a transaction. In contrast to a fence, this changes
-    /// nothing.
+    /// Asks for this shard's record of a transaction. Unlike a fence, this changes nothing.
     Status { request: u64, id: TxnId },
     /// Asks the leader for the balance of a numbered account.
     Read { request: u64, account: AccountId, detail: Detail },
     /// Asks any server for its own balance of a numbered account, which may be stale.
     LocalRead { request: u64, account: AccountId },
-    /// Asks for the last transfers of an account. The core answers as to a read
-    /// [with the reserved money](Detail::WithReserved), and the server reads the transfers from its
-    /// log.
+    /// Asks for the latest `count` transfers of an account. The shard's core answers it like a read
+    /// [with the reserved money](Detail::WithReserved), and the server then reads the transfers
+    /// from its log.
     Statement { request: u64, account: AccountId, count: u32 },
-    /// Asks for the time of the shard, which limits attempts with keys, and from which reservations
-    /// are counted.
+    /// Asks for the shard's time. The deadlines of attempts with idempotency keys, and the ends of
+    /// reservations, are based on that time.
     Clock { request: u64 },
-    /// Asks whether an attempt has taken the key of a numbered account with this hash. An open
-    /// reservation does not count for a request that would end it.
+    /// Asks whether an idempotency key of a numbered account has been used. `key` is its hash. If
+    /// `ends_reservation` is set, an open reservation under the key is not reported as a use.
     Key { request: u64, key: u128, ends_reservation: bool },
-    /// Like [`Request::Read`], for a named account or this shard's part of `world`. With a stamp,
-    /// the answer waits only until the account is settled up to there (L6). The sender assumes
-    /// that the shard has this [range](crate::base::config::BucketMap::range_code) (G7).
+    /// Like [`ShardRequest::Read`], for a named account or this shard's part of `world`. If
+    /// `settled` is set, the answer waits only until the account is settled up to that stamp (L6).
+    /// `range_code` is the [range of buckets](crate::base::config::BucketMap::range_code) that the
+    /// sender assumes the shard to own (G7).
     Account { request: u64, account: Account, settled: Option<Stamp>, range_code: u16 },
-    /// One step of a question about the past of named accounts, with the same assumption.
+    /// One round of a query about the history of named accounts. `range_code` is as in
+    /// [`ShardRequest::Account`].
     Books { request: u64, ask: Ask, range_code: u16 },
-    /// Asks any server for the confirmed bytes of its journal from a position on (G1). An `event`
-    /// begins there, or shortly before.
+    /// Asks any server for the confirmed bytes of its journal from the offset `position` on (G1).
+    /// `event` is the offset of an event that begins at or shortly before `position`.
     Journal { request: u64, event: u64, position: u64 },
 }
 
-/// How much a read of a numbered account tells.
+/// The amounts that a read of a numbered account returns.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Detail {
     Balance,
-    /// The balance, and the money that is reserved beside it.
+    /// The balance, and separately the reserved money.
     WithReserved,
 }
 
-/// The steps of a question about the past (J4).
+/// One round of a query about the history of named accounts (J4).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Ask {
-    /// Tell the shard's time as soon as it reaches a stamp, or after at most so long.
+    /// Asks for the shard's time as soon as it reaches the stamp `from`, or after `wait_ms` at the
+    /// latest.
     Watch { from: Stamp, wait_ms: u64 },
-    /// Tell the shard's time, when that has reached every acknowledged transaction that matters.
+    /// Asks for the shard's time, once that time has reached every acknowledged transaction that is
+    /// relevant to the query.
     Time(Arc<Query>),
-    /// Answer for a moment that some shard or clock has reached. Without one, the shard chooses it,
-    /// because no other shard is asked.
+    /// Evaluates the query at the stamp `at`, which some shard or clock has reached. If `at` is
+    /// `None`, no other shard takes part, and this shard chooses the stamp.
     Read { query: Arc<Query>, at: Option<Stamp> },
     /// Like `Read`, for a stream with a [cursor](Query::cursor), from level 6 on. If the cursor
-    /// follows the last restore and is no stamp of this shard's journal, the page begins with that
-    /// restore (J5).
+    /// follows the last restore and is not a stamp in this shard's journal, the page begins with
+    /// that restore (J5).
     Resume { query: Arc<Query>, at: Stamp },
 }
 
@@ -84,10 +88,10 @@ impl Ask {
     }
 }
 
-/// The answer to an [`Ask`].
+/// The answer to a [`QueryRound`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Told {
-    /// The time of the shard, and the wall time of its cluster or 0.
+    /// The shard's time, and the wall-clock time of its cluster or 0, in nanoseconds.
     Time { time: u64, wall: u64 },
     /// The shard's part of the answer.
     Reading(Reading),
@@ -121,29 +125,31 @@ pub enum Response {
     /// The request may or may not take effect. After proposing it, the server lost the leadership,
     /// or other servers contradicted its state (P4).
     Unsure { request: u64 },
-    /// This server leads, and a majority confirmed it after the probe arrived. Its shard has rules
-    /// of this level, or of a higher one by now, and has these cuts in its journal (G6).
+    /// This server leads, and a majority confirmed that after the probe arrived. Its shard follows
+    /// the rules of `level` or a higher level, and has `cuts` in its journal (G6).
     Leading { request: u64, ballot: Ballot, decided: Slot, level: u32, cuts: Vec<Cut> },
-    /// This shard's record of a transaction: the code of its [`crate::bank::Status`], or
-    /// `None` if no block ever referred to it; its transfer, if a client chose the id; and its
-    /// participants while it is in doubt.
+    /// This shard's record of a transaction. `status` is the code of its [`crate::bank::Status`],
+    /// or `None` if no block ever referred to it. `name` is the fingerprint of its transfers if a
+    /// client chose the id. `participants` is set while it is in doubt.
     Status { request: u64, status: Option<u8>, name: Option<Fingerprint>, participants: Option<Vec<ShardId>> },
-    /// The answer to a read. It has the reserved money if the read has succeeded and asked for it.
+    /// The answer to a read. `reserved` is set if the read succeeded and asked for the reserved
+    /// money.
     Balance { request: u64, balance: Result<u64, Reason>, reserved: Option<u64> },
-    /// The last transfers of an account.
+    /// The latest transfers of an account.
     Statement { request: u64, statement: Statement },
-    /// The time of the shard, and whether it remembers as many keys as it may.
+    /// The shard's time, and whether its table of idempotency keys is full.
     Clock { request: u64, now: ShardTime, is_full: bool },
-    /// The answer to [`Request::Key`].
+    /// The answer to [`ShardRequest::Key`].
     Key { request: u64, is_used: bool },
-    /// The answer to [`Request::Account`].
+    /// The answer to [`ShardRequest::Account`].
     Account { request: u64, info: Result<Box<AccountInfo>, Reason> },
-    /// The answer to [`Request::Books`].
+    /// The answer to [`ShardRequest::Books`].
     Books { request: u64, told: Box<Result<Told, Unread>> },
-    /// The shard has another range than a question about named accounts assumes. These are the cuts
-    /// in its journal (G7).
+    /// The shard owns a different range of buckets than the read of named accounts assumed. `cuts`
+    /// are the cuts in its journal (G7).
     Moved { request: u64, cuts: Vec<Cut> },
-    /// The answer to [`Request::Journal`]. Its last whole event ends at `boundary`.
+    /// The answer to [`ShardRequest::Journal`]. The last complete event ends at the offset
+    /// `boundary`.
     Journal { request: u64, position: u64, bytes: Value, boundary: u64 },
 }
 
@@ -170,16 +176,17 @@ impl Response {
 /// Why a server refused a request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Refusal {
-    /// Another server leads, as far as this one knows. `None` if there is no leader yet.
+    /// This server does not lead. The value is the leader as far as this server knows, or `None` if
+    /// there is no leader yet.
     NotLeader(Option<NodeId>),
-    /// This server has not heard from a majority for an election time-out.
+    /// This server has received nothing from a majority for an election timeout.
     NoQuorum,
     /// The server's queue is full, or other servers contradict its state and it waits for a
     /// majority (P4).
     Busy,
     /// The blocks are malformed, or belong to another shard.
     Malformed(String),
-    /// The disks of a majority lack space for the request. The shard still accepts reads, and
-    /// everything that frees locks.
+    /// The disks of a majority have no space for the request. The shard still accepts reads, and
+    /// everything that releases locks.
     StorageFull,
 }

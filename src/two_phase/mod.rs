@@ -4,9 +4,9 @@
 //! In textbook two-phase commit, the coordinator logs the decision, and participants that have
 //! voted YES are stuck while it is down. Here the coordinator logs nothing. Each vote is a
 //! write-once *register* in the Paxos log of its shard, and **a transaction is committed if and
-//! only if every participant's register is YES (T1, T2).** The coordinator only asks for the votes
-//! and spreads the result, and anybody else can do the same. The design follows J. Gray and L.
-//! Lamport, "Consensus on Transaction Commit" (2006).
+//! only if every participant's register is YES (T1, T2).** The coordinator only collects the votes
+//! and distributes the result, and any other coordinator can do the same. The design follows J.
+//! Gray and L. Lamport, "Consensus on Transaction Commit" (2006).
 //!
 //! # The two phases
 //!
@@ -19,38 +19,40 @@
 //!
 //! **Commit.** With all votes, the coordinator knows the decision (`group.rs`). The votes are
 //! durable, so it answers the client at once (T3). It then sends the *outcome* to each participant,
-//! which logs it, moves the money or gives it back, and ends the locks (`commit.rs`). A transaction
-//! inside one shard takes the same path, but its one vote already carries it out.
+//! which logs it, moves or returns the money, and releases the locks (`commit.rs`). A transaction
+//! inside one shard takes the same path, but its one vote already executes it.
 //!
 //! # When somebody dies
 //!
-//! **A leader.** Its shard elects another one, which has every decided vote and lock, because they
-//! follow from the log. The coordinator finds the new leader, and sends again whatever was not
-//! answered (`responses.rs`).
+//! **A leader.** Its shard elects a new leader, which has every decided vote and lock, because they
+//! follow from the log. The coordinator finds the new leader, and resends the unanswered requests
+//! (`responses.rs`).
 //!
 //! **The coordinator.** Its transactions stay *in doubt*: the shards keep their locks, and never
-//! abort on a time-out. After a while, the leader of such a shard lets its own coordinator, the
-//! *recoverer*, finish them (`recovery.rs`). That puts a *fence* into the log of each participant.
-//! A fence returns the vote, and turns an empty register into NO (T4). So the recoverer either
-//! finds all YES and commits, or has a NO that nothing can overturn, and aborts. If the old
-//! coordinator was only slow, it reads the same registers and reaches the same decision.
+//! abort on a timeout. After a while, the leader of such a shard lets its own coordinator, the
+//! *recoverer*, finish them (`recovery.rs`). The recoverer puts a *fence* into the log of each
+//! participant. A fence returns the vote, and turns an empty register into NO (T4). So the
+//! recoverer either finds all YES and commits, or has a NO that nothing can overturn, and aborts.
+//! If the old coordinator was only slow, it reads the same registers and reaches the same decision.
 //!
-//! **A majority of a shard.** Its register cannot be read, so a transaction that it may have voted
-//! on stays in doubt until the shard returns. The client hears *no quorum*, which is a definite
-//! abort, only if the transaction was never proposed anywhere or has a decided NO. Otherwise it
-//! hears *unknown*, and the coordinator sends only fences from then on (T8, `unavailable.rs`).
+//! **A majority of a shard.** The shard's registers cannot be read, so a transaction that it may
+//! have voted on stays in doubt until the shard returns. The client gets *no quorum*, which is a
+//! definite abort, only if the transaction was never proposed anywhere or has a decided NO.
+//! Otherwise the client gets *unknown*, and the coordinator sends only fences for the transaction
+//! from then on (T8, `unavailable.rs`).
 //!
 //! # Forgetting
 //!
-//! A shard must keep a register as long as anybody may ask for it. When all participants have
-//! confirmed an outcome, the coordinator moves its *mark* past the transaction, and the shards
-//! forget everything below the mark. The session of a dead coordinator expires once every shard has
-//! closed it and has nothing of it in doubt (T7, `sessions/`).
+//! A shard must keep a register as long as a coordinator may ask for it. When all participants have
+//! confirmed an outcome, the coordinator moves its low-water *mark* past the transaction, and the
+//! shards forget everything below the mark. The session of a dead coordinator expires once every
+//! shard has closed it and has none of its transactions in doubt (T7, `sessions/`).
 //!
 //! # The other files
 //!
-//! The steps above know a transaction only through the traits in `transaction.rs`. The folders
-//! `numbered` and `named` implement them, and `kinds.rs` turns each [`Op`] into one of the two.
+//! The steps above access a transaction only through the traits in `transaction.rs`. The folders
+//! `numbered` and `named` implement them for the two kinds of accounts, and `kinds.rs` turns each
+//! [`Op`] into a transaction of one kind.
 //!
 //! | file or folder | job |
 //! |---|---|
@@ -61,10 +63,10 @@
 //! | `order/` | keeps the order among the operations of one client |
 //! | `reads/` | operations that change nothing |
 //!
-//! [`Coordinator`] is pure. It runs in the coordinator thread, in the simulator, and twice inside
-//! every server: in the gateway and in the recoverer. Deliberately absent: sockets, clocks, and a
-//! list of servers that an operator believes to be up. The servers themselves are the only source
-//! for that.
+//! [`Coordinator`] is a pure state machine. It runs in the coordinator thread, in the simulator,
+//! and twice inside every server: in the gateway and in the recoverer. It deliberately has no
+//! sockets, no clocks, and no operator's list of the servers that are up. Only the servers
+//! themselves provide that information.
 
 mod admission;
 mod commit;

@@ -15,62 +15,63 @@ use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, 
 use crate::two_phase::Detail;
 use crate::two_phase::links::servers::Reach;
 
-/// The operations that clients submit.
+/// An operation that a client submits to a coordinator.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Op {
     Transfer(Transfer),
     /// A linearizable read of a numbered account.
     Read(AccountId, Detail),
-    /// Open a session for transfers whose ids the client chooses.
+    /// Opens a session for transfers with client-chosen ids.
     Open,
-    /// A transfer whose id the client chooses, so that it may submit the transfer again, here or
-    /// elsewhere. The id stands for one transfer, which takes effect at most once. Its sequence
-    /// number is at most [`Coordinator::max_client_seq`].
+    /// A transfer with a client-chosen id, so that the client may submit it again, to this or
+    /// another coordinator. The id is bound to one transfer, which takes effect at most once. Its
+    /// sequence number is at most [`Coordinator::max_client_seq`].
     ///
     /// [`Coordinator::max_client_seq`]: crate::two_phase::Coordinator::max_client_seq
     WithClientId {
         id: TxnId,
         transfer: Transfer,
     },
-    /// Several transfers that take effect together or not at all. If the client chooses an id, it
-    /// stands for the whole list.
+    /// Several transfers that take effect atomically. If the client chooses an id, the id is bound
+    /// to the whole list.
     Transaction {
         id: Option<TxnId>,
         transfers: Transfers,
     },
-    /// The same with a key of the client's own, of 1 to 128 bytes. The transfers take effect at
-    /// most once, whoever asks for them with this key, and however often.
+    /// A transaction of numbered accounts with an idempotency key of 1 to 128 bytes. The transfers
+    /// take effect at most once under this key, no matter who submits them or how often.
     Keyed {
-        /// The account to which the key belongs, unless that is the lowest payer.
+        /// The account to which the key belongs. `None` means the payer with the lowest number.
         owner: Option<AccountId>,
         key: KeyText,
         transfers: Transfers,
         intent: Intent,
     },
-    /// List the last transfers of an account, at most so many.
+    /// Lists the latest transfers of an account, up to the given count.
     Statement(AccountId, u32),
-    /// Ask how a transaction ended.
+    /// Looks up how a transaction ended.
     Lookup(TxnId),
-    /// Ask every shard whether it has a leader. Shards that are known to lack a majority are asked
-    /// only if `anew` is set.
+    /// Asks every shard whether it has a leader. Shards that are known to have no majority are
+    /// asked only if `anew` is set.
     Confirm {
         anew: bool,
     },
-    /// Wait until all earlier operations are finished, outcomes included, in all shards that have a
-    /// majority.
+    /// Waits until all earlier operations are finished in all shards that have a majority,
+    /// including the delivery of their outcomes.
     Settle,
     /// A transaction of named accounts that has passed [`ledger::Request::check`].
     Ledger {
         request: Arc<ledger::Request>,
-        /// The gateway names the user, whatever a program claims. It is empty in an open bank.
+        /// The user, as set by the gateway regardless of what the program claims. Empty in a bank
+        /// without users.
         user: SmolStr,
     },
     /// A linearizable read of a named account.
     Account(Account),
-    /// A valid question about the past of named accounts.
+    /// A valid query about the history of named accounts.
     Query(Arc<Query>),
-    /// Encoded transactions of named accounts, which a program sends to a gateway. The gateway runs
-    /// as many of the first ones as it can take, as a pipeline of their own.
+    /// Encoded transactions of named accounts, which a program sends to a gateway. The gateway
+    /// executes as long a prefix of them as it has capacity for, as a separate pipeline.
     Sequence {
         calls: Value,
         stops_at_refusal: bool,
@@ -78,7 +79,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// The id that the client gave to its transaction, if it gave one.
+    /// The client-chosen id of the transaction, if it has one.
     pub(crate) fn id(&self) -> Option<TxnId> {
         match self {
             Op::WithClientId { id, .. } => Some(*id),
@@ -92,8 +93,8 @@ impl Op {
         Op::Ledger { request: request.into(), user: SmolStr::default() }
     }
 
-    /// The operation for a request that rules the key of a numbered account out, or voids its
-    /// reservation. The log has a whole transfer, of which only the payer matters.
+    /// Builds the operation that cancels a key of a numbered account, or voids the key's
+    /// reservation. The log format needs a complete transfer, of which only the payer matters.
     pub fn on_key(account: AccountId, key: KeyText, intent: Intent) -> Op {
         Op::Keyed {
             owner: None,
@@ -103,31 +104,31 @@ impl Op {
         }
     }
 
-    /// The purpose of a transaction of numbered accounts that has a key.
+    /// The intent of an [`Op::Keyed`], and `None` forevery other operation.
     pub(crate) fn intent(&self) -> Option<Intent> {
         if let Op::Keyed { intent, .. } = self { Some(*intent) } else { None }
     }
 
-    /// Whether the client has given it a key.
+    /// Whether the client has given the operation an idempotency key.
     pub(crate) fn has_key(&self) -> bool {
         self.intent().is_some() || matches!(self, Op::Ledger { request, .. } if request.key.is_some())
     }
 
-    /// Whether it may change an account or a key.
+    /// Whether the operation may change an account or a key.
     pub(crate) fn is_transaction(&self) -> bool {
         matches!(self, Op::Ledger { .. } | Op::Sequence { .. }) || !self.transfers().is_empty()
     }
 
-    /// Whether the bank recognises another copy of it. The library gives a key to every request of
-    /// named accounts that needs one for that.
+    /// Whether the bank recognises a duplicate of the operation. The library adds a key to every
+    /// request of named accounts that needs one for that.
     pub(crate) fn is_identified(&self) -> bool {
         self.id().is_some() || self.has_key() || matches!(self, Op::Ledger { .. } | Op::Sequence { .. })
     }
 
-    /// The outcome if no server has received it.
+    /// The outcome to report if the operation was not sent to any server.
     pub(crate) fn unsent(&self) -> Outcome {
         match self {
-            // An earlier copy may be under way.
+            // An earlier copy may be in flight.
             _ if self.is_identified() => Outcome::Unknown,
             Op::Lookup(_) => Outcome::NoAnswer,
             Op::Open => Outcome::Aborted(Reason::NoSession),
@@ -135,8 +136,8 @@ impl Op {
         }
     }
 
-    /// The transfers of numbered accounts that it asks for. Requests for reserved money name them
-    /// as well.
+    /// The transfers of numbered accounts in the operation. A request that reserves, posts or voids
+    /// money has a transfer, too.
     pub fn transfers(&self) -> &[Transfer] {
         match self {
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => std::slice::from_ref(transfer),
@@ -146,8 +147,9 @@ impl Op {
     }
 }
 
-/// The operation for a command that has passed its check. A read of the past may need more.
-/// A local read needs no coordinator. If it gets here nevertheless, it becomes a linearizable one.
+/// Converts a validated command into its operation. A read of the history may need further
+/// operations. A local read needs no coordinator; if it is converted nevertheless, it becomes a
+/// linearizable read.
 impl From<Numbered> for Op {
     #[inline]
     fn from(request: Numbered) -> Op {
@@ -199,8 +201,9 @@ pub(super) fn reads_everything(op: &Op) -> bool {
     }
 }
 
-/// Visits each account, and says whether its shard takes part. An id that a client chose counts as
-/// an account, so that a lookup follows its transfer.
+/// Calls `visit` for each account of `op`, with a number that identifies the account, and whether
+/// the account's shard is a participant. A client-chosen id is visited like an account, so that a
+/// lookup is ordered after its transfer.
 pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
     let of_name = |account: &Account| {
         1 << 63 | u64::from(bucket_of(account.as_bytes())) << 32 | u64::from(crc32c(account.as_bytes()))
@@ -237,25 +240,26 @@ pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
     }
 }
 
+/// The result of an [`Op`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Outcome {
     Committed,
     Aborted(Reason),
-    /// Not known at present. A second answer follows.
+    /// The outcome is not known at present. A second answer follows.
     Unknown,
     Balance(u64),
     Opened(Session),
-    /// The id lies beyond the session's limit. Nothing was done.
+    /// The sequence number of the id is outside the session's range. Nothing was done.
     SessionFull,
     /// The session was closed before this transfer was executed. The transfer will never take
     /// effect.
     Closed,
-    /// No shard knows the session of a transfer with a client id. Either it was never opened, or
-    /// the transfer's outcome is lost for good.
+    /// No shard knows the session of a transfer with a client-chosen id. Either the session was
+    /// never opened, or the transfer's outcome is lost permanently.
     Forgotten,
     Found(Found),
-    /// A shard without a majority could not be asked about an id. This does not tell how the
-    /// transfer ended, and in particular not that it aborted (T8).
+    /// A lookup failed because a shard has no majority. This does not say how the transfer ended,
+    /// and in particular not that it aborted (T8).
     NoAnswer,
     /// The answer to a read [with the reserved money](Detail::WithReserved).
     FullBalance {
@@ -264,21 +268,23 @@ pub enum Outcome {
     },
     /// The answer to [`Op::Statement`].
     Statement(Statement),
-    /// The shard that has to remember the key remembers as many as it may. This request did
-    /// nothing.
+    /// The shard that would store the idempotency key has reached its limit of keys. This request
+    /// did nothing.
     KeysFull,
-    /// Nothing is reserved under the key: it never was, it was given back, or its time is over. A
-    /// request that needs no reservation hears this if its key was cancelled.
+    /// Nothing is reserved under the key: it was never reserved, has been released, or the
+    /// reservation has expired. A request that needs no reservation gets this outcome if its key
+    /// was cancelled.
     NotReserved,
-    /// Some shard does not support what the client wants yet, because one of its servers runs an
-    /// older release. Nothing was sent.
+    /// A shard does not support the operation yet, because one of its servers runs an older
+    /// release. Nothing was sent.
     Unsupported,
-    /// By shard. None of them is `Searching`.
+    /// The answer to [`Op::Confirm`], indexed by shard. No entry is `Searching`.
     Confirmed(Vec<Reach>),
     Settled,
     /// A transaction of named accounts has taken effect with this stamp, now or earlier.
     Stamped(Stamp),
-    /// It did nothing, for a cause that lies in an account or its key.
+    /// A transaction of named accounts did nothing, because of the state of an account or of its
+    /// key.
     Declined(Decline),
     /// The answer to [`Op::Account`].
     Account(Box<AccountInfo>),
@@ -288,12 +294,13 @@ pub enum Outcome {
     Repeated(Stamp),
     /// The operation did nothing, because its pipeline has stopped (O4).
     Skipped,
-    /// The answer to [`Op::Sequence`]. The transactions behind these were skipped.
+    /// The answer to [`Op::Sequence`], with one outcome for each transaction of a prefix. The
+    /// transactions after that prefix were skipped.
     Sequence(Vec<StepOutcome>),
 }
 
-/// The [`Outcome`] of one transaction of a sequence. A decoder must not find outcomes nested
-/// without a limit, so this is a type of its own.
+/// The [`Outcome`] of one transaction of a sequence. It is a separate type so that a decoder cannot
+/// meet outcomes that are nested without limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum StepOutcome {
     Stamped { stamp: Stamp, is_repeated: bool },
@@ -332,21 +339,22 @@ impl From<StepOutcome> for Outcome {
     }
 }
 
-/// The answer to a question about a transaction.
+/// The result of looking up a transaction by its id.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Found {
     Committed,
-    /// Aborted for good, unless the client gives the id to another transfer. The reason is `None`
-    /// if no shard remembers it, or if the session was closed before the transfer was executed.
+    /// Aborted permanently, unless the client gives the id to another transfer. The reason is
+    /// `None` if no shard remembers it, or if the session was closed before the transfer was
+    /// executed.
     Aborted(Option<Reason>),
-    /// The transfer is under way, or waits for its recovery (T4).
+    /// The transfer is in progress, or waits for its recovery (T4).
     InDoubt,
-    /// The transaction is over and forgotten. (For a coordinator's own transaction, a shard that
-    /// does not take part in it may cause this answer too early.)
+    /// The transaction has ended, and the bank has forgotten its outcome. (If a coordinator chose
+    /// the id, a shard that does not take part in the transaction may cause this answer too early.)
     Finished,
-    /// No shard knows the transfer, which may still arrive. In a restored bank, this also stands
-    /// for unused ids of the copied bank's sessions, whose transfers may have been executed after
-    /// the copy was made.
+    /// No shard knows the transfer, which may still arrive. A bank that was restored from a backup
+    /// also gives this answer for the original bank's ids that were unused when the backup was
+    /// made. Their transfers may have been executed afterwards.
     NeverSeen,
 }
 

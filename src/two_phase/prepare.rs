@@ -1,8 +1,9 @@
 //! The prepare phase: asks every participant to vote, and collects the votes (T1).
 //!
-//! Transactions with the same participants get consecutive sequence numbers and form a group. Each
-//! participant gets one task for the group, which `send.rs` delivers. A shard that is the only
-//! participant executes the transactions at once. `commit.rs` acts on the votes.
+//! Transactions with the same participants get consecutive sequence numbers in the coordinator's
+//! session, and form a *group*. Each participant gets one task for the group, which `send.rs`
+//! delivers. A shard that is the only participant executes the transactions at once. `commit.rs`
+//! acts on the votes.
 
 use crate::bank::command::Range;
 use crate::bank::{BlockResult, Note, Status};
@@ -21,7 +22,7 @@ use crate::two_phase::sessions::own::OwnSession;
 use crate::two_phase::transaction::{Block, Transaction};
 
 impl Coordinator {
-    /// Turns the batches into groups, with one task for each participant.
+    /// Turns the admitted batches into groups, with one task for each participant.
     pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
         let Coordinator { admission, session, groups, links, timeouts, limits, .. } = self;
         if admission.wants_session() {
@@ -42,7 +43,8 @@ impl Coordinator {
         };
         admission.offer_batches(form);
         if !refused.is_empty() {
-            // Urgent transactions come back with a claim to the reserve of a full log.
+            // `refuse` queues urgent transactions again, with a claim to the space that a full log
+            // reserves for them. Another pass forms their groups.
             for (tag, txn, why) in refused {
                 self.refuse(now, tag, txn, why, out);
             }
@@ -60,7 +62,8 @@ impl Coordinator {
         }
     }
 
-    /// A participant has voted on a group, or has refused to vote.
+    /// Handles the answer of the shard of link `index` to a request for votes. The shard has either
+    /// voted on the group, or refused to vote.
     pub(super) fn on_votes(
         &mut self,
         now: Time,
@@ -90,9 +93,10 @@ impl Coordinator {
                 self.evaluate(now, group_id, out);
             }
             votes => {
-                // The transactions lie beyond the window, or the answer is invalid. A retry is
-                // safe, because registers answer it. T8: if nothing of this copy took effect, it
-                // does not count any more, but earlier copies still do.
+                // The transactions lie beyond the session's window, or the answer is invalid. A
+                // retry is safe, because the shard answers a duplicate from its registers. T8: if
+                // nothing of this copy took effect, it is subtracted from `copies`. Earlier copies
+                // may still take effect.
                 let nothing = votes.is_some_and(|votes| votes.iter().all(|v| *v == Status::Busy));
                 self.links[index].pause = now + BUSY_PAUSE;
                 let id = self.links.add_task(shard, task.kind);
@@ -103,8 +107,8 @@ impl Coordinator {
     }
 }
 
-/// Forms groups while the window of the session has room. The rest of the batch waits until the
-/// mark moves, or until another session replaces this one.
+/// Forms groups until the session's window of sequence numbers is full. The rest of the batch waits
+/// until the low-water mark advances, or until another session replaces this one.
 fn begin_batch(
     participants: &[ShardId],
     batch: &mut dyn Batch,
@@ -122,7 +126,8 @@ fn begin_batch(
     }
 }
 
-/// Begins a group whose ids the coordinator chose. No mark passes it until it is finished (T7).
+/// Begins a group whose ids the coordinator chose. No low-water mark passes the group until it is
+/// finished (T7).
 pub(super) fn begin_in_own_session(group: Group, groups: &mut Groups, links: &mut Links) {
     let group_id = begin_group(group, groups, links);
     let group = &groups[&group_id];
@@ -131,7 +136,8 @@ pub(super) fn begin_in_own_session(group: Group, groups: &mut Groups, links: &mu
     }
 }
 
-/// Begins a transaction under the id that its client chose. It forms a group of its own.
+/// Begins a transaction with a client-chosen id, as a group of its own. Returns the id of the
+/// group.
 pub(super) fn begin_with_client_id(
     tag: u64,
     id: TxnId,
@@ -144,7 +150,8 @@ pub(super) fn begin_with_client_id(
     begin_group(group, groups, links)
 }
 
-/// Adds a group, and a task for each participant that asks it to execute or to vote.
+/// Adds a group, and for each participant a task that asks it to execute or to vote. Returns the id
+/// of the group.
 fn begin_group(mut group: Group, groups: &mut Groups, links: &mut Links) -> u64 {
     group.contents.seal(&group.participants, links);
     let group_id = groups.add(group);

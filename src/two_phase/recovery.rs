@@ -1,18 +1,18 @@
 //! Finishes the transactions of other coordinators (T4).
 //!
-//! A server asks its recoverer to finish a transaction that has been in doubt for too long. The
-//! recoverer puts a *fence* into the logs of the other participants, then one into the log of its
-//! own shard, and sends the outcome to all. A fence returns the vote, or writes NO where there is
-//! none.
+//! A server asks its *recoverer*, a coordinator of its own, to finish a transaction that its shard,
+//! the *home* shard, has had in doubt for too long. The recoverer puts a *fence* into the logs of
+//! the other participants, then one into the log of the home shard, and sends the outcome to all. A
+//! fence returns the vote, or writes NO if there is none.
 //!
-//! The own shard has to answer last (T7). Suppose that it says YES first. The old coordinator may
-//! then commit everywhere, and the other shard may forget the transaction. Its answer *finished*
-//! would pass for an abort. A YES that is given afterwards rules this out, because no shard forgets
-//! a commit while another one still has it in doubt.
+//! The home shard has to answer last (T7). Suppose that it says YES first. The old coordinator may
+//! then commit everywhere, and the other shard may forget the transaction. That shard's answer
+//! *finished* would be mistaken for an abort. A YES that the home shard gives afterwards excludes
+//! this, because no shard forgets a commit while another shard still has it in doubt.
 //!
-//! A shard that does not answer delays only the transactions whose outcome depends on its vote.
-//! Any answer other than an undecided YES shows the outcome, so the recoverer waits for no further
-//! ones. The limit on recoveries applies to each shard separately.
+//! A shard that does not answer delays only the transactions whose outcome depends on its vote. Any
+//! answer other than an undecided YES shows the outcome, so the recoverer waits for no further
+//! answers. The limit on recoveries applies to each shard separately.
 
 use std::collections::BTreeMap;
 
@@ -28,25 +28,26 @@ use crate::two_phase::links::Links;
 use crate::two_phase::links::link::TaskKind;
 
 impl Group {
-    /// Whether the transaction commits, provided that `home` still has it in doubt after these
-    /// answers of the other participants. `None` if that depends on a missing vote.
+    /// Whether the transaction commits according to the answers of the other participants, provided
+    /// that `home` still has it in doubt afterwards. `None` if that depends on a missing vote.
     fn commits_at(&self, home: ShardId) -> Option<bool> {
         let others = self.participants.iter().zip(&self.votes).filter(|(shard, _)| **shard != home);
         let mut answers = others.map(|(_, votes)| votes.as_ref().map(|votes| votes[0]));
         match answers.clone().flatten().find(|answer| *answer != Status::Yes) {
-            // T7: a shard forgets no commit that another one has in doubt.
+            // T7: no shard forgets a commit that another shard has in doubt.
             Some(answer) => Some(answer == Status::YesCommitted),
             None => answers.all(|answer| answer.is_some()).then_some(true),
         }
     }
 
-    /// Whether this is a recovery that still needs an answer from another shard than its own.
+    /// Whether this group is a recovery that still needs an answer from a shard other than the home
+    /// shard.
     pub(super) fn awaits_others(&self) -> bool {
         self.home.is_some_and(|home| self.commits_at(home).is_none())
     }
 }
 
-/// A transaction that its participant `home` has in doubt.
+/// A transaction that the participant `home` has in doubt.
 pub(super) struct InDoubt {
     pub id: TxnId,
     pub fingerprint: Option<Fingerprint>,
@@ -54,7 +55,7 @@ pub(super) struct InDoubt {
     pub home: ShardId,
 }
 
-/// The transactions of other coordinators that this one is finishing.
+/// The transactions of other coordinators that this coordinator is finishing.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Recoveries {
     /// The id of the group that recovers each transaction.
@@ -72,7 +73,7 @@ impl Recoveries {
         groups: &mut Groups,
         links: &mut Links,
     ) {
-        // T1: a register is written once, so a begun recovery has this fingerprint and these
+        // T1: a register is written once, so a recovery in progress has the same fingerprint and
         // participants.
         let begun = self.by_txn.get(&id).copied();
         if begun.is_some_and(|group_id| !groups[&group_id].awaits_others()) {
@@ -87,7 +88,7 @@ impl Recoveries {
         // The other shards come first, because the answer of `home` has to be the last (T7).
         let asked: Vec<ShardId> =
             participants.iter().copied().filter(|p| *p != home && is_free(*p)).collect();
-        // The server asks again after its next time-out.
+        // The server requests the recovery again after its next timeout.
         if asked.is_empty() || !has_room(home) {
             return;
         }
@@ -101,7 +102,7 @@ impl Recoveries {
         }
     }
 
-    /// Takes the next step once the votes for it are there.
+    /// Takes the next step of a recovery, if the votes for that step have arrived.
     pub(super) fn evaluate(
         &mut self,
         now: Time,
@@ -114,7 +115,8 @@ impl Recoveries {
         let home = group.home.expect("only recoveries come here");
         let Some(commit) = group.commits_at(home) else {
             if !group.participants.iter().any(|shard| links.has_task_of(*shard, group_id)) {
-                // The shard with the missing vote has no majority, or there was no room to ask it.
+                // The shard with the missing vote has no majority, or had reached its limit of
+                // recoveries and was not asked.
                 self.abandon(group_id, groups, links, out);
             }
             return;
@@ -149,7 +151,7 @@ impl Recoveries {
         }
     }
 
-    /// Ends a recovery early. The server asks again if the transaction stays in doubt.
+    /// Ends a recovery early. The server requests it again if the transaction stays in doubt.
     pub(super) fn abandon(
         &mut self,
         group_id: u64,

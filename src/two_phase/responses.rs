@@ -1,5 +1,8 @@
-//! What servers answer: responses are matched with requests, and results with the tasks that they
-//! belong to.
+//! Handles the responses of servers: matches each response with its request, and each result with
+//! its task.
+//!
+//! A *task* is one piece of work for a shard, such as voting on a group of transactions. One
+//! request carries several tasks. The parameter `index` always selects the link to a shard.
 
 use std::time::Duration;
 
@@ -11,7 +14,7 @@ use crate::two_phase::group::Group;
 use crate::two_phase::io::{Event, Output};
 use crate::two_phase::links::link::{SentRequest, Task, TaskId, TaskKind};
 use crate::two_phase::message::{Refusal, Response};
-use crate::two_phase::reads::Question;
+use crate::two_phase::reads::{Question, ShardRead};
 
 /// How long a coordinator sends nothing to a shard whose leader was busy.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(5);
@@ -42,7 +45,7 @@ impl Coordinator {
             (Response::Refused { why, .. }, None) => {
                 let link = &mut self.links[index];
                 link.servers.probe_refused(now, from, &why);
-                // The answer to a question about the rules or the time of the shard.
+                // The refusal may answer a request for the shard's level or time.
                 link.clock.forget(|request, _| request == number);
                 let leads_not = matches!(why, Refusal::NotLeader(_) | Refusal::NoQuorum);
                 if leads_not && link.leader() == Some(from) {
@@ -61,7 +64,7 @@ impl Coordinator {
         }
     }
 
-    /// The blocks of a request are decided and applied.
+    /// Handles a request whose blocks are decided and applied.
     fn on_done(
         &mut self,
         now: Time,
@@ -141,7 +144,7 @@ impl Coordinator {
         if let Question::Exists { account, local } = question
             && matches!(response, Response::Balance { .. })
         {
-            // Only an account that exists can be busy.
+            // Any other answer, even that the account is locked, shows that it exists.
             let exists = !matches!(response, Response::Balance { balance: Err(Reason::UnknownAccount), .. });
             self.accounts.on_answer(
                 Wait::for_existence(tag, account, local),
@@ -151,15 +154,21 @@ impl Coordinator {
                 &mut self.links,
                 out,
             );
-        } else if !self.reads.on_response(now, shard, (tag, question), response, &mut self.links, out) {
+        } else if !self.reads.on_response(
+            now,
+            ShardRead { shard, tag, question },
+            response,
+            &mut self.links,
+            out,
+        ) {
             return;
         }
         self.links[index].remove(id);
     }
 
-    /// Handles the answer to a request that counts as lost and whose tasks were sent again. The
-    /// answer is still true. If it were ignored, a server that is slower than the coordinator's
-    /// time-out would never finish anything.
+    /// Handles the answer to a request that has timed out and whose tasks were sent again. The
+    /// answer is still valid. If it were ignored, a server that is slower than the coordinator's
+    /// timeout would never finish anything.
     fn on_late(&mut self, now: Time, index: usize, late: SentRequest, response: Response, out: &mut Output) {
         match response {
             Response::Done { results, .. } if results.len() == late.block_count() => {
@@ -177,7 +186,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether a result completes a task.
+    /// Whether `result` completes a task of this kind.
     fn ends(&self, kind: TaskKind, result: &BlockResult) -> bool {
         match kind {
             TaskKind::Open | TaskKind::OpenFor { .. } => matches!(result, BlockResult::Opened(_)),
@@ -195,7 +204,7 @@ impl Coordinator {
         }
     }
 
-    /// The server proposed nothing of a request.
+    /// Handles a request of which the server proposed nothing.
     fn on_refused(&mut self, now: Time, index: usize, sent: SentRequest, why: Refusal, out: &mut Output) {
         if why == Refusal::StorageFull {
             return self.on_storage_full(now, index, sent, out);
@@ -220,14 +229,18 @@ impl Coordinator {
         }
         self.requeue(now, index, sent, true, out);
         match why {
-            Refusal::Busy => return self.links[index].pause = now + BUSY_PAUSE,
+            Refusal::Busy => {
+                self.links[index].pause = now + BUSY_PAUSE;
+                return;
+            }
             Refusal::NotLeader(Some(leader)) => self.links[index].servers.hint = leader,
             _ => {}
         }
         self.links.search(now, index);
     }
 
-    /// A request will not be answered. Its tasks wait to be sent again.
+    /// Queues the tasks of a failed request to be sent again. `refused` means that this copy
+    /// certainly has no effect.
     pub(super) fn requeue(
         &mut self,
         now: Time,
@@ -238,7 +251,7 @@ impl Coordinator {
     ) {
         out.events.push(Event::Retrying { shard: self.links[index].shard, tasks: sent.tasks.len() });
         if sent.marks > 0 {
-            // The mark may be lost, and the shard's window cannot move without it.
+            // The low-water mark may be lost, and the shard's window cannot advance without it.
             self.links[index].sent_marks.clear();
         }
         for id in sent.tasks {
@@ -247,7 +260,8 @@ impl Coordinator {
         }
     }
 
-    /// A task waits again. It may have to become a fence, or its client may get an answer now.
+    /// Checks a task that was queued again. It may have to become a fence, or the clients of its
+    /// group may be answered.
     pub(super) fn reconsider(&mut self, now: Time, index: usize, id: TaskId, out: &mut Output) {
         let Some(kind) = self.links[index].tasks.get(&id).map(|task| task.kind) else { return };
         let Some(group_id) = kind.group() else { return };
@@ -260,7 +274,8 @@ impl Coordinator {
         }
     }
 
-    /// A request did not fit into its connection. Its tasks are sent again after a pause.
+    /// Handles a request that did not fit into the connection's send buffer. Its tasks are sent
+    /// again after a backoff.
     pub(super) fn on_unsent(&mut self, now: Time, to: NodeId, request: u64, out: &mut Output) {
         let index = self.links.index_of(to);
         if let Some(sent) = self.links[index].take_sent(request) {
@@ -284,8 +299,8 @@ impl Coordinator {
         }
     }
 
-    /// Sends everything that waits at an old leader to the new one. Otherwise the new leader would
-    /// get transfers ahead of the outcomes that free their accounts (T3).
+    /// Resends to `leader` all requests that are pending at an earlier leader. Otherwise the new
+    /// leader would get transfers ahead of the outcomes that unlock their accounts (T3).
     fn leave_old_leader(&mut self, now: Time, index: usize, leader: NodeId, out: &mut Output) {
         let link = &self.links[index];
         let all = link.sent.iter().chain(&link.sent_reads);
@@ -295,7 +310,8 @@ impl Coordinator {
         }
     }
 
-    /// Gives up an unanswered request and returns its server. A late answer still counts.
+    /// Gives up an unanswered request, queues its tasks again, and returns the server to which it
+    /// was sent. A late answer is still accepted.
     fn resend(&mut self, now: Time, index: usize, request: u64, out: &mut Output) -> Option<NodeId> {
         let sent = self.links[index].take_sent(request)?;
         let server = sent.to;
@@ -304,9 +320,9 @@ impl Coordinator {
         Some(server)
     }
 
-    /// Gives up requests that were not answered in time. A read may take long, because it waits for
-    /// a lock (T6) or because its leader has stopped. The coordinator therefore asks once who
-    /// leads.
+    /// Gives up requests that were not answered in time. A read has a longer timeout. It may be
+    /// slow because it waits for a lock (T6) or because its leader has stopped, so the coordinator
+    /// checks once meanwhile which server leads.
     pub(super) fn expire_lost(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &mut self.links[index];
         let leader = link.leader();

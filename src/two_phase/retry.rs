@@ -1,9 +1,10 @@
-//! Retries transfers that failed although nothing is wrong with them: their session was closed
-//! before they were executed, other transactions in progress held money that they need, or a shard
-//! was splitting.
+//! Retries transfers that failed for a temporary reason: their session was closed before they were
+//! executed, other transactions in progress had locked money that they need, or a shard was
+//! splitting.
 //!
-//! Such a transfer is aborted for good, so a retry is a new transaction under a new id. A
-//! transfer whose id a client chose is never retried: its register says NO.
+//! The failed attempt is aborted permanently, so a retry is a new transaction under a new id. A
+//! transfer with a client-chosen id is never retried, because the shard has stored a NO for that
+//! id.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,35 +21,40 @@ use crate::two_phase::links::{Links, cuts};
 use crate::two_phase::op::Outcome;
 use crate::two_phase::transaction::{Block, Retry};
 
-/// For how long a transfer is retried. Transactions in progress usually end much sooner.
+/// How long a transfer that meets locks is retried. Transactions in progress usually end much
+/// sooner.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The pause before the first retry. It doubles with each further one.
+/// The backoff before the first retry. It doubles with each further retry.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
-/// The least time for which a transaction waits for a split. It outlasts a parent's pause (G3).
+/// The minimum time for which a transaction is retried during a split. It is longer than the time
+/// for which the parent shard takes no new locks before its cut (G3).
 const MIN_SPLIT_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The longest pause of a transaction that waits for a split.
+/// The longest backoff of a transaction that waits for a split.
 const MAX_SPLIT_PAUSE: Duration = Duration::from_millis(32);
 
+/// The retry state of one transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Attempt {
     /// When the transfer was first sent.
     first_sent: Time,
-    /// When it was first aborted, or when its wait for a split began or ended.
+    /// The start of the retry timeout: the first abort, or the last change of `is_moved`.
     since: Time,
     is_moved: bool,
+    /// The backoff before the next retry.
     pause: Duration,
-    /// A transfer with a key has only one answer, which may be *unknown*.
+    /// Whether the transfer has an idempotency key. It then gets only one answer, even if that is
+    /// *unknown*.
     has_key: bool,
     retries: Retries,
-    /// The start and the planned end of the last pause, until it is counted.
+    /// The start and the planned end of the last backoff, until it is added to `retries`.
     last_pause: Option<(Time, Time)>,
 }
 
 impl Attempt {
-    /// Counts the last pause, which the attempt that was sent at this time has ended.
+    /// Adds the last backoff to `retries`. It ended at `sent`, when the next attempt was sent.
     fn count_pause(&mut self, sent: Time) {
         if let Some((start, _)) = self.last_pause.take() {
             let paused_us = u32::try_from(sent.since(start).as_micros()).unwrap_or(u32::MAX);
@@ -58,17 +64,18 @@ impl Attempt {
     }
 }
 
-/// The transfers that a coordinator retries after a pause, because of others in progress.
+/// Tracks the transfers that a coordinator retries after a backoff.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Retrier {
     /// Unanswered transfers that were aborted before, by tag.
     attempts: BTreeMap<u64, Attempt>,
-    /// How many retries there were.
+    /// The total number of retries.
     count: u64,
 }
 
 impl Retrier {
-    /// Counts a retry, and returns the end of its pause. `None` if `timeout` is over.
+    /// Registers a retry, and returns the end of its backoff. Returns `None` if that would exceed
+    /// `timeout`. `is_moved` means that the attempt failed because of a split.
     fn add(
         &mut self,
         now: Time,
@@ -106,7 +113,8 @@ impl Retrier {
         Some(at)
     }
 
-    /// Completes the answers to transfers that were retried.
+    /// Adds the retry statistics and the time of the first attempt to the answers of retried
+    /// transfers.
     pub(crate) fn answered(&mut self, answers: &mut [Answer]) {
         if self.attempts.is_empty() {
             return;
@@ -129,15 +137,15 @@ impl Retrier {
         self.count
     }
 
-    /// Whether at least `count` transactions are pausing between two attempts.
+    /// Whether at least `count` transactions are waiting in the backoff between two attempts.
     pub(super) fn has_pausing(&self, now: Time, count: usize) -> bool {
         let attempts = self.attempts.values();
         let is_pausing = |attempt: &&Attempt| attempt.last_pause.is_some_and(|(_, end)| now < end);
         attempts.len() >= count && attempts.filter(is_pausing).count() >= count
     }
 
-    /// Retries those transactions of a decided group that may succeed under another id. They count
-    /// as answered in this group.
+    /// Retries the transactions of a decided group that may succeed under another id. They are
+    /// marked as answered in this group.
     pub(super) fn retry_failed(
         &mut self,
         now: Time,
@@ -153,8 +161,9 @@ impl Retrier {
                 continue;
             }
             let reason = group.contents.retry(i, group.votes_on(i));
-            // An attempt that comes after an undecided one waits as a read waits for a hold (T6).
-            // So does one for whose key there may be room once others are decided.
+            // While an earlier attempt with the same key is undecided, wait as long as a read waits
+            // for a lock (T6). The same applies if there may be capacity for the key once other
+            // transactions are decided.
             let waits = group.votes_on(i).key_answer() == Some(KeyAnswer::Pending)
                 || reason == Some(Retry::NoRoomForKey);
             let is_moved = group.votes_on(i).key_answer() == Some(KeyAnswer::Moved);
@@ -185,8 +194,8 @@ impl Retrier {
 }
 
 impl Coordinator {
-    /// Gives another attempt to those transactions of a decided group whose refusal need not be
-    /// final. They count as answered in this group.
+    /// Retries the transactions of a decided group whose refusal need not be final. They are marked
+    /// as answered in this group.
     pub(super) fn retry_failed(&mut self, now: Time, group_id: u64, verdicts: &[Verdict], out: &mut Output) {
         let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
         cuts::ask_moved(now, group, &mut self.links, out);
@@ -198,7 +207,7 @@ impl Coordinator {
     }
 }
 
-/// Queues a transaction again at once.
+/// Queues transaction `i` of `group` again, without a backoff.
 pub(super) fn retry_at_once(
     now: Time,
     group: &mut Group,
@@ -210,7 +219,7 @@ pub(super) fn retry_at_once(
     admission.push(next_attempt(now, group, i, links));
 }
 
-/// The retry of transaction `i` of a group.
+/// Builds the retry of transaction `i` of `group`.
 fn next_attempt(now: Time, group: &Group, i: usize, links: &Links) -> Unsent {
     let mut txn = group.txn(i);
     txn.retried(group.contents.retry(i, group.votes_on(i)));

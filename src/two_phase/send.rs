@@ -1,4 +1,7 @@
 //! Turns tasks into requests, and decides when they are sent.
+//!
+//! A *task* is one piece of work for a shard, such as voting on a group of transactions. The
+//! parameter `index` always selects the link to a shard.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,14 +12,14 @@ use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
 use crate::two_phase::links::link::{BlockCount, SentRequest, TaskId, TaskKind};
 use crate::two_phase::message::Request;
-use crate::two_phase::reads::{Question, Quota};
+use crate::two_phase::reads::{Quota, ShardRead};
 
-/// How long outcomes wait for a request that they can precede (T3).
+/// How long outcomes wait to be sent together with the next request to the same shard (T3).
 const OUTCOME_DELAY: Duration = Duration::from_millis(1);
 
 impl Coordinator {
-    /// Sends the waiting tasks of one shard to its leader, in as few requests as possible. The
-    /// `held` groups stay behind.
+    /// Sends the waiting tasks of one shard to its leader, in as few requests as possible. Groups
+    /// in `held`, which flow control holds back, are not sent.
     pub(super) fn flush(&mut self, now: Time, index: usize, held: &BTreeSet<u64>, out: &mut Output) {
         if self.links[index].pause > now {
             return;
@@ -37,14 +40,16 @@ impl Coordinator {
             if let TaskKind::Read { tag, question } = kind {
                 // The read follows the outcomes on the same connection.
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
-                self.send_read(now, index, leader, id, (tag, question), out);
+                let read = ShardRead { shard: self.links[index].shard, tag, question };
+                self.send_read(now, leader, id, read, out);
                 continue;
             }
             let bytes = match kind {
                 TaskKind::Expire { session } => self.retirements.get(session).block_bytes(),
                 kind => kind.group().map_or(64, |g| self.groups[&g].block_bytes()),
             };
-            // A leader without room for a session or for new work refuses the whole request.
+            // A leader without capacity for a session or for new work refuses the whole request, so
+            // these tasks get a request of their own.
             let alone = match kind {
                 TaskKind::Execute { group } => self.groups[&group].contents.uses_reserve(),
                 kind => matches!(kind, TaskKind::OpenFor { .. }),
@@ -64,7 +69,7 @@ impl Coordinator {
         self.send_frame(now, index, leader, frame, out);
     }
 
-    /// Appends the marks that have moved since they were last sent (T7).
+    /// Appends the low-water marks that have advanced since they were last sent (T7).
     fn put_marks(&mut self, now: Time, index: usize, frame: &mut Frame) {
         let full = self.links[index].full_until > now;
         let mut sessions = self.links[index].unfinished_sessions();
@@ -83,7 +88,7 @@ impl Coordinator {
         }
     }
 
-    /// Appends the blocks of a task, and returns their number.
+    /// Appends the blocks of a task, and returns the number of blocks.
     fn put_blocks(&self, index: usize, kind: TaskKind, out: &mut Vec<u8>) -> BlockCount {
         match kind {
             TaskKind::Open => command::put_open(out),
@@ -101,15 +106,9 @@ impl Coordinator {
         BlockCount { guards: 0, own: 1 }
     }
 
-    fn send_read(
-        &mut self,
-        now: Time,
-        index: usize,
-        leader: NodeId,
-        id: TaskId,
-        (tag, question): (u64, Question),
-        out: &mut Output,
-    ) {
+    fn send_read(&mut self, now: Time, leader: NodeId, id: TaskId, read: ShardRead, out: &mut Output) {
+        let ShardRead { shard, tag, question } = read;
+        let index = shard.index();
         let request = self.links.request_number();
         let message = self.reads.request(tag, question, request, &self.links[index]);
         out.send.push((leader, message));
@@ -122,7 +121,8 @@ impl Coordinator {
         }
     }
 
-    /// The tasks of one shard that may be sent now. Outcomes alone wait a little for other tasks.
+    /// Returns the tasks of one shard that may be sent now, outcomes first. If there are only
+    /// outcomes, they wait up to [`OUTCOME_DELAY`] for other tasks.
     fn due(&mut self, now: Time, index: usize, held: &BTreeSet<u64>) -> Vec<(TaskKind, TaskId)> {
         let link = &self.links[index];
         let mut quota = Quota::default();
@@ -150,9 +150,10 @@ impl Coordinator {
         let group = match kind {
             TaskKind::Execute { group } if held.contains(&group) => return false,
             TaskKind::Execute { group } => &self.groups[&group],
-            // A session cannot expire while one shard is unreachable or does not accept it, and
-            // closing it would only fill the logs. Nobody looks for the leader of a shard that has
-            // answered already.
+            // A session cannot expire while any shard is unreachable or does not accept it, and
+            // closing it would only fill the logs. The check ends once a shard has closed the
+            // session, because the coordinator does not search for the leader of a shard that has
+            // already answered.
             TaskKind::Close { session } => {
                 let retirement = self.retirements.get(session);
                 let is_ready = |shard: ShardId| {
@@ -202,15 +203,16 @@ impl Coordinator {
     }
 }
 
-/// The blocks of one request.
+/// A `Submit` request that is being assembled.
 #[derive(Default)]
 struct Frame {
     blocks: Vec<u8>,
     tasks: Vec<TaskId>,
     /// The number of blocks of each task.
     counts: Vec<BlockCount>,
+    /// The number of low-water marks, which precede the blocks of the tasks.
     marks: usize,
-    /// The most bytes of the answers to its fences. They are much longer than the fences, and the
-    /// response has to fit into a frame, too.
+    /// An upper bound for the size of the answers to the fences in this request. The answers are
+    /// much longer than the fences, and the response also has to fit into a frame.
     noted_bytes: usize,
 }

@@ -1,8 +1,8 @@
-//! All that the protocol knows about a transaction: its participants, its identity and its bytes.
+//! The protocol's view of a transaction: its participants, its identity and its encoding.
 //!
 //! A [`Transaction`] exists only if it is valid. Transactions with the same participants form a
-//! [`Block`], which encodes them for each shard and words the answers to their clients. Each kind
-//! of account implements both traits in a folder of its own, and `kinds.rs` joins the kinds.
+//! [`TxnBlock`], which encodes them for each shard and builds the answers for their clients. Each
+//! kind of account implements both traits in its own folder, and `kinds.rs` unifies the kinds.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -32,27 +32,28 @@ pub(crate) trait Transaction {
         if let Identity::ClientId(id) = self.identity() { Some(id) } else { None }
     }
 
-    /// The answer if this coordinator gives up before any shard has proposed its copy (T8).
+    /// The outcome to report if this coordinator gives up before any shard has proposed its copy of
+    /// the transaction (T8).
     fn unsent(&self, why: Reason) -> Outcome {
         self.identity().unsent(why)
     }
 }
 
-/// The transactions of a group, in the order of their sequence numbers. A method names one of them
-/// by its position `i`.
+/// The transactions of a group, in the order of their sequence numbers. Methods identify a
+/// transaction by its position `i`.
 pub(crate) trait Block {
     /// Fixes the form of the block before it is first sent. All copies must be the same (T2).
     fn seal(&mut self, _participants: &[ShardId], _links: &Links) {}
 
-    /// Appends what asks one participant to vote. Returns the number of blocks in its log.
+    /// Appends the blocks that ask one participant to vote. Returns the number of blocks.
     fn put(&self, address: &Address<'_>, out: &mut Vec<u8>) -> usize;
 
-    /// An upper bound for the size of that.
+    /// An upper bound for the number of bytes that [`Self::put`] appends.
     fn bytes(&self) -> usize;
 
     fn identity(&self, i: usize) -> Identity;
 
-    /// The transfers for which the id stands, if a client chose it (T1). The block then has one
+    /// The fingerprint of the transfers, if a client chose the id (T1). The block then has one
     /// transaction.
     fn fingerprint(&self) -> Option<Fingerprint> {
         None
@@ -63,23 +64,25 @@ pub(crate) trait Block {
         false
     }
 
-    /// The answer to a transaction that has taken effect with this note.
+    /// The outcome of a transaction that has taken effect. The note carries its stamp, if it has
+    /// one.
     fn success(&self, _note: Option<Note>) -> Outcome {
         Outcome::Committed
     }
 
-    /// The answer to a refused transaction, if its accounts know more than the verdict says.
+    /// The outcome of a refused transaction, if this kind of account can be more specific than the
+    /// decision.
     fn refusal(&self, _i: usize, _verdict: Verdict, _votes: Votes<'_>) -> Option<Outcome> {
         None
     }
 
-    /// Asks for another attempt after votes that would otherwise be final.
+    /// Returns a reason to retry transaction `i` after votes that would otherwise be final.
     fn retry(&self, _i: usize, _votes: Votes<'_>) -> Option<Retry> {
         None
     }
 }
 
-/// The ids of a block, and the participant that gets it.
+/// The ids and participants of a block, and the link to the participant that receives it.
 pub(crate) struct Address<'a> {
     pub range: Range,
     pub participants: &'a [ShardId],
@@ -87,14 +90,15 @@ pub(crate) struct Address<'a> {
     pub topology: &'a Topology,
 }
 
-/// The means by which the bank recognises a transaction that a client submits again.
+/// The means by which the bank recognises a duplicate of a transaction that a client submits again.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Identity {
     /// Every submission is a new transaction.
     Anonymous,
     /// The client chose the id (`sessions/clients.rs`).
     ClientId(TxnId),
-    /// The client chose a key, which this shard remembers. Each attempt gets an id of its own.
+    /// The client chose an idempotency key, which the given shard stores. Each attempt gets its own
+    /// id.
     Key(ShardId),
 }
 
@@ -104,26 +108,28 @@ impl Identity {
         if let Identity::Key(home) = self { Some(home) } else { None }
     }
 
-    /// An abort is definite only if no other copy can exist (T8). A client with an id or a key may
-    /// have submitted the transaction before, here or elsewhere.
+    /// Returns the outcome to report for a transaction that was not sent. An abort is definite only
+    /// if no other copy can exist (T8). A client with an id or a key may have submitted the
+    /// transaction before, to this or another coordinator.
     pub(crate) fn unsent(self, why: Reason) -> Outcome {
         if self == Identity::Anonymous { Outcome::Aborted(why) } else { Outcome::Unknown }
     }
 }
 
-/// A reason for another attempt that only the accounts of a transaction know.
+/// A reason for a retry that is specific to one kind of account.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Retry {
-    /// The attempt was only a check, which no shard has objected to.
+    /// The attempt was a dry run, and no shard objected.
     Checked,
-    /// There may be room for its key once other transactions are decided.
+    /// The shard may have capacity for the idempotency key once other transactions are decided.
     NoRoomForKey,
 }
 
-/// The votes on one transaction that have arrived.
+/// A view of the votes that have arrived for transaction `i` of a group.
 #[derive(Clone, Copy)]
 pub(crate) struct Votes<'a> {
-    /// By participant, and then by transaction.
+    /// The votes of the group, by participant and then by transaction. `notes` is indexed in the
+    /// same way.
     pub statuses: &'a [Option<Vec<Status>>],
     pub notes: &'a [Vec<Option<Note>>],
     pub i: usize,
@@ -137,27 +143,26 @@ impl<'a> Votes<'a> {
     /// The notes of those votes that `is_wanted` selects.
     pub(crate) fn notes(self, is_wanted: impl Fn(Status) -> bool) -> impl Iterator<Item = Note> {
         self.notes.iter().zip(self.statuses).filter_map(move |(notes, statuses)| {
-            statuses
-                .as_ref()
-                .filter(|statuses| is_wanted(statuses[self.i]))
-                .and_then(|_| *notes.get(self.i)?)
+            let status = statuses.as_ref()?[self.i];
+            if is_wanted(status) { *notes.get(self.i)? } else { None }
         })
     }
 
-    /// The timestamp with which the transaction commits: the highest one of its votes (L3). A shard
-    /// that has committed already tells that very one.
+    /// The stamp with which the transaction commits: the highest stamp of its votes (L3). A shard
+    /// that has already committed reports exactly that stamp.
     pub(crate) fn commit_time(self) -> Option<Note> {
         let is_yes = |vote| matches!(vote, Status::Committed | Status::Yes | Status::YesCommitted);
         self.notes(is_yes).filter(|note| note.nanos().is_some()).max()
     }
 
-    /// The timestamp of the earlier request that the transaction repeats.
+    /// The stamp of the earlier request with the same key, if this transaction is a duplicate.
     pub(crate) fn first_time(self) -> Option<Note> {
         self.notes(|vote| matches!(vote, Status::Keyed(_))).find(|note| note.nanos().is_some())
     }
 
-    /// What the key says, if the transaction is a NO because of that. Any participant may say
-    /// *moved*, which yields only to the news that an earlier attempt took effect (G6).
+    /// The state of the idempotency key, if that is the reason for a NO. Any participant may answer
+    /// `Moved`, which takes precedence over every answer except that an earlier attempt took effect
+    /// (G6).
     pub(crate) fn key_answer(self) -> Option<KeyAnswer> {
         let answers =
             self.iter().filter_map(|vote| if let Status::Keyed(answer) = vote { Some(answer) } else { None });
@@ -174,7 +179,7 @@ pub(crate) enum Participants {
 }
 
 impl Participants {
-    pub(crate) fn pair((from, to): (ShardId, ShardId)) -> Participants {
+    pub(crate) fn pair(from: ShardId, to: ShardId) -> Participants {
         Participants::Pair([from.min(to), from.max(to)])
     }
 
@@ -186,7 +191,7 @@ impl Participants {
         }
     }
 
-    /// The shards come in any order, and any number of times.
+    /// Collects `shards`, which may be in any order and contain duplicates.
     #[inline]
     pub(crate) fn among(shards: impl Iterator<Item = ShardId>) -> Participants {
         let mut all = SmallVec::<[ShardId; 4]>::new();
@@ -194,7 +199,7 @@ impl Participants {
             all.push(shard);
         }
         if let [one, other] = all[..] {
-            return Participants::pair((one, other));
+            return Participants::pair(one, other);
         }
         all.sort_unstable();
         all.dedup();

@@ -1,4 +1,5 @@
-//! The end of a turn: time-outs, new groups, requests to the leaders, and probes.
+//! The end of a turn, which is one iteration of the caller's event loop: handles timeouts, forms
+//! new groups of transactions, and sends requests and probes.
 
 use crate::base::types::Time;
 use crate::two_phase::admission::flow_control;
@@ -21,7 +22,8 @@ impl Coordinator {
             }
             let link = &mut self.links[index];
             if std::mem::take(&mut link.was_idle) && link.leader().is_none() {
-                // T8: no server was asked, so its silence until now means nothing.
+                // T8: no server was contacted while the link was idle, so the silence so far says
+                // nothing about the shard.
                 self.links.search(now, index);
             }
             if self.links[index].servers.lacks_quorum(now, &self.timeouts) {
@@ -49,8 +51,8 @@ impl Coordinator {
         }
     }
 
-    /// Routes the unsent transactions anew after a cut, and looks for cuts that a parent cannot
-    /// tell (G6).
+    /// Reroutes the unsent transactions after a cut (a split of a shard). Also asks the added
+    /// clusters for cuts that an unreachable parent cannot report (G6).
     fn follow_cuts(&mut self, now: Time, out: &mut Output) {
         if self.links.take_new_cuts() {
             self.session.leave_at_cut(&mut self.links);
@@ -63,8 +65,8 @@ impl Coordinator {
         }
     }
 
-    /// Turns waiting operations into tasks. One that is refused frees its successors in this turn.
-    /// The pipelines know the first `seen` answers.
+    /// Turns waiting operations into tasks. A refused operation unblocks its successors in the same
+    /// turn. `seen` is the number of answers in `out` that the pipelines have already processed.
     fn begin_operations(&mut self, now: Time, mut seen: usize, out: &mut Output) {
         loop {
             let last_group = self.groups.last_id();

@@ -1,9 +1,10 @@
-//! Shards without a majority or without disk space, and what may be said about their transactions
-//! (T8).
+//! Handles shards without a majority or without disk space, and decides what clients may be told
+//! about their transactions (T8).
 //!
 //! An abort is definite. It is reported for a transaction only if none of its participants ever
-//! proposed it, or if one has decided a NO. Otherwise the client hears *unknown*. From then on the
-//! transaction is fenced and never executed, and a second answer follows when the fences return.
+//! proposed it, or if one has decided a NO. Otherwise the client gets *unknown*. From then on the
+//! transaction is never executed, only *fenced*: a fence returns a shard's vote, and writes NO if
+//! there is none. A second answer follows when the fences are answered.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,14 +23,15 @@ use crate::two_phase::links::link::{SentRequest, TaskId, TaskKind};
 use crate::two_phase::links::servers::Reach;
 use crate::two_phase::op::Outcome;
 use crate::two_phase::reads;
-use crate::two_phase::reads::{Obstacle, Question};
+use crate::two_phase::reads::{Obstacle, Question, ShardRead};
 use crate::two_phase::transaction::Transaction;
 
 /// How long a coordinator sends no new work to a shard without disk space.
 const FULL_PAUSE: Duration = Duration::from_millis(250);
 
 impl Coordinator {
-    /// A participant without a majority, or without space, has not voted.
+    /// Handles a group that is missing the vote of a participant without a majority or without disk
+    /// space.
     pub(super) fn evaluate_stalled(&mut self, now: Time, group_id: u64, why: Reason, out: &mut Output) {
         let group = &self.groups[&group_id];
         let silent: Vec<(ShardId, TaskId)> = group
@@ -61,8 +63,8 @@ impl Coordinator {
             self.finish(group_id);
             return;
         }
-        // From here on nothing is executed. Copies on their way are awaited, and fences replace all
-        // others.
+        // From here on nothing is executed. Copies in flight are awaited, and fences replace all
+        // other requests for votes.
         let mut expected = false;
         let mut fenced = false;
         for (shard, id) in silent {
@@ -70,7 +72,8 @@ impl Coordinator {
             let task = &link.tasks[&id];
             let waits = !task.in_flight;
             let fence = matches!(task.kind, TaskKind::Fence { .. });
-            // A returned fence that waits again shows that the shard has no space even for fences.
+            // A fence that was refused and is queued again shows that the shard has no space even
+            // for fences.
             expected |=
                 link.servers.reach != Reach::NoQuorum && !(why == Reason::StorageFull && waits && fence);
             if waits && !fence {
@@ -95,7 +98,7 @@ impl Coordinator {
             }
             let outcome =
                 verdict.map_or(Outcome::Unknown, |verdict| self.groups[&group_id].outcome(i, verdict));
-            // O3: the silent shards have not heard of this stamp.
+            // O3: the shards that did not answer do not know this stamp.
             if let Outcome::Stamped(stamp) | Outcome::Repeated(stamp) = outcome {
                 for shard in &self.groups[&group_id].participants {
                     self.links[shard.index()].raise_stamp(Some(stamp.nanos()));
@@ -105,9 +108,10 @@ impl Coordinator {
         }
     }
 
-    /// A shard has no disk space for new work, and it proposed nothing of this request. The
-    /// coordinator sends no new work there for a while. Tasks that free locks are sent again at
-    /// once, without the new work that caused the refusal. If there was none, they wait, too.
+    /// Handles a request of which the shard proposed nothing because it has no disk space for new
+    /// work. The coordinator sends no new work there for a while. Tasks that release locks are sent
+    /// again at once, without the new work that caused the refusal. If the request had no new work,
+    /// these tasks wait, too.
     pub(super) fn on_storage_full(&mut self, now: Time, index: usize, sent: SentRequest, out: &mut Output) {
         let link = &mut self.links[index];
         let begins =
@@ -154,7 +158,8 @@ impl Coordinator {
         }
     }
 
-    /// A shard has no majority. Clients that wait for it are answered.
+    /// Records that the shard of link `index` has no majority, and answers the clients that wait
+    /// for it.
     pub(super) fn enter_no_quorum(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &mut self.links[index];
         link.servers.reach = Reach::NoQuorum;
@@ -196,7 +201,7 @@ impl Coordinator {
                 TaskKind::Read { tag, question } => {
                     let shard = self.links[index].shard;
                     self.links[index].remove(id);
-                    self.reads.on_no_quorum(now, shard, (tag, question), &mut self.links, out);
+                    self.reads.on_no_quorum(now, ShardRead { shard, tag, question }, &mut self.links, out);
                 }
                 TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
                     match self.groups.get(&group) {
@@ -218,8 +223,8 @@ impl Coordinator {
         }
     }
 
-    /// Refuses the transactions with these tags that were never sent, and fences the others (T8).
-    /// The rest of their groups shares their fate.
+    /// Ends the transactions whose tags are in `given_up`: refuses those that were never sent, and
+    /// fences the others (T8). The other transactions of their groups are treated in the same way.
     pub(super) fn give_up_overdue(&mut self, now: Time, given_up: &BTreeSet<u64>, out: &mut Output) {
         self.pipelines.0.give_up(given_up, out);
         for (tag, txn) in self.admission.take_overdue(given_up) {
@@ -232,7 +237,9 @@ impl Coordinator {
         }
     }
 
-    /// Answers a transaction of which no copy from this coordinator can take effect (T8).
+    /// Handles a transaction of which no copy from this coordinator can take effect (T8). It is
+    /// refused, unless the cause is a full disk and it can claim the log's reserved space, or its
+    /// idempotency key has to be read first.
     pub(super) fn refuse(&mut self, now: Time, tag: u64, mut txn: Txn, why: Reason, out: &mut Output) {
         txn.reroute(self.links.map());
         match why {
@@ -244,14 +251,15 @@ impl Coordinator {
         }
     }
 
-    /// Takes over the answer to transaction `i` of a group that a full disk has stopped for good,
-    /// if more can be done for it.
+    /// Passes transaction `i` of a group, which a full disk has stopped permanently, to
+    /// [`Self::refuse`] if it is urgent or its idempotency key can be read. A guarded urgent
+    /// transaction returns to its pipeline instead. Otherwise the caller answers the client.
     pub(super) fn follow_refusal(&mut self, now: Time, group_id: u64, i: usize, out: &mut Output) {
         let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
         let tag = group.tags[i];
         let txn = group.txn(i);
         let is_urgent = txn.reserve() != Reserve::Never;
-        // O2: a retry must not leave the guards behind.
+        // O2: a retry must not lose the guards.
         if group.guards.is_some() && is_urgent {
             return self.pipelines.0.put_off(group, i);
         }

@@ -29,9 +29,13 @@ impl<T> Queue<T> {
         self.items.push(item);
     }
 
-    /// Takes out the first transactions, at most `most`. `None` if that would be none.
+    /// Removes up to `limit` transactions from the front, and returns them with their tags. Returns
+    /// `None` if that would remove none.
     fn take(&mut self, most: usize, contents: fn(Vec<T>) -> Contents) -> Option<(Contents, Vec<u64>)> {
-        let count = Some(most.min(self.tags.len())).filter(|count| *count > 0)?;
+        let count = most.min(self.tags.len());
+        if count == 0 {
+            return None;
+        }
         let rest = Queue { tags: self.tags.split_off(count), items: self.items.split_off(count) };
         let Queue { tags, items } = std::mem::replace(self, rest);
         Some((contents(items), tags))
@@ -40,11 +44,11 @@ impl<T> Queue<T> {
 
 /// Transactions with the same participants that have no sequence numbers yet.
 pub(crate) trait Batch {
-    /// Takes out the transactions of one group, at most `most`, and their tags. A shard gets all
-    /// blocks of a group in one request, so they have to fit into a frame.
+    /// Removes up to `limit` transactions for one group, and returns them with their tags. A shard
+    /// gets all blocks of a group in one request, so they have to fit into `frame_bytes`.
     fn take_group(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)>;
 
-    /// Takes out all transactions, each with its tag.
+    /// Removes all transactions, and returns each with its tag.
     fn take_all(&mut self, participants: &[ShardId]) -> Vec<(u64, Txn)> {
         let Some((contents, tags)) = self.take_group(usize::MAX, usize::MAX) else { return Vec::new() };
         tags.into_iter().enumerate().map(|(i, tag)| (tag, contents.txn(i, participants))).collect()
@@ -63,43 +67,47 @@ impl Batch for Queue<Txn> {
     }
 }
 
-/// How many of the first transactions fit into a request of this size. The first one always
-/// does.
+/// Returns how many of the first `txns` fit into `frame_bytes`. The first transaction is always
+/// included.
 fn fitting(txns: &[Txn], frame_bytes: usize) -> usize {
     let mut bytes = 0;
-    let overflows = |txn: &Txn| {
+    for (count, txn) in txns.iter().enumerate() {
         bytes += txn.block_bytes();
-        bytes > frame_bytes
-    };
-    txns.iter().position(overflows).map_or(txns.len(), |count| count.max(1))
+        if bytes > frame_bytes {
+            return count.max(1);
+        }
+    }
+    txns.len()
 }
 
 /// The transactions that need only a sequence number, by their participants.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Batches {
-    /// In the order of their [`Participants::Pair`], which is faster to compare.
+    /// The batches of plain transfers, which have neither a client-chosen id nor a key. They are
+    /// sorted by their [`Participants::Pair`], which is faster to compare than `Participants`.
     plain: Vec<([ShardId; 2], Queue<Transfer>)>,
-    /// Each shard gets these batches in order. A transaction follows all
-    /// earlier ones of its shards, and one with [buckets](Readiness::buckets)
-    /// only all earlier ones of its accounts. A
-    /// transaction that still waits for its shard's time may be overtaken all the same.
+    /// All other batches. Each shard receives them in this order. A transaction follows all earlier
+    /// transactions of its shards. If it has [buckets](TxnReadiness::buckets), it only follows the
+    /// earlier transactions of its accounts. A transaction that is not here yet because it waits
+    /// for its shard's time may still be overtaken.
     others: Vec<(Participants, Queue<Txn>)>,
     bucket_order: Incidental<BucketOrder>,
 }
 
-/// The places of the batches with buckets among all others, which follow from those. Random
-/// accounts of several shards would get a batch for each transaction if none could overtake
-/// another.
+/// An index of the batches in `Batches::others` whose transactions have buckets. It can be rebuilt
+/// from those batches, and lets a transaction join an earlier batch. If none could overtake
+/// another, transactions on random accounts of several shards would each get a batch of their own.
 #[derive(Clone, Default, Debug)]
 struct BucketOrder {
-    /// In ascending order.
+    /// The positions of the batches with the same participants, in ascending order.
     by_participants: BTreeMap<Participants, Vec<usize>>,
-    /// The last batch with an account of each bucket.
+    /// For each bucket, the position of the last batch that has one of its accounts.
     by_bucket: DenseMap<u32, usize>,
 }
 
 impl BucketOrder {
-    /// The first batch that a transaction may join.
+    /// Returns the position of the first batch that a transaction may join without overtaking
+    /// another one in `buckets`.
     fn find(&self, participants: &Participants, buckets: &[u16]) -> Option<usize> {
         let earlier = buckets.iter().filter_map(|bucket| self.by_bucket.get(&u32::from(*bucket)));
         let first = earlier.copied().max().unwrap_or(0);
@@ -127,7 +135,7 @@ impl Batches {
     pub(crate) fn push(&mut self, tag: u64, txn: Txn) {
         let participants = txn.participants();
         if let Some(transfer) = txn.as_plain() {
-            return self.push_plain(tag, transfer, (participants[0], participants[participants.len() - 1]));
+            return self.push_plain(tag, transfer, participants[0], participants[participants.len() - 1]);
         }
         let order = &mut self.bucket_order.0;
         let end = self.others.len();
@@ -156,7 +164,8 @@ impl Batches {
         self.others[place].1.push(tag, txn);
     }
 
-    /// Takes out the batches that have a transaction with one of these tags.
+    /// Removes the batches that have a transaction whose tag is in `given_up`, and returns all
+    /// their transactions.
     pub(crate) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Txn)> {
         let is_overdue = |tags: &[u64]| tags.iter().any(|tag| given_up.contains(tag));
         let mut overdue = Vec::new();
@@ -170,7 +179,7 @@ impl Batches {
         overdue
     }
 
-    /// Forms the batches again by a newer map (G6).
+    /// Rebuilds the batches according to a newer bucket map (G6).
     pub(crate) fn reroute(&mut self, map: &BucketMap) {
         self.bucket_order = Incidental::default();
         for (_, Queue { tags, items }) in std::mem::take(&mut self.others) {
@@ -186,7 +195,7 @@ impl Batches {
         self.others.iter().map(|(_, queue)| queue.tags.len()).sum()
     }
 
-    /// Finds the batches with buckets again, after transactions have left.
+    /// Rebuilds `bucket_order` after transactions were removed.
     fn list_by_bucket(&mut self) {
         let order = &mut self.bucket_order.0;
         order.by_participants.clear();
@@ -202,7 +211,7 @@ impl Batches {
     }
 
     #[inline(always)]
-    pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, (from, to): (ShardId, ShardId)) {
+    pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, from: ShardId, to: ShardId) {
         let pair = [from.min(to), from.max(to)];
         let number = |[low, high]: [ShardId; 2]| u32::from(low.0) << 16 | u32::from(high.0);
         let place = self.plain.partition_point(|(other, _)| number(*other) < number(pair));
@@ -212,8 +221,9 @@ impl Batches {
         self.plain[place].1.push(tag, transfer);
     }
 
-    /// Lets `form` take transactions out of each batch, in order. It also gets the participants,
-    /// and whether the batch may use the reserve of a full log.
+    /// Lets `form` remove transactions from each batch, in order. Its arguments are the
+    /// participants, whether the batch may use the space that a full log reserves for urgent
+    /// transactions, and the batch.
     pub(crate) fn offer(&mut self, mut form: impl FnMut(&[ShardId], bool, &mut dyn Batch)) {
         let waiting = self.count_others();
         self.others.retain_mut(|(participants, queue)| {

@@ -1,7 +1,8 @@
-//! Flow control: a coordinator asks no shard for more votes than it can give soon (Q1).
+//! Flow control: limits the requests for votes that a shard has not answered yet (Q1).
 //!
-//! A group begins only when all of its participants have room. So a silent shard causes few locks
-//! in the others, and a new leader gets no more than one window.
+//! A group of transactions is first sent only when all of its participants are below the limit,
+//! `Limits::unvoted_bytes`. An unresponsive shard therefore causes few locks in the other shards,
+//! and a new leader gets no more than that limit at once.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +17,14 @@ use crate::two_phase::links::Links;
 /// The load of one shard.
 #[derive(Clone, Copy, Default)]
 struct Window {
+    /// The size of the groups that were sent to the shard, or are about to be, and that it has not
+    /// voted on.
     unvoted_bytes: usize,
-    /// An earlier group waits for room, and later ones must not overtake it.
+    /// Whether an earlier group waits for this shard's capacity. Later groups must not overtake it.
     is_reserved: bool,
 }
 
-/// The groups that were never sent, and have to wait for room.
+/// Returns the ids of the groups that were never sent, and have to wait for capacity.
 pub(crate) fn held_groups(
     now: Time,
     groups: &Groups,
@@ -34,7 +37,8 @@ pub(crate) fn held_groups(
     if executed().map(|(_, group)| group.block_bytes()).sum::<usize>() <= limits.unvoted_bytes {
         return held;
     }
-    // Groups that wait at a gate must leave room for the predecessors that they wait for (O3).
+    // A group that is not sent to a shard until its predecessors have voted (a shut *gate*) must
+    // leave that shard's capacity to those predecessors (O3).
     let is_asked = |group: &Group, shard: &ShardId| group.shut_gate() != Some(*shard);
     let mut windows = SmallVec::<[Window; 8]>::from_elem(Window::default(), links.len());
     for (_, group) in executed().filter(|(_, group)| group.first_sent.is_some()) {

@@ -1,13 +1,15 @@
-//! The wait for shards whose rules do not support an operation yet.
+//! Makes an operation wait until its shards have a sufficient *level*, the version of the rules by
+//! which a shard applies its log.
 //!
-//! A leader reports the level of its shard's rules, but the level may rise later: servers are
-//! upgraded, and a new bank leaves its first rules within moments. A coordinator therefore believes
-//! a low level only if a leader has reported it since the operation arrived, and keeps asking while
+//! A leader reports the level of its shard, but the level may rise later: servers are upgraded, and
+//! a new bank leaves its first level shortly after it starts. A coordinator therefore relies on a
+//! low level only if a leader has reported it since the operation arrived, and keeps probing while
 //! the operation waits.
 //!
-//! Named accounts wait until all founders have their level, so that none of them is refused for its
-//! name alone. A shard without a majority does not keep them from the others. A request may thus
-//! take effect, and its repetition find older rules. `reads/key_checks.rs` lets that one through.
+//! Operations on named accounts wait until all founding shards have the required level, so that no
+//! account is refused merely because of the shard that its name maps to. A shard without a majority
+//! is not awaited. A request may therefore take effect, and its retry may later find a shard with
+//! older rules. `reads/key_checks.rs` lets such a retry through.
 
 use std::slice;
 
@@ -27,14 +29,14 @@ use crate::two_phase::transaction::Transaction;
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KnownLevel {
     highest: u32,
-    /// The last probe to which a leader reported its level.
+    /// The request number of the latest probe that a leader answered with its level.
     last_probe: u64,
-    /// When the leader was asked first, if it has not answered since.
+    /// When the oldest unanswered probe for the level was sent.
     waiting_since: Option<Time>,
-    /// The earliest time at which the leader may be asked again.
+    /// The earliest time at which the leader may be probed again.
     next_question: Time,
-    /// Whether the shard has lacked a majority, or kept an operation waiting in silence, since
-    /// its last report.
+    /// Whether, since its last report, the shard has had no majority or has left an operation's
+    /// probes unanswered until the timeout.
     was_unreachable: bool,
 }
 
@@ -48,7 +50,7 @@ impl KnownLevel {
         self.highest = self.highest.max(level);
     }
 
-    /// A leader has answered the probe with this number.
+    /// Records that a leader has answered the probe with the request number `probe`.
     pub(crate) fn reported(&mut self, probe: u64, level: u32) {
         self.raise(level);
         self.last_probe = self.last_probe.max(probe);
@@ -71,17 +73,19 @@ struct Requirement<'a> {
     shards: &'a [ShardId],
     feature: Feature,
     preferred: Option<Feature>,
-    /// Whether the operation goes on once it is certain that the level is lower.
+    /// Whether the operation continues without the feature once it is certain that the level is
+    /// lower.
     is_optional: bool,
-    /// Whether all other shards need the level, too, unless they cannot be reached.
+    /// Whether all other founding shards need the level, too, unless they cannot be reached.
     is_everywhere: bool,
 }
 
 impl Requirement<'_> {
-    /// `None` if every shard supports the step.
+    /// Returns the requirement for the next step of `unsent`, or `None` if every level supports the
+    /// step.
     fn of(unsent: &Unsent) -> Option<Requirement<'_>> {
         if let Some(check) = &unsent.check {
-            // A shard with older rules has no new accounts.
+            // A shard with older rules cannot have added accounts.
             let shards = slice::from_ref(check.shard());
             return Some(Requirement {
                 shards,
@@ -99,17 +103,20 @@ impl Requirement<'_> {
     }
 }
 
-/// The feature that an operation needs. Once all shards that matter have it, some operations find
-/// out whether they have a later one, too.
+/// Returns the requirement that an operation currently waits for. Once all relevant shards have the
+/// needed feature, this is the operation's preferred feature, if it has one.
 fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Option<Requirement<'a>> {
     let needed = Requirement::of(unsent)?;
-    Some(match needed.preferred.filter(|_| links_below(needed, links).next().is_none()) {
-        Some(feature) => Requirement { feature, is_optional: true, is_everywhere: false, ..needed },
-        None => needed,
-    })
+    if let Some(feature) = needed.preferred
+        && links_below(needed, links).next().is_none()
+    {
+        return Some(Requirement { feature, is_optional: true, is_everywhere: false, ..needed });
+    }
+    Some(needed)
 }
 
-/// Whether a transaction has only just asked its leaders for a feature that it prefers.
+/// Whether a transaction waits only to find out whether its shards have its preferred feature, and
+/// has waited for less than an election timeout.
 pub(crate) fn awaits_newer_rules(now: Time, unsent: &Unsent, links: &Links, timeouts: &Timeouts) -> bool {
     unsent.work.txn().is_some()
         && now.since(unsent.since) < timeouts.election()
@@ -117,7 +124,7 @@ pub(crate) fn awaits_newer_rules(now: Time, unsent: &Unsent, links: &Links, time
         && requirement(unsent, links).is_some_and(|needed| needed.is_optional)
 }
 
-/// The links to those shards that are not known to have the level that an operation needs.
+/// Returns the links to the shards that are not known to have the level that an operation needs.
 pub(crate) fn links_below_level<'a>(
     unsent: &'a Unsent,
     links: &'a Links,
@@ -136,8 +143,8 @@ fn links_below<'a>(
     shards.iter().map(|shard| &links[shard.index()]).filter(is_below).chain(others)
 }
 
-/// Lets an operation go on if its shards have the level that it needs, or if it can do without.
-/// Otherwise asks their leaders again.
+/// Returns `Ok` if the operation's shards have the level that it needs, or if it can do without.
+/// Otherwise probes their leaders again, or ends the operation if it cannot wait any longer.
 pub(crate) fn await_level(
     now: Time,
     unsent: &Unsent,
@@ -150,8 +157,8 @@ pub(crate) fn await_level(
     };
     let is_overdue = now.since(unsent.since) >= timeouts.read();
     if is_overdue && is_everywhere {
-        // The search may need longer to show that a shard has no majority, and it would begin
-        // anew with each operation.
+        // Mark the silent shards as unreachable. The search for a leader may need longer to show
+        // that a shard has no majority, and it would start over with each operation.
         let silent = links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
         for link in silent {
             link.level.unreachable();
@@ -173,8 +180,8 @@ pub(crate) fn await_level(
         return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
     }
     for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
-        // Each such operation needs an answer of its own, so it does not wait for the next
-        // interval.
+        // Each operation that needs this level requires a report from after its arrival, so probe
+        // at once instead of waiting for the next interval.
         let known = &mut links[shard.index()].level;
         if feature.level() == Feature::WholeEntries.level()
             && known.waiting_since.is_none()
@@ -187,15 +194,16 @@ pub(crate) fn await_level(
     Err(Stop::NotYet)
 }
 
-/// Whether an operation cannot do without a level, and all shards that lack it have reported so to
-/// this probe or a later one.
+/// Whether an operation requires a level, and all shards below that level have reported theirs in
+/// answer to the request number `probe` or a later one.
 pub(crate) fn lacks_level_since(probe: u64, unsent: &Unsent, links: &Links) -> bool {
     let Some(needed) = Requirement::of(unsent) else { return false };
     let oldest_report = links_below(needed, links).map(|link| link.level.last_probe).min();
     !needed.is_optional && oldest_report.is_some_and(|oldest| oldest >= probe)
 }
 
-/// Asks the leader of a shard that lacked a feature when it last reported its level.
+/// Probes the leader of `shard` for its level, if the shard is not known to have `feature` and a
+/// probe is due.
 pub(crate) fn ask_for_level(
     now: Time,
     shard: ShardId,
@@ -205,9 +213,11 @@ pub(crate) fn ask_for_level(
     out: &mut Output,
 ) {
     let link = &mut links[shard.index()];
-    let is_due = !link.level.has(feature) && link.level.next_question <= now;
-    let Some(leader) = link.leader().filter(|_| is_due) else { return };
-    // Another server may lead by now if this one hangs.
+    if link.level.has(feature) || now < link.level.next_question {
+        return;
+    }
+    let Some(leader) = link.leader() else { return };
+    // The leader may hang, and another server may lead by now.
     if *link.level.waiting_since.get_or_insert(now) + timeouts.unreachable() <= now {
         return links.search(now, shard.index());
     }
@@ -215,7 +225,7 @@ pub(crate) fn ask_for_level(
     out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
 }
 
-/// When to ask again for the levels that an operation waits for.
+/// Returns the time of the next probe for the levels that an operation waits for.
 pub(crate) fn next_level_request(unsent: &Unsent, links: &Links) -> Option<Time> {
     links_below_level(unsent, links)
         .filter(|link| link.leader().is_some())

@@ -1,15 +1,16 @@
 //! Admission: the checks that an operation passes before it is sent.
 //!
-//! An operation may need these things, in this order:
+//! An operation may have to wait for these things, in this order:
 //!
-//! 1. the knowledge that its accounts exist (`numbered/account_discovery.rs`),
-//! 2. if its client chose the id, the knowledge that the session exists (`sessions/clients.rs`),
+//! 1. confirmation that its accounts exist (`numbered/account_discovery.rs`),
+//! 2. if its client chose the id, confirmation that the session exists (`sessions/clients.rs`),
 //! 3. participants that have a majority and disk space (`unavailable.rs`),
 //! 4. participants whose rules have a sufficient level (`level_gate.rs`),
-//! 5. if it has the key of a numbered account, the time of the key's shard (`numbered/keyed.rs`),
+//! 5. if it has an idempotency key of a numbered account, the time of the key's shard
+//!    (`numbered/keyed.rs`),
 //! 6. a sequence number in the coordinator's session (`sessions/own.rs`).
 //!
-//! A transaction that is retried needs a pause (`retry.rs`), and then begins at step 3.
+//! A retried transaction waits for its backoff (`retry.rs`), and then begins at step 3.
 
 pub(crate) mod batch;
 pub(crate) mod flow_control;
@@ -33,17 +34,20 @@ impl Coordinator {
     /// Accepts an operation, as soon as its accounts are known to exist.
     pub(super) fn check_accounts_exist(&mut self, now: Time, tag: u64, work: Work, out: &mut Output) {
         match self.accounts.last_unknown(&self.topology, &work) {
-            Some(unknown) => self.await_account(now, Unsent::new(now, tag, work, &self.links), unknown),
+            Some((account, shard)) => {
+                self.await_account(now, Unsent::new(now, tag, work, &self.links), account, shard)
+            }
             None => self.accept(now, tag, work, out),
         }
     }
 
-    fn await_account(&mut self, now: Time, unsent: Unsent, (account, shard): (AccountId, ShardId)) {
+    fn await_account(&mut self, now: Time, unsent: Unsent, account: AccountId, shard: ShardId) {
         self.find_leaders(now, &[shard]);
         self.admission.push(AccountCheck::attach(unsent, account, shard, &self.links));
     }
 
-    /// Asks whether an account exists, or lets the operation go on after the answer.
+    /// Asks a shard whether an account exists. If `check` is already answered, lets the operation
+    /// continue.
     fn check_account(&mut self, now: Time, unsent: Unsent, check: AccountCheck, out: &mut Output) {
         if !check.is_answered() {
             let Coordinator { accounts, admission, reads, links, .. } = self;
@@ -52,7 +56,7 @@ impl Coordinator {
         // The operation may have another unknown account in another shard.
         let next = self.accounts.last_unknown(&self.topology, &unsent.work);
         match next.filter(|(account, _)| *account != check.account()) {
-            Some(unknown) => self.await_account(now, unsent, unknown),
+            Some((account, shard)) => self.await_account(now, unsent, account, shard),
             None => self.accept(now, unsent.tag, unsent.work, out),
         }
     }
@@ -75,7 +79,8 @@ impl Coordinator {
             }
         }
         let mut unsent = Unsent::new(now, tag, work, &self.links);
-        // Usually a transaction has all that it needs, and overtakes none if it skips the queue.
+        // Usually a transaction is ready at once. It may skip an empty queue, because it overtakes
+        // nothing there.
         let may_skip = unsent.work.txn().is_some() && !self.admission.has_queue();
         if may_skip && self.check_ready(now, &mut unsent, out).is_ok() {
             return self.dispatch(now, unsent, out);
@@ -95,8 +100,8 @@ impl Coordinator {
         let session = id.session;
         let Coordinator { client_sessions, admission, links, timeouts, .. } = self;
         if !client_sessions.is_known(session) {
-            // A shard makes room for any session of another shard at its first use. If this one was
-            // never opened, nobody would ever close it, so its issuer is asked first.
+            // A shard allocates state for another shard's session when it is first used. If that
+            // session was never opened, nothing would ever close it, so its issuer is asked first.
             admission.park(Wait::Issuer(session), unsent);
             return client_sessions.keep_alive(now, session, admission, links, timeouts, out);
         }
@@ -104,7 +109,7 @@ impl Coordinator {
         self.execute_with_client_id(now, unsent, out);
     }
 
-    /// Goes on with a transaction whose session is known to exist.
+    /// Continues a transaction with a client-chosen id whose session is known to exist.
     pub(super) fn execute_with_client_id(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
         let Unsent { tag, work: Work::Txn(txn), .. } = unsent else { unreachable!("reads have no ids") };
         for shard in txn.participants().iter() {
@@ -122,17 +127,18 @@ impl Coordinator {
         }
     }
 
-    /// Looks at every waiting operation, and lets it go on as far as it can.
+    /// Advances every queued operation as far as it can go.
     pub(super) fn admit(&mut self, now: Time, out: &mut Output) {
         self.admission.end_pauses(now);
         while let Some((tag, txn)) = self.reads.pop_repetition() {
             self.accept(now, tag, Work::Txn(txn), out);
         }
         let mut staying = Vec::new();
-        // Transactions that keep the order of their accounts do not overtake one that waits for a
-        // mere probe.
+        // Set once a transaction waits only for a probe of the shards' level. Later transactions
+        // that keep the order of their accounts must not overtake it.
         let mut keeps_order = false;
-        // An operation whose accounts turn out to exist is queued again, and goes on in this turn.
+        // An operation whose accounts turn out to exist is queued again, and continues in this
+        // turn.
         while let Some(mut unsent) = self.admission.pop() {
             unsent.is_held = keeps_order && unsent.routed_txn().is_some_and(|txn| txn.buckets().is_some());
             let result = match unsent.check {
@@ -162,8 +168,8 @@ impl Coordinator {
         self.admission.put_back(staying);
     }
 
-    /// Finds out whether an operation on known accounts has all that it needs from their shards,
-    /// and asks for the first thing that is missing.
+    /// Checks whether the shards of an operation on known accounts are ready for it, and requests
+    /// the first thing that is missing.
     fn check_ready(&mut self, now: Time, unsent: &mut Unsent, out: &mut Output) -> Result<(), Stop> {
         let needs_session = unsent.needs_session();
         if let Work::Txn(txn) = &mut unsent.work {
@@ -172,9 +178,9 @@ impl Coordinator {
             let obstacle = obstacle.filter(|why| {
                 *why != Reason::StorageFull || !(txn.claim_reserve() || txn.reserve() == Reserve::Claimed)
             });
-            if let Some(why) =
-                obstacle.or(self.session.obstacle(now, self.timeouts.read()).filter(|_| needs_session))
-            {
+            let session_obstacle =
+                if needs_session { self.session.obstacle(now, self.timeouts.read()) } else { None };
+            if let Some(why) = obstacle.or(session_obstacle) {
                 return Err(Stop::Refused(why));
             }
         }
@@ -191,7 +197,8 @@ impl Coordinator {
         txn.await_ready(now, unsent.since, &mut self.links, &self.timeouts, &self.limits, out)
     }
 
-    /// Refuses an operation that needs newer rules, unless its key may have been used (T8).
+    /// Refuses an operation that needs newer rules. If its idempotency key may have been used, the
+    /// key is read first (T8).
     fn refuse_for_older_rules(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
         self.pipelines.0.note_failed_wait(unsent.tag);
         match unsent.work {

@@ -1,4 +1,4 @@
-//! The queue in which operations wait until `admission.rs` finds that they can be sent.
+//! The queue in which operations wait until [admission](super) finds that they can be sent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +14,7 @@ use crate::two_phase::op::Outcome;
 use crate::two_phase::reads::Read;
 use crate::two_phase::transaction::Transaction;
 
-/// A valid operation on accounts.
+/// A validated operation on accounts: a transaction or a read.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Work {
     Txn(Txn),
@@ -26,7 +26,7 @@ impl Work {
         if let Work::Txn(txn) = self { Some(txn) } else { None }
     }
 
-    /// The answer if the operation cannot be sent (T8).
+    /// The outcome to report if the operation cannot be sent (T8).
     pub(crate) fn unsent(&self, why: Reason) -> Outcome {
         self.txn().map_or(Outcome::Aborted(why), |txn| txn.unsent(why))
     }
@@ -38,22 +38,23 @@ pub(crate) struct Unsent {
     pub tag: u64,
     pub work: Work,
     pub since: Time,
-    /// The number of the next request when the wait began. A leader that answers a probe from then
-    /// on tells the level that its shard has now.
+    /// The number of the next request at the time when the wait began. The answer to a probe with
+    /// this or a higher number reports a level that is current enough for this operation.
     pub first_probe: u64,
     /// Set while it is not known whether one of the accounts exists.
     pub check: Option<AccountCheck>,
-    /// Whether it only waits behind an earlier transaction, and so needs no turn of its own.
+    /// Whether the operation only waits for an earlier transaction in the queue, and so needs no
+    /// deadline of its own.
     pub is_held: bool,
 }
 
 impl Unsent {
-    /// An operation that begins to wait now.
+    /// Creates an operation that begins to wait at `now`.
     pub(crate) fn new(now: Time, tag: u64, work: Work, links: &Links) -> Unsent {
         Unsent { tag, work, since: now, first_probe: links.next_request(), check: None, is_held: false }
     }
 
-    /// The transaction, once its accounts are known.
+    /// The transaction, once its accounts are known to exist.
     pub(crate) fn routed_txn(&self) -> Option<&Txn> {
         self.work.txn().filter(|_| self.check.is_none())
     }
@@ -63,43 +64,44 @@ impl Unsent {
     }
 }
 
-/// An event for which operations wait without being looked at in the meantime. Pauses come first
-/// in the order, so the earliest one is easy to find.
+/// An event for which parked operations wait. They are not checked in the meantime. Backoffs sort
+/// first, so the earliest one is easy to find.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Wait {
-    /// The end of a pause before a retry.
+    /// The end of the backoff before a retry.
     Pause(Time),
-    /// The answer to a local read of this account, which all of its operations share.
+    /// The answer to a local, possibly stale read of this account. All operations on the account
+    /// share that read.
     LocalRead(AccountId),
-    /// The answer to the confirmed read for the operation with this tag.
+    /// The answer to the linearizable read for the operation with this tag.
     ConfirmedRead(u64),
     /// The answer of the shard that issued a client's session.
     Issuer(Session),
 }
 
 impl Wait {
-    /// The wait for the answer to a [`Question::Exists`].
+    /// Returns the event for the answer to a [`ReadKind::Exists`].
     pub(crate) fn for_existence(tag: u64, account: AccountId, local: bool) -> Wait {
         if local { Wait::LocalRead(account) } else { Wait::ConfirmedRead(tag) }
     }
 }
 
-/// The reason why an operation does not go on in this turn.
+/// The reason why an operation is not admitted in this turn.
 pub(crate) enum Stop {
-    /// The next turn looks at it again.
+    /// The operation stays queued, and the next turn checks it again.
     NotYet,
-    /// It ends with this answer.
+    /// The operation ends with this outcome.
     Answer(Outcome),
-    /// It is a transaction that a shard cannot execute at present.
+    /// The operation is a transaction that a shard cannot execute at present.
     Refused(Reason),
-    /// It has waited in vain for a shard to get newer rules.
+    /// The operation has timed out while waiting for a shard to reach a higher level.
     OlderRules,
 }
 
 /// All operations that were not sent yet.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct AdmissionQueue {
-    /// Operations that are looked at in every turn.
+    /// Operations that are checked in every turn.
     queue: VecDeque<Unsent>,
     parked: BTreeMap<Wait, Vec<Unsent>>,
     /// Transactions that need only a sequence number.
@@ -117,25 +119,31 @@ impl AdmissionQueue {
         }
     }
 
-    /// Sets an operation aside until an event. Returns whether it is the first to wait for it.
+    /// Parks an operation until the event `wait`. Returns whether it is the first operation to wait
+    /// for that event.
     pub(crate) fn park(&mut self, wait: Wait, unsent: Unsent) -> bool {
         let parked = self.parked.entry(wait).or_default();
         parked.push(unsent);
         parked.len() == 1
     }
 
-    /// Takes out the operations that waited for an event.
+    /// Removes and returns the operations that were parked until `wait`.
     pub(crate) fn release(&mut self, wait: Wait) -> Vec<Unsent> {
         self.parked.remove(&wait).unwrap_or_default()
     }
 
-    /// Takes out the transactions with these tags.
+    /// Removes and returns the transactions whose tags are in `given_up`, and the others of their
+    /// batches.
     pub(crate) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Txn)> {
         let mut overdue = self.batches.take_overdue(given_up);
         let mut stays = |unsent: &Unsent| {
-            let txn = unsent.work.txn().filter(|_| given_up.contains(&unsent.tag));
-            overdue.extend(txn.map(|txn| (unsent.tag, txn.clone())));
-            txn.is_none()
+            if let Some(txn) = unsent.work.txn()
+                && given_up.contains(&unsent.tag)
+            {
+                overdue.push((unsent.tag, txn.clone()));
+                return false;
+            }
+            true
         };
         self.queue.retain(&mut stays);
         for parked in self.parked.values_mut() {
@@ -144,22 +152,23 @@ impl AdmissionQueue {
         overdue
     }
 
-    /// The end of the earliest pause.
+    /// The end of the earliest backoff.
     pub(crate) fn next_pause_end(&self) -> Option<Time> {
         if let Some((Wait::Pause(end), _)) = self.parked.first_key_value() { Some(*end) } else { None }
     }
 
-    /// Whether an operation is looked at in every turn.
+    /// Whether `queue`, which is checked in every turn, has any operation.
     pub(crate) fn has_queue(&self) -> bool {
         !self.queue.is_empty()
     }
 
-    /// Whether an operation waits that neither a task nor a pause stands for.
+    /// Whether any operation is queued or batched. Parked operations are not included: they wait
+    /// for a task or a backoff.
     pub(crate) fn has_waiting(&self) -> bool {
         !self.queue.is_empty() || !self.batches.is_empty()
     }
 
-    /// Whether no operation waits, apart from those that a task stands for.
+    /// Whether no operation waits, except parked ones that wait for the answer to a task.
     pub(crate) fn is_at_rest(&self) -> bool {
         !self.has_waiting() && self.next_pause_end().is_none()
     }
@@ -175,10 +184,10 @@ impl AdmissionQueue {
         self.batches.push(tag, txn);
     }
 
-    /// Adds a plain transfer between accounts of these shards.
+    /// Adds a plain transfer from an account of the shard `from` to one of the shard `to`.
     #[inline(always)]
-    pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, homes: (ShardId, ShardId)) {
-        self.batches.push_plain(tag, transfer, homes);
+    pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, from: ShardId, to: ShardId) {
+        self.batches.push_plain(tag, transfer, from, to);
     }
 
     /// See [`Batches::reroute`]. Other transactions get their new routes when they are next
@@ -192,17 +201,17 @@ impl AdmissionQueue {
         self.batches.offer(form);
     }
 
-    /// Takes out the next operation to check.
+    /// Removes and returns the next operation to check.
     pub(crate) fn pop(&mut self) -> Option<Unsent> {
         self.queue.pop_front()
     }
 
-    /// Keeps operations that are not ready for the next turn.
+    /// Queues operations that are not ready yet again, so that the next turn checks them.
     pub(crate) fn put_back(&mut self, waiting: Vec<Unsent>) {
         self.queue.extend(waiting);
     }
 
-    /// Queues the retries whose pause is over.
+    /// Queues the retries whose backoff is over.
     pub(crate) fn end_pauses(&mut self, now: Time) {
         while let Some(end) = self.next_pause_end().filter(|end| *end <= now) {
             for unsent in self.release(Wait::Pause(end)) {
@@ -211,8 +220,8 @@ impl AdmissionQueue {
         }
     }
 
-    /// When a waiting operation needs a turn: a pause ends, a leader is asked again, or a
-    /// transaction is given up.
+    /// The next time at which a waiting operation needs a turn: a backoff ends, a leader is probed
+    /// again, or a transaction times out.
     pub(crate) fn next_deadline(&self, links: &Links, timeouts: &Timeouts) -> Option<Time> {
         let due = |unsent: &Unsent| {
             let ask = match level_gate::links_below_level(unsent, links).next() {

@@ -1,5 +1,5 @@
-//! The questions that admission asks a transaction before it may get an id. Most transactions need
-//! nothing, and keep the defaults.
+//! The interface through which admission checks whether a transaction is ready to get an id. Most
+//! transactions need nothing, and use the default methods.
 
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Timeouts};
@@ -13,9 +13,9 @@ use crate::two_phase::transaction::Retry;
 #[derive(Clone, Copy)]
 pub(crate) struct Needs {
     pub feature: Feature,
-    /// A later feature that it uses where the shards have it.
+    /// A feature of a higher level that the operation uses if the shards have it.
     pub preferred: Option<Feature>,
-    /// Whether all other founders need `feature`, too, unless they cannot be reached.
+    /// Whether all other founding shards need `feature`, too, unless they cannot be reached.
     pub is_everywhere: bool,
 }
 
@@ -25,30 +25,33 @@ impl Needs {
     }
 }
 
-/// Whether a transaction may use the reserve of a full log.
+/// Whether a transaction may use the disk space that a full log reserves for urgent transactions,
+/// such as freezing an account.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Reserve {
     Never,
-    /// It is urgent, and may do so in a request of its own after a full shard has refused it.
+    /// The transaction is urgent. It may claim the space after a full shard has refused it.
     Allowed,
+    /// The transaction has claimed the space, and is sent in a request of its own.
     Claimed,
 }
 
 /// A transaction on its way through admission and through its pipeline.
 pub(crate) trait Readiness {
-    /// `None` if every shard can take it.
+    /// The features that the transaction needs, or `None` if every level supports it.
     fn needs(&self) -> Option<Needs>;
 
-    /// The feature with which the shard of its key can tell whether that is used.
+    /// The feature that a shard needs to report whether the transaction's idempotency key is used.
     fn key_read_feature(&self) -> Feature;
 
-    /// The coordinator has accepted it from its client.
+    /// Called when the coordinator accepts the transaction from its client.
     fn accepted(&mut self, _links: &Links) {}
 
-    /// Finds its participants again, if the owners of its accounts have changed (G6).
+    /// Recomputes the participants if the owners of the transaction's accounts have changed (G6).
     fn reroute(&mut self, _map: &BucketMap) {}
 
-    /// Asks the shards for anything else that it needs. It has waited `since` then.
+    /// Requests anything else that the transaction needs from the shards, and returns `Ok` once it
+    /// is ready. `since` is the time at which the transaction began to wait.
     fn await_ready(
         &mut self,
         _now: Time,
@@ -61,16 +64,16 @@ pub(crate) trait Readiness {
         Ok(())
     }
 
-    /// When [`Readiness::await_ready`] would ask again.
+    /// The time at which [`TxnReadiness::await_ready`] would send its next request.
     fn next_question(&self, _links: &Links) -> Option<Time> {
         None
     }
 
-    /// An attempt was refused, and another one follows.
+    /// Called when an attempt was refused and a retry follows.
     fn retried(&mut self, reason: Option<Retry>);
 
-    /// The buckets of its accounts, if it only has to stay behind earlier transactions on those.
-    /// Otherwise it stays behind all earlier ones of its shards.
+    /// The buckets of the transaction's accounts, if it only has to follow earlier transactions in
+    /// those buckets. With `None`, it follows all earlier transactions of its shards.
     fn buckets(&self) -> Option<&[u16]> {
         None
     }
@@ -79,17 +82,20 @@ pub(crate) trait Readiness {
         Reserve::Never
     }
 
-    /// Lets it use the reserve. Returns `false` unless that was [allowed](Reserve::Allowed).
+    /// Claims the reserved space of a full log. Returns `false` unless that was
+    /// [allowed](LogReserve::Allowed).
     fn claim_reserve(&mut self) -> bool {
         false
     }
 
-    /// It has waited in its pipeline, and now passes admission again.
+    /// Called when the transaction has waited in its pipeline, and is about to pass admission
+    /// again.
     fn resume(&mut self) {}
 
-    /// Whether it may be sent ahead of the answers to its predecessors, with or without a gate.
+    /// Whether the transaction may be sent before its predecessors are answered (O2). `has_gate`
+    /// means that it would be withheld from one participant until their votes are known (O3).
     fn may_send_ahead(&self, now: Time, has_gate: bool, links: &Links, limits: &Limits) -> bool;
 
-    /// It leaves its pipeline in that way.
+    /// Called when the transaction is sent before its predecessors are answered.
     fn send_ahead(&mut self, _now: Time, _links: &Links, _limits: &Limits) {}
 }

@@ -1,11 +1,13 @@
-//! How a coordinator learns that a shard has split (G6).
+//! Discovers that a shard has split (G6). A *cut* is the event that gives half of a parent shard's
+//! buckets to its child.
 //!
-//! There is no central map. A leader tells the cuts that it knows whenever it answers a probe, so
-//! a coordinator probes again when it has a reason to doubt its map:
+//! There is no central map. A leader reports the cuts that it knows whenever it answers a probe, so
+//! a coordinator probes again when its map may be stale:
 //!
 //! * A shard votes *moved*, or has no space to vote at all.
-//! * An owner cannot be reached. A child may have some of its buckets by now, so the added clusters
-//!   are asked. At all other times they are left alone, and may be stopped.
+//! * The owner of some buckets cannot be reached. A child may have taken some of them by now, so
+//!   the added clusters are probed. At all other times, added clusters without buckets are not
+//!   contacted, and may be stopped.
 
 use std::time::Duration;
 
@@ -18,11 +20,11 @@ use crate::two_phase::links::Links;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::message::Request;
 
-/// The time between two questions to a shard that refuses transactions.
+/// The interval between two probes of a shard that refuses transactions.
 const QUESTION_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Asks the participants that have voted *moved*. If a probe is lost, the next attempt causes
-/// another.
+/// Probes the participants of `group` that have voted *moved*. If a probe is lost, the next attempt
+/// causes another probe.
 pub(crate) fn ask_moved(now: Time, group: &Group, links: &mut Links, out: &mut Output) {
     for (shard, votes) in group.participants.iter().zip(&group.votes) {
         if votes.as_ref().is_some_and(|votes| votes.contains(&Status::Keyed(KeyAnswer::Moved))) {
@@ -31,14 +33,15 @@ pub(crate) fn ask_moved(now: Time, group: &Group, links: &mut Links, out: &mut O
     }
 }
 
-/// Asks a shard without disk space, if there is a cluster into which it may have split.
+/// Probes a shard without disk space, if there is a cluster into which it may have split.
 pub(crate) fn ask_full(now: Time, shard: ShardId, links: &mut Links, out: &mut Output) {
     if may_lack_cuts(links) {
         ask(now, shard, QUESTION_INTERVAL, links, out);
     }
 }
 
-/// Whether an owner that somebody needs has no leader, and may have a child that is not known yet.
+/// Whether a shard that owns buckets and is in use has no leader, and may have a child that is not
+/// known yet.
 pub(crate) fn may_have_orphans(now: Time, links: &Links, timeouts: &Timeouts) -> bool {
     let is_missed = |link: &ShardLink| {
         link.is_owner
@@ -49,14 +52,14 @@ pub(crate) fn may_have_orphans(now: Time, links: &Links, timeouts: &Timeouts) ->
     may_lack_cuts(links) && links.iter().any(is_missed)
 }
 
-/// Asks the clusters that had no buckets when their leaders last answered.
+/// Probes the added clusters that had no buckets when their leaders last answered.
 pub(crate) fn ask_added(now: Time, links: &mut Links, timeouts: &Timeouts, out: &mut Output) {
     for shard in links.shards() {
         let link = &links[shard.index()];
         if link.is_owner || link.leader().is_none() {
             continue;
         }
-        // Another server may lead by now if this one hangs.
+        // The leader may hang, and another server may lead by now.
         if now.since(link.servers.search_since) >= timeouts.unreachable() {
             links.search(now, shard.index());
         }
@@ -64,14 +67,18 @@ pub(crate) fn ask_added(now: Time, links: &mut Links, timeouts: &Timeouts, out: 
     }
 }
 
+/// Whether there is an added cluster for which no cut is known.
 fn may_lack_cuts(links: &Links) -> bool {
     links.len() > links.founders().len() + links.map().cuts().len()
 }
 
-/// Probes a known leader. The search for an unknown one sends probes anyway.
+/// Probes the leader of `shard` if it is known, at most once per `interval`. The search for an
+/// unknown leader sends probes anyway.
 fn ask(now: Time, shard: ShardId, interval: Duration, links: &mut Links, out: &mut Output) {
     let link = &mut links[shard.index()];
-    if let Some(leader) = link.leader().filter(|_| link.next_cut_question <= now) {
+    if let Some(leader) = link.leader()
+        && link.next_cut_question <= now
+    {
         link.next_cut_question = now + interval;
         out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
     }

@@ -1,4 +1,7 @@
-//! One shard as a coordinator sees it: its leader, the tasks for it, and the requests on their way.
+//! The coordinator's view of one shard: its leader, its tasks, and the requests in flight.
+//!
+//! A *task* is one piece of work that the shard has to answer. A *group* is a batch of transactions
+//! with the same participants, and a *mark* is the low-water mark of a session.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +20,8 @@ pub(crate) type TaskId = u64;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Task {
     pub kind: TaskKind,
-    /// How many copies were sent and not refused. While there is one, the task may take effect
-    /// (T8).
+    /// The number of copies that were sent and not refused. While it is above 0, the task may take
+    /// effect (T8).
     pub copies: u32,
     pub in_flight: bool,
 }
@@ -30,12 +33,13 @@ pub(crate) enum TaskKind {
     Outcome {
         group: u64,
     },
+    /// Opens the coordinator's own session.
     Open,
-    /// Open a session for a client of this coordinator.
+    /// Opens a session for a client of this coordinator.
     OpenFor {
         tag: u64,
     },
-    /// Tell the issuer of a client's session that it is in use.
+    /// Reports to the issuer of a client's session that the session is in use.
     Touch {
         session: Session,
     },
@@ -53,11 +57,13 @@ pub(crate) enum TaskKind {
     },
     Read {
         tag: u64,
+        /// The kind of read, with its arguments.
         question: Question,
     },
 }
 
 impl TaskKind {
+    /// The [weight](ReadKind::weight) of a read, and 0 for all other tasks.
     pub(crate) fn weight(self) -> usize {
         if let TaskKind::Read { question, .. } = self { question.weight() } else { 0 }
     }
@@ -77,23 +83,24 @@ impl TaskKind {
     }
 }
 
-/// A request on its way to a server.
+/// A request that was sent to a server and has no answer yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SentRequest {
     pub to: NodeId,
-    /// When the request counts as lost.
+    /// The time at which the request times out.
     pub until: Time,
     /// When to check that the server still leads. Only reads have this check, because they may take
     /// long.
     pub check: Option<Time>,
     pub tasks: Vec<TaskId>,
-    /// How many blocks with marks precede those of the tasks.
+    /// The number of blocks with low-water marks, which precede the blocks of the tasks.
     pub marks: usize,
     /// The number of blocks of each task. The task itself may be gone when the response arrives.
     pub blocks: Vec<BlockCount>,
 }
 
-/// The blocks of one task. A block of guards comes first, and its result says nothing.
+/// The number of blocks of one task. The `guards` blocks come first, and their results are ignored.
+/// The `own` blocks carry the task itself.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct BlockCount {
     pub guards: usize,
@@ -126,7 +133,8 @@ impl SentRequest {
     }
 }
 
-/// The status in the result of a block with one transaction. Any other result is invalid.
+/// Returns the status in the result of a block with one transaction, and `Status::Invalid` for any
+/// other result.
 fn only_status(result: &BlockResult) -> Status {
     let BlockResult::Statuses { count: 1, common, bits, rest } = result else { return Status::Invalid };
     match (&bits[..], common, &rest[..]) {
@@ -141,47 +149,53 @@ pub(crate) struct ShardLink {
     pub servers: Servers,
     pub level: KnownLevel,
     pub clock: ShardClock,
-    /// The nanoseconds of the latest stamp that the shard has voted with, or that its next votes
-    /// have to pass (O3). Only pipelines read it.
+    /// The latest stamp that the shard has voted with, or that its next votes have to exceed, in
+    /// nanoseconds (O3). Only pipelines read it.
     pub latest_stamp: Incidental<u64>,
+    /// The latest stamp that the shard has voted with, in nanoseconds.
     voted_stamp: Incidental<u64>,
-    /// Whether the shard is known to have buckets.
+    /// Whether the shard is known to own buckets.
     pub is_owner: bool,
-    /// The earliest time at which its leader may be asked for cuts again.
+    /// The earliest time at which the shard's leader may be probed for cuts again.
     pub next_cut_question: Time,
-    /// How many connections to servers of this shard have ended.
+    /// The number of connections to servers of this shard that have been lost.
     pub losses: u64,
     pub tasks: BTreeMap<TaskId, Task>,
     /// Tasks that wait to be sent, ordered by kind and then by age.
     pub ready: BTreeSet<(TaskKind, TaskId)>,
-    /// Task ids by group.
+    /// The tasks that belong to groups, as (group id, task id).
     by_group: BTreeSet<(u64, TaskId)>,
-    /// The [weight](Question::weight) of all tasks.
+    /// The total [weight](ReadKind::weight) of all tasks.
     weight: usize,
-    /// Requests on their way, by number. In each of the two maps, later requests expire later.
-    /// Reads may wait for a lock (T6), so they have more time than all others.
+    /// The requests in flight, by number. In each of the two maps, later requests time out later.
+    /// Reads may wait for a lock (T6), so they have a longer timeout than all other requests.
     pub sent: BTreeMap<u64, SentRequest>,
     pub sent_reads: BTreeMap<u64, SentRequest>,
-    /// Requests that count as lost, by number. A late answer to one of them still counts.
+    /// The requests that have timed out or were resent, by number. A late answer to one of them is
+    /// still accepted.
     pub late: BTreeMap<u64, SentRequest>,
-    /// Nothing is sent before this time, because the server was busy.
+    /// The end of a backoff, for example after the server was busy. Nothing is sent before this
+    /// time.
     pub pause: Time,
-    /// Until this time, the shard counts as having no disk space for new work.
+    /// Until this time, the shard is assumed to have no disk space for new work.
     pub full_until: Time,
     /// When waiting outcomes are sent even without other tasks (T3).
     pub outcomes_due: Option<Time>,
-    /// When the last turn ended, nobody needed this shard, so no server was asked who leads it.
+    /// Whether no operation needed this shard when the last turn ended, so that its servers were
+    /// not probed.
     pub was_idle: bool,
-    /// Groups that are not finished at this shard, by session and first sequence number.
+    /// The ids of the groups that are not finished at this shard, by session and first sequence
+    /// number.
     pub unfinished: BTreeMap<(Session, u64), u64>,
-    /// The first register that the guards of each of them read, with the id of the group (O2).
+    /// For each unfinished group with guards (O2): the session, the first sequence number that its
+    /// guards read, and the id of the group.
     guarded: BTreeSet<(Session, u64, u64)>,
     /// The last mark that was sent for each session. An old session with unfinished transactions
     /// still needs its window to move.
     pub sent_marks: BTreeMap<Session, u64>,
 }
 
-/// The number of lost requests whose late answers still count.
+/// The maximum size of `ShardLink::late`.
 const LATE_MAX: usize = 1024;
 
 impl ShardLink {
@@ -254,18 +268,19 @@ impl ShardLink {
         }
     }
 
-    /// Lets the next votes of the shard pass a timestamp.
+    /// Requires the next votes of the shard to have stamps later than `nanos`.
     pub(crate) fn raise_stamp(&mut self, nanos: Option<u64>) {
         self.latest_stamp.0 = self.latest_stamp.0.max(nanos.unwrap_or_default());
     }
 
-    /// Whether the shard may have voted on an earlier group than this one, and has not told yet.
+    /// Whether the shard may have voted on a group before `group`, and has not reported that vote
+    /// yet.
     pub(crate) fn owes_votes_before(&self, group: u64) -> bool {
         let mut earlier = self.by_group.range(..(group, 0)).map(|(_, id)| &self.tasks[id]);
         earlier.any(|task| matches!(task.kind, TaskKind::Execute { .. }) && task.copies > 0)
     }
 
-    /// Notes the latest timestamp among some votes of the shard.
+    /// Records the latest stamp in the notes of the shard's votes.
     pub(crate) fn note_votes(&mut self, notes: &[Option<Note>]) {
         let latest = notes.iter().flatten().filter_map(|note| note.nanos()).max();
         self.voted_stamp.0 = self.voted_stamp.0.max(latest.unwrap_or_default());
@@ -282,7 +297,7 @@ impl ShardLink {
         self.by_group.len()
     }
 
-    /// Makes a sent task wait again. `refused` tells that this copy was not proposed.
+    /// Queues a sent task again. `refused` means that this copy was not proposed.
     pub(crate) fn requeue(&mut self, id: TaskId, refused: bool) {
         if let Some(task) = self.tasks.get_mut(&id) {
             task.in_flight = false;
@@ -291,7 +306,8 @@ impl ShardLink {
         }
     }
 
-    /// Keeps the mark from passing a group, and the registers that its guards read.
+    /// Keeps the low-water mark from passing a group, or the earlier transactions whose votes its
+    /// guards read.
     pub(crate) fn add_unfinished(&mut self, id: u64, group: &Group) {
         self.unfinished.insert((group.range.session, group.range.first), id);
         self.guarded.extend(self.first_guarded(id, group));
@@ -309,8 +325,8 @@ impl ShardLink {
         (seq < group.range.first).then_some((group.range.session, seq, id))
     }
 
-    /// The first sequence number of a session that an unfinished group needs at this shard, and the
-    /// id of that group. The sequence number is the session's mark (T7).
+    /// Returns the lowest sequence number of `session` that an unfinished group needs at this
+    /// shard, and the id of that group. The sequence number is the session's low-water mark (T7).
     pub(crate) fn oldest(&self, session: Session) -> Option<(u64, u64)> {
         let mut groups = self.unfinished.range((session, 0)..=(session, u64::MAX));
         let own = groups.next().map(|((_, first), group)| (*first, *group))?;
@@ -329,7 +345,7 @@ impl ShardLink {
         sessions
     }
 
-    /// The questions that are on their way.
+    /// The reads that are in flight.
     pub(crate) fn sent_questions(&self) -> impl Iterator<Item = Question> {
         let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
         tasks.filter_map(
@@ -337,25 +353,26 @@ impl ShardLink {
         )
     }
 
-    /// Whether a question with a weight may wait for locks at the leader. Half of the weight is
-    /// kept for questions that have done their waiting in a round without one (Q3).
+    /// Whether a weighted read may wait for locks at the leader. Half of the maximum weight is kept
+    /// for reads that have already waited for locks in an earlier, weightless round (Q3).
     pub(crate) fn has_spare_weight(&self) -> bool {
         self.weight < Question::MAX_WEIGHT / 2
     }
 
     /// Whether the shard has no known leader, or one that has left a request unanswered for an
-    /// election time-out.
+    /// election timeout.
     pub(crate) fn has_stalled(&self, now: Time, timeouts: &Timeouts) -> bool {
         let is_old = |sent: &SentRequest| sent.until + timeouts.election() <= now + timeouts.unreachable();
         self.leader().is_none() || self.sent.values().next().is_some_and(is_old)
     }
 
-    /// Takes out a request that was answered or given up.
+    /// Removes and returns a request that was answered or given up.
     pub(crate) fn take_sent(&mut self, request: u64) -> Option<SentRequest> {
         self.sent.remove(&request).or_else(|| self.sent_reads.remove(&request))
     }
 
-    /// Remembers a request that counts as lost. The oldest ones are forgotten first.
+    /// Remembers a request that was given up, so that a late answer is still accepted. The oldest
+    /// requests are forgotten first.
     pub(crate) fn keep_late(&mut self, request: u64, sent: SentRequest) {
         self.late.insert(request, sent);
         while self.late.len() > LATE_MAX {
@@ -363,7 +380,8 @@ impl ShardLink {
         }
     }
 
-    /// The numbers of the requests to `server`, or without one, of the requests that have expired.
+    /// Returns the numbers of all requests in flight to `server`, or, if it is `None`, of the
+    /// requests that have timed out.
     pub(crate) fn lost(&self, now: Time, server: Option<NodeId>) -> Vec<u64> {
         let over = |(request, s): (&u64, &SentRequest)| (s.until <= now).then_some(*request);
         match server {
@@ -388,23 +406,23 @@ impl ShardLink {
     }
 
     pub(crate) fn task_of(&self, group: u64, wanted: impl Fn(TaskKind) -> bool) -> Option<TaskId> {
-        let ids = self.by_group.range((group, 0)..=(group, TaskId::MAX)).map(|(_, id)| *id);
-        ids.into_iter().find(|id| wanted(self.tasks[id].kind))
+        let mut ids = self.by_group.range((group, 0)..=(group, TaskId::MAX)).map(|(_, id)| *id);
+        ids.find(|id| wanted(self.tasks[id].kind))
     }
 
-    /// Starts to look for the leader. `next_request` is the number of the next request.
+    /// Starts a search for the leader. `next_request` is the number of the next request.
     pub(crate) fn search(&mut self, now: Time, next_request: u64) {
         self.sent_marks.clear();
         self.level.forget_question();
         self.servers.search(now, next_request);
     }
 
-    /// A connection to a server was opened or closed.
+    /// Records that the connection to `server` was opened or closed.
     pub(crate) fn connected(&mut self, server: NodeId, connected: bool) {
         if !connected {
             self.late.retain(|_, sent| sent.to != server);
             self.clock.forget(|_, _| true);
-            // A failed attempt to connect says nothing.
+            // A failed attempt to connect is not a loss.
             self.losses += u64::from(self.servers.is_connected(server));
         }
         self.servers.connected(server, connected);
@@ -414,7 +432,7 @@ impl ShardLink {
         self.servers.leader()
     }
 
-    /// Whether there is no task for this shard and no request on its way.
+    /// Whether there is no task for this shard, no request in flight, and no timer.
     pub(crate) fn is_quiet(&self) -> bool {
         self.tasks.is_empty()
             && self.sent.is_empty()
@@ -423,7 +441,8 @@ impl ShardLink {
             && self.pause == Time::default()
     }
 
-    /// When this link needs a turn even if nothing arrives. `idle` links do not probe.
+    /// The time at which this link needs a turn even if no input arrives. `idle` links do not
+    /// probe.
     pub(crate) fn next_deadline(&self, idle: bool) -> Option<Time> {
         let lost = [&self.sent, &self.sent_reads]
             .into_iter()

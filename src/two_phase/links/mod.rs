@@ -1,4 +1,6 @@
-//! The links to all shards. They share the numbers of tasks and of requests.
+//! The coordinator's links to all shards. A link holds what the coordinator knows about one shard,
+//! and its *tasks*: the work that the shard has yet to answer. All links share one counter for task
+//! ids and one for request numbers.
 
 pub(crate) mod cuts;
 pub(crate) mod link;
@@ -13,8 +15,8 @@ use crate::two_phase::links::link::{SentRequest, ShardLink, TaskId, TaskKind};
 use crate::two_phase::links::servers::Reach;
 use crate::two_phase::reads::Question;
 
-/// One link for each shard, by the index of the shard. Added clusters have one even while they
-/// idle.
+/// One link for each shard, indexed by the shard's index. Added clusters have a link even before
+/// they own any buckets.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Links {
     all: Vec<ShardLink>,
@@ -25,7 +27,8 @@ pub(crate) struct Links {
     has_new_cuts: bool,
     /// Whether the leader of a shard is searched for only while there is a task for it.
     is_lazy: bool,
-    /// Whether shards without a majority are probed without a task, because pipelines wait.
+    /// Whether shards without a majority are probed even without a task, because operations wait in
+    /// pipelines.
     watches_outages: bool,
     next_task: TaskId,
     next_request: u64,
@@ -61,7 +64,8 @@ impl Links {
         links
     }
 
-    /// Adds the missing links up to a shard. A cluster without addresses is like one that is down.
+    /// Adds the missing links up to the shard `last`. A cluster without addresses is treated as
+    /// down.
     pub(super) fn extend_to(&mut self, last: ShardId, now: Time) {
         for shard in (1..=last.0).skip(self.all.len()).map(ShardId) {
             let mut link = ShardLink::new(shard, self.roster.servers_of(shard), now);
@@ -74,8 +78,8 @@ impl Links {
         self.roster.has_server(server)
     }
 
-    /// The links to the founding shards. Only these issue sessions to clients, and can be below
-    /// level 6 while they own buckets.
+    /// The links to the founding shards. Only these issue sessions to clients, and only these can
+    /// own buckets while they are below level 6.
     pub(super) fn founders(&self) -> &[ShardLink] {
         &self.all[..self.map.founders().into()]
     }
@@ -84,13 +88,14 @@ impl Links {
         shard.0 > self.map.founders()
     }
 
-    /// Whether a shard is known to accept the sessions of an issuer (G11).
+    /// Whether `shard` is known to accept the sessions that `issuer` has issued (G11).
     pub(super) fn accepts(&self, shard: ShardId, issuer: ShardId) -> bool {
         !self.is_added(issuer) || self.all[shard.index()].level.has(Feature::AddedIssuers)
     }
 
-    /// Whether a coordinator may run transactions of this session in a shard. Founders never get
-    /// those of a child, because clients look up the ids of numbered accounts only there.
+    /// Whether a coordinator may run transactions of `session` in `shard`. Founding shards never
+    /// get sessions of an added shard, because clients look up the ids of numbered accounts only in
+    /// the founding shards.
     pub(super) fn may_use(&self, shard: ShardId, session: Session) -> bool {
         self.accepts(shard, session.shard()) && (self.is_added(shard) || !self.is_added(session.shard()))
     }
@@ -107,12 +112,13 @@ impl Links {
         (1..=self.all.len() as u16).map(ShardId)
     }
 
-    /// The owners of the buckets, as far as the shards have told (G6).
+    /// The owners of the buckets, as far as the shards have reported them (G6).
     pub(super) fn map(&self) -> &BucketMap {
         &self.map
     }
 
-    /// Adds the cuts that a shard knows. Returns whether one of them is new.
+    /// Adds the cuts (splits) that a shard has reported to the bucket map. Returns whether any of
+    /// them is new.
     pub(super) fn learn(&mut self, cuts: &[Cut]) -> bool {
         if !self.map.learn(cuts) {
             return false;
@@ -120,10 +126,12 @@ impl Links {
         for shard in self.map.owners() {
             self.extend_to(shard, Time::default());
             let link = &mut self.all[shard.index()];
-            // G2: all clusters count a child before its cut, which they can do only at this level.
+            // G2: before a child's cut, all clusters record that it has joined, which they can do
+            // only at this level.
             link.level.raise(Feature::Splits.level());
             if !std::mem::replace(&mut link.is_owner, true) && link.leader().is_none() {
-                // It may have been stopped while it had no buckets, so the search begins again.
+                // The cluster may have been stopped while it had no buckets, so the search for its
+                // leader starts over.
                 link.servers.reach = Reach::Searching;
                 link.was_idle = true;
             }
@@ -132,7 +140,7 @@ impl Links {
         true
     }
 
-    /// Whether a cut was learnt since the last call.
+    /// Whether a cut was added since the last call.
     pub(super) fn take_new_cuts(&mut self) -> bool {
         std::mem::take(&mut self.has_new_cuts)
     }
@@ -151,7 +159,7 @@ impl Links {
         self.all[shard.index()].servers.reach == Reach::NoQuorum
     }
 
-    /// Why these shards cannot execute anything at present, if they cannot.
+    /// Returns the reason why one of `shards` cannot execute anything at present, if there is one.
     pub(super) fn obstacle(&self, now: Time, shards: &[ShardId]) -> Option<Reason> {
         if shards.iter().any(|shard| self.lacks_quorum(*shard)) {
             return Some(Reason::NoQuorum);
@@ -159,7 +167,7 @@ impl Links {
         shards.iter().any(|shard| self.all[shard.index()].full_until > now).then_some(Reason::StorageFull)
     }
 
-    /// How many connections to servers have ended.
+    /// The number of connections to servers that have been lost.
     pub(super) fn losses(&self) -> u64 {
         self.all.iter().map(|link| link.losses).sum()
     }
@@ -169,41 +177,43 @@ impl Links {
         self.next_request
     }
 
-    /// Takes the number for a request.
+    /// Allocates the number for a request.
     pub(super) fn request_number(&mut self) -> u64 {
         self.next_request += 1;
         self.next_request - 1
     }
 
-    /// Starts to look for the leader of a shard. Answers to earlier requests do not count.
+    /// Starts a search for the leader of the shard of link `index`. Answers to earlier requests are
+    /// ignored for the search.
     pub(super) fn search(&mut self, now: Time, index: usize) {
         self.all[index].search(now, self.next_request);
     }
 
-    /// Looks for the leader of a shard whose link was not used for a while.
+    /// Starts a search for the leader of `shard` if no leader is known and its link was not used
+    /// for a while.
     pub(super) fn search_if_idle(&mut self, now: Time, shard: ShardId) {
         let link = &self.all[shard.index()];
-        // A search that is under way goes on, however many ask for the leader.
+        // A search in progress continues, no matter how many operations need the leader.
         let has_ended = link.was_idle || link.servers.reach == Reach::NoQuorum;
         if has_ended && link.tasks.is_empty() && link.leader().is_none() {
             self.search(now, shard.index());
         }
     }
 
-    /// Keeps probing the shards without a majority while operations wait in pipelines. Each of them
-    /// would otherwise begin a search of its own, one after the other (Q2).
+    /// Keeps probing the shards without a majority while operations wait in pipelines. Otherwise
+    /// each of these operations would start its own search, one after the other (Q2).
     pub(super) fn watch_outages(&mut self, pipelines_wait: impl FnOnce() -> bool) {
         self.watches_outages =
             self.all.iter().any(|link| link.is_owner && self.lacks_quorum(link.shard)) && pipelines_wait();
     }
 
-    /// Whether a shard lacks a majority, and has been probed ever since.
+    /// Whether `shard` has no majority, and has been probed continuously since it lost it.
     pub(super) fn is_watched(&self, shard: ShardId) -> bool {
         self.watches_outages && self.lacks_quorum(shard) && !self.all[shard.index()].was_idle
     }
 
-    /// Like [`Links::search_if_idle`], for an operation that is refused if the shard lacks a
-    /// majority.
+    /// Like [`ShardLinks::search_if_idle`], unless the shard [is watched](Self::is_watched). Use it
+    /// for an operation that is refused if the shard has no majority.
     pub(super) fn search_unless_watched(&mut self, now: Time, shard: ShardId) {
         if !self.is_watched(shard) {
             self.search_if_idle(now, shard);
@@ -217,20 +227,21 @@ impl Links {
         id
     }
 
-    /// Adds a task for a shard that nobody may have needed for a while.
+    /// Adds a task, and starts a search for the shard's leader if the link was idle.
     pub(super) fn ask(&mut self, now: Time, shard: ShardId, kind: TaskKind) {
         self.search_if_idle(now, shard);
         self.add_task(shard, kind);
     }
 
-    /// Removes the tasks that `is_over` selects, at all shards.
+    /// Removes the tasks that `should_remove` selects, at all shards.
     pub(super) fn cancel(&mut self, is_over: impl Fn(TaskKind) -> bool) {
         for link in &mut self.all {
             link.remove_all(&is_over);
         }
     }
 
-    /// Adds the task for a question. Returns `false` if the shard is known to lack a majority.
+    /// Adds the task for a read. Returns `false`, and adds nothing, if the shard is known to have
+    /// no majority.
     pub(super) fn add_read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question) -> bool {
         if self.is_lazy() && self.all[shard.index()].tasks.is_empty() && !self.is_watched(shard) {
             self.search_if_idle(now, shard);
@@ -253,8 +264,9 @@ impl Links {
         }
     }
 
-    /// Takes out the task of a refused request whose only task was to open a session for a client,
-    /// and returns the client's tag. The leader refuses such a request if it has no room.
+    /// If the only task of the refused request `sent` was to open a session for a client, removes
+    /// that task and returns the client's tag. A leader refuses such a request if it has reached
+    /// its limit of sessions.
     pub(super) fn take_refused_open(&mut self, index: usize, sent: &SentRequest) -> Option<u64> {
         let [id] = sent.tasks[..] else { return None };
         let TaskKind::OpenFor { tag } = self.all[index].tasks.get(&id)?.kind else { return None };

@@ -1,4 +1,4 @@
-//! The servers of one shard as a coordinator sees them: which of them leads, and how to find out.
+//! The coordinator's view of the servers of one shard, and its search for their leader.
 //!
 //! While no leader is known, the coordinator probes all servers. A leader answers after a majority
 //! has confirmed it. The search ends as *no quorum* when it has shown that no server can lead (T8).
@@ -14,19 +14,19 @@ use crate::two_phase::message::Refusal;
 /// Whether a shard can be reached at present.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Reach {
-    /// Not known yet. The coordinator is asking the servers.
+    /// Not known yet. The coordinator is probing the servers.
     Searching,
     /// A majority confirmed this leader when it was last asked.
     Leader { server: NodeId, ballot: Ballot, decided: Slot },
-    /// Every server was silent or reported that it hears no majority.
+    /// Every server was silent or reported that it cannot reach a majority.
     NoQuorum,
 }
 
-/// A search ends as *no quorum* after this many time-outs for unreachable servers, even if the
-/// answers are inconclusive.
+/// A search ends as *no quorum* after this multiple of the timeout for unreachable servers, even if
+/// the answers are inconclusive.
 const SEARCH_LIMIT: u32 = 6;
 
-/// The answers of one server in the present search for a leader.
+/// The state of one server in the current search for a leader.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 struct Server {
     connected: bool,
@@ -38,15 +38,15 @@ struct Server {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Servers {
     pub reach: Reach,
-    /// The server to ask first. If there is no leader, this server campaigns.
+    /// The server to contact first. If there is no leader, this server campaigns.
     pub hint: NodeId,
     servers: BTreeMap<NodeId, Server>,
-    /// The servers that are said to be down.
+    /// The servers that an operator has reported as down.
     absent: BTreeSet<NodeId>,
     pub search_since: Time,
     probe_due: Time,
-    /// The first request of the present search. Answers to older requests do not tell who leads
-    /// now.
+    /// The number of the first request of the current search. Answers to older requests do not show
+    /// which server leads now.
     first_current_probe: u64,
 }
 
@@ -71,8 +71,8 @@ impl Servers {
         }
     }
 
-    /// Starts to ask all servers who leads. Answers to requests before `next_request` do not count
-    /// any more.
+    /// Starts a search, which probes all servers. Answers to requests with a number below
+    /// `next_request` are ignored from then on.
     pub(crate) fn search(&mut self, now: Time, next_request: u64) {
         self.first_current_probe = next_request;
         self.reach = Reach::Searching;
@@ -100,13 +100,13 @@ impl Servers {
         }
     }
 
-    /// Notes which servers of the bank are said to be down.
+    /// Records which servers are reported as down. `all` covers the whole bank.
     pub(crate) fn note_absent(&mut self, all: &[NodeId]) {
         self.absent = all.iter().copied().filter(|server| self.contains(*server)).collect();
     }
 
-    /// Handles the report of a server that a majority confirmed as leader after `request` arrived.
-    /// Returns whether this is news.
+    /// Handles the report of `server` that a majority confirmed it as leader after `request`
+    /// arrived. Returns whether the known leader or its ballot has changed.
     pub(crate) fn found(&mut self, request: u64, server: NodeId, ballot: Ballot, decided: Slot) -> bool {
         let newer = match self.reach {
             Reach::Leader { ballot: known, .. } => ballot > known,
@@ -119,7 +119,7 @@ impl Servers {
         true
     }
 
-    /// A server that does not lead has answered a probe.
+    /// Records that a server has answered a probe, and does not lead.
     pub(crate) fn probe_refused(&mut self, now: Time, server: NodeId, why: &Refusal) {
         if let Some(s) = self.servers.get_mut(&server) {
             s.answered = Some(now);
@@ -138,7 +138,8 @@ impl Servers {
             _ => timeouts.heartbeat() / 4,
         };
         self.probe_due = now + interval;
-        // A leader answers a probe after its confirmation. Asking again in the meantime has no use.
+        // A leader answers a probe only after a majority has confirmed it. Probing it again in the
+        // meantime is useless.
         let timeout = timeouts.heartbeat() * 2;
         let mut due = Vec::new();
         for (id, server) in &mut self.servers {
@@ -161,14 +162,14 @@ impl Servers {
         Some(server) == self.preferred() || now.since(self.search_since) >= timeouts.election()
     }
 
-    /// The server to ask first. If that is down, this is the last of the others, whose ballot would
-    /// win if they all campaigned together.
+    /// The server that should campaign first: `hint`, unless that is reported as down. Otherwise it
+    /// is the last of the other servers, whose ballot would win if they all campaigned together.
     fn preferred(&self) -> Option<NodeId> {
         let mut choices = std::iter::once(&self.hint).chain(self.servers.keys().rev());
         choices.find(|server| !self.absent.contains(server)).copied()
     }
 
-    /// Whether a majority is said to be down, and the search bears that out: none of these servers
+    /// Whether a majority is reported as down, and the search confirms that: none of these servers
     /// is connected, and all others have answered that they do not lead.
     fn is_majority_absent(&self) -> bool {
         let agrees = |(id, s): (&NodeId, &Server)| match self.absent.contains(id) {
@@ -184,7 +185,7 @@ impl Servers {
             return true;
         }
         let waited = now.since(self.search_since);
-        // Followers need this long to miss their leader and to ask each other.
+        // Followers need this long to notice that their leader is gone and to contact each other.
         if self.reach != Reach::Searching || waited < timeouts.election() * 2 {
             return false;
         }

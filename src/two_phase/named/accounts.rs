@@ -12,21 +12,23 @@ use crate::two_phase::op::Outcome;
 use crate::two_phase::reads::Question;
 use crate::two_phase::transaction::Participants;
 
-/// A question about a named account that some shards have not answered yet.
+/// A read of a named account that some shards have not answered yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct AccountRead {
     account: Account,
-    /// The stamp of a change whose answer waits until the account is settled up to there (L6).
+    /// Set if the read only delays the answer to a change of the account: the stamp of that change.
+    /// The answer waits until the account is settled up to this stamp (L6).
     change: Option<Stamp>,
     /// The map by which the shards were chosen (G7).
     map: BucketMap,
+    /// The number of shards that have not answered.
     missing: usize,
     /// The sum of the parts of `world` so far.
     world: AccountInfo,
 }
 
 impl AccountRead {
-    /// Withdraws the question from all shards but the one that has just answered.
+    /// Cancels the read at all shards other than the one that has just answered.
     fn cancel_others(&self, tag: u64, links: &mut Links) {
         if self.missing > 1 {
             links.cancel(|kind| kind == TaskKind::Read { tag, question: Question::Account });
@@ -34,7 +36,7 @@ impl AccountRead {
     }
 }
 
-/// The reads in progress, by tag. Each step returns the outcome if it has ended the read.
+/// The reads in progress, by tag. `begin` and `on_answer` return the outcome if the read has ended.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct AccountReads(BTreeMap<u64, AccountRead>);
 
@@ -53,7 +55,8 @@ impl AccountReads {
         &mut self,
         now: Time,
         tag: u64,
-        (account, change): (Account, Option<Stamp>),
+        account: Account,
+        change: Option<Stamp>,
         links: &mut Links,
     ) -> Option<Outcome> {
         let map = links.map().clone();
@@ -84,10 +87,10 @@ impl AccountReads {
             // G7: the account may have left that shard.
             (Err(Reason::NoQuorum), _) if read.map != *links.map() => {
                 read.cancel_others(tag, links);
-                return self.begin(now, tag, (read.account, read.change), links);
+                return self.begin(now, tag, read.account, read.change, links);
             }
             (Ok(_), Some(stamp)) => Outcome::Stamped(stamp),
-            // The change has taken effect, so no other answer is true.
+            // The change has taken effect, so an abort would be a false answer.
             (Err(_), Some(_)) => Outcome::Unknown,
             (Ok(info), None) if !read.account.is_world() => Outcome::Account(Box::new(info)),
             // A shard has no part of `world` before its first account of that currency.
@@ -109,12 +112,13 @@ impl AccountReads {
     }
 }
 
-/// The owner of an account, or all owners for `world`.
+/// Returns the shard that owns an account, or all shards that own buckets for `world`.
 pub(crate) fn shards_of_account(account: &Account, map: &BucketMap) -> Participants {
     account.home_in(map).map_or_else(|| Participants::among(map.owners()), |home| Participants::of(&[home]))
 }
 
-/// Whether the shard that made a change has cut since, which it does only without locks (G3).
+/// Whether the shard that made the change with the stamp `change` has split since. A shard splits
+/// only while it has no locks (G3), so the change is then settled.
 fn is_settled_by_cut(account: &Account, change: Stamp, map: &BucketMap) -> bool {
     let home = || map.home_at(change.nanos(), || bucket_of(account.as_bytes()));
     map.cuts().iter().any(|cut| cut.nanos > change.nanos() && cut.parent == home())

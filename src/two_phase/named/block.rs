@@ -1,4 +1,4 @@
-//! The block of named accounts. All transactions of a group share it.
+//! Encodes the transactions of a group on named accounts. They all share one block in the log.
 
 use crate::bank::{Note, Status, command};
 use crate::base::config::rules::Feature;
@@ -25,8 +25,9 @@ impl NamedTxns {
 }
 
 impl Block for NamedTxns {
-    /// All copies state the same ranges, whatever the coordinator learns later. A parent would
-    /// otherwise leave an account to a child that takes no part (G6).
+    /// Fixes the ranges of buckets, so that all copies state the same ranges even if the
+    /// coordinator's map changes later. Otherwise a parent shard would leave an account to a child
+    /// that is not a participant (G6).
     fn seal(&mut self, participants: &[ShardId], links: &Links) {
         self.is_whole =
             participants.iter().all(|shard| links[shard.index()].level.has(Feature::WholeEntries));
@@ -74,13 +75,17 @@ impl Block for NamedTxns {
         note.and_then(Note::stamp).map_or(Outcome::Unknown, Outcome::Stamped)
     }
 
-    /// The first cause for which a shard has declined the transaction.
+    /// Returns the cause for which a shard has declined the transaction. Of several causes, the
+    /// lowest is reported.
     fn refusal(&self, _: usize, verdict: Verdict, votes: Votes<'_>) -> Option<Outcome> {
+        if verdict != Verdict::Declined {
+            return None;
+        }
         let causes = votes.notes(|vote| vote == Status::Declined).filter_map(Note::decline);
-        causes.min().filter(|_| verdict == Verdict::Declined).map(Outcome::Declined)
+        causes.min().map(Outcome::Declined)
     }
 
-    /// A dry run is repeated in earnest if all shards consent (L7).
+    /// If all shards consent to a dry run, the transaction is submitted again to take effect (L7).
     fn retry(&self, i: usize, votes: Votes<'_>) -> Option<Retry> {
         let txn = &self.txns[i];
         let consents = || votes.notes(|_| true).filter(|note| *note == Note::CONSENT).count();

@@ -1,7 +1,9 @@
-//! Gives a payee's statement the reference and the memo that a `POST` inherits from its `HOLD`.
+//! Fills in the reference and the memo that a `POST` in a payee's statement inherits from its
+//! `HOLD`.
 //!
-//! Only the payer's shard has the `HOLD`, so the coordinator asks it once the statement is read. A
-//! statement does not fail because of another shard. If that cannot answer, the texts are missing.
+//! Only the payer's shard has the `HOLD`, so the coordinator queries that shard once the statement
+//! is read. A statement does not fail because of another shard. If the payer's shard cannot answer,
+//! the texts are missing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,19 +31,19 @@ struct Waiting {
     keys: BTreeMap<ShardId, Vec<(Account, String)>>,
 }
 
-/// For this long after a shard has failed to answer, statements do not wait for another search
-/// for its leader.
+/// For this long after a shard has failed to answer, statements skip it unless its leader is known.
 const PAUSE: Duration = Duration::from_secs(30);
 
-/// The waiting pages. Each step returns the page once it is as complete as it can be.
+/// The pages that wait for texts. `begin` and `on_answer` return the page once it is as complete as
+/// it can be.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct HeldTexts {
     by_tag: BTreeMap<u64, Waiting>,
     failed_at: BTreeMap<ShardId, Time>,
 }
 
-/// Whether an entry is a line of a statement that may inherit a text. A replay has brought its
-/// texts along.
+/// Whether `entry` is a line of a statement that may inherit a text. An entry that an import has
+/// replayed already has its texts.
 fn may_inherit(entry: &Entry) -> bool {
     entry.kind == EntryKind::Post
         && entry.change.is_some()
@@ -54,7 +56,8 @@ impl HeldTexts {
         self.by_tag.contains_key(&tag)
     }
 
-    /// Takes any page that the shard `home` has completed.
+    /// Starts to fetch the inherited texts for `page`, which the shard `home` has returned. Returns
+    /// the page at once if there is nothing to fetch.
     pub(crate) fn begin(
         &mut self,
         now: Time,
@@ -79,7 +82,9 @@ impl HeldTexts {
             if has_failed && link.leader().is_none() {
                 continue;
             }
-            if let Some(leader) = link.leader().filter(|_| !link.level.has(Feature::HeldTexts)) {
+            if let Some(leader) = link.leader()
+                && !link.level.has(Feature::HeldTexts)
+            {
                 // The level may have risen since the leader reported it.
                 out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
             } else if links.add_read(now, tag, shard, Question::Books { cost: Some(Cost::Page) }) {
@@ -97,7 +102,8 @@ impl HeldTexts {
         let Waiting { map, keys, .. } = &self.by_tag[&tag];
         let query = match link.level.has(Feature::HeldTexts) {
             true => Subject::HeldTexts(keys[&link.shard].clone()).into(),
-            // An older release cannot decode that question, so it gets one with an empty answer.
+            // An older release cannot decode the query for texts, so it gets a query with an empty
+            // answer.
             false => Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 },
         };
         // A `HOLD` precedes the vote on its `POST`, so the shard has nothing to wait for.

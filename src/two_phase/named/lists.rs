@@ -1,15 +1,18 @@
-//! Takes a list from one shard to the next, so that a cut between two pages changes nothing (J8).
+//! Continues a paged list from one shard to the next, in such a way that a split between two pages
+//! does not change the list (J8).
 //!
-//! Accounts are listed for one moment, each by the shard that owned it then. Reservations have no
-//! moment. Their list goes through the founding ranges instead, which never change, and each page
-//! merges the parts of all shards that share such a range by now.
+//! Accounts are listed as of one stamp, each by the shard that owned it then. Reservations are
+//! listed in their current state. Their list goes through the bucket ranges of the founding shards
+//! instead, which never change. Each page merges the parts of all shards that currently share such
+//! a range.
 
 use crate::bank::named::OpenHolds;
 use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
 use crate::ledger::{Bookmark, Entry, List, Page, Query, Subject};
 
-/// The shard in the cursor, if the question is for a list that goes through all of them.
+/// Returns the shard in the query's cursor, if the query is for a list that goes through all
+/// shards.
 fn listed_shard(query: &Query) -> Option<ShardId> {
     match query {
         Query::Accounts { first, .. } => Some(first.shard),
@@ -25,12 +28,13 @@ pub(super) fn is_of_holds(query: &Query) -> bool {
     matches!(query, Query::Search(Subject::Holds { .. }, _))
 }
 
-/// The shard that a cursor names while the items of `owner` are listed.
+/// Returns the shard that the cursor holds while the items of `owner` are listed. For reservations,
+/// that is the founding shard from which `owner` descends.
 fn turn_of(query: &Query, map: &BucketMap, owner: ShardId) -> ShardId {
     if is_of_holds(query) { map.home_at(0, || map.buckets(owner).first) } else { owner }
 }
 
-/// Whether the question is for a page of a list to which this shard adds nothing.
+/// Whether the query is for a page of a list to which `owner` contributes nothing.
 pub(super) fn skips(query: &Query, map: &BucketMap, owner: ShardId) -> bool {
     listed_shard(query).is_some_and(|listed| listed != turn_of(query, map, owner))
 }
@@ -41,7 +45,7 @@ pub(super) fn next_shard(query: &Query, map: &BucketMap) -> Option<ShardId> {
     map.owners().map(|owner| turn_of(query, map, owner)).find(|turn| *turn > listed)
 }
 
-/// Joins the parts of a page. There are none if the cursor names a shard that the bank lacks.
+/// Joins the parts of a page. `parts` is empty if the cursor holds a shard that does not exist.
 pub(super) fn join(query: &Query, map: &BucketMap, mut parts: Vec<List>) -> List {
     let list = match query {
         Query::Search(Subject::Holds { cursor, count }, _) if parts.len() > 1 => {
@@ -52,7 +56,7 @@ pub(super) fn join(query: &Query, map: &BucketMap, mut parts: Vec<List>) -> List
     List { next: list.next.or(next_shard(query, map).map(|shard| Bookmark { shard, item: None })), ..list }
 }
 
-/// The page that the founder would have given if it had never split.
+/// Builds the page that the founding shard `founder` would have returned if it had never split.
 fn merge_holds(parts: Vec<List>, founder: ShardId, count: usize) -> List {
     let mut list = List::empty(parts[0].at);
     let hash = |hold: &Entry| {

@@ -1,8 +1,9 @@
 //! Transactions and reads of named accounts.
 //!
-//! Their transactions take the path of all others. They are routed by their names, and their votes
-//! have stamps as notes. A key of a named account is remembered for ever, so its attempts need no
-//! time limit, and the coordinator asks no shard for its time.
+//! These transactions follow the same protocol as those of numbered accounts. They are routed by
+//! the names of their accounts, and their votes carry stamps as notes. An idempotency key of a
+//! named account is remembered forever, so attempts need no time limit, and the coordinator asks no
+//! shard for its time.
 
 mod accounts;
 pub(crate) mod block;

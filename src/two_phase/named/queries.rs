@@ -1,14 +1,16 @@
 //! Queries about the history of named accounts, which may concern several shards (J4).
 //!
-//! A statement or a look-up needs one shard, which chooses the moment itself. While many questions
-//! are under way, it first waits for locks in a round of its own (Q3). All others take two rounds.
-//! First, each shard tells its time. Then each one answers for the highest of these times, and the
-//! coordinator joins the answers. A single round would not do, because an acknowledged transfer may
-//! have its stamp from a shard that is not asked. A consumer that waits for the stream has a round
-//! before these, which ends as soon as the time of any shard moves.
+//! A statement or a lookup needs one shard, which chooses the point in time itself. While many
+//! queries are in progress, such a query first waits for locks in a separate round (Q3).
 //!
-//! All rounds of a question use one map of buckets. If a shard has split since, the question begins
-//! again with a newer map (G7).
+//! All other queries take two rounds. First, each shard reports its time. Then each shard answers
+//! as of the highest of these times, and the coordinator joins the answers. A single round is not
+//! enough, because an acknowledged transfer may have its stamp from a shard that is not queried. A
+//! consumer that waits for the stream has an additional first round, which ends as soon as the time
+//! of any shard advances.
+//!
+//! All rounds of a query use one map of buckets. If a shard has split since, the query starts over
+//! with a newer map (G7).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,18 +27,19 @@ use crate::two_phase::named::lists;
 use crate::two_phase::reads::Question;
 use crate::two_phase::transaction::Participants;
 
-/// A question of which one round is under way.
+/// A query in progress, with the state of its current round.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct OpenQuery {
     query: Arc<Query>,
     map: BucketMap,
-    /// The shards that the question concerns by that map.
+    /// The shards that the query concerns, according to `map`.
     shards: Participants,
     ask: Ask,
-    /// The number of shards that this round has asked, and of those that have not answered.
+    /// The number of shards that were queried in this round.
     asked: usize,
+    /// The number of shards that have not answered in this round.
     missing: usize,
-    /// The highest time of a shard so far, and the highest wall time.
+    /// The highest shard time and the highest wall-clock time reported so far, in nanoseconds.
     time: u64,
     wall: u64,
     parts: Vec<Reading>,
@@ -44,7 +47,8 @@ struct OpenQuery {
 
 pub(crate) type QueryResult = Result<Reading, Unread>;
 
-/// The queries in progress, by tag. Each step returns the result if it has ended the query.
+/// The queries in progress, by tag. `begin` and `on_answer` return the result if the query has
+/// ended.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Queries(BTreeMap<u64, OpenQuery>);
 
@@ -102,8 +106,12 @@ impl Queries {
         let reads = matches!(open.ask, Ask::Read { .. } | Ask::Resume { .. });
         let question = Question::Books { cost: reads.then(|| open.query.cost()) };
         self.0.insert(tag, open);
-        let shard = shards.iter().find(|shard| !links.add_read(now, tag, **shard, question))?;
-        self.on_answer(now, tag, Err(Unread::NoMajority(*shard)), links)
+        for shard in shards {
+            if !links.add_read(now, tag, *shard, question) {
+                return self.on_answer(now, tag, Err(Unread::NoMajority(*shard)), links);
+            }
+        }
+        None
     }
 
     /// Handles the answer of one shard, or the reason why there is none.
@@ -155,8 +163,9 @@ impl Queries {
         }
     }
 
-    /// Begins the last round. No shard is raised beyond a time that another one or a clock has
-    /// reached, or a mistyped year would date the whole bank for good.
+    /// Chooses the stamp at which the query is evaluated, and begins the last round. A shard's time
+    /// is never raised beyond a time that another shard or a clock has reached. Otherwise a
+    /// mistyped year would move the time of the whole bank permanently.
     fn choose_moment(
         &mut self,
         now: Time,
@@ -172,7 +181,7 @@ impl Queries {
                 open.map.owners().partition(|shard| links[shard.index()].level.has(Feature::NamedAccounts));
             return match silent.first() {
                 _ if known.len() > open.asked => self.begin_round(now, tag, open, &known, links),
-                // It has not told its level, so it has had no majority.
+                // This shard has not reported its level, so it has had no majority.
                 Some(shard) => Some(Err(Unread::NoMajority(*shard))),
                 None => Some(Err(Unread::Future)),
             };
@@ -191,8 +200,9 @@ impl Queries {
     }
 }
 
-/// The shards that get the first round of a question. With added clusters, a page of accounts asks
-/// all of them, because any one may have a child at which the list continues (G9).
+/// Returns the shards that get the first round of a query. If the bank has added clusters, a page
+/// of accounts goes to all owners of buckets, because any of them may have a child at which the
+/// list continues (G9).
 pub(crate) fn shards_of_query(query: &Query, links: &Links) -> Participants {
     let map = links.map();
     let has_grown = links.len() > usize::from(map.founders());
@@ -206,13 +216,13 @@ pub(crate) fn shards_of_query(query: &Query, links: &Links) -> Participants {
     Participants::among(map.owners().filter(has_account).filter(is_needed))
 }
 
-/// Applies the scope of a search for one entry (U3).
+/// Restricts the result of a search for one entry to the user's scope (U3).
 fn restrict(query: &Query, mut page: Page) -> Reading {
     match query {
         Query::Search(Subject::Entry(_), scope) => {
             page.entries = page.entries.into_iter().filter_map(|entry| scope.view(entry)).collect();
         }
-        // L8: the visible transfers alone would be reversed under another key.
+        // L8: the visible transfers alone would be reversed under a different idempotency key.
         Query::Search(Subject::Original(_), scope)
             if page.entries.iter().any(|entry| scope.view(entry.clone()).as_ref() != Some(entry)) =>
         {
@@ -227,7 +237,7 @@ fn has_one_account(query: &Query) -> bool {
     matches!(query, Query::Statement { .. } | Query::Lookup { .. })
 }
 
-/// Joins the parts that the shards have given.
+/// Joins the parts that the shards have returned.
 fn join(OpenQuery { query, map, parts, .. }: OpenQuery) -> QueryResult {
     let whole_hash =
         parts.iter().find_map(|part| if let Reading::Partial(_, hash) = part { Some(*hash) } else { None });
@@ -243,7 +253,8 @@ fn join(OpenQuery { query, map, parts, .. }: OpenQuery) -> QueryResult {
                 parts.filter_map(|part| if let Reading::Page(page) = part { Some(page) } else { None });
             let page = Page::merge([first].into_iter().chain(others).collect(), &selection, settled);
             match (restrict(&query, page), whole_hash) {
-                // L8: a recovery has lost some transfers, and the rest would get another key.
+                // L8: a recovery from lost disks has dropped some transfers, and a reversal of the
+                // rest would get a different idempotency key.
                 (Reading::Page(page), Some(hash))
                     if page.entries.iter().any(|entry| hash_of_payment(entry) != hash) =>
                 {
@@ -290,7 +301,7 @@ fn join(OpenQuery { query, map, parts, .. }: OpenQuery) -> QueryResult {
             ))
         }
         (Some(only), _) => only,
-        // The listing is at a shard that the bank does not have.
+        // The cursor holds a shard that does not exist.
         (None, _) => Reading::Accounts { at: query.end(), accounts: Vec::new(), next: None },
     })
 }

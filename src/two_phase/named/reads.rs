@@ -1,4 +1,5 @@
-//! The reads of named accounts in progress. Each step returns the outcome if it has ended the read.
+//! Tracks the reads of named accounts that are in progress. Each step of [`NamedReads`] returns the
+//! outcome if the read has ended.
 
 use std::sync::Arc;
 
@@ -15,20 +16,21 @@ use crate::two_phase::links::Links;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::message::{Request, Response, Told};
 use crate::two_phase::op::Outcome;
-use crate::two_phase::reads::Question;
+use crate::two_phase::reads::{Question, ShardRead};
 use crate::two_phase::transaction::Participants;
 
 /// A read that has not begun.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum NamedRead {
-    /// With a stamp, the read waits until the account is settled up to it (L6).
+    /// Reads an account. With a stamp, the read waits until the account is settled up to that stamp
+    /// (L6).
     Account(Account, Option<Stamp>),
-    /// A question about the past.
+    /// A query about the history of named accounts.
     Query(Arc<Query>),
 }
 
 impl NamedRead {
-    /// The read that tells whether the key of a transaction is used.
+    /// Returns the read that shows whether the idempotency key of `txn` is used.
     pub(crate) fn of_key(txn: &NamedTxn) -> NamedRead {
         let key = txn.request.key.as_deref().unwrap_or_default().into();
         NamedRead::Query(Arc::new(Query::Lookup { account: txn.request.account().clone(), key }))
@@ -54,7 +56,7 @@ impl NamedRead {
         }
     }
 
-    /// The answer if this shard has no majority.
+    /// The outcome of the read if `shard` has no majority.
     pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
         match self {
             NamedRead::Account(..) => Outcome::Aborted(Reason::NoQuorum),
@@ -63,7 +65,8 @@ impl NamedRead {
     }
 }
 
-/// Whether the key of a transaction is used, if the outcome of [its read](NamedRead::of_key) tells.
+/// Whether the idempotency key of `txn` is used, according to the outcome of [its
+/// read](NamedRead::of_key). `None` if the outcome does not say.
 pub(crate) fn is_key_used(txn: &NamedTxn, read: &Outcome) -> Option<bool> {
     let ends_hold = matches!(txn.request.kind(), Kind::Post | Kind::Void);
     let is_own_hold = |entry: &Entry| ends_hold && entry.kind == EntryKind::Hold;
@@ -91,14 +94,14 @@ impl NamedReads {
         links: &mut Links,
     ) -> Option<Outcome> {
         match read {
-            NamedRead::Account(account, settled) => self.accounts.begin(now, tag, (account, settled), links),
+            NamedRead::Account(account, settled) => self.accounts.begin(now, tag, account, settled, links),
             NamedRead::Query(query) => {
                 self.queries.begin(now, tag, query, links).map(|result| Outcome::Read(Box::new(result)))
             }
         }
     }
 
-    /// The request that puts a question to a shard.
+    /// Builds the request for the read `tag` to the shard of `link`. `request` is its number.
     pub(crate) fn request(&self, tag: u64, question: Question, request: u64, link: &ShardLink) -> Request {
         match question {
             Question::Account => self.accounts.request(tag, request, link.shard),
@@ -107,23 +110,23 @@ impl NamedReads {
         }
     }
 
-    /// Handles the response of a shard. `None` stands for one without a majority.
+    /// Handles the response of a shard. `response` is `None` if the shard has no majority.
     pub(crate) fn on_response(
         &mut self,
         now: Time,
-        shard: ShardId,
-        (tag, question): (u64, Question),
+        read: ShardRead,
         response: Option<Response>,
         links: &mut Links,
         out: &mut Output,
     ) -> Option<Outcome> {
+        let ShardRead { shard, tag, question } = read;
         let failure = match response {
             Some(Response::Account { info, .. }) => {
                 return self.accounts.on_answer(now, tag, info.map(|info| *info), links);
             }
             Some(Response::Books { told, .. }) => return self.on_query(now, tag, shard, *told, links, out),
-            // G7: the read begins again with the new map. It fails only at a child that lacks its
-            // cut.
+            // G7: the read starts over with the new map. It fails only at a child shard that does
+            // not have its cut yet.
             Some(Response::Moved { cuts, .. }) => {
                 links.learn(&cuts);
                 Unread::Incomplete(shard)

@@ -1,4 +1,4 @@
-//! A transaction of named accounts, and its route.
+//! A transaction of named accounts, and its routing to the participating shards.
 
 use std::sync::Arc;
 
@@ -14,8 +14,9 @@ use crate::two_phase::admission::readiness::{Needs, Readiness, Reserve};
 use crate::two_phase::links::Links;
 use crate::two_phase::transaction::{Identity, Participants, Retry, Transaction};
 
-/// The sum of amounts from which a transaction across shards begins with a dry run (L7). A table
-/// full of locks for smaller ones claims less than half of the largest balance.
+/// A cross-shard transaction whose amounts add up to at least this value begins with a dry run
+/// (L7). Even a full lock table of smaller transactions claims less than half of the largest
+/// possible balance.
 const DRY_RUN_AMOUNT: u128 = 1 << 43;
 
 /// A valid request of named accounts, and the user who made it.
@@ -24,35 +25,37 @@ pub(crate) struct NamedTxn {
     pub request: Arc<Request>,
     user: SmolStr,
     participants: Participants,
-    /// The shard that remembers its key, if it has one.
+    /// The shard that stores the request's idempotency key, if it has a key.
     key_home: Option<ShardId>,
-    /// The number of cuts in the map that routed it. The map of a coordinator only grows.
+    /// The number of cuts (splits) in the map by which the transaction was routed. This identifies
+    /// the map, because a coordinator's map only grows.
     known_cuts: u16,
-    /// An upper bound for the size of its block. Later steps need it often, when the request has
-    /// left the cache.
+    /// An upper bound for the size of the transaction's block. It is stored because later steps
+    /// need it often, when the request is not in the CPU cache any more.
     block_bytes: usize,
-    /// Only a *restriction* may use it: a request that freezes an account or changes its limit.
+    /// Whether the transaction may use the reserved space of a full log. Only a *restriction* may:
+    /// a request that freezes an account or changes its limit.
     reserve: Reserve,
     pub needs_dry_run: bool,
-    /// Whether it is sent in another form to shards that keep whole entries.
+    /// Whether the transaction is encoded differently for shards with [`Feature::WholeEntries`].
     prefers_newer_rules: bool,
-    /// Whether it has a reference or is a reversal.
+    /// Whether the request has a reference or is a reversal.
     has_labels: bool,
-    /// Whether it has the mark of a replay.
+    /// Whether the request is marked as replayed by an import.
     is_replayed: bool,
-    /// Whether a read has shown that its key is used.
+    /// Whether a read has shown that the idempotency key is used.
     has_used_key: bool,
-    /// The buckets of the accounts that it concerns. A bank with one shard needs none.
+    /// The buckets of the participating accounts. Empty in a bank with one shard, which needs none.
     buckets: SmallVec<[u16; 8]>,
 }
 
-/// The founding shards of the accounts of a transfer. `world` has its part beside the other
-/// account.
+/// Returns the founding shards of the accounts of a transfer. `world` adds none, because it uses
+/// its part in the shard of the other account.
 fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iterator<Item = ShardId> + 'a {
     [&transfer.from, &transfer.to].into_iter().filter_map(|account| account.home(placement))
 }
 
-/// The shard of the account to which a valid request belongs.
+/// Returns the shard of the account that owns a valid request.
 pub(crate) fn owner_home(map: &BucketMap, request: &Request) -> ShardId {
     request.account().home_in(map).expect("callers check a request, and `world` owns none")
 }
@@ -122,8 +125,10 @@ impl NamedTxn {
         usize::from(self.known_cuts) == map.cuts().len()
     }
 
-    /// Appends the entry for a participant without whole entries, or with `None` the whole one
-    /// (R2). A bank with such a participant has never split.
+    /// Appends the transaction's entry to a block. With a `shard`, the entry has only that shard's
+    /// transfers, for a participant without [`Feature::WholeEntries`]. With `None`, it has all
+    /// transfers (R2). A bank with such a participant has never split, so the founding placement
+    /// applies.
     pub(super) fn put(&self, topology: &Topology, shard: Option<ShardId>, out: &mut Vec<u8>) {
         let is_own = |t: &NamedTransfer| {
             shard.is_none_or(|shard| homes(&topology.placement(), t).any(|home| home == shard))
@@ -135,8 +140,9 @@ impl NamedTxn {
         }
     }
 
-    /// Notes that the key is used, so that the request cannot take effect. A repetition ignores its
-    /// reference, and needs no newer rules without it.
+    /// Records that the idempotency key is used, so the request is a duplicate and cannot take
+    /// effect. The reference of a duplicate is ignored, so it is dropped, and with it the need for
+    /// newer rules.
     pub(crate) fn note_used_key(&mut self) {
         let labels = &mut Arc::make_mut(&mut self.request).labels;
         labels.set_reference("");
@@ -160,7 +166,8 @@ impl Transaction for NamedTxn {
 }
 
 impl Readiness for NamedTxn {
-    /// A new request waits for all founders, so that none is refused for its name alone.
+    /// Unless its key is known to be used, a request waits until all founding shards have the
+    /// feature, so that no account is refused merely because of the shard that its name maps to.
     #[inline]
     fn needs(&self) -> Option<Needs> {
         let feature = if self.is_replayed {
@@ -178,7 +185,8 @@ impl Readiness for NamedTxn {
         Feature::NamedAccounts
     }
 
-    /// Its size and its need for a dry run depend on the participants, so it is built anew.
+    /// Rebuilds the transaction, because its size and its need for a dry run depend on the
+    /// participants.
     #[inline]
     fn reroute(&mut self, map: &BucketMap) {
         if !self.is_routed_by(map) {

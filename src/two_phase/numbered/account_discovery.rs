@@ -1,11 +1,13 @@
-//! Operations on accounts that this coordinator does not know.
+//! Finds out whether a numbered account exists that was added after the bank was created, and that
+//! this coordinator does not know yet.
 //!
-//! The bank may get more accounts at any time, and only an account's own shard can tell whether it
-//! exists (B5). The coordinator asks that shard before it does anything else. Otherwise, other
-//! participants without a majority would decide what a client hears about a mistyped number.
+//! Accounts may be added at any time, and only an account's own shard knows whether it exists (B5).
+//! The coordinator asks that shard before it does anything else. Otherwise, the answer to a
+//! mistyped number would depend on whether the other participants have a majority.
 //!
-//! The first question is a local read, which waits for no transaction that holds the account (T6).
-//! Accounts never disappear, so only the answer that there is none needs a confirmed read (P5).
+//! The first request is a local read, which does not wait for transactions that have locked the
+//! account (T6). It may be stale, but accounts never disappear, so only a negative answer needs a
+//! linearizable read to confirm it (P5).
 
 use std::collections::BTreeMap;
 
@@ -22,20 +24,21 @@ use crate::two_phase::op::Outcome;
 use crate::two_phase::reads::{Question, Reads};
 use crate::two_phase::transaction::Transaction;
 
-/// The question whether one account of an operation exists.
+/// The check whether one account of an operation exists.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct AccountCheck {
     account: AccountId,
     shard: ShardId,
-    /// [`ShardLink::losses`](super::link::ShardLink::losses) of all shards when the operation was
-    /// submitted.
+    /// The number of [lost connections](crate::two_phase::links::ShardLinks::lost_connections) to
+    /// all shards when the operation was submitted.
     losses: u64,
-    /// The account exists, or it does not and the shards have to refuse the operation.
+    /// Whether the check is complete: the account exists, or it does not and the shards have to
+    /// refuse the operation.
     is_answered: bool,
 }
 
 impl AccountCheck {
-    /// Makes an operation wait for the check of this account.
+    /// Makes an operation wait for the check of `account`.
     pub(crate) fn attach(unsent: Unsent, account: AccountId, shard: ShardId, links: &Links) -> Unsent {
         let losses = unsent.check.map_or(links.losses(), |earlier| earlier.losses);
         let check = Some(AccountCheck { account, shard, losses, is_answered: false });
@@ -62,7 +65,7 @@ impl AccountCheck {
         links: &Links,
         limits: &Limits,
     ) -> Result<(), Stop> {
-        // This machine may have slept until the bank forgot the key (B4).
+        // This machine may have been suspended until the bank forgot the key (B4).
         let is_old =
             links.losses() != self.losses || now.since(unsent.since) >= ClockAges::new(limits).usable;
         let has_key = unsent.work.txn().is_some_and(|txn| txn.identity().key_home().is_some());
@@ -70,13 +73,14 @@ impl AccountCheck {
     }
 }
 
-/// A coordinator's knowledge of the accounts that the bank got after its founding.
+/// The numbered accounts that were added after the bank was created, as far as this coordinator
+/// knows them.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KnownAccounts {
-    /// The last known account of each shard that has got more. Shards get theirs at different
-    /// moments.
+    /// The highest known account of each shard with added accounts. The shards add their accounts
+    /// at different times.
     last: BTreeMap<ShardId, AccountId>,
-    /// The bank gets no more accounts while this coordinator runs.
+    /// Whether no accounts are added while this coordinator runs.
     is_fixed: bool,
 }
 
@@ -85,7 +89,7 @@ impl KnownAccounts {
         KnownAccounts { is_fixed: true, ..KnownAccounts::default() }
     }
 
-    /// The last account of an operation that is not known to exist, and its shard.
+    /// Returns the highest account of an operation that is not known to exist, and its shard.
     pub(crate) fn last_unknown(&self, topology: &Topology, work: &Work) -> Option<(AccountId, ShardId)> {
         let unknown = |account| self.unknown(topology, account);
         match work {
@@ -110,12 +114,12 @@ impl KnownAccounts {
         *last = account.max(*last);
     }
 
-    /// The answer to an operation whose account cannot be asked for.
+    /// The outcome of an operation if the shard of its unknown account cannot be reached.
     fn unreachable(&self, work: &Work) -> Outcome {
         if self.is_fixed { Outcome::Aborted(Reason::UnknownAccount) } else { work.unsent(Reason::NoQuorum) }
     }
 
-    /// Waits until the shard can be asked whether the account exists.
+    /// Returns `Ok` once the shard of `check` can be asked whether the account exists.
     pub(crate) fn await_shard(
         &self,
         now: Time,
@@ -143,14 +147,15 @@ impl KnownAccounts {
     ) {
         let tag = unsent.tag;
         if level_gate::links_below_level(&unsent, links).next().is_some() {
-            // No shard with such rules has grown.
+            // A shard at this level cannot have added accounts.
             self.conclude_check(unsent, check, Some(false), admission, reads, out);
         } else if admission.park(Wait::LocalRead(check.account), unsent) {
             ask_existence(tag, check, true, links);
         }
     }
 
-    /// An account's shard has answered whether the account exists. `None`: it cannot answer.
+    /// Handles a shard's answer to whether an account exists. `exists` is `None` if the shard
+    /// cannot answer.
     pub(crate) fn on_answer(
         &mut self,
         wait: Wait,

@@ -1,4 +1,4 @@
-//! The blocks of numbered accounts.
+//! Encodes the transactions of a group on numbered accounts as blocks for the log.
 
 use crate::bank::KeyAnswer;
 use crate::bank::command::{self, Fingerprint, ONLY_KNOWN};
@@ -9,7 +9,8 @@ use crate::two_phase::numbered::transaction::NumberedTxn;
 use crate::two_phase::op::Outcome;
 use crate::two_phase::transaction::{Address, Block, Identity, Retry, Transaction, Votes};
 
-/// Single transfers without an id or a key. They share one block in the log.
+/// Single transfers with neither a client-chosen id nor an idempotency key. They share one block in
+/// the log.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct PlainTransfers(pub Vec<Transfer>);
 
@@ -35,7 +36,8 @@ impl Block for PlainTransfers {
     }
 }
 
-/// Any other transactions. Each has a block of its own in the log.
+/// Transactions of numbered accounts other than [`PlainTransfers`]. Each has its own block in the
+/// log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NumberedTxns(pub Vec<NumberedTxn>);
 
@@ -64,7 +66,8 @@ impl Block for NumberedTxns {
         (verdict == Verdict::Keyed(KeyAnswer::Late) && only_known).then_some(Outcome::KeysFull)
     }
 
-    /// A leader without room for a key makes the attempt late.
+    /// A leader without capacity for another key makes the attempt fail as `Late`, so that answer
+    /// is worth a retry.
     fn retry(&self, i: usize, votes: Votes<'_>) -> Option<Retry> {
         let may_lack_room =
             votes.key_answer() == Some(KeyAnswer::Late) && self.0[i].key()?.encoded().may_take_key();

@@ -1,4 +1,5 @@
-//! A coordinator's knowledge of the time of a shard, which limits attempts with keys (B4).
+//! The coordinator's estimate of a shard's time, on which the time limit of an attempt with an
+//! idempotency key is based (B4).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,17 +8,18 @@ use crate::bank::command::ShardTime;
 use crate::base::config::Limits;
 use crate::base::types::{NodeId, Time};
 
-/// How old a coordinator's knowledge of a shard's time may be. The ages are shares of the time for
-/// which an attempt counts, which is ten minutes by default.
+/// Limits on the age of the coordinator's reading of a shard's time. They are fractions of the time
+/// for which an attempt is valid, which is ten minutes by default.
 pub(crate) struct ClockAges {
-    /// Up to this age, a time serves as the base of an attempt's limit, and a request may get such
-    /// a limit. A quarter leaves the attempt most of its time, and keeps the limit well within the
-    /// extra time for which shards remember keys (B4).
+    /// The maximum age of a reading on which an attempt's time limit is based, and of a request
+    /// that gets such a limit. A quarter leaves the attempt most of its time, and keeps the limit
+    /// well within the extra time for which shards remember keys (B4).
     pub usable: Duration,
-    /// From this age on, the coordinator asks again, so that steady work never waits for the time.
+    /// At this age the coordinator requests a new reading, so that steady work never waits for the
+    /// time.
     pub refreshed: Duration,
-    /// Up to this age, a reservation is counted from the time. It is one second by default, which
-    /// is the unit in which clients give the duration of a reservation.
+    /// The maximum age of a reading on which a reservation's deadline is based. It is one second by
+    /// default, which is the unit in which clients give the duration of a reservation.
     pub exact: Duration,
 }
 
@@ -28,30 +30,30 @@ impl ClockAges {
     }
 }
 
-/// The time of a shard, as a coordinator knows it.
+/// One reading of a shard's time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KnownClock {
     pub now: ShardTime,
-    /// Whether the shard remembers as many keys as it may.
+    /// Whether the shard has reached its limit of idempotency keys.
     pub is_full: bool,
-    /// When the coordinator asked, by its own clock.
+    /// When the coordinator sent the request, by its own clock.
     pub at: Time,
     /// The leader that answered.
     pub from: NodeId,
 }
 
 impl KnownClock {
-    /// The time of the shard at a later moment of the coordinator.
+    /// Estimates the shard's time at the coordinator's time `now`.
     pub(crate) fn shows(&self, now: Time) -> ShardTime {
         self.now + now.since(self.at).as_millis() as ShardTime
     }
 }
 
-/// The last answer about the time of one shard, and the open questions.
+/// The latest reading of one shard's time, and the unanswered requests for it.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ShardClock {
     known: Option<KnownClock>,
-    /// When each open question was asked, by the number of its request.
+    /// When each unanswered request was sent, by request number.
     questions: BTreeMap<u64, Time>,
     next_question: Time,
 }
@@ -66,7 +68,7 @@ impl ShardClock {
         self.next_question
     }
 
-    /// When the oldest open question was asked.
+    /// When the oldest unanswered request was sent.
     pub(crate) fn waiting_since(&self) -> Option<Time> {
         self.questions.values().next().copied()
     }
@@ -76,8 +78,8 @@ impl ShardClock {
         self.next_question = now + pause;
     }
 
-    /// Notes an answer. A leader that was suspended answers late and with an old time, so the
-    /// answer is as old as its question, and does not replace that to a later question.
+    /// Records an answer. A leader that was suspended answers late and with a stale time. An answer
+    /// is therefore as old as its request, and never replaces the answer to a later request.
     pub(crate) fn answered(&mut self, request: u64, from: NodeId, now: ShardTime, is_full: bool) {
         if let Some(at) = self.questions.remove(&request) {
             self.questions.retain(|other, _| *other > request);
@@ -85,7 +87,8 @@ impl ShardClock {
         }
     }
 
-    /// Forgets the open questions that `is_lost` selects by their number and time.
+    /// Forgets the unanswered requests that `is_lost` selects by their number and the time at which
+    /// they were sent.
     pub(crate) fn forget(&mut self, is_lost: impl Fn(u64, Time) -> bool) {
         self.questions.retain(|request, at| !is_lost(*request, *at));
     }

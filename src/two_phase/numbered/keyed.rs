@@ -1,16 +1,18 @@
-//! Transactions with keys: how a coordinator carries them out, however often it has to ask.
+//! Executes transactions of numbered accounts with idempotency keys, so that they take effect at
+//! most once however many attempts they need.
 //!
-//! The shard of the account that pays remembers the key (see
-//! [`keys`](crate::bank::numbered::keys)). Each attempt is a transaction of its own. If an earlier
-//! attempt is undecided, the next one is refused, and the coordinator tries again after a pause.
+//! The shard of the paying account stores the key (see [`keys`](crate::bank::numbered::keys)). Each
+//! attempt is a separate transaction. If an earlier attempt is undecided, the next one is refused,
+//! and the coordinator retries after a backoff.
 //!
-//! An attempt tells the shard until when it may count, by the shard's own time. Without that limit,
-//! a coordinator that was suspended with a transfer in hand would carry it out after the shard has
-//! forgotten the key, and pay twice. The limit therefore follows from a time that the coordinator
-//! knew when its client asked, or learned at once.
+//! Each attempt carries a time limit, in the shard's own time, after which the shard refuses it as
+//! *late*. Without that limit, a coordinator that was suspended in the middle of a transfer would
+//! execute it after the shard has forgotten the key, and pay twice. The limit is therefore based on
+//! a shard time that the coordinator knew when the client's request arrived, or read right
+//! afterwards.
 //!
-//! A leader without room for another key shortens the limit, so that the attempt is late. The
-//! coordinator then asks for the time again, which tells the two reasons apart.
+//! A leader without capacity for another key shortens the limit, so that the attempt is late. The
+//! coordinator then reads the shard's time again, which shows whether time or capacity has run out.
 
 use std::time::Duration;
 
@@ -29,7 +31,7 @@ use crate::two_phase::numbered::transaction::{Body, NumberedTxn};
 use crate::two_phase::op::Outcome;
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same
-/// limit. The deadline of a reservation changes only while the request waits in a pipeline.
+/// time limit. The deadline of a reservation changes only while the request waits in a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Terms {
     /// The shard's time after which an attempt is refused.
@@ -37,25 +39,29 @@ struct Terms {
     intent: Intent<Deadline>,
 }
 
-/// A key, and the state of the attempts with it.
+/// An idempotency key, and the state of the attempts with it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Key {
     account: AccountId,
     home: ShardId,
     text: KeyText,
+    /// A hash of the transfers for which the key is used.
     contents: u128,
     /// `None` until the time of the shard is known.
     terms: Option<Terms>,
-    /// [`ShardLink::losses`] when the coordinator accepted the request.
+    /// [`ShardLink::lost_connections`] of the key's shard when the coordinator accepted the
+    /// request.
     losses: u64,
-    /// The shard called the last attempt late, and the reason is not known yet.
+    /// Whether the shard refused the last attempt as late, for a reason that is not known yet.
     was_late: bool,
-    /// The request is a reservation that has waited since it got its deadline.
+    /// Whether the request is a reservation that has waited in a pipeline since it got its
+    /// deadline.
     has_stale_deadline: bool,
 }
 
 impl Key {
-    /// The key of these valid transfers. It belongs to `owner`, or else to the lowest payer.
+    /// Creates the key for `transfers`, which must be valid. The key belongs to `owner`, or else to
+    /// the payer with the lowest number.
     pub(crate) fn new(
         topology: &Topology,
         owner: Option<AccountId>,
@@ -77,7 +83,7 @@ impl Key {
         }
     }
 
-    /// The shard that remembers the key.
+    /// The shard that stores the key.
     pub(crate) fn home(&self) -> ShardId {
         self.home
     }
@@ -86,19 +92,19 @@ impl Key {
         hash_key(self.account, &self.text)
     }
 
-    /// The form in which the key reaches that shard.
+    /// Returns the key in the form in which it is sent to its shard.
     pub(crate) fn encoded(&self) -> Keyed<'_> {
         let Terms { until, intent } = self.terms.expect("B3: no attempt leaves without its limit");
         Keyed { account: self.account, text: &self.text, contents: self.contents, until, intent }
     }
 
-    /// Notes that the coordinator has accepted the request. A connection to the key's shard that
-    /// ends from now on may mean that this machine has slept.
+    /// Records that the coordinator has accepted the request. From now on, a lost connection to the
+    /// key's shard may mean that this machine was suspended.
     pub(crate) fn accepted(&mut self, links: &[ShardLink]) {
         self.losses = links[self.home.index()].losses;
     }
 
-    /// Notes that an attempt was refused, and that another one follows.
+    /// Records that an attempt was refused, and that a retry follows.
     pub(crate) fn refused(&mut self, was_late: bool) {
         self.was_late = was_late;
     }
@@ -107,7 +113,8 @@ impl Key {
         self.terms.is_none() || self.was_late || self.has_stale_deadline
     }
 
-    /// Lets the TTL of a reservation begin now. The limit of its attempts stays (B4).
+    /// Restarts the TTL of a reservation at `shard_time`. The time limit of its attempts stays
+    /// (B4).
     fn set_deadline(&mut self, body: &Body, shard_time: ShardTime) {
         if let Some(terms) = &mut self.terms {
             terms.intent = body.intent(shard_time);
@@ -115,7 +122,8 @@ impl Key {
         self.has_stale_deadline = false;
     }
 
-    /// Makes the next attempt ready with this time of the shard, unless it shows that none helps.
+    /// Prepares the next attempt with `clock`, a reading of the shard's time. Fails if the reading
+    /// shows that no attempt can succeed.
     fn learn(&mut self, now: Time, body: &Body, clock: KnownClock, attempt_ms: u64) -> Result<(), Stop> {
         if self.has_stale_deadline {
             self.set_deadline(body, clock.shows(now));
@@ -135,21 +143,21 @@ impl Key {
         } else if clock.is_full {
             Err(Stop::Answer(Outcome::KeysFull))
         } else {
-            // The room was promised to other attempts, which did not need it.
+            // The capacity was promised to other attempts, which did not need it.
             Ok(())
         }
     }
 }
 
 impl NumberedTxn {
-    /// Whether this is the reservation of a numbered account, whose deadline the coordinator sets.
+    /// Whether this is a reservation that has a deadline. For numbered accounts, the coordinator
+    /// sets the deadline.
     pub(crate) fn has_deadline(&self) -> bool {
         self.key().and_then(|key| key.terms).is_some_and(|terms| matches!(terms.intent, Intent::Hold(_)))
     }
 
-    /// Notes that the transaction leaves its pipeline, where a reservation's TTL does not run.
-    /// Without
-    /// `shard_time`, admission asks for the time of the shard.
+    /// Restarts a reservation's TTL when it leaves its pipeline, because the TTL does not run while
+    /// it waits there. If `shard_time` is `None`, admission requests the shard's time.
     pub(crate) fn restart_ttl(&mut self, shard_time: Option<ShardTime>) {
         if !self.has_deadline() {
             return;
@@ -162,7 +170,7 @@ impl NumberedTxn {
     }
 }
 
-/// The time of a shard, if it is recent enough for the deadline of a reservation.
+/// Returns the reading of a shard's time if it is recent enough for the deadline of a reservation.
 pub(crate) fn exact_clock(now: Time, link: &ShardLink, limits: &Limits) -> Option<KnownClock> {
     let is_exact = |clock: &KnownClock| {
         link.leader() == Some(clock.from) && now.since(clock.at) < ClockAges::new(limits).exact
@@ -170,11 +178,12 @@ pub(crate) fn exact_clock(now: Time, link: &ShardLink, limits: &Limits) -> Optio
     link.clock.known().filter(is_exact)
 }
 
-/// The client asked so long ago that a new limit would prove nothing. This attempt is not sent, but
-/// an earlier one may still take effect.
+/// The result if the client's request is so old that a new time limit would not be safe. This
+/// attempt is not sent, but an earlier one may still take effect.
 const TOO_LATE: Stop = Stop::Answer(Outcome::Unknown);
 
-/// Sets the limit of an attempt, and asks for the shard's time if it is not known well enough.
+/// Sets the time limit of an attempt. Requests the shard's time if there is no reading that is
+/// recent enough. `since` is the time at which the transaction began to wait.
 pub(crate) fn await_clock(
     now: Time,
     txn: &mut NumberedTxn,
@@ -189,12 +198,13 @@ pub(crate) fn await_clock(
     let home = key.home.index();
     let link = &mut links[home];
     let age = link.clock.known().map_or(Duration::MAX, |clock| now.since(clock.at));
-    // A virtual machine that was suspended does not know it, but its connections end.
+    // A virtual machine does not notice that it was suspended, but it loses its connections.
     let may_have_slept = key.losses != link.losses;
     let is_old = may_have_slept || now.since(since) >= ages.usable;
     let is_true = |clock: &KnownClock| !is_old || clock.at <= since;
-    // The time of a reservation begins now. The time of a shard stands still while it
-    // remembers no keys, and a new leader may be behind the old one.
+    // A reservation's TTL starts now, so it needs a recent reading from the current leader. A
+    // shard's time stands still while it stores no keys, and a new leader's time may be behind the
+    // old leader's.
     let is_hold = matches!(body, Body::Hold { .. });
     let is_new = |clock: &KnownClock| clock.at >= since;
     let is_exact =
@@ -208,8 +218,8 @@ pub(crate) fn await_clock(
         && link.clock.waiting_since().is_some_and(|at| at + timeout <= now)
         && link.servers.search_since + timeout <= now
     {
-        // Another server may lead by now if this one hangs. If it is only slow, its answer
-        // still counts.
+        // The leader may hang, and another server may lead by now. If the leader is only slow, its
+        // answer is still accepted.
         link.clock.forget(|_, at| at + timeouts.read() <= now);
         links.search(now, home);
     }
@@ -220,7 +230,9 @@ pub(crate) fn await_clock(
     };
     let link = &links[home];
     let is_due = (known.is_none() || age >= ages.refreshed) && link.clock.next_question() <= now;
-    if let Some(leader) = link.leader().filter(|_| is_due) {
+    if let Some(leader) = link.leader()
+        && is_due
+    {
         let request = links.request_number();
         links[home].clock.asked(now, request, timeouts.heartbeat());
         out.send.push((leader, Request::Clock { request }));
@@ -228,8 +240,8 @@ pub(crate) fn await_clock(
     readiness
 }
 
-/// When to ask for the time of a shard again.
+/// Returns the time of the next request for the time of the key's shard, if one is needed.
 pub(crate) fn next_clock_request(key: &Key, links: &Links) -> Option<Time> {
     let link = &links[key.home.index()];
-    link.leader().filter(|_| key.needs_clock()).map(|_| link.clock.next_question())
+    (link.leader().is_some() && key.needs_clock()).then(|| link.clock.next_question())
 }

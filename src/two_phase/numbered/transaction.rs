@@ -17,18 +17,20 @@ use crate::two_phase::transaction::{Identity, Participants, Retry, Transaction};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Body {
     Transfer(Transfer),
-    /// Two or more transfers that take effect together or not at all.
+    /// Two or more transfers that take effect atomically.
     Transfers(Transfers),
     /// Reserves the money of a transfer for a limited time.
     Hold {
         transfer: Transfer,
         ttl: Ttl,
     },
-    /// Makes one or more transfers, the first one with reserved money, and releases the rest.
+    /// Executes one or more transfers. The first is paid with reserved money, and the rest of that
+    /// reservation is released.
     Post(Transfers),
-    /// Releases reserved money. The log has a whole transfer, of which only the payer matters.
+    /// Releases reserved money. The log format needs a complete transfer, of which only the payer
+    /// matters.
     Void(Transfer),
-    /// Rules a key out, in the same form.
+    /// Cancels an idempotency key. As for `Void`, only the payer of the transfer matters.
     Cancel(Transfer),
 }
 
@@ -58,7 +60,8 @@ impl Body {
         }
     }
 
-    /// The form in the log, for a transaction that begins at this time of the payer's shard.
+    /// Returns the intent as the log stores it. A reservation's TTL becomes a deadline, starting at
+    /// `now`, the time of the payer's shard.
     pub(crate) fn intent(&self, now: ShardTime) -> Intent<Deadline> {
         match self {
             Body::Transfer(_) | Body::Transfers(_) => Intent::Pay,
@@ -73,7 +76,7 @@ impl Body {
     fn route(&self, topology: &Topology) -> Result<Participants, Reason> {
         let alone = |shard| Participants::of(&[shard]);
         match self {
-            Body::Transfer(one) => validate(topology, one).map(Participants::pair),
+            Body::Transfer(one) => validate(topology, one).map(|(from, to)| Participants::pair(from, to)),
             Body::Transfers(all) | Body::Post(all) => {
                 Ok(Participants::of(&transaction::participants(topology, all)?))
             }
@@ -102,7 +105,7 @@ pub(crate) struct NumberedTxn {
 }
 
 impl NumberedTxn {
-    /// A single transfer, under the id that its client chose, if there is one.
+    /// Validates a single transfer. `id` is its client-chosen id, if it has one.
     pub(crate) fn transfer(
         topology: &Topology,
         id: Option<TxnId>,
@@ -111,12 +114,13 @@ impl NumberedTxn {
         NumberedTxn::without_key(topology, id, Body::Transfer(transfer))
     }
 
-    /// A transfer without id or key that is known to be valid.
+    /// Wraps a transfer without a client-chosen id or a key that is already known to be valid.
     pub(crate) fn plain(transfer: Transfer, participants: Participants) -> NumberedTxn {
         NumberedTxn { body: Body::Transfer(transfer), chosen: Chosen::Nothing, participants }
     }
 
-    /// One or more transfers that take effect together, under their client's id, if there is one.
+    /// Validates one or more transfers that take effect atomically. `id` is their client-chosen id,
+    /// if they have one.
     pub(crate) fn transfers(
         topology: &Topology,
         id: Option<TxnId>,
@@ -130,8 +134,9 @@ impl NumberedTxn {
         Ok(NumberedTxn { body, chosen: id.map_or(Chosen::Nothing, Chosen::Id), participants })
     }
 
-    /// A transaction with a key. Only these may concern a reservation. The key belongs to `owner`,
-    /// who pays in one of the transfers, or else to the lowest payer.
+    /// Validates a transaction with an idempotency key. Only such a transaction may concern a
+    /// reservation. The key belongs to `owner`, which pays in one of the transfers, or else to the
+    /// payer with the lowest number.
     pub(crate) fn keyed(
         topology: &Topology,
         owner: Option<AccountId>,
@@ -145,7 +150,8 @@ impl NumberedTxn {
         Ok(NumberedTxn { body, chosen: Chosen::Key(Box::new(key)), participants })
     }
 
-    /// Asks whether the key of a numbered account is used.
+    /// Builds the request that asks whether the transaction's key is used. Returns `None` if it has
+    /// no key.
     pub(crate) fn key_question(&self, request: u64) -> Option<message::Request> {
         let ends_reservation = matches!(self.body, Body::Post(_) | Body::Void(_));
         Some(message::Request::Key { request, key: self.key()?.hashed(), ends_reservation })
@@ -156,7 +162,7 @@ impl NumberedTxn {
         self.body.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to])
     }
 
-    /// The fingerprint of the transfers for which the id stands, if the client chose it (T1).
+    /// The fingerprint of the transfers, if the client chose the id (T1).
     pub(crate) fn fingerprint(&self) -> Option<Fingerprint> {
         self.client_id().map(|_| Fingerprint::of(self.body.transfers()))
     }
@@ -165,12 +171,13 @@ impl NumberedTxn {
         if let Chosen::Key(key) = &self.chosen { Some(key) } else { None }
     }
 
-    /// The key, whose state changes from attempt to attempt, and the body for which it stands.
+    /// The key, whose state changes from attempt to attempt, and the body of the transaction.
     pub(crate) fn key_mut(&mut self) -> Option<(&mut Key, &Body)> {
         if let Chosen::Key(key) = &mut self.chosen { Some((key, &self.body)) } else { None }
     }
 
-    /// The transfer, if this is a *plain* one: a single transfer without an id or a key.
+    /// The transfer, if this transaction is *plain*: a single transfer with neither a client-chosen
+    /// id nor an idempotency key.
     pub(crate) fn as_plain(&self) -> Option<Transfer> {
         match (&self.body, &self.chosen) {
             (Body::Transfer(transfer), Chosen::Nothing) => Some(*transfer),
@@ -263,7 +270,8 @@ impl Readiness for NumberedTxn {
         self.restart_ttl(None);
     }
 
-    /// The TTL of a reservation begins when it is sent, and nobody knows when a gate opens.
+    /// The TTL of a reservation starts when it is sent. It must not wait at a gate, which opens at
+    /// an unknown time.
     fn may_send_ahead(&self, now: Time, has_gate: bool, links: &Links, limits: &Limits) -> bool {
         let home = &links[self.participants[0].index()];
         !self.has_deadline() || !has_gate && keyed::exact_clock(now, home, limits).is_some()

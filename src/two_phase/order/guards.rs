@@ -1,8 +1,10 @@
-//! The conditions under which the transactions of a group may take effect.
+//! Guards: the conditions under which the transactions of a group may take effect, if they are sent
+//! before their predecessors in the pipeline are answered.
 //!
-//! Every vote on a predecessor has to be firm. The shards that take part in both transactions check
-//! their own votes (O2). The coordinator checks the *foreign* votes, those of all other shards.
-//! Until it has them, it keeps the group from one participant, its *gate* (O3).
+//! Every vote on a predecessor has to be *firm*: a YES, or a refusal that causes no retry. The
+//! shards that take part in both transactions check their own votes (O2). The coordinator checks
+//! the *foreign* votes, those of all other shards. Until it has them, it withholds the group from
+//! one participant, the group's *gate*, which is then *shut* (O3).
 
 use smallvec::SmallVec;
 
@@ -16,35 +18,40 @@ use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::order::Reason;
 use crate::two_phase::transaction::Block;
 
-/// The most participants of a guarded transaction.
+/// The maximum number of participants of a guarded transaction.
 pub(super) const MAX_PARTICIPANTS: usize = u32::BITS as usize;
 
-/// One predecessor of one transaction.
+/// The dependency of one transaction of the group on one predecessor.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Edge {
+    /// The position of the transaction in its group.
     index: u16,
+    /// The transaction's sequence number minus the predecessor's. With 0, the guard always fails.
     distance: u16,
-    /// A bit for each participant that checks it.
+    /// A bit for each participant that checks this dependency, by its position in the group's
+    /// participants.
     parts: u32,
 }
 
-/// A predecessor for which the gate is shut.
+/// A predecessor that keeps the gate shut.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Awaited {
+    /// The index of the dependency in `Guards::edges`.
     edge: usize,
     group: u64,
-    /// Its position in that group.
+    /// The position of the predecessor in `group`.
     index: usize,
     has_foreign_votes: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Guards {
+    /// Whether only a success of a predecessor is firm, and no refusal is (O4).
     needs_success: bool,
     edges: Vec<Edge>,
     gate: Option<ShardId>,
     awaited: SmallVec<[Awaited; 2]>,
-    /// For each participant, the first register that it has to keep.
+    /// For each participant, the lowest sequence number whose vote it has to keep for these guards.
     first_needed: SmallVec<[u64; 2]>,
 }
 
@@ -54,12 +61,19 @@ impl Guards {
         Guards { needs_success, edges: Vec::new(), gate, awaited: SmallVec::new(), first_needed }
     }
 
-    /// Lets the transaction `seq` of `group` follow an earlier one, given by its group and its
-    /// sequence number. The calls come in the order of `seq`.
-    pub(super) fn add(&mut self, group: &Group, seq: u64, (id, earlier_seq): (u64, u64), groups: &Groups) {
+    /// Makes the transaction `seq` of `group` depend on the transaction `earlier_seq` of the group
+    /// `earlier_group`. The calls must come in the order of `seq`.
+    pub(super) fn add(
+        &mut self,
+        group: &Group,
+        seq: u64,
+        earlier_group: u64,
+        earlier_seq: u64,
+        groups: &Groups,
+    ) {
         let mut parts = u32::MAX;
         if earlier_seq < group.range.first {
-            let earlier = &groups[&id];
+            let earlier = &groups[&earlier_group];
             parts = 0;
             for (part, shard) in group.participants.iter().enumerate() {
                 if earlier.participants.contains(shard) {
@@ -71,10 +85,16 @@ impl Guards {
             assert!(self.gate.is_some() || !has_foreign_votes, "O3: only a gate checks foreign votes");
             if self.gate.is_some() {
                 let index = (earlier_seq - earlier.range.first) as usize;
-                self.awaited.push(Awaited { edge: self.edges.len(), group: id, index, has_foreign_votes });
+                self.awaited.push(Awaited {
+                    edge: self.edges.len(),
+                    group: earlier_group,
+                    index,
+                    has_foreign_votes,
+                });
             }
         }
-        // The window of a session keeps the distance short wherever a shard checks it.
+        // Wherever a shard checks the guard, the session's window keeps the distance within a
+        // `u16`.
         let distance = u16::try_from(seq - earlier_seq).unwrap_or(0);
         self.edges.push(Edge { index: (seq - group.range.first) as u16, distance, parts });
     }
@@ -84,17 +104,19 @@ impl Guards {
         self.gate.filter(|_| !self.awaited.is_empty())
     }
 
-    /// The mark of this participant must not pass this sequence number.
+    /// The sequence number that the low-water mark of the participant at `participant_index` must
+    /// not pass.
     pub(in crate::two_phase) fn first_needed(&self, part: usize) -> u64 {
         self.first_needed[part]
     }
 
-    /// An upper bound for the size of the block.
+    /// An upper bound for the size of the block of guards.
     pub(in crate::two_phase) fn bytes(&self) -> usize {
         GuardBlock::bytes(self.edges.len())
     }
 
-    /// Appends the block for one participant, whose votes have to pass the time `not_before`.
+    /// Appends the block of guards for one participant. The stamps of its votes have to exceed
+    /// `not_before`, in nanoseconds.
     pub(in crate::two_phase) fn put(&self, range: Range, part: usize, not_before: u64, out: &mut Vec<u8>) {
         let own = self.edges.iter().filter(|edge| edge.parts & (1 << part) != 0);
         let guards: SmallVec<[Guard; 8]> = own.map(|edge| Guard::new(edge.index, edge.distance)).collect();
@@ -108,8 +130,9 @@ impl Guards {
         .put(out);
     }
 
-    /// Whether the foreign votes on a predecessor are firm. `None` while the gate has to wait. It
-    /// also raises the time of the gate beyond the stamps of all earlier transactions.
+    /// Returns whether the foreign votes on a predecessor are firm, or `None` while the gate has to
+    /// wait. `own` are the participants of the guarded group. Also raises the gate's time beyond
+    /// the stamps of all earlier transactions.
     fn check(&self, awaited: Awaited, own: &[ShardId], groups: &Groups, links: &mut Links) -> Option<bool> {
         let Some(earlier) = groups.get(&awaited.group).filter(|earlier| !earlier.fencing) else {
             return Some(!awaited.has_foreign_votes);
@@ -125,7 +148,8 @@ impl Guards {
         for (shard, votes) in foreign {
             let vote = votes.as_ref()?[awaited.index];
             are_firm &= vote.is_firm(self.needs_success);
-            // A refusal or a repetition has no new stamp, and hides those of its own predecessors.
+            // A refusal or a duplicate has no new stamp, and so hides the stamps of its own
+            // predecessors.
             if earlier.contents.has_notes() && !matches!(vote, Status::Yes | Status::YesCommitted) {
                 let link = &links[shard.index()];
                 if are_firm && link.owes_votes_before(awaited.group) {
@@ -146,7 +170,7 @@ impl Group {
         self.guards.as_ref()?.shut_gate()
     }
 
-    /// Whether a guard may have caused this vote. The shard has then looked at no account or key.
+    /// Whether a failed guard may have caused `vote`. The shard has then checked no account or key.
     pub(crate) fn may_be_put_off(&self, vote: Status) -> bool {
         self.guards.is_some() && matches!(vote, Status::Contended | Status::Aborted(Reason::LockContention))
     }
@@ -173,7 +197,7 @@ impl Group {
         1
     }
 
-    /// An upper bound for the size of that block.
+    /// An upper bound for the size of the block that [`Self::put_guards`] appends.
     pub(crate) fn guard_bytes(&self) -> usize {
         let only_time = if self.may_raise_time() { GuardBlock::bytes(0) } else { 0 };
         self.guards.as_ref().map_or(only_time, |guards| guards.bytes())
@@ -183,8 +207,9 @@ impl Group {
         self.is_ordered && self.contents.has_raisable_time()
     }
 
-    /// The nanoseconds that later votes have to pass once the transactions have these outcomes. The
-    /// transaction that a repetition stands for may still be in doubt in a participant (O3).
+    /// Returns the time, in nanoseconds, that the stamps of later votes have to exceed once the
+    /// transactions have the outcomes in `commits`. A duplicate contributes the stamp of the
+    /// original transaction, which may still be in doubt in a participant (O3).
     pub(crate) fn latest_time(&self, commits: &[bool]) -> Option<u64> {
         if self.notes.is_empty() {
             return None;
@@ -196,7 +221,8 @@ impl Group {
     }
 }
 
-/// The groups whose gates are shut, in ascending order, each with the groups that it waits for.
+/// The ids of the groups whose gates are shut, in ascending order, each with the groups that it
+/// waits for.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Gates(Vec<(u64, SmallVec<[u64; 2]>)>);
 
@@ -221,8 +247,9 @@ impl Gates {
     }
 }
 
-/// Checks the foreign votes that have arrived for a group, unless it is fenced. The gate has to
-/// vote in any case, so it gets a guard that always fails if one of them is not firm.
+/// Checks the foreign votes that have arrived for the group `id`, and returns its guards. Returns
+/// `None` if the group is gone or fenced. The gate has to vote in any case, so if a foreign vote is
+/// not firm, the gate gets a guard that always fails.
 fn check_votes<'a>(id: u64, groups: &'a mut Groups, links: &mut Links) -> Option<&'a Guards> {
     let mut guards = groups.get_mut(&id).filter(|group| !group.fencing)?.guards.take()?;
     let own = &groups[&id].participants;

@@ -1,12 +1,13 @@
-//! Pipelines: operations that share an account take effect in their order, and all others run at
-//! once (O1). A RESP connection, the rows of a set file and an ordered call are each a pipeline.
+//! Pipelines: operations that share an account take effect in their order, and all others run
+//! concurrently (O1). A RESP connection, the rows of a set file and an ordered call are each a
+//! pipeline.
 //!
-//! The *predecessors* of an operation are the earlier ones that it must not overtake
+//! The *predecessors* of an operation are the earlier operations that it must not overtake
 //! (`predecessors.rs`). The simple way to keep the order is to wait for their answers
-//! (`pipeline.rs`). That costs a round for each operation, so a transaction is usually sent *ahead*
-//! of these answers (`send_ahead.rs`). It then has *guards* (`guards.rs`): a shard puts it off
-//! unless its predecessors have votes that cause no retry (O2). A transaction that was put off
-//! returns to its place in the pipeline.
+//! (`pipeline.rs`). That costs a round trip for each operation, so a transaction is usually sent
+//! *ahead* of these answers (`send_ahead.rs`). It then has *guards* (`guards.rs`): a shard *puts it
+//! off*, by voting NO without executing it, unless its predecessors have votes that cause no retry
+//! (O2). A transaction that was put off returns to its position in the pipeline.
 
 mod guards;
 mod pipeline;
@@ -31,19 +32,19 @@ pub(super) use guards::Guards;
 pub(super) use pipeline::Held;
 pub(super) use send_ahead::Sender;
 
-/// The place of an operation in a pipeline.
+/// The position of an operation in a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Place {
     pipeline: u64,
     number: u64,
 }
 
-/// The operations to look at when the turn ends. They may have moved on since they were listed.
+/// The operations to check when the turn ends. Their state may have changed since they were listed.
 #[derive(Clone, Default, Debug)]
 struct Agenda {
-    /// These wait for nothing.
+    /// Operations that do not have to wait for any predecessor.
     free: VecDeque<Place>,
-    /// These may be fit to be sent ahead.
+    /// Operations that may be ready to be sent ahead.
     candidates: VecDeque<Place>,
 }
 
@@ -51,16 +52,17 @@ struct Agenda {
 #[derive(Clone, Default, Debug)]
 pub(super) struct Pipelines {
     all: BTreeMap<u64, Pipeline>,
-    /// The unanswered operations, by tag.
+    /// The positions of the unanswered operations, by tag.
     places: DenseMap<u64, Place>,
     agenda: Agenda,
     gates: Gates,
-    /// The number of operations that the caller runs itself.
+    /// The number of reserved positions, whose operations the caller runs itself.
     reserved: usize,
     /// Whether a vote has shown that locks are exclusive, so that a transaction would only meet the
     /// lock of its predecessor.
     locks_exclude: bool,
-    /// A hash of the times of all turns, which no client can guess.
+    /// A hash of the times of all turns, which no client can guess. It salts the tables of accounts
+    /// in new pipelines.
     salt: u64,
 }
 
@@ -69,7 +71,7 @@ impl Pipelines {
         self.all.is_empty()
     }
 
-    /// Whether [`Pipelines::next_free`] may have something to do.
+    /// Whether [`Pipelines::next_unblocked`] may have something to do.
     pub(super) fn has_free(&self) -> bool {
         !self.agenda.free.is_empty()
     }
@@ -79,18 +81,18 @@ impl Pipelines {
         self.all.values().map(Pipeline::waiting).sum()
     }
 
-    /// Whether operations wait here, or with the caller.
+    /// Whether any operation waits for its predecessors, or any position is reserved.
     pub(super) fn has_waiting(&self) -> bool {
         self.reserved > 0 || self.waiting() > 0
     }
 
-    /// Whether this operation has unanswered predecessors.
+    /// Whether the operation `tag` has unanswered predecessors.
     pub(super) fn is_behind(&self, tag: u64) -> bool {
         self.places.get(&tag).is_some_and(|place| self.all[&place.pipeline][place.number].awaited > 0)
     }
 
-    /// Adds an operation. Returns `true` if it may start. Otherwise the caller has to pass it to
-    /// [`Pipelines::hold`] before it is sent, or to answer it. `first_probe` is the number of the
+    /// Adds an operation. Returns `true` if it may start. Otherwise the caller must either pass it
+    /// to [`Pipelines::hold`] before it is sent, or answer it. `first_probe` is the number of the
     /// coordinator's next request.
     pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op, first_probe: u64) -> bool {
         let pipeline = self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt));
@@ -99,20 +101,20 @@ impl Pipelines {
         pipeline[place.number].state == State::Started
     }
 
-    /// Whether this operation has yet to be passed to [`Pipelines::hold`].
+    /// Whether the operation `tag` has yet to be passed to [`Pipelines::hold`].
     pub(super) fn is_arriving(&self, tag: u64) -> bool {
         self.places
             .get(&tag)
             .is_some_and(|place| self.all[&place.pipeline][place.number].state == State::Arriving)
     }
 
-    /// Keeps an operation until its turn has come.
+    /// Stores an operation until it may start or be sent ahead.
     pub(super) fn hold(&mut self, tag: u64, held: Held) {
         let place = self.places[&tag];
         pipeline_at(&mut self.all, place).hold(place.number, held, &mut self.agenda);
     }
 
-    /// Adds an operation that the caller runs itself.
+    /// Reserves a position for an operation that the caller runs itself.
     pub(super) fn reserve(&mut self, id: PipelineId, op: &Op) -> Place {
         self.reserved += 1;
         self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt)).push(0, op, 0)
@@ -128,7 +130,7 @@ impl Pipelines {
         self.end(place);
     }
 
-    /// Ends an operation, so that its successors can go on.
+    /// Ends an operation, so that its successors can continue.
     fn end(&mut self, place: Place) {
         let pipeline = pipeline_at(&mut self.all, place);
         pipeline.end(place.number, &mut self.agenda);
@@ -138,7 +140,8 @@ impl Pipelines {
         }
     }
 
-    /// Ends the operations of these answers. The first answer counts, even if it is *unknown*.
+    /// Ends the operations that `answers` belong to. The first answer ends an operation, even if it
+    /// is *unknown*.
     pub(super) fn answered(&mut self, answers: &mut [Answer]) {
         if self.places.is_empty() {
             return;
@@ -150,8 +153,8 @@ impl Pipelines {
         }
     }
 
-    /// Takes out an operation whose predecessors are all answered, and skips those of pipelines
-    /// that have stopped.
+    /// Removes and returns the next operation whose predecessors are all answered, with its tag.
+    /// Operations of stopped pipelines are answered with `Skipped` instead.
     pub(super) fn next_free(&mut self, out: &mut Output) -> Option<(u64, Held)> {
         loop {
             let place = self.agenda.free.pop_front()?;
@@ -177,7 +180,8 @@ impl Pipelines {
         self.all[&place.pipeline].first_probe_of_failed_wait(place.number)
     }
 
-    /// Notes the ids that transactions have got in the groups after this one.
+    /// Records the ids of the pipelined transactions in all groups that were added after the group
+    /// `after`.
     pub(super) fn note_groups(&mut self, groups: &mut Groups, after: u64) {
         if self.places.is_empty() {
             return;
@@ -193,8 +197,9 @@ impl Pipelines {
         }
     }
 
-    /// Looks at a decided group in which some transactions have not committed. Guarded ones with a
-    /// transient NO return to their pipelines, and count as answered in this group.
+    /// Processes a decided group in which some transactions have not committed. Guarded
+    /// transactions with a transient NO return to their pipelines, and are marked as answered in
+    /// this group. Duplicates of earlier requests are recorded.
     pub(super) fn review(&mut self, group: &mut Group, out: &mut Output) {
         let mut transfers = 0;
         for i in 0..group.tags.len() {
@@ -208,11 +213,13 @@ impl Pipelines {
                 pipeline_at(&mut self.all, place).note_repeated(place.number);
             }
         }
-        out.events.extend((transfers > 0).then_some(Event::PutOff { transfers }));
+        if transfers > 0 {
+            out.events.push(Event::PutOff { transfers });
+        }
     }
 
-    /// Returns a guarded transaction that has failed for good to its pipeline, unless it has an
-    /// answer.
+    /// Returns the guarded transaction `i`, whose attempt has definitely failed, to its pipeline,
+    /// unless its client already has an answer.
     pub(super) fn put_off(&mut self, group: &mut Group, i: usize) {
         if group.told[i] == Told::Nothing {
             group.told[i] = Told::Final;
@@ -221,7 +228,7 @@ impl Pipelines {
         }
     }
 
-    /// Refuses the waiting operations with these tags (Q2).
+    /// Refuses the waiting operations whose tags are in `given_up` (Q2).
     pub(super) fn give_up(&mut self, given_up: &BTreeSet<u64>, out: &mut Output) {
         for (tag, held) in self.all.values_mut().flat_map(|pipeline| pipeline.take_overdue(given_up)) {
             let outcome = match held {

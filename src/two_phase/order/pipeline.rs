@@ -1,4 +1,8 @@
-//! One pipeline: the state of each of its operations, and who waits for whom.
+//! One pipeline: the state of each of its operations, and the dependencies between them.
+//!
+//! An operation waits for its *predecessors*, the earlier operations on the same accounts. A
+//! transaction may be *sent ahead* of their answers with *guards*. If a guard fails, the
+//! transaction is *put off*, and returns to the pipeline.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Index;
@@ -11,7 +15,7 @@ use crate::two_phase::io::{PipelineId, PipelineMode};
 use crate::two_phase::kinds::Txn;
 use crate::two_phase::op::{Op, Outcome};
 
-/// The largest [budget](Pipeline::budget), with which a pipeline begins.
+/// The initial and maximum [budget](Pipeline::budget) of a pipeline.
 const MAX_BUDGET: u32 = 8192;
 
 /// An operation that waits in its pipeline.
@@ -24,22 +28,24 @@ pub(in crate::two_phase) enum Held {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// It has predecessors, and the pipeline does not hold it yet.
+    /// The operation has predecessors, and has not been passed to [`Pipeline::hold`] yet.
     Arriving,
+    /// The pipeline holds the operation until it may start or be sent ahead.
     Waiting,
-    /// It was put off, and waits until no guarded transaction is in progress. The locks of its
-    /// successors could make it fail.
+    /// The transaction was put off. It waits until no guarded transaction is in progress, because
+    /// the locks of its successors could make it fail.
     PutOff,
-    /// It is on the path of every other operation, and has no id.
+    /// The operation has started on the ordinary path through admission, and has no id yet.
     Started,
-    /// It is about to be sent ahead with this batch.
+    /// The transaction is about to be sent ahead in the batch with this index.
     Planned(usize),
-    /// Its latest attempt.
+    /// The transaction's latest attempt has the sequence number `seq` in `group`.
     Sent {
         group: u64,
         seq: u64,
     },
-    /// It has its answer, but a predecessor has not ended. Its successors wait for that, too.
+    /// The operation is answered, but one of its predecessors has not ended. Its successors wait
+    /// for that predecessor, too.
     Answered,
     Ended,
 }
@@ -53,7 +59,8 @@ pub(super) struct Entry {
     predecessors: Numbers,
     successors: Numbers,
     held: Option<Held>,
-    /// Probes from this number on were sent after it arrived.
+    /// The number of the first request after the operation arrived. Probes from this number on are
+    /// recent enough for it.
     first_probe: u64,
     is_guarded: bool,
     is_repeated: bool,
@@ -62,20 +69,21 @@ pub(super) struct Entry {
 #[derive(Clone, Debug)]
 pub(super) struct Pipeline {
     id: PipelineId,
-    /// From the oldest operation on that has not ended, which has the number `first`.
+    /// The operations from the oldest one that has not ended. That one has the number `first`.
     entries: VecDeque<Entry>,
     first: u64,
     uses: LastUses,
-    /// The number of entries that hold their operation.
+    /// The number of entries whose operation is stored in `held`.
     waiting: usize,
     /// The number of guarded transactions in progress.
     guarded: usize,
     put_off: Vec<u64>,
     /// How many more transactions may be sent ahead. Each costs one, and earns two unless it is put
-    /// off. Contention therefore wastes about one attempt for each transaction, at most.
+    /// off. Contention therefore wastes at most about one attempt for each transaction.
     budget: u32,
     is_stopped: bool,
-    /// The operations below this number were waiting when the rules of the bank proved too old.
+    /// The operations below this number were already in the pipeline when one of them timed out
+    /// waiting for newer rules.
     failed_wait_end: u64,
 }
 
@@ -115,14 +123,16 @@ impl Pipeline {
         self.is_stopped
     }
 
-    /// Notes that an operation has waited in vain for newer rules, and with it all present ones.
+    /// Records that the operation `number` has timed out waiting for newer rules. All operations
+    /// that are now in the pipeline are considered to have waited with it.
     pub(super) fn note_failed_wait(&mut self, number: u64) {
         if number >= self.failed_wait_end {
             self.failed_wait_end = self.numbers().end;
         }
     }
 
-    /// The first probe since an operation arrived, if it has had a part in such a wait.
+    /// Returns the `first_probe` of the operation `number` if a [failed
+    /// wait](Self::note_failed_wait) covers it.
     pub(super) fn first_probe_of_failed_wait(&self, number: u64) -> Option<u64> {
         (number < self.failed_wait_end).then(|| self[number].first_probe)
     }
@@ -143,7 +153,7 @@ impl Pipeline {
         &mut self.entries[(number - self.first) as usize]
     }
 
-    /// The states of those predecessors that have not ended.
+    /// The states of the operation's predecessors that have not ended.
     pub(super) fn awaited(&self, number: u64) -> impl Iterator<Item = State> {
         self[number]
             .predecessors
@@ -213,12 +223,15 @@ impl Pipeline {
         }
     }
 
-    /// Takes out an operation with its tag, if it waits for nothing.
+    /// Removes and returns an operation and its tag, if it does not have to wait any longer.
     pub(super) fn start(&mut self, number: u64) -> Option<(u64, Held)> {
-        self.is_free(number).then(|| self.take(number, State::Started))
+        if !self.is_free(number) {
+            return None;
+        }
+        Some(self.take(number, State::Started))
     }
 
-    /// Routes the transaction at this place by the present map, if it waits (G6).
+    /// Reroutes the transaction `number` according to `map`, if it is waiting (G6).
     pub(super) fn reroute(&mut self, number: u64, map: &BucketMap) {
         if !map.cuts().is_empty()
             && self.state(number) == State::Waiting
@@ -228,7 +241,8 @@ impl Pipeline {
         }
     }
 
-    /// The transaction at this place, if it waits and the pipeline may send one ahead.
+    /// Returns the transaction `number` if it is waiting and the pipeline may send a transaction
+    /// ahead.
     pub(super) fn candidate(&self, number: u64) -> Option<&Txn> {
         let may_send = self.budget > 0 && self.put_off.is_empty() && !self.is_stopped;
         if !may_send || self.state(number) != State::Waiting {
@@ -237,7 +251,8 @@ impl Pipeline {
         if let Some(Held::Txn(txn)) = &self[number].held { Some(txn) } else { None }
     }
 
-    /// Takes out a [candidate](Pipeline::candidate) for this batch.
+    /// Removes a [candidate](Pipeline::candidate) to send it ahead in the batch with the index
+    /// `batch`. Returns it with its tag.
     pub(super) fn plan(&mut self, number: u64, batch: usize) -> (u64, Txn) {
         self.budget -= 1;
         self.guarded += 1;
@@ -256,7 +271,7 @@ impl Pipeline {
         self.entry(number).is_repeated = true;
     }
 
-    /// Returns a guarded transaction to its place.
+    /// Returns a guarded transaction that was put off to its position.
     pub(super) fn take_back(&mut self, number: u64, txn: Txn, agenda: &mut Agenda) {
         self.store(number, Held::Txn(txn), State::PutOff);
         self.put_off.push(number);
@@ -277,14 +292,15 @@ impl Pipeline {
         }
     }
 
-    /// Takes out the waiting operations with these tags.
+    /// Removes and returns the waiting operations whose tags are in `given_up`.
     pub(super) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Held)> {
         let is_overdue = |number: &u64| self[*number].held.is_some() && given_up.contains(&self[*number].tag);
         let overdue: Vec<u64> = self.numbers().filter(is_overdue).collect();
         overdue.into_iter().map(|number| self.take(number, State::Started)).collect()
     }
 
-    /// Marks the outcome of a repetition, and stops at a failure, if the mode asks for that (O4).
+    /// In a mode that can stop, changes the outcome of a duplicate to [`Outcome::Repeated`], and
+    /// stops the pipeline at a failure (O4).
     pub(super) fn judge(&mut self, number: u64, outcome: &mut Outcome, agenda: &mut Agenda) {
         match (self.id.mode, &*outcome) {
             (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}
@@ -295,7 +311,7 @@ impl Pipeline {
         }
     }
 
-    /// Skips all operations that have not started.
+    /// Stops the pipeline, so that all operations that have not started are skipped.
     pub(super) fn stop(&mut self, agenda: &mut Agenda) {
         self.is_stopped = true;
         for number in self.numbers() {
@@ -303,7 +319,7 @@ impl Pipeline {
         }
     }
 
-    /// Notes that an operation has its answer. It ends when all of its predecessors have ended.
+    /// Records that an operation is answered. It ends when all of its predecessors have ended.
     pub(super) fn end(&mut self, number: u64, agenda: &mut Agenda) {
         if self[number].is_guarded {
             self.budget = MAX_BUDGET.min(self.budget + 2);

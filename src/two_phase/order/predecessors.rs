@@ -1,8 +1,9 @@
-//! Finds the earlier operations of a pipeline that a new one must not overtake (O1).
+//! Finds the *predecessors* of a new operation: the earlier operations of its pipeline that it must
+//! not overtake (O1).
 //!
-//! A read follows the last write of its account. A write follows that one too, and the reads since.
-//! `world` never refuses a transfer, so it orders nothing. A read of `world` or of the whole bank
-//! is a *barrier*, which follows everything and precedes everything.
+//! A read follows the last write of its account. A write follows the last write and all reads since
+//! then. `world` never refuses a transfer, so it imposes no order. A read of `world` or of the
+//! whole bank is a *barrier*, which follows all earlier operations and precedes all later ones.
 
 use std::ops::Range;
 
@@ -11,31 +12,33 @@ use smallvec::SmallVec;
 use crate::base::hash::DenseMap;
 use crate::two_phase::op::{Op, for_each_account, reads_everything};
 
-/// Numbers of operations. They begin at 1.
+/// The numbers of operations in their pipeline, which begin at 1.
 pub(super) type Numbers = SmallVec<[u64; 2]>;
 
 /// The size up to which the table keeps accounts that no unfinished operation uses.
 const MIN_ACCOUNTS: usize = 4096;
 
-/// The last operations on one account.
+/// The numbers of the last operations on one account. 0 means none.
 #[derive(Clone, Default, Debug)]
 struct Uses {
     write: u64,
-    /// The last write in which the account's shard takes part. A reservation only names its
-    /// receiver, so no guard in that shard could refer to it (O2).
+    /// The last write in which the account's shard takes part. The shard of a reservation's payee
+    /// takes no part in the reservation, so no guard in that shard could refer to it (O2).
     voted: u64,
+    /// The reads since `write`.
     reads: Vec<u64>,
 }
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct LastUses {
-    /// By a hash of the account or the id. Names that collide share a shard, so that only adds a
-    /// predecessor.
+    /// The uses, by a hash of the account or the client-chosen id. Names with the same hash share a
+    /// shard, so a collision only adds a predecessor.
     accounts: DenseMap<u64, Uses>,
     /// Keeps a client from choosing accounts that collide in the table.
     salt: u64,
     /// The size of the table when it was last pruned.
     pruned_len: usize,
+    /// The number of the last barrier, or 0.
     barrier: u64,
 }
 
@@ -44,8 +47,9 @@ impl LastUses {
         LastUses { salt, ..LastUses::default() }
     }
 
-    /// Adds the operation that comes after the `open` ones, and returns its predecessors. Some of
-    /// them may have ended.
+    /// Adds the operation with the number `unfinished.end`, and returns its predecessors.
+    /// `unfinished` spans the operations of the pipeline from the oldest one that has not ended, so
+    /// some of the predecessors may have ended.
     pub(super) fn add(&mut self, op: &Op, open: Range<u64>) -> Numbers {
         if reads_everything(op) {
             return self.add_barrier(open);
@@ -86,8 +90,9 @@ impl LastUses {
         earlier
     }
 
-    /// Like [`LastUses::add`], for an operation that also follows the previous one (O4). That one
-    /// alone is not enough, because it may lack a shard in which the order of an account counts.
+    /// Like [`LastUses::add`], for an operation that also follows the previous operation (O4). The
+    /// previous operation alone is not enough, because it may not involve a shard in which the
+    /// order of an account matters.
     pub(super) fn add_in_sequence(&mut self, op: &Op, open: Range<u64>) -> Numbers {
         let previous = open.clone().next_back();
         let mut earlier = self.add(op, open);
@@ -98,7 +103,8 @@ impl LastUses {
     }
 
     fn add_barrier(&mut self, open: Range<u64>) -> Numbers {
-        (std::mem::replace(&mut self.barrier, open.end).max(open.start)..open.end).collect()
+        let previous = std::mem::replace(&mut self.barrier, open.end);
+        (previous.max(open.start)..open.end).collect()
     }
 
     fn prune(&mut self, first_open: u64) {

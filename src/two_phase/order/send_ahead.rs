@@ -1,7 +1,10 @@
-//! Sends transactions ahead of the answers to their predecessors, in groups with guards.
+//! Sends transactions before their predecessors in the pipeline are answered. They form groups with
+//! *guards*, which make a shard refuse a transaction whose predecessors have to be retried. A
+//! *gate* is a participant that gets the group only after the predecessors' other shards have voted
+//! (see `guards.rs`).
 //!
-//! This only saves time. A transaction that is not fit for it waits for those answers, and then
-//! takes the path of all others.
+//! This is only an optimisation. A transaction that does not qualify waits for the answers, and
+//! then takes the ordinary path through admission.
 
 use super::guards::{Guards, MAX_PARTICIPANTS};
 use super::pipeline::{Pipeline, State};
@@ -23,12 +26,12 @@ use crate::two_phase::prepare;
 use crate::two_phase::sessions::own::OwnSession;
 use crate::two_phase::transaction::{Participants, Transaction};
 
-/// The most unanswered predecessors of a guarded transaction.
+/// The maximum number of unanswered predecessors of a guarded transaction.
 const MAX_PREDECESSORS: u32 = 32;
-/// A transaction looks for a batch among so many of the latest ones.
+/// The number of most recent batches that are searched for one that a transaction can join.
 const SEARCHED_BATCHES: usize = 64;
 
-/// The parts of a coordinator that begin groups.
+/// The parts of a coordinator that are needed to begin groups.
 pub(in crate::two_phase) struct Sender<'a> {
     pub session: &'a mut OwnSession,
     pub groups: &'a mut Groups,
@@ -45,7 +48,7 @@ struct Shape {
     participants: Participants,
     kind: BlockKind,
     needs_success: bool,
-    /// With the number of its pipeline, so that no other client waits at this gate (Q3).
+    /// The gate, with the number of the pipeline, so that no other client waits at this gate (Q3).
     gate: Option<(ShardId, u64)>,
 }
 
@@ -58,13 +61,14 @@ struct Batch {
     bytes: usize,
 }
 
-/// The batches of one turn.
+/// Builds the batches of one turn.
 struct Planner<'a> {
     sender: Sender<'a>,
     session: Session,
     batches: Vec<Batch>,
+    /// The number of transactions in all batches.
     count: usize,
-    /// The sequence numbers that all participants of these batches accept.
+    /// The number of further sequence numbers that all participants of the batches accept.
     window: usize,
 }
 
@@ -99,7 +103,7 @@ impl Pipelines {
                 let State::Sent { group: earlier, seq: earlier_seq } = state else {
                     unreachable!("O2: a predecessor gets its id first")
                 };
-                guards.add(&group, seq, (earlier, earlier_seq), sender.groups);
+                guards.add(&group, seq, earlier, earlier_seq, sender.groups);
             }
         }
         self.gates.add(id, &guards);
@@ -109,7 +113,8 @@ impl Pipelines {
 }
 
 impl Planner<'_> {
-    /// Moves a transaction into a batch, if it is fit to be sent ahead.
+    /// Moves the transaction at `position` into a batch. Returns `None` if it cannot be sent ahead.
+    /// With `is_local_only`, it may follow only intra-shard predecessors.
     fn plan(
         &mut self,
         now: Time,
@@ -155,8 +160,8 @@ impl Planner<'_> {
         Some(())
     }
 
-    /// Whether the participants have the feature that a transaction needs. One that is older than
-    /// guards comes with them.
+    /// Whether the participants have the feature that `txn` needs. A feature that is not newer than
+    /// guards is assumed here, because `add_batch` checks for guards.
     fn has_level_of(&self, txn: &Txn) -> bool {
         let has = |shard: &ShardId, feature| self.sender.links[shard.index()].level.has(feature);
         txn.needs().is_none_or(|Needs { feature, .. }| {
@@ -165,11 +170,11 @@ impl Planner<'_> {
         })
     }
 
-    /// Returns the first batch that a transaction may join, and its gate if it needs one. `None` if
-    /// guards cannot keep it behind these predecessors.
+    /// Returns the index of the first batch that `txn` may join, and its gate if it needs one.
+    /// Returns `None` if guards cannot order it after `predecessors`.
     ///
-    /// It shares the gate of its predecessors. All votes that a gate waits for have therefore been
-    /// asked for, and no lock lasts more than one round longer (O3).
+    /// A transaction shares the gate of its predecessors. All votes that a gate waits for have
+    /// therefore been requested, and no lock is held for more than one additional round trip (O3).
     fn follow(
         &self,
         txn: &Txn,
@@ -217,7 +222,8 @@ impl Planner<'_> {
         (first.max(end.saturating_sub(SEARCHED_BATCHES))..end).find(|index| fits(&self.batches[*index]))
     }
 
-    /// Adds an empty batch, if all of its participants are ready for guarded transactions.
+    /// Adds an empty batch and returns its index, if all of its participants are ready for guarded
+    /// transactions.
     fn add_batch(&mut self, now: Time, shape: Shape, out: &mut Output) -> Option<usize> {
         let Sender { session, links, timeouts, limits, .. } = &mut self.sender;
         let shards = &shape.participants[..];

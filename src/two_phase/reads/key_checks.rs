@@ -4,7 +4,7 @@
 //! The refusal says nothing about an earlier attempt with the same key (T8). The coordinator
 //! therefore reads the key, which needs no space, and reports the refusal only if the key is
 //! unused. On a full disk, `FREEZE` and `LIMIT` first get a second attempt in a request of their
-//! own, which may use the reserve of the log.
+//! own, which may use the space that the log reserves for them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,10 +13,10 @@ use crate::two_phase::kinds::Txn;
 use crate::two_phase::message::Request;
 use crate::two_phase::op::Outcome;
 
-/// The number of keys that are read at once.
+/// The maximum number of keys that are read at once.
 const MAX_READS: usize = 64;
 
-/// The reason why a transaction under a new key is refused.
+/// The reason why a transaction is refused if its key turns out to be unused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(in crate::two_phase) enum Obstacle {
     StorageFull,
@@ -29,17 +29,19 @@ pub(super) struct Refused {
     pub obstacle: Obstacle,
 }
 
-/// The refused transactions whose keys are being read, and those that wait for that.
+/// The refused transactions whose keys are being read, and those that wait for their read.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct KeyChecks {
     reading: BTreeMap<u64, Refused>,
+    /// The tag, the transaction, and the time at which it was queued.
     waiting: VecDeque<(u64, Refused, Time)>,
-    /// The transactions whose keys are used, and whose shards can tell the earlier result.
+    /// The transactions whose keys are used, with their tags. They are sent after all, because
+    /// their shards can report the earlier result.
     repetitions: VecDeque<(u64, Txn)>,
 }
 
 impl KeyChecks {
-    /// The question about the key of a numbered account.
+    /// Builds the request that reads the key of a numbered account.
     pub(super) fn request(&self, tag: u64, request: u64) -> Request {
         self.reading[&tag]
             .txn
@@ -48,8 +50,9 @@ impl KeyChecks {
             .expect("B4: only such a key gets this question")
     }
 
-    /// Turns the result of a read into the answer to its transaction, if it has one. Returns `None`
-    /// if the transaction goes on as a repetition.
+    /// Converts `read`, the outcome of the read `tag`, into the outcome of the transaction whose
+    /// key was read. The outcome of any other read is returned unchanged. Returns `None` if the
+    /// transaction continues as a duplicate.
     pub(super) fn conclude(&mut self, tag: u64, read: Outcome) -> Option<Outcome> {
         let Some(Refused { mut txn, obstacle }) = self.reading.remove(&tag) else { return Some(read) };
         match (txn.is_key_used(&read), obstacle) {
@@ -72,7 +75,7 @@ impl KeyChecks {
         self.waiting.push_back((tag, refused, now));
     }
 
-    /// Takes out the oldest waiting transaction, unless too many keys are being read.
+    /// Removes and returns the oldest waiting transaction, unless too many keys are being read.
     pub(super) fn pop_waiting(&mut self) -> Option<(u64, Refused, Time)> {
         if self.reading.len() < MAX_READS { self.waiting.pop_front() } else { None }
     }

@@ -1,5 +1,7 @@
-//! Questions about ids. Every shard tells what it remembers of the transaction, and the coordinator
-//! combines the answers. In contrast to a fence, a question changes nothing.
+//! Looks up transactions by their ids. Every founding shard reports what it remembers of the
+//! transaction, and the coordinator combines the answers. Unlike a fence, a lookup changes nothing.
+//!
+//! A *register* stores a shard's vote on one transaction, and is written once.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +13,13 @@ use crate::two_phase::links::link::TaskKind;
 use crate::two_phase::op::{Found, Outcome};
 use crate::two_phase::reads::Question;
 
-/// A question about an id, and the answers that have arrived.
+/// A lookup in progress, with the answers that have arrived.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Lookup {
     answers: BTreeMap<ShardId, Remembered>,
 }
 
-/// The answer of one shard to a question about an id.
+/// The answer of one shard to a lookup.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Remembered {
     status: Option<Status>,
@@ -35,13 +37,13 @@ impl Remembered {
     }
 }
 
-/// The open questions, by tag.
+/// The lookups in progress, by tag.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Lookups(BTreeMap<u64, Lookup>);
 
 impl Lookups {
-    /// Asks the founders about an id, because clients have ids only for numbered accounts.
-    /// A lazy coordinator has to find their leaders first.
+    /// Sends the lookup to the founding shards, because client-chosen ids exist only for numbered
+    /// accounts. A coordinator that searches for leaders only on demand has to find them first.
     pub(super) fn begin(&mut self, now: Time, tag: u64, id: TxnId, links: &mut Links, out: &mut Output) {
         let founders = (1..=links.map().founders()).map(ShardId);
         if links.is_lazy() {
@@ -58,13 +60,13 @@ impl Lookups {
         }
     }
 
-    /// Gives a question up, because one shard cannot be reached. Returns whether it was open.
+    /// Abandons a lookup because one shard cannot be reached. Returns whether it was in progress.
     pub(super) fn abandon(&mut self, tag: u64, links: &mut Links) -> bool {
         links.cancel(|kind| matches!(kind, TaskKind::Read { tag: other, .. } if other == tag));
         self.0.remove(&tag).is_some()
     }
 
-    /// Notes the answer of one shard. Returns the result once all `shards` have answered.
+    /// Records the answer of one shard. Returns the result once `shard_count` shards have answered.
     pub(super) fn answered(
         &mut self,
         tag: u64,
@@ -82,8 +84,8 @@ impl Lookups {
 }
 
 impl Lookup {
-    /// Combines the answers of all shards (T2). They are from different moments, but a register
-    /// keeps its value.
+    /// Combines the answers of all shards (T2). They are from different times, but a register keeps
+    /// its value.
     fn found(&self) -> Found {
         // A client may have given the id to several transfers, each with registers of its own.
         let all = || self.answers.values();
@@ -93,8 +95,9 @@ impl Lookup {
         if verdicts.contains(&Found::Committed) {
             return Found::Committed;
         }
-        // Some shards answered before the session expired, and others after it had no transaction
-        // in doubt any more. The transfer may have committed in a shard that has forgotten it.
+        // Some shards may have answered before the session expired, and others afterwards, when it
+        // had no transaction in doubt any more. The transfer may have committed in a shard that has
+        // forgotten it.
         if says(Status::Expired) {
             return Found::Finished;
         }
@@ -107,13 +110,14 @@ impl Lookup {
         if says(Status::Finished) {
             return Found::Finished;
         }
-        // A transfer that one shard has ruled out may still be executed in another one. It is ruled
-        // out everywhere once all shards have closed its session (T7).
+        // A transfer whose session one shard has closed may still be executed in another shard. It
+        // is aborted everywhere only once all shards have closed the session (T7).
         let ruled_out = all().all(|answer| answer.status == Some(Status::Closed));
         if ruled_out { Found::Aborted(None) } else { Found::NeverSeen }
     }
 
-    /// The answer for one of the transfers, `None` if no shard has a register for it.
+    /// Returns the result for the transfer with this fingerprint, or `None` if no shard has a
+    /// register for it.
     fn found_of(&self, name: Option<Fingerprint>) -> Option<Found> {
         let votes = || self.answers.iter().filter(|(_, answer)| answer.name == name);
         let statuses = || votes().filter_map(|(_, answer)| answer.status);
@@ -124,8 +128,8 @@ impl Lookup {
         {
             return Some(Found::Committed);
         }
-        // A shard forgets a transaction only after its end. Another shard's YES is from an earlier
-        // moment.
+        // A shard forgets a transaction only after it has ended. Another shard's YES is from an
+        // earlier time.
         let over = |shard: &ShardId| {
             let status = self.answers.get(shard).and_then(|answer| answer.status);
             status == Some(Status::Finished)

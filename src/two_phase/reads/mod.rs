@@ -1,7 +1,7 @@
 //! Operations that change nothing: balances, statements, lookups of ids, and queries.
 //!
-//! Each kind that needs several answers keeps its state in a module of its own. [`Reads`] builds
-//! their requests, routes the responses, and answers the clients.
+//! Each kind of read that needs several answers keeps its state in its own module. [`PendingReads`]
+//! builds the requests, routes the responses, and answers the clients.
 
 mod key_checks;
 mod lookup;
@@ -44,7 +44,7 @@ impl Read {
         }
     }
 
-    /// `None` if every shard can answer it.
+    /// The features that the read needs, or `None` if every level supports it.
     pub(crate) fn needs(&self) -> Option<Needs> {
         match self {
             Read::Numbered { question: Question::Statement(..), .. } => {
@@ -59,7 +59,7 @@ impl Read {
         if let Read::Numbered { account, .. } = self { Some(*account) } else { None }
     }
 
-    /// The answer if this shard has no majority.
+    /// The outcome of the read if `shard` has no majority.
     pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
         match self {
             Read::Numbered { .. } => Outcome::Aborted(Reason::NoQuorum),
@@ -68,42 +68,46 @@ impl Read {
     }
 }
 
-/// A question about a shard's state.
+/// The kind of a read that is sent to one shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Question {
     Balance(AccountId, Detail),
-    /// Whether there is such an account. A `local` read waits for nothing, but may be outdated.
+    /// Whether `account` exists. A `local` read waits for nothing, but may be stale.
     Exists {
         account: AccountId,
         local: bool,
     },
     Status(TxnId),
-    /// The last transfers of an account, at most so many.
+    /// The latest transfers of an account, up to the given count.
     Statement(AccountId, u32),
-    /// A read that waits for the locks on an account before such a statement is asked for.
+    /// Waits for the locks on an account, as the first round of a `Statement` with the same
+    /// arguments.
     Unlocked(AccountId, u32),
-    /// Whether the key of a numbered account is used: see `reads/key_checks.rs`.
+    /// Whether the idempotency key of a numbered account is used: see `reads/key_checks.rs`.
     Key,
     /// The state of a named account: see `named/accounts.rs`.
     Account,
-    /// A round of a question about the past: see `named/queries.rs`.
+    /// One round of a query about the history of named accounts: see `named/queries.rs`.
     Books {
-        /// The work of the shard's reader, if it has any. The answer may then fill a frame.
+        /// The work for the shard's journal reader, if there is any. The answer may then fill a
+        /// frame.
         cost: Option<Cost>,
     },
 }
 
 impl Question {
-    /// The most weight that a coordinator has at one leader. That leader reads one answer after the
-    /// other, and all of them have to fit into the buffer of the connection.
+    /// The maximum total [weight](Self::weight) of the reads that a coordinator has in flight to
+    /// one leader. The leader produces one answer after the other, and all of them have to fit into
+    /// the connection's buffer.
     pub(crate) const MAX_WEIGHT: usize = 12;
 
-    /// How many lists, and how many sums, may be among that weight. The rest is kept for
-    /// statements, which would otherwise wait for each sum before them (Q3).
+    /// The maximum numbers of lists and of sums among those reads. The remaining weight is kept for
+    /// statements, which would otherwise wait forevery earlier sum (Q3).
     pub(crate) const MAX_LISTS: usize = 3;
     pub(crate) const MAX_SUMS: usize = 6;
 
-    /// Zero for a question that the core answers alone.
+    /// The load that the read puts on the leader. It is 0 for a read that the shard's core answers
+    /// from memory.
     pub(crate) fn weight(self) -> usize {
         match self {
             Question::Statement(..) => 3,
@@ -113,8 +117,17 @@ impl Question {
     }
 }
 
-/// Counts the questions for one leader against its limits (Q3). Those that are on their way are
-/// counted only if another one wants to follow.
+/// One shard's part of a read.
+#[derive(Clone, Copy)]
+pub(crate) struct ShardRead {
+    pub shard: ShardId,
+    /// The caller's tag for the operation.
+    pub tag: u64,
+    pub question: Question,
+}
+
+/// Counts the reads for one leader against the limits in [`ReadKind`] (Q3). Each count is `None`
+/// until a read needs it, and then starts with the reads in flight.
 #[derive(Default)]
 pub(crate) struct Quota {
     weight: Option<usize>,
@@ -159,7 +172,7 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// Asks the founding shards how a transaction ended.
+    /// Begins a lookup, which asks the founding shards how the transaction `id` ended.
     pub(super) fn begin_lookup(
         &mut self,
         now: Time,
@@ -190,17 +203,18 @@ impl Reads {
         }
     }
 
-    /// Queues a refused transaction whose answer depends on whether its key is used.
+    /// Queues a refused transaction whose answer depends on whether its idempotency key is used.
     pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: Txn, obstacle: Obstacle) {
         self.key_checks.queue(now, tag, Refused { txn, obstacle });
     }
 
-    /// Takes out a transaction that goes on despite older rules, because its key is used.
+    /// Removes and returns a transaction that continues despite older rules, because its key is
+    /// used and it is therefore a duplicate.
     pub(super) fn pop_repetition(&mut self) -> Option<(u64, Txn)> {
         self.key_checks.pop_repetition()
     }
 
-    /// Begins to read the keys whose turn has come.
+    /// Begins to read the keys of queued transactions, up to the limit of concurrent key reads.
     pub(super) fn begin_key_checks(
         &mut self,
         now: Time,
@@ -210,9 +224,12 @@ impl Reads {
     ) {
         while let Some((tag, refused, since)) = self.key_checks.pop_waiting() {
             let txn = &refused.txn;
-            let Some(home) = txn.identity().key_home().filter(|_| now.since(since) < timeouts.read()) else {
-                out.answer(tag, Outcome::Unknown);
-                continue;
+            let home = match txn.identity().key_home() {
+                Some(home) if now.since(since) < timeouts.read() => home,
+                _ => {
+                    out.answer(tag, Outcome::Unknown);
+                    continue;
+                }
             };
             let lookup = txn.as_named().map(NamedRead::of_key);
             self.key_checks.begin(tag, refused);
@@ -224,8 +241,9 @@ impl Reads {
         }
     }
 
-    /// Answers the clients of a decided group. The answer to a restriction waits until no earlier
-    /// YES on its account is undecided (L6), which takes a read.
+    /// Answers the clients of a decided group. The answer to a *restriction*, which freezes an
+    /// account or changes its limit, waits until no earlier YES on the account is undecided (L6).
+    /// That takes a read.
     pub(super) fn answer_group(
         &mut self,
         now: Time,
@@ -252,7 +270,7 @@ impl Reads {
         }
     }
 
-    /// The request that puts a question to a shard.
+    /// Builds the request for the read `tag` to the shard of `link`. `request` is its number.
     pub(super) fn request(&self, tag: u64, question: Question, request: u64, link: &ShardLink) -> Request {
         match question {
             Question::Balance(account, detail) => Request::Read { request, account, detail },
@@ -277,16 +295,16 @@ impl Reads {
         self.first_sent.remove(&tag);
     }
 
-    /// Handles the response to a read. Returns `false` if it is of a kind that answers no read.
+    /// Handles the response to a read. Returns `false` if this kind of response answers no read.
     pub(super) fn on_response(
         &mut self,
         now: Time,
-        shard: ShardId,
-        (tag, question): (u64, Question),
+        read: ShardRead,
         response: Response,
         links: &mut Links,
         out: &mut Output,
     ) -> bool {
+        let ShardRead { shard, tag, question } = read;
         match response {
             Response::Balance { balance: Ok(_), .. } if let Question::Unlocked(account, count) = question => {
                 links.add_task(shard, TaskKind::Read { tag, question: Question::Statement(account, count) });
@@ -306,9 +324,7 @@ impl Reads {
             }
             Response::Statement { statement, .. } => self.answer(tag, Outcome::Statement(statement), out),
             Response::Account { .. } | Response::Books { .. } | Response::Moved { .. } => {
-                if let Some(outcome) =
-                    self.named.on_response(now, shard, (tag, question), Some(response), links, out)
-                {
+                if let Some(outcome) = self.named.on_response(now, read, Some(response), links, out) {
                     self.answer(tag, outcome, out);
                 }
             }
@@ -318,14 +334,8 @@ impl Reads {
     }
 
     /// Fails a read because one of its shards has no majority.
-    pub(super) fn on_no_quorum(
-        &mut self,
-        now: Time,
-        shard: ShardId,
-        (tag, question): (u64, Question),
-        links: &mut Links,
-        out: &mut Output,
-    ) {
+    pub(super) fn on_no_quorum(&mut self, now: Time, read: ShardRead, links: &mut Links, out: &mut Output) {
+        let ShardRead { tag, question, .. } = read;
         match question {
             Question::Status(_) => {
                 if self.lookups.abandon(tag, links) {
@@ -333,7 +343,7 @@ impl Reads {
                 }
             }
             Question::Account | Question::Books { .. } => {
-                if let Some(outcome) = self.named.on_response(now, shard, (tag, question), None, links, out) {
+                if let Some(outcome) = self.named.on_response(now, read, None, links, out) {
                     self.answer(tag, outcome, out);
                 }
             }
@@ -347,7 +357,8 @@ impl Reads {
         }
     }
 
-    /// Answers a read, and tells when it was first sent.
+    /// Answers a read, with the time at which it was first sent. If the read checks a key, its
+    /// transaction is answered or continues instead.
     fn answer(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
         let first_sent = self.first_sent.remove(&tag);
         let Some(outcome) = self.key_checks.conclude(tag, outcome) else { return };

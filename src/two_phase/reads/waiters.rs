@@ -1,4 +1,4 @@
-//! Clients that wait for a state of all shards: [`Op::Confirm`](super::Op::Confirm) and
+//! Operations that wait until all shards are in some state: [`Op::Confirm`](super::Op::Confirm) and
 //! [`Op::Settle`](super::Op::Settle).
 
 use crate::base::types::Time;
@@ -37,7 +37,8 @@ impl Waiters {
         self.confirms.is_empty() && self.settles.is_empty()
     }
 
-    /// Answers those whose wait is over. `all_sent` says that no operation waits for admission.
+    /// Answers the operations whose wait is over. `all_sent` means that no operation waits for
+    /// admission.
     pub(crate) fn answer(&mut self, links: &Links, all_sent: bool, out: &mut Output) {
         if !self.confirms.is_empty() && links.iter().all(|l| l.servers.reach != Reach::Searching) {
             let reaches: Vec<Reach> = links.iter().map(|l| l.servers.reach).collect();

@@ -1,10 +1,10 @@
 //! The sessions of clients that choose the ids of their transactions.
 //!
-//! A client that knows an id may submit its transfer again at any server. The registers of T1
-//! belong to the id together with the transfer, so all coordinators that carry it out reach the
-//! same decision. Only the client knows how many copies there are. Therefore only a register proves
-//! a definite NO (T8), no transfer is repeated under another id, and no mark passes such a
-//! transaction. Shards remember it as long as its session.
+//! A client that knows an id may submit its transfer again at any server. A *register*, which
+//! stores a shard's vote, belongs to the id together with the transfer (T1), so all coordinators of
+//! the transfer reach the same decision. Only the client knows how many copies there are. Therefore
+//! only a register proves a definite NO (T8), no such transfer is retried under another id, and no
+//! low-water mark passes it. Shards remember it for as long as its session.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,25 +18,24 @@ use crate::two_phase::links::link::{ShardLink, TaskKind};
 use crate::two_phase::links::servers::Reach;
 use crate::two_phase::op::Outcome;
 
-/// How many times the issuer of a session hears that it is in use, within the time after which an
-/// idle session expires. Sessions that were idle for an eighth of that time may have to make room
-/// for others, so the issuer has to hear of a used one more often.
+/// How many times per idle timeout the issuer of a session is told that the session is in use. A
+/// session that was idle for an eighth of the timeout may be expired to free capacity for others,
+/// so a session in use has to be reported more often than that.
 pub(crate) const SIGNS_OF_LIFE: u32 = 16;
 
-/// The number of client sessions that a coordinator remembers to exist. It asks again for a session
-/// that it forgot.
+/// The maximum number of client sessions that a coordinator remembers as existing. For a session
+/// that it has forgotten, it asks the issuer again.
 const MAX_KNOWN_SESSIONS: usize = 65_536;
 
-/// The sessions in which clients choose the ids. To *touch* a session is to tell the shard that
-/// issued it that it is in use. The answer confirms that the session exists.
+/// The sessions in which clients choose the ids. To *touch* a session is to report to its issuer,
+/// the shard that opened it, that it is in use. The answer confirms that the session exists.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ClientSessions {
     /// For each client that wants a session, by tag: the shards that could not open one.
     opening: BTreeMap<u64, BTreeSet<ShardId>>,
-    /// Existing sessions of clients, and when this coordinator last told the issuer that they are
-    /// in use.
+    /// The sessions that are known to exist, each with the time of its last confirmed touch.
     known: BTreeMap<Session, Time>,
-    /// Sessions whose issuers are being told.
+    /// The sessions with an unanswered touch.
     touching: BTreeSet<Session>,
 }
 
@@ -71,7 +70,8 @@ impl ClientSessions {
         links.ask(now, shard, TaskKind::OpenFor { tag });
     }
 
-    /// A shard has no room for a session, or cannot be reached. Another one is asked.
+    /// Asks another shard for the session, because `shard` has no capacity for it or cannot be
+    /// reached.
     pub(crate) fn open_elsewhere(
         &mut self,
         now: Time,
@@ -84,8 +84,9 @@ impl ClientSessions {
         self.open(now, tag, links, out);
     }
 
-    /// A shard cannot open or confirm a session for a client. Another one may open it, or the
-    /// client may ask again.
+    /// Handles a task of `kind` for which `shard` is unavailable. If it was to open a client's
+    /// session, another shard is tried. If it was a touch, the waiting transactions are answered
+    /// with *unknown*.
     pub(crate) fn on_unavailable(
         &mut self,
         now: Time,
@@ -102,9 +103,9 @@ impl ClientSessions {
         }
     }
 
-    /// A client gets its session. Its issuer considers the session unused until this coordinator
-    /// reports a use, which happens before any other shard hears of it (T7): at once, or before its
-    /// first transfer.
+    /// Answers a client with its new session. The issuer considers the session unused until this
+    /// coordinator touches it, which happens before any other shard sees the session (T7): at once,
+    /// or before its first transfer.
     pub(crate) fn on_opened(
         &mut self,
         now: Time,
@@ -141,7 +142,7 @@ impl ClientSessions {
         }
     }
 
-    /// Tells the issuer of a session that it is in use, and ignores the answers to earlier reports.
+    /// Touches a session, and ignores the answers to earlier touches.
     pub(crate) fn touch_again(
         &mut self,
         now: Time,
@@ -154,7 +155,7 @@ impl ClientSessions {
         self.touch(now, session, admission, links, out);
     }
 
-    /// Tells the issuer of a session that it is in use, and asks whether it exists.
+    /// Reports to the issuer that `session` is in use, and asks whether it exists.
     fn touch(
         &mut self,
         now: Time,
@@ -196,8 +197,8 @@ impl ClientSessions {
         Vec::new()
     }
 
-    /// The issuer of a session has no majority or no disk space, so nobody can tell whether the
-    /// session exists.
+    /// Answers the waiting transactions with *unknown*. The issuer has no majority or no disk
+    /// space, so it cannot confirm that the session exists.
     fn drop_touch(&mut self, session: Session, admission: &mut AdmissionQueue, out: &mut Output) {
         let waiting = self.end_touch(session, admission);
         for unsent in waiting {
@@ -205,13 +206,14 @@ impl ClientSessions {
         }
     }
 
-    /// The issuer has answered, or cannot. Returns the transactions that waited for it.
+    /// Ends a touch, answered or not, and returns the transactions that waited for it.
     fn end_touch(&mut self, session: Session, admission: &mut AdmissionQueue) -> Vec<Unsent> {
         self.touching.remove(&session);
         admission.release(Wait::Issuer(session))
     }
 
-    /// Ends the search for a session. Returns whether any shard was tried.
+    /// Ends the attempts to open a session for the client `tag`. Returns whether any shard was
+    /// tried.
     fn end_opening(&mut self, tag: u64) -> bool {
         self.opening.remove(&tag).is_some_and(|tried| !tried.is_empty())
     }

@@ -1,18 +1,18 @@
-//! The end of sessions (T7): how a leader lets one expire, and what a client does that has lost its
-//! session.
+//! Expires sessions (T7). The process of expiring one session is called its *retirement*.
 //!
 //! The leader of the shard that issued a session *closes* it in the log of every shard. From then
-//! on, every transaction without a register there is a NO. Once a shard has nothing of a closed
-//! session in doubt, it never will again. When every shard has reported this, all transactions of
-//! the session are over, and nobody will ask for their registers. The other shards then forget the
-//! session, and its issuer does so last. An attempt that meets an obstacle is dropped, and the
-//! leader tries again later. Recoveries finish undecided transactions in the meantime (T4).
+//! on, every transaction of the session that has no vote in a shard gets a NO there. Once a shard
+//! has no transaction of a closed session in doubt, it never will again. When every shard has
+//! reported this, all transactions of the session have ended, and no coordinator will ask for their
+//! votes. The other shards then forget the session, and its issuer does so last. A retirement that
+//! meets an obstacle is dropped, and the leader tries again later. Recoveries finish undecided
+//! transactions in the meantime (T4).
 //!
-//! The client may only have been paused. If it hears *closed* for a transaction that was never
-//! executed, it submits the transaction under a new id in a new session. *Expired* does not tell
-//! how a transaction ended, so the client asks the other participant again. If that one remembers
-//! the transaction, the transaction is decided there. If both have forgotten it, it stays
-//! *unknown*.
+//! The session's coordinator may only have been paused (see `lost.rs`). If it gets *closed* for a
+//! transaction that was never executed, it submits the transaction under a new id in a new session.
+//! *Expired* does not say how a transaction ended, so the coordinator asks the other participant
+//! again. If that participant remembers the transaction, its answer decides. If both have forgotten
+//! it, the outcome stays *unknown*.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,18 +27,25 @@ use crate::two_phase::links::link::TaskKind;
 /// The progress of one session's expiry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Retirement {
-    /// Older sessions of the same issuer that have not expired, or a span around the session in
-    /// which all others have.
+    /// The older sessions of the same issuer that have not expired. Used only if `expired_around`
+    /// is `None`.
     live: Vec<Session>,
+    /// A span around the session in which all other sessions have expired.
     expired_around: Option<Span>,
-    /// The number of clusters that the issuer counts. The session reaches no others (G2).
+    /// The number of clusters that have joined the bank, according to the issuer. The session
+    /// reaches no other clusters (G2).
     clusters: u16,
-    /// Shards that have closed the session and have nothing of it in doubt.
+    /// The shards that have closed the session and have none of its transactions in doubt.
     clean: BTreeSet<ShardId>,
+    /// The shards that have forgotten the session.
     expired: BTreeSet<ShardId>,
 }
 
 impl Retirement {
+    pub(crate) fn new(live: Vec<Session>, expired_around: Option<Span>, clusters: u16) -> Retirement {
+        Retirement { live, expired_around, clusters, clean: BTreeSet::new(), expired: BTreeSet::new() }
+    }
+
     pub(crate) fn put_close(&self, session: Session, links: &Links, out: &mut Vec<u8>) {
         command::put_close(out, session, self.clusters - links.map().founders());
     }
@@ -65,7 +72,7 @@ impl Retirement {
     }
 }
 
-/// The sessions that this coordinator lets expire.
+/// The retirements that this coordinator has in progress, by session.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Retirements(BTreeMap<Session, Retirement>);
 
@@ -74,42 +81,36 @@ impl Retirements {
         self.0.len()
     }
 
-    /// The retirement that a task belongs to.
+    /// The retirement of `session`. Panics if it is not in progress.
     pub(crate) fn get(&self, session: Session) -> &Retirement {
         &self.0[&session]
     }
 
-    /// An upper bound for the bytes that they may still send to any one shard.
+    /// An upper bound for the bytes that all retirements may still send to any one shard.
     pub(crate) fn bytes(&self) -> u64 {
         self.0.values().map(|retirement| retirement.block_bytes() as u64).sum()
     }
 
-    /// Closes a session in every counted shard, unless its retirement has begun.
+    /// Begins the retirement of `session`, unless it is in progress: closes the session in each
+    /// shard that has joined.
     pub(crate) fn begin(
         &mut self,
         now: Time,
         session: Session,
-        (live, expired_around): (Vec<Session>, Option<Span>),
-        clusters: u16,
+        retirement: Retirement,
         links: &mut Links,
         out: &mut Output,
     ) {
         let Entry::Vacant(place) = self.0.entry(session) else { return };
-        let retirement = place.insert(Retirement {
-            live,
-            expired_around,
-            clusters,
-            clean: BTreeSet::new(),
-            expired: BTreeSet::new(),
-        });
+        let retirement = place.insert(retirement);
         out.events.push(Event::Retiring { session });
-        links.extend_to(ShardId(clusters), now);
+        links.extend_to(ShardId(retirement.clusters), now);
         for shard in retirement.shards() {
             links.ask(now, shard, TaskKind::Close { session });
         }
     }
 
-    /// Takes the next step after a shard has answered a task of this kind.
+    /// Takes the next step after `shard` has answered a task of `kind`.
     pub(crate) fn answered(
         &mut self,
         session: Session,

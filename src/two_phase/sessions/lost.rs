@@ -1,4 +1,4 @@
-//! Handles the votes of a shard that has closed the coordinator's session, or let it expire (T7).
+//! Handles the votes of a shard that has closed or expired the coordinator's session (T7).
 
 use crate::bank::Status;
 use crate::base::types::{Reason, ShardId, Time};
@@ -11,8 +11,9 @@ use crate::two_phase::links::link::{Task, TaskKind};
 use crate::two_phase::retry;
 
 impl Coordinator {
-    /// Takes back the groups that were never sent, because their session is lost. They would keep
-    /// those of the next session waiting (Q1), until that one has expired as well.
+    /// Withdraws the groups that were never sent, because their session is lost, and queues their
+    /// transactions again. Otherwise they would keep the groups of the next session waiting (Q1)
+    /// until that session has expired as well.
     pub(crate) fn withdraw_unsent(&mut self, now: Time) {
         let is_unsent =
             |group: &Group| group.first_sent.is_none() && group.home.is_none() && group.may_retry(0);
@@ -31,8 +32,9 @@ impl Coordinator {
         }
     }
 
-    /// Interprets a shard's votes if the coordinator's session was closed or has expired there.
-    /// Other votes stay as they are.
+    /// Interprets the votes of the participant at `participant_index` if the coordinator's session
+    /// was closed or has expired there, or if another client has used the same ids. Other votes are
+    /// returned unchanged.
     pub(crate) fn interpret_votes(
         &mut self,
         group_id: u64,
@@ -61,7 +63,7 @@ impl Coordinator {
             return votes.into_iter().map(own).collect();
         }
         if only_copy {
-            // T8: the only copy that this shard ever received came too late, so nothing was
+            // T8: the only copy that this shard ever received arrived too late, so nothing was
             // executed.
             return vec![Status::Closed; votes.len()];
         }
@@ -70,8 +72,8 @@ impl Coordinator {
     }
 }
 
-/// Asks the other participants again. Only a YES that is younger than the answer *expired*
-/// tells how the transaction ended (T7).
+/// Fences the participants other than the one at `participant_index` again. Only a YES that is
+/// given after the answer *expired* shows how the transaction ended (T7).
 fn ask_others_again(group_id: u64, part: usize, groups: &mut Groups, links: &mut Links) {
     let Some(group) = groups.get_mut(&group_id) else { return };
     group.fencing = true;

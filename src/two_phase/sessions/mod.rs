@@ -1,5 +1,5 @@
-//! Sessions give transactions their ids: the coordinator's own one, those of clients, and their
-//! end.
+//! Sessions, which give transactions their ids: the coordinator's own session, the sessions of
+//! clients, and the expiry of both.
 
 pub(crate) mod clients;
 pub(crate) mod expiry;

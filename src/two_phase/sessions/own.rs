@@ -1,9 +1,9 @@
 //! The coordinator's own session, which gives its transactions their sequence numbers.
 //!
-//! The coordinator opens the session through the log of a founder, or of an added shard if no
-//! founder has a majority (G11). It replaces the session when a shard has closed it, when an
-//! unfinished transaction keeps its window from moving, after a split, and when it needs a shard
-//! in which it cannot use the session of an added one.
+//! The coordinator opens the session through the log of a founding shard, or of an added shard if
+//! no founding shard has a majority (G11). It replaces the session when a shard has closed it, when
+//! an unfinished transaction keeps its window of sequence numbers from advancing, after a split,
+//! and when an added shard issued the session and a participant does not accept it.
 
 use std::time::Duration;
 
@@ -30,12 +30,13 @@ enum State {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct OwnSession {
     state: State,
-    /// The next unused sequence number of the own session.
+    /// The next unused sequence number of the session.
     next_seq: u64,
-    /// The index of the shard to ask first for a session, and the earliest time to ask.
+    /// The index of the shard to ask first for a session.
     ask_first: usize,
+    /// The earliest time to ask for a session.
     ask_after: Time,
-    /// Since when no shard has had room for a session that transfers wait for.
+    /// The time since which no shard has had capacity for a session, while transfers wait for one.
     no_room_since: Option<Time>,
 }
 
@@ -65,7 +66,7 @@ impl OwnSession {
         self.next_seq
     }
 
-    /// Assigns the next sequence numbers of the own session.
+    /// Allocates the next `count` sequence numbers of the session.
     pub(crate) fn take_range(&mut self, session: Session, count: usize) -> Range {
         let range = Range { session, first: self.next_seq, count: count as u32 };
         self.next_seq += u64::from(range.count);
@@ -77,12 +78,13 @@ impl OwnSession {
         self.no_room_since = None;
     }
 
-    /// The request for a session was refused. Another shard may be asked at once.
+    /// Records that the request for a session was refused. Another shard may be asked at once.
     pub(crate) fn request_failed(&mut self) {
         self.state = State::Missing;
     }
 
-    /// A shard cannot be reached. It may be the one that was asked for a session.
+    /// Records that `shard` cannot be reached. If it was asked for a session, that request has
+    /// failed.
     pub(crate) fn shard_lost(&mut self, shard: ShardId) {
         if self.state == State::Requested(shard) {
             self.state = State::Missing;
@@ -96,7 +98,7 @@ impl OwnSession {
         }
         let (behind, first) = links.split_at(self.ask_first);
         let usable = first.iter().chain(behind).filter(|link| is_issuer(link, links));
-        // A full shard opens a session in its reserve.
+        // A full shard can still open a session, in the reserved space of its log.
         let best = usable
             .min_by_key(|link| (links.is_added(link.shard), link.full_until > now, link.leader().is_none()));
         let Some(shard) = best.map(|link| link.shard) else { return };
@@ -104,8 +106,8 @@ impl OwnSession {
         links.ask(now, shard, TaskKind::Open);
     }
 
-    /// The shard that was asked has no room for a session. The next one of all `shards` is asked
-    /// after a pause.
+    /// Records that the shard that was asked has no capacity for a session. The next of the
+    /// `shard_count` shards is asked after `backoff`.
     pub(crate) fn no_room(&mut self, now: Time, shards: usize, pause: Duration) {
         if let State::Requested(shard) = self.state {
             self.state = State::Missing;
@@ -115,16 +117,16 @@ impl OwnSession {
         }
     }
 
-    /// Replaces the own session, whose unfinished transactions keep its window from moving.
-    /// Transfers between healthy shards must not wait for those.
+    /// Replaces the session because unfinished transactions keep its window from advancing.
+    /// Transfers between healthy shards must not wait for those transactions.
     pub(crate) fn renew(&mut self, now: Time, links: &mut Links, out: &mut Output) {
         out.events.push(Event::SessionRenewed);
         self.reset();
         self.open(now, links);
     }
 
-    /// A shard has closed a session, or let it expire (T7). If it is the own one, this coordinator
-    /// needs another.
+    /// Gives up `session` if it is the current one, because it is unusable, for example after a
+    /// shard has closed or expired it (T7).
     pub(crate) fn leave(&mut self, session: Session, expired: bool, out: &mut Output) {
         if self.current() == Some(session) {
             self.reset();
@@ -132,9 +134,9 @@ impl OwnSession {
         }
     }
 
-    /// Gives up a session that may be older than a cut, even one that is still on its way. It may
-    /// have expired before its issuer counted the child, which would then remember it for ever
-    /// (G2).
+    /// Gives up a session that may be older than a cut (the split of a shard), even if the request
+    /// for it is still in flight. It may have expired before its issuer recorded that the child has
+    /// joined, and the child would then remember it forever (G2).
     pub(crate) fn leave_at_cut(&mut self, links: &mut Links) {
         if self.state != State::NotNeeded {
             links.cancel(|kind| kind == TaskKind::Open);
@@ -142,18 +144,18 @@ impl OwnSession {
         }
     }
 
-    /// Whether the own session, if there is one, can be used in all of these shards.
+    /// Whether the current session, if there is one, can be used in all of `shards`.
     pub(crate) fn is_accepted(&self, shards: &[ShardId], links: &Links) -> bool {
         self.current().is_none_or(|session| shards.iter().all(|shard| links.may_use(*shard, session)))
     }
 
-    /// Whether no session can be had for a transaction of these shards, because no shard has a
-    /// majority that could issue one.
+    /// Whether a transaction of `shards` cannot get a session, because no shard that could issue a
+    /// usable one has a majority.
     pub(crate) fn lacks_issuer(&self, shards: &[ShardId], links: &Links) -> bool {
         if !links.founders().iter().all(|link| links.lacks_quorum(link.shard)) {
             return false;
         }
-        // A leader tells the level of its shard when it is found.
+        // A leader reports the level of its shard when it is found.
         let has_older_rules =
             |link: &ShardLink| link.leader().is_some() && !link.level.has(Feature::AddedIssuers);
         match self.state {
@@ -167,16 +169,17 @@ impl OwnSession {
         }
     }
 
-    /// Gives up the session of an added shard, which some shard cannot take, once a founder can
-    /// issue another.
+    /// Gives up the session of an added shard, which some participant does not accept, once a
+    /// founding shard can issue another.
     pub(crate) fn return_to_founder(&mut self, links: &Links) {
         if links.founders().iter().any(|link| link.leader().is_some()) {
             self.reset();
         }
     }
 
-    /// Asks the shards whether they accept the sessions of added shards, if the coordinator depends
-    /// on those or soon may. They may have been upgraded since they told their levels.
+    /// Probes whether the shards accept the sessions of added shards, if the coordinator depends on
+    /// such a session or soon may. The shards may have been upgraded since they reported their
+    /// levels.
     pub(crate) fn ask_for_issuers(
         &self,
         now: Time,
@@ -195,36 +198,38 @@ impl OwnSession {
         }
     }
 
-    /// Gives up the own session. The next one begins with sequence number 1.
+    /// Gives up the current session. The next one begins with sequence number 1.
     fn reset(&mut self) {
         self.state = State::Missing;
         self.next_seq = 1;
     }
 
-    /// The reason to refuse transactions, once no shard has had room for a session for `timeout`.
+    /// Returns the reason to refuse transactions once no shard has had capacity for a session for
+    /// `timeout`.
     pub(crate) fn obstacle(&self, now: Time, timeout: Duration) -> Option<Reason> {
         self.no_room_since.is_some_and(|since| since + timeout <= now).then_some(Reason::NoSession)
     }
 
-    /// No transfer waits for a session any more.
+    /// Records that no transfer waits for a session any more.
     pub(crate) fn not_wanted(&mut self) {
         self.no_room_since = None;
     }
 
-    /// While transfers wait: when to ask for a session, or to give up.
+    /// The next time at which to ask for a session or to give up. It applies only while transfers
+    /// wait.
     pub(crate) fn next_deadline(&self, links: &Links, timeout: Duration) -> Option<Time> {
         let can_ask = self.state == State::Missing && links.iter().any(|link| is_issuer(link, links));
         let ask = can_ask.then_some(self.ask_after);
         ask.into_iter().chain(self.no_room_since.map(|since| since + timeout)).min()
     }
 
-    /// The mark of a session at a shard: everything below it is finished as far as this shard takes
-    /// part (T7).
+    /// The low-water mark of `session` at the shard of link `index`: every transaction below it in
+    /// which this shard takes part is finished (T7).
     pub(crate) fn mark(&self, index: usize, session: Session, links: &Links) -> u64 {
         links[index].oldest(session).map_or(self.next_seq(), |(first, _)| first)
     }
 
-    /// How many sequence numbers all of these shards still accept (B3).
+    /// The number of further sequence numbers that all `participants` accept (B3).
     pub(crate) fn window_left(
         &self,
         session: Session,
@@ -237,8 +242,9 @@ impl OwnSession {
         end.saturating_sub(self.next_seq()) as usize
     }
 
-    /// Whether a transaction that waits for a shard without a majority, or for a stalled partner,
-    /// keeps a mark, and with it the window, from moving.
+    /// Whether the window is exhausted because a low-water mark cannot advance: its oldest
+    /// transaction waits for a shard without a majority, or for another participant that has
+    /// stalled.
     pub(crate) fn is_window_stuck(
         &self,
         now: Time,

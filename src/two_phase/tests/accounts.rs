@@ -1,9 +1,9 @@
-//! Accounts that the bank may have got after the coordinator began (B5).
+//! Accounts that may have been added after the coordinator began (B5).
 
 use super::*;
 use crate::base::config::rules::HIGHEST_LEVEL;
 
-/// In S1, which gets the first ones.
+/// The first added account, which belongs to S1.
 const NEW: AccountId = AccountId(5);
 
 /// All leaders report rules with which the bank may grow.
@@ -25,7 +25,7 @@ fn answer(out: &Output, is_local: bool, balance: Result<u64, Reason>) -> Input {
     Input::Response { from: S1, response: Response::Balance { request, balance, reserved: None } }
 }
 
-/// S1 knows no such account. Its local state may be old, so it has to confirm that (P5).
+/// S1 knows no such account. Its local state may be stale, so it has to confirm that (P5).
 fn deny(world: &mut World, out: &Output) -> Output {
     let out = world.turn([answer(out, true, Err(Reason::UnknownAccount))]);
     assert_eq!(out.answers, []);
@@ -57,14 +57,14 @@ fn only_its_shard_tells_whether_an_account_exists() {
 }
 
 /// Another copy of the transfer may arrive when the bank has grown. Only the shards can refuse it
-/// for good.
+/// permanently.
 #[test]
 fn a_transfer_with_a_name_is_refused_by_the_shards() {
     let mut world = client();
     let op = Op::WithClientId { id: txn(1), transfer: Transfer { from: AccountId(3), to: NEW, amount: 1 } };
     let out = world.turn([Input::Submit { tag: 7, op }]);
     let out = deny(&mut world, &out);
-    // The shard of its session hears first that somebody uses it.
+    // The session's issuer is first told that the session is in use.
     assert_eq!((outcomes(&out), kinds(&out.send, S2).contains(&"touch")), (vec![], true));
 }
 
@@ -82,7 +82,7 @@ fn many_questions_do_not_delay_the_answer_that_there_is_no_majority() {
     assert_eq!(told.first(), Some(&(0, Outcome::Aborted(Reason::NoQuorum))));
 }
 
-/// What is wrong with an operation whatever accounts there are needs no server.
+/// An operation that is invalid regardless of which accounts exist is refused without a server.
 #[test]
 fn impossible_operations_are_refused_at_once() {
     let mut world = client();
@@ -137,7 +137,7 @@ fn without_an_answer_nothing_is_sent() {
     }
 }
 
-/// A balance may wait for seconds if a transaction in doubt holds its account (T6).
+/// A balance may wait for seconds if a transaction in doubt has locked its account (T6).
 #[test]
 fn payments_to_a_new_account_share_one_read_that_waits_for_no_hold() {
     let mut world = client();

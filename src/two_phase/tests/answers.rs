@@ -1,4 +1,4 @@
-//! What clients are told, and when, for all kinds of server answers.
+//! The answers that clients get, and their timing, for all kinds of server responses.
 
 use super::*;
 use crate::bank::command::transfers_bytes;
@@ -328,7 +328,7 @@ fn the_leader_that_a_follower_names_is_preferred() {
 }
 
 /// Reads may wait long, so a new leader gets those of the old one. Reads at the new leader stay
-/// there. The first answer counts, because a leader answers only what a majority has confirmed
+/// there. The first answer is accepted, because a leader answers only what a majority has confirmed
 /// (P5).
 #[test]
 fn reads_follow_a_new_leader() {
@@ -472,8 +472,8 @@ fn a_window_that_cannot_move_is_left_for_a_new_session() {
     assert_eq!(world.coordinator.session(), Some(Session::new(D1, 2)));
 }
 
-/// Answers that arrive after the time-out still count. Without this, a slow server executes every
-/// copy, and no answer is ever used.
+/// Answers that arrive after the timeout are still accepted. Without this, a slow server executes
+/// every copy, and no answer is ever used.
 #[test]
 fn an_answer_that_comes_too_late_counts() {
     let mut world = World::client();

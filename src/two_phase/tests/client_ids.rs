@@ -1,4 +1,4 @@
-//! Transfers whose ids clients choose, sessions for them, and questions about ids.
+//! Transfers whose ids clients choose, sessions for them, and lookups of ids.
 
 use super::*;
 use crate::bank::Fingerprint;
@@ -21,7 +21,7 @@ fn look_up(tag: u64, seq: u64) -> Input {
     Input::Submit { tag, op: Op::Lookup(id(seq)) }
 }
 
-/// Answers all questions about ids in `sent`, by server.
+/// Answers all lookups of ids in `sent`, by server.
 fn statuses(
     sent: &[(NodeId, Request)],
     of: impl Fn(NodeId) -> (Option<Status>, Option<Fingerprint>),
@@ -51,8 +51,8 @@ fn begun(world: &mut World) -> Output {
     out
 }
 
-/// A shard makes room for a session of another shard at its first use. A session that was never
-/// opened would stay for ever, and many of them would leave no room for real ones.
+/// A shard allocates state for another shard's session when it is first used. A session that was
+/// never opened would stay forever, and many of them would leave no capacity for real ones.
 #[test]
 fn a_session_that_was_never_opened_is_not_mentioned() {
     let mut world = world();
@@ -74,7 +74,7 @@ fn a_session_that_was_never_opened_is_not_mentioned() {
     }
 }
 
-/// No mark passes the transfer, because only its client knows whether it will repeat it.
+/// No mark passes the transfer, because only its client knows whether it will retry it.
 #[test]
 fn a_transfer_with_a_client_id_commits_and_is_not_forgotten() {
     let mut world = world();
@@ -137,7 +137,7 @@ fn a_session_that_ended_is_told_apart() {
             out = world.turn(inputs);
             answers.extend(outcomes(&out));
         }
-        assert_eq!(answers, [(1, outcome)], "no other name, no other session");
+        assert_eq!(answers, [(1, outcome)], "no other id, no other session");
     }
 }
 
@@ -208,7 +208,7 @@ fn nothing_is_said_of_an_id_while_a_shard_has_no_majority() {
     assert_eq!(all, [(6, Outcome::NoAnswer)]);
 }
 
-/// A shard has no room for a session, so another shard opens it.
+/// A shard has no capacity for a session, so another shard opens it.
 #[test]
 fn a_session_is_opened_where_there_is_room() {
     let full = BlockResult::pack(Status::Done, &[Status::Busy]);
@@ -226,8 +226,8 @@ fn a_session_is_opened_where_there_is_room() {
     assert_eq!((outcomes(&out), out.send), (vec![(2, Outcome::Aborted(Reason::NoSession))], vec![]));
 }
 
-/// The issuer of a session does not see transactions of other shards. Without a sign of life, it
-/// lets the session expire.
+/// The issuer of a session does not see transactions of other shards. Unless the session is
+/// touched, it lets the session expire.
 #[test]
 fn the_issuer_of_a_session_hears_that_it_is_in_use() {
     let mut world = world();
@@ -253,7 +253,7 @@ fn the_issuer_of_a_session_hears_that_it_is_in_use() {
 }
 
 /// A task remains for a shard without a majority, so the coordinator does not search for its
-/// leader. Without this, later clients wait for ever.
+/// leader. Without this, later clients wait forever.
 #[test]
 fn nobody_waits_for_a_shard_that_is_known_to_have_no_majority() {
     let mut world = world();
@@ -277,8 +277,8 @@ fn nobody_waits_for_a_shard_that_is_known_to_have_no_majority() {
     assert!(out.send.iter().any(opens), "not at S2, which would not answer");
 }
 
-/// A leader reserves some of its room for coordinators. Without this, a client that wants a session
-/// waits for this shard for ever, and delays all other requests to it.
+/// A leader reserves some of its sessions for coordinators. Without this, a client that wants a
+/// session waits for this shard forever, and delays all other requests to it.
 #[test]
 fn a_session_that_is_refused_is_opened_elsewhere_and_holds_up_nobody() {
     let mut world = world();
@@ -335,7 +335,7 @@ fn whoever_guesses_the_number_of_a_session_is_answered() {
     }
 }
 
-/// The register of a client's own id says NO for good, so a repetition would need another id.
+/// The register of a client-chosen id says NO permanently, so a retry would need another id.
 #[test]
 fn a_contended_transfer_is_not_repeated_under_a_clients_own_id() {
     let mut world = world();

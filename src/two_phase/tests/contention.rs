@@ -19,7 +19,8 @@ fn what_others_in_progress_prevent_is_repeated_under_another_id() {
     let out = world.turn(contended(&first.send));
     assert_eq!((outcomes(&out), out.events), (vec![], vec![Event::Repeating { transfers: 1 }]));
     let again = world.later(Duration::from_millis(3), []);
-    // Both shards hear the outcome of the first transaction before the prepare of the second one.
+    // Both shards receive the outcome of the first transaction before the prepare of the second
+    // one.
     let (_, blocks) = frame(&again.send, S2);
     let blocks: Vec<Command<'_>> = command::blocks(&blocks.0).map(|block| block.expect("its own")).collect();
     assert!(matches!(&blocks[0], Command::Outcome { range, commits: [0], .. } if range.first == 2));

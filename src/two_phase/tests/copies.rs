@@ -1,4 +1,5 @@
-//! Copies of one request that go through several coordinators, with banks behind them.
+//! Copies of one request that go through several coordinators, against the real state of each
+//! shard.
 
 use super::*;
 use crate::bank::Effects;
@@ -85,7 +86,7 @@ fn world(level: u32) -> World {
     world
 }
 
-/// Submits a transfer with a key, and answers the question about the shard's time if there is one.
+/// Submits a transfer with a key, and answers the request for the shard's time if there is one.
 fn send_copy(world: &mut World, banks: &mut Banks, input: Input) -> Output {
     let out = world.turn([input]);
     let question = out.send.iter().find(|(_, request)| matches!(request, Request::Clock { .. }));
@@ -201,8 +202,8 @@ fn a_question_about_the_time_finds_the_next_leader() {
     assert_eq!((answers.len(), world.coordinator.links[0].leader()), (20, None), "{answers:?}");
 }
 
-/// A name is refused while its shard has older rules. Then the bank grows, and another copy of the
-/// same request arrives.
+/// A transfer with a client-chosen id is refused while its shard has older rules. Then the bank
+/// grows, and another copy of the same request arrives.
 #[test]
 fn a_name_refused_under_old_rules_stays_refused() {
     let mut banks = Banks::new(0);
@@ -250,7 +251,8 @@ fn a_key_is_protected_while_an_account_is_looked_for() {
     assert_eq!(banks.0[1].balance(AccountId(3)), Some(6));
 }
 
-/// S2 has got its later accounts, and S1 has not. What one shard tells says nothing about another.
+/// S2 has added its new accounts, and S1 has not. One shard's answer says nothing about another
+/// shard.
 #[test]
 fn each_shard_speaks_for_its_own_accounts() {
     let mut banks = Banks::new(HIGHEST_LEVEL);
@@ -273,7 +275,7 @@ fn each_shard_speaks_for_its_own_accounts() {
     assert_eq!(banks.run(&mut world, vec![with_key(4, &order)]), [(4, Outcome::Committed)]);
 }
 
-/// A leader answers every question, but takes three seconds. It is slow, not gone.
+/// A leader answers every request, but takes three seconds. It is slow, not gone.
 #[test]
 fn a_slow_leader_carries_out_transfers_with_keys() {
     let mut banks = Banks::new(HIGHEST_LEVEL);

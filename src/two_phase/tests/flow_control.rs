@@ -1,4 +1,4 @@
-//! Full windows and buffers, and operations whose time is over.
+//! Full windows and buffers, and operations that time out.
 
 use super::*;
 

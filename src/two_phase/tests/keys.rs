@@ -1,4 +1,4 @@
-//! Transactions with keys.
+//! Transactions with idempotency keys.
 
 use super::*;
 use crate::bank::KeyAnswer;
@@ -36,7 +36,7 @@ fn clock(out: &Output, now: u64, is_full: bool) -> Input {
     Input::Response { from, response: Response::Clock { request, now, is_full } }
 }
 
-/// The limit in the only frame for S1.
+/// The attempt's time limit in the only frame for S1.
 fn until(out: &Output) -> u64 {
     let (_, blocks) = frame(&out.send, S1);
     let mut keys = command::blocks(&blocks.0).filter_map(|block| match block {
@@ -116,7 +116,7 @@ fn transactions_of_one_group_have_their_own_verdicts() {
         outcomes(&out),
         [(1, Outcome::Committed), (2, Outcome::Committed), (4, Outcome::Aborted(poor))]
     );
-    // Only the first one moves money now, and only the third one is repeated.
+    // Only the first one moves money now, and only the third one is retried.
     let out = world.later(Duration::from_millis(5), []);
     let blocks: Vec<_> = command::blocks(&frame(&out.send, S1).1.0).flatten().collect();
     let [Command::Outcome { range, commits, .. }, repeated] = blocks[..] else { panic!("{out:?}") };
@@ -124,7 +124,7 @@ fn transactions_of_one_group_have_their_own_verdicts() {
     assert_eq!(repeated.attempt().map(|key| key.text), Some(&b"order-3"[..]));
 }
 
-/// The first transaction has committed, and its register answers the repetition (B3).
+/// The first transaction has committed, and its register answers the duplicate (B3).
 #[test]
 fn a_group_that_is_turned_away_in_part_is_sent_again_as_it_was() {
     let mut world = client();
@@ -153,7 +153,7 @@ fn a_group_fits_into_one_frame() {
     assert_eq!((attempts, world.coordinator.groups.len()), (3_000, 3));
 }
 
-/// Another coordinator may have carried out the one with the key (T8).
+/// Another coordinator may have executed the one with the key (T8).
 #[test]
 fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
     let mut world = client();
@@ -175,7 +175,8 @@ fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
     assert_eq!(outcomes(&world.turn([Input::Response { from: *from, response }])), [(2, Outcome::Unknown)]);
 }
 
-/// The shard had room when it told its time. Its leader has since promised that room to others.
+/// The shard had capacity for a key when it reported its time. Its leader has since promised that
+/// capacity to others.
 #[test]
 fn an_attempt_that_finds_no_room_is_repeated_until_the_shard_is_full() {
     let mut world = client();
@@ -218,8 +219,8 @@ fn a_full_shard_takes_no_new_key() {
     );
 }
 
-/// A leader that was suspended answers with the time at which it was. Counted from the answer, the
-/// money would come back at once.
+/// A leader that was suspended answers with the time of its suspension. If the reservation's
+/// deadline were based on that answer, the money would come back at once.
 #[test]
 fn the_time_of_a_reservation_begins_with_the_question() {
     let mut world = client();
@@ -247,13 +248,14 @@ fn hold(tag: u64, ms: u64) -> Input {
     Input::Submit { tag, op: Op::Keyed { owner: None, key, transfers: [transfer].into(), intent } }
 }
 
-/// What the first attempt in the only frame for S1 is for.
+/// The intent of the first attempt in the only frame for S1.
 fn intent(out: &Output) -> Option<Intent<Deadline>> {
     let (_, blocks) = frame(&out.send, S1);
     command::blocks(&blocks.0).flatten().find_map(|block| block.attempt()).map(|attempt| attempt.intent)
 }
 
-/// The end of a connection may mean that this machine slept. A failed attempt to connect does not.
+/// The end of a connection may mean that this machine was suspended. A failed attempt to connect
+/// does not.
 #[test]
 fn only_connections_that_end_may_mean_sleep() {
     let mut world = client();

@@ -255,9 +255,9 @@ fn shard_turn(
     }
 }
 
-/// A client reads an account that is locked at S1, and the other participant, S2, is gone for good.
-/// S1 answers *lock contention* when the time for the read is over. Without the longer time-out for
-/// reads, the client gives up much earlier and sends the read again, without end (T6).
+/// A client reads an account that is locked at S1, and the other participant, S2, is gone
+/// permanently. S1 answers *lock contention* when the time for the read is over. Without the longer
+/// timeout for reads, the client gives up much earlier and sends the read again, without end (T6).
 #[test]
 fn a_read_of_an_account_that_stays_locked_is_sent_once_and_ends() {
     let timeouts = Timeouts::default();
@@ -396,8 +396,8 @@ fn a_fenced_transfer_that_was_refused_is_not_sent_again_as_a_transfer() {
     assert!(!kinds(&again.send, S1).contains(&"prepare"));
 }
 
-/// S1 turns away a block of a fenced transaction. Without this, the same block is sent again, and
-/// the client never gets an answer.
+/// S1 refuses a block of a fenced transaction. Without this, the same block is sent again, and the
+/// client never gets an answer.
 #[test]
 fn a_fenced_transfer_that_was_beyond_the_window_is_not_sent_again_as_a_transfer() {
     let mut world = World::client();

@@ -1,4 +1,4 @@
-//! Repetitions under a key, while a shard has older rules than they need (T8).
+//! Retries under an idempotency key, while a shard has older rules than they need (T8).
 
 use super::named::{account_in, client, execute, outcomes, stamped, vote};
 use super::queries::tell;
@@ -32,7 +32,7 @@ pub(super) fn look_up(world: &mut World, out: &Output, kinds: &[EntryKind]) -> O
     tell(world, out, [Told::Reading(Reading::Page(Page { entries, settled: first(), is_cut: false }))])
 }
 
-/// D1 answers a repetition with its first stamp.
+/// D1 answers a duplicate with the original stamp.
 fn recognise(world: &mut World, out: &Output) -> Output {
     world.turn([vote(&out.send, S1, stamped(Status::Keyed(KeyAnswer::Done), first().nanos(), 1))])
 }

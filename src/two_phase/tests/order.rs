@@ -290,7 +290,7 @@ fn a_gate_waits_for_the_votes_behind_a_refusal() {
     let (_, first) = shards.under_way.pop().expect("the request to D2");
     let late = shards.respond(S2, &first).expect("a vote");
     tags.extend([repeated, withdrawal()].map(|op| shards.enqueue(PipelineMode::Overlapping, op)));
-    // D1 is slow, so the abort of the repetition does not put the withdrawal off.
+    // D1 is slow, so the abort of the duplicate does not put the withdrawal off.
     for silent in [Some(S1), Some(S1), Some(S1), None, None] {
         shards.silent = silent;
         shards.round();

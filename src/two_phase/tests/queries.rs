@@ -1,4 +1,4 @@
-//! The rounds of questions about the past (J4).
+//! The rounds of queries about the history of named accounts (J4).
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) fn time(time: u64) -> Told {
     Told::Time { time, wall: 0 }
 }
 
-/// The questions of a turn, without the marks that precede them.
+/// The query rounds of a turn, without the marks that precede them.
 fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &Ask)> {
     out.send.iter().filter_map(|(to, request)| match request {
         Request::Books { request, ask, .. } => Some((*to, *request, ask)),
@@ -35,7 +35,7 @@ fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &Ask)> {
     })
 }
 
-/// Answers the first questions of a turn.
+/// Answers the first query rounds of a turn.
 pub(super) fn tell<const N: usize>(world: &mut World, out: &Output, told: [Told; N]) -> Output {
     assert!(asks(out).count() >= N, "{out:?}");
     world.turn(asks(out).zip(told).map(|((from, request, _), told)| Input::Response {

@@ -57,7 +57,7 @@ fn an_undecided_yes_is_not_enough() {
     assert_eq!(out.events, [Event::Recovered { id: txn(1), commit: false }]);
 }
 
-/// The coordinator has heard S3 before it fell silent, and its outcome reaches only S2.
+/// The coordinator got the vote of S3 before S3 stopped answering, and its outcome reaches only S2.
 #[test]
 fn a_recovery_that_waits_asks_the_other_shards_again() {
     let mut world = recoverer();
@@ -70,7 +70,8 @@ fn a_recovery_that_waits_asks_the_other_shards_again() {
     finish(&mut world, &fenced, 1, true);
 }
 
-/// T7: the answer of S3 may be younger than the YES of S1, so it says nothing about the outcome.
+/// T7: the answer of S3 may be more recent than the YES of S1, so it says nothing about the
+/// outcome.
 #[test]
 fn answers_after_the_own_fence_do_not_count() {
     let mut world = recoverer();
@@ -108,7 +109,7 @@ fn a_recovery_that_lacks_a_vote_and_cannot_ask_for_it_ends() {
     assert_eq!(world.coordinator.groups.len(), RECOVERIES);
 }
 
-/// The recoverer rests from the turn that answers its question for the leaders.
+/// The recoverer is dormant from the turn that answers its search for the leaders.
 #[test]
 fn a_leader_that_was_lost_during_a_rest_is_looked_for_anew() {
     let mut world = recoverer();

@@ -1,4 +1,4 @@
-//! How a coordinator finds the leader of a shard, and when it gives up.
+//! The search for the leader of a shard, and the conditions under which a coordinator gives up.
 
 use super::*;
 use crate::two_phase::links::link::{SentRequest, ShardLink};
@@ -36,8 +36,8 @@ fn leads(link: &mut ShardLink, request: u64, server: NodeId, round: u64) -> bool
     link.servers.found(request, server, Ballot::new(round, server), Slot(1))
 }
 
-/// The leader from before a search need not lead now, and of two leaders the one with the
-/// higher ballot counts.
+/// The leader from before a search need not lead now, and of two leaders the one with the higher
+/// ballot is used.
 #[test]
 fn a_leader_is_believed_if_it_was_asked_lately_and_is_the_newest() {
     let mut link = three();
@@ -50,8 +50,8 @@ fn a_leader_is_believed_if_it_was_asked_lately_and_is_the_newest() {
     assert_eq!(link.leader(), Some(S2));
     assert!(leads(&mut link, 11, S3, 6));
     assert_eq!(link.leader(), Some(S3));
-    // After a new search, an older ballot counts again, because the newer leader may never have
-    // got a majority.
+    // After a new search, an older ballot is accepted again, because the newer leader may never
+    // have got a majority.
     link.search(START, 12);
     assert!(!leads(&mut link, 11, S3, 6) && leads(&mut link, 12, S1, 4));
 }
@@ -97,8 +97,8 @@ fn the_preferred_server_campaigns_at_once_and_the_others_when_that_did_not_help(
     assert_eq!(campaign(after(300)), [true, true, true]);
 }
 
-/// T8: *no quorum* needs two election time-outs of asking, in which every server is
-/// disconnected, silent for long or without a majority; or an endless search.
+/// T8: *no quorum* needs two election timeouts of asking, in which every server is disconnected,
+/// silent for long or without a majority; or an endless search.
 #[test]
 fn a_search_ends_when_no_server_has_anything_to_hope_for() {
     let timeouts = Timeouts::default();
@@ -113,7 +113,7 @@ fn a_search_ends_when_no_server_has_anything_to_hope_for() {
     link.servers.probe_refused(after(600), S3, &Refusal::NotLeader(None));
     assert!(!lacks(&link, 600) && !lacks(&link, 2099), "S3 hears a majority");
     assert!(lacks(&link, 2100), "but was silent since");
-    // Silence from the beginning counts from the start of the search.
+    // Silence from the beginning is measured from the start of the search.
     let silent = three();
     assert!(!lacks(&silent, 1499) && lacks(&silent, 1500));
     // These servers keep reporting that a leader will be elected.

@@ -114,8 +114,8 @@ fn what_was_never_executed_gets_another_name() {
             out.events
         );
         assert_eq!(outcomes(&out), []);
-        // S2 keeps its account locked until it hears the decision. Only then may the transfer come
-        // again.
+        // S2 keeps its account locked until it receives the decision. Only then may the transfer
+        // come again.
         let out = world.turn([answer(&sent, S2, Status::Yes)]);
         assert_eq!(outcomes(&out), []);
         assert!(kinds(&out.send, S1).contains(&"open"));
@@ -136,7 +136,7 @@ fn what_was_never_executed_gets_another_name() {
     }
 }
 
-/// If an earlier copy may have been executed, *expired* tells nothing. Without this, a transfer
+/// If an earlier copy may have been executed, *expired* proves nothing. Without this, a transfer
 /// that took effect is reported as aborted, or executed twice.
 #[test]
 fn what_may_have_been_executed_stays_unknown() {
@@ -150,7 +150,7 @@ fn what_may_have_been_executed_stays_unknown() {
     assert!(world.coordinator.groups.is_empty() && out.send.is_empty());
 }
 
-/// S1 has forgotten the transaction, and S2 voted YES long ago. Only a later answer of S2 tells how
+/// S1 has forgotten the transaction, and S2 voted YES long ago. Only a later answer of S2 shows how
 /// it ended.
 #[test]
 fn a_yes_from_before_the_expiry_says_nothing() {
@@ -174,7 +174,8 @@ fn a_yes_from_before_the_expiry_says_nothing() {
     }
 }
 
-/// A shard without room for a session is not asked in every turn, and another one may have room.
+/// A shard without capacity for a session is not asked in every turn, and another shard may have
+/// capacity.
 #[test]
 fn a_session_is_looked_for_elsewhere_if_there_is_no_room() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
@@ -191,7 +192,7 @@ fn a_session_is_looked_for_elsewhere_if_there_is_no_room() {
     assert_eq!(kinds(&out.send, S1), ["transfers"]);
 }
 
-/// If no shard ever has room for a session, the waiting transfers abort after a while.
+/// If no shard ever has capacity for a session, the waiting transfers abort after a while.
 #[test]
 fn nobody_waits_for_ever_for_a_session() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
@@ -237,7 +238,7 @@ fn what_another_client_did_under_the_same_number_is_no_vote() {
         let abort = command::blocks(&blocks.0).last().expect("one block").expect("of ours");
         assert!(matches!(abort, Command::Outcome { commits: [0], .. }));
     }
-    // After a repetition, the register may have the outcome of this very transfer.
+    // After a retransmission, the register may have the outcome of this very transfer.
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
     world.turn([answer(&sent, S2, Status::Yes)]);
@@ -263,7 +264,8 @@ fn what_another_client_has_in_doubt_under_the_same_number_is_not_aborted() {
 }
 
 /// S1 votes on two transfers at once, and has another client's transaction under the first id. The
-/// second transfer is left to the recovery in S1, so S1 must be able to ask S2 about it for good.
+/// second transfer is left to the recovery in S1, so S1 must be able to ask S2 about it at any
+/// later time.
 #[test]
 fn no_mark_passes_what_is_left_to_a_recovery() {
     let mut world = World::client();
@@ -281,7 +283,7 @@ fn no_mark_passes_what_is_left_to_a_recovery() {
 }
 
 /// One shard has closed the session just before a transfer arrives, and the other one votes on it
-/// in the old session. A client must not hear that a shard has no majority.
+/// in the old session. A client must not be told that a shard has no majority.
 #[test]
 fn a_closed_session_hides_no_other_reason() {
     let mut world = World::client();

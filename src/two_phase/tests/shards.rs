@@ -1,4 +1,5 @@
-//! A coordinator and the states of its shards. In each round, a shard answers what it has got.
+//! A coordinator and the states of its shards. In each round, a shard answers the requests that it
+//! has received.
 
 use std::collections::BTreeMap;
 
@@ -26,12 +27,12 @@ pub(super) struct Shards {
     /// Delays some requests by a round, so that others overtake them.
     pub disorder: Option<SmallRng>,
     pub silent: Option<NodeId>,
-    /// The time that leaders tell for keys and reservations.
+    /// The time that leaders report for keys and reservations.
     pub shard_time: u64,
 }
 
 impl Shards {
-    /// A bank with one server in each of so many clusters, the added ones included.
+    /// A bank with one server in each of `clusters` clusters, the added ones included.
     pub(super) fn found(topology: Topology, clusters: u16, rules: Rules) -> Shards {
         let roster = topology.roster().with_clusters(clusters);
         let mut shards = Shards {

@@ -27,8 +27,8 @@ fn what_finds_no_space_is_aborted_and_reads_go_on() {
     );
 }
 
-/// S1 has already locked an account for the transfer. A fence rules it out at S2, and only the
-/// answer to that fence is definite.
+/// S1 has already locked an account for the transfer. A fence aborts it at S2, and only the answer
+/// to that fence is definite.
 #[test]
 fn what_was_taken_elsewhere_is_fenced_where_there_is_no_space() {
     let mut world = World::client();
@@ -110,7 +110,8 @@ fn a_transfer_with_a_client_id_does_not_wait_for_space() {
     assert_eq!(kinds(&out.send, S1), ["touch"], "it may ask again");
 }
 
-/// A restriction may use the reserve, so it waits for a session even from a full shard.
+/// A restriction may use the log's reserved space, so it waits for a session even from a full
+/// shard.
 #[test]
 fn a_restriction_does_not_spin_while_full_shards_have_no_leader() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));

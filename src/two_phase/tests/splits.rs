@@ -91,7 +91,7 @@ impl Shards {
         self.copy();
     }
 
-    /// Tells the coordinator of the cut, as a gateway in the parent does.
+    /// Reports the cut to the coordinator, as a gateway in the parent does.
     fn tell_cut(&mut self) {
         self.coordinator.learn(self.banks[0].ledger().map().cuts());
     }
@@ -112,7 +112,7 @@ impl Shards {
         self.step(Input::Disconnected(server));
     }
 
-    /// Replaces the coordinator by one whose file lists so many clusters.
+    /// Replaces the coordinator by one whose file lists `clusters` clusters.
     fn restart(&mut self, new: fn(Topology, Timeouts, Time) -> Coordinator, clusters: u16) {
         let topology = self.coordinator.topology;
         let roster = topology.roster().with_clusters(clusters);
@@ -387,7 +387,7 @@ fn a_session_that_expired_before_the_child_counted_never_reaches_it() {
     assert!(shards.banks[1].sessions().known().all(|known| known != session), "G2");
 }
 
-/// D1 has committed, and the coordinator dies before the child hears of it.
+/// D1 has committed, and the coordinator dies before the child receives the outcome.
 #[test]
 fn a_session_lasts_until_a_recoverer_has_finished_its_transfer_in_the_child() {
     let (mut shards, [x, y, _]) = bank(1);
