@@ -120,7 +120,7 @@ run: TRACE = $(if $(filter --config% --trace%,$(ARGS)),,--trace target/trace)
 run:
 	$(CARGO) run $(if $(filter-out 0,$(FAST)),--release,--config .cargo/quick.toml --profile quick) --bin bank -- run $(SET_FILE) $(TRACE) $(ARGS)
 
-# Many tests wait for servers and time-outs, so several of them run at once on each processor.
+# Many tests wait for servers and timeouts, so several of them run at once on each processor.
 threads = RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(1) * $$(nproc)))}
 
 test:

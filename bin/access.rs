@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use shardpaxosbank::internal::exit::CommandError;
-use shardpaxosbank::internal::operate::access::{self, Choice, NewUser, Reach};
-use shardpaxosbank::internal::security::names::Names;
-use shardpaxosbank::internal::security::users::{Accounts, UserRole};
+use shardpaxosbank::internal::operate::access::{self, ChangeScope, Choice, NewUser};
+use shardpaxosbank::internal::security::names::NamePatterns;
+use shardpaxosbank::internal::security::users::{AccountRanges, UserRole};
 
-use crate::Config;
+use crate::ConfigFlag;
 
 /// The flag that keeps a change from being sent to the servers.
 #[derive(Args)]
@@ -18,8 +18,8 @@ pub struct Offline {
 }
 
 impl Offline {
-    fn reach(&self) -> Reach {
-        if self.offline { Reach::FileOnly } else { Reach::Servers }
+    fn reach(&self) -> ChangeScope {
+        if self.offline { ChangeScope::FileOnly } else { ChangeScope::Servers }
     }
 }
 
@@ -28,7 +28,7 @@ impl Offline {
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Cert {
     #[command(flatten)]
-    config: Config,
+    config: ConfigFlag,
     #[command(subcommand)]
     command: Option<CertCommand>,
 }
@@ -38,18 +38,18 @@ enum CertCommand {
     /// List the certificates, when each expires, and those that are revoked.
     List {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
     },
     /// Create an authority for the bank, and certificates for its servers and the user operator.
     /// Existing files are kept.
     Create {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
     },
     /// Issue new certificates with new keys. Running servers notice the new files.
     Renew {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
         /// Servers and users, such as S1; all of them by default.
         names: Vec<String>,
         /// An additional name or IP address by which clients reach the servers, such as that of a
@@ -61,7 +61,7 @@ enum CertCommand {
     /// Revoke one certificate permanently, and close its connections. Its user keeps all rights.
     Revoke {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
         /// The file of the certificate, or its serial number as `bank cert` shows it.
         certificate: String,
         #[command(flatten)]
@@ -90,7 +90,7 @@ pub enum User {
     /// Add a user, or change one. A new user without a password gets a certificate.
     Add {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
         name: String,
         /// read: see balances and transfers. transfer: move money too. operator: send admin
         /// commands to servers too.
@@ -101,12 +101,12 @@ pub enum User {
         /// new user without either flag has all accounts. Changing the role does not remove the
         /// list.
         #[arg(long)]
-        accounts: Option<Choice<Accounts>>,
+        accounts: Option<Choice<AccountRanges>>,
         /// The named accounts that the user may read, debit, open and change, such as
         /// "customer:42:*, shop/EUR", "all" or "none". * matches any text. A user with such a list
         /// has no numbered accounts unless --accounts gives it some.
         #[arg(long, value_name = "PATTERNS")]
-        names: Option<Choice<Names>>,
+        names: Option<Choice<NamePatterns>>,
         /// Let the user take money from world, as a deposit does, set limits above 0, force
         /// transfers, and freeze and close accounts. Operators always have this right.
         #[arg(long)]
@@ -124,7 +124,7 @@ pub enum User {
     /// Remove a user. Its connections end within seconds.
     Remove {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
         name: String,
         #[command(flatten)]
         offline: Offline,
@@ -133,12 +133,12 @@ pub enum User {
     /// every server has all changes.
     Sync {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
     },
     /// List the users, and what each may do.
     List {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
     },
 }
 

@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use shardpaxosbank::internal::cli::request::{Page, Typed};
+use shardpaxosbank::internal::cli::request::{ManualPage, TypedRequest};
 use shardpaxosbank::internal::exit::CommandError;
 use shardpaxosbank::internal::operate::configuration;
 
@@ -15,7 +15,7 @@ const KEYWORDS: [&str; 3] = ["key", "ttl", "id"];
 
 /// Removes the request from `arguments` and returns it, if the grammar parses it. Clap parses the
 /// remaining arguments.
-pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<Typed>, CommandError> {
+pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<TypedRequest>, CommandError> {
     if arguments.get(1).is_none_or(|command| command != "client") {
         return Ok(None);
     }
@@ -32,7 +32,7 @@ pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<Typed>, Comm
     }
     arguments[start].make_ascii_lowercase();
     let words: Vec<String> = arguments[start..].iter().map(|word| word.to_string_lossy().into()).collect();
-    match Typed::parse(&words) {
+    match TypedRequest::parse(&words) {
         None => add_dashes(&mut arguments[start..]),
         // The request is invalid, so the word asks for help. In a valid one it would be a key or a
         // memo.
@@ -52,7 +52,7 @@ pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<Typed>, Comm
 
 fn is_request(word: &OsString) -> bool {
     let name = word.to_string_lossy().to_ascii_lowercase();
-    name == "help" || Request::has_subcommand(&name) || Page::of(&name).is_some()
+    name == "help" || Request::has_subcommand(&name) || ManualPage::of(&name).is_some()
 }
 
 /// Whether the first of `words` is meant as the bank's directory. If not, clap treats it as a

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use shardpaxosbank::internal::operate::audit::{AuditArgs, Subject};
+use shardpaxosbank::internal::operate::audit::{AuditArgs, AuditSubject};
 
-use crate::Named;
+use crate::BankOperand;
 
 const HELP: &str = "\
 The audit reads the journal of every server, and may run beside any load. The
@@ -19,7 +19,7 @@ if a server cannot be read. For example:
 #[command(after_help = HELP)]
 pub struct Audit {
     #[command(flatten)]
-    bank: Named,
+    bank: BankOperand,
     /// Prove that the history is unchanged since an earlier audit, given as one of its hashes or as
     /// a file with its output. Can be repeated.
     #[arg(long, value_name = "HASH|FILE")]
@@ -38,9 +38,9 @@ pub struct Audit {
 impl Audit {
     pub fn args(self) -> AuditArgs {
         let subject = match self.backup {
-            Some(backup) => Subject::Backup(backup),
-            None if self.dirs.is_empty() => Subject::Servers(self.bank.path()),
-            None => Subject::Directories(self.dirs),
+            Some(backup) => AuditSubject::Backup(backup),
+            None if self.dirs.is_empty() => AuditSubject::Servers(self.bank.path()),
+            None => AuditSubject::Directories(self.dirs),
         };
         AuditArgs { subject, since: self.since, json: self.json }
     }

@@ -7,7 +7,7 @@ use shardpaxosbank::client::config_file::CERTIFICATES;
 use shardpaxosbank::internal::exit::{CommandError, Exit};
 use shardpaxosbank::internal::operate::backup::{self, RestoreArgs};
 
-use crate::{Named, cluster_id, config_file};
+use crate::{BankOperand, cluster_id, config_file};
 
 const USAGE: &str = "\
 bank backup [--config <BANK>] --to <DIR>
@@ -50,7 +50,9 @@ impl Backup {
     pub fn run(self) -> Result<Exit, CommandError> {
         let Backup { dirs, config, to, salvage } = self;
         match (&dirs[..], to) {
-            ([], Some(to)) => backup::backup_servers(&Named { bank: None, config }.path(), &to, salvage),
+            ([], Some(to)) => {
+                backup::backup_servers(&BankOperand { bank: None, config }.path(), &to, salvage)
+            }
             (dirs, Some(to)) => backup::backup(dirs, &to, salvage),
             ([word, dir], None) if word == Path::new("verify") => backup::verify(dir),
             (_, None) => Err(CommandError::usage(

@@ -22,21 +22,21 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use shardpaxosbank::config::{Keep, Locks, Topology};
 use shardpaxosbank::internal::cli::client::{self, ClientRequest};
-use shardpaxosbank::internal::cli::inspect::{self, Look};
+use shardpaxosbank::internal::cli::inspect::{self, Inspection};
 use shardpaxosbank::internal::cli::local;
 use shardpaxosbank::internal::cli::logs;
 use shardpaxosbank::internal::cli::node::{self, NodeArgs};
 use shardpaxosbank::internal::cli::prompt::at_terminal;
-use shardpaxosbank::internal::cli::request::Typed;
+use shardpaxosbank::internal::cli::request::TypedRequest;
 use shardpaxosbank::internal::cli::run::{self, RunArgs};
-use shardpaxosbank::internal::cli::status::{self, Form};
+use shardpaxosbank::internal::cli::status::{self, StatusFormat};
 use shardpaxosbank::internal::exit::{CommandError, Exit};
 use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::operate::grow;
 use shardpaxosbank::internal::operate::init::{self, InitArgs};
 use shardpaxosbank::internal::print;
-use shardpaxosbank::internal::runner::Options;
-use shardpaxosbank::internal::sim::soak::{self, Plan};
+use shardpaxosbank::internal::runner::RunOptions;
+use shardpaxosbank::internal::sim::soak::{self, SoakPlan};
 use shardpaxosbank::testset::Commas;
 use shardpaxosbank::types::{AccountId, MAX_KEY_BYTES};
 
@@ -77,7 +77,7 @@ enum Command {
     Demo(Demo),
     /// Run the transactions and failures of a set file.
     #[command(after_help = SET_FILE_HELP)]
-    Run(Run),
+    RunFlags(RunFlags),
     /// Run one server as a process of its own.
     Node(Node),
     /// Create the configuration and directories of a new bank.
@@ -89,7 +89,7 @@ enum Command {
     /// Stop the servers that `bank up` started.
     Down(Local),
     /// Restart the servers of `bank up` one by one, without an outage.
-    #[command(after_help = "The servers start with this executable, this environment and the present \
+    #[command(after_help = "The servers start with this executable, this environment and the current \
         configuration. A server is stopped only while the others of its cluster are a majority and ready.")]
     Restart {
         #[command(flatten)]
@@ -109,7 +109,7 @@ enum Command {
         not answer or is not ready.")]
     Status {
         #[command(flatten)]
-        bank: Named,
+        bank: BankOperand,
         /// Print JSON.
         #[arg(long)]
         json: bool,
@@ -121,7 +121,7 @@ enum Command {
     #[command(after_help = "The new accounts begin without money. The configuration must set allow_admin.")]
     Grow {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
         /// The number of accounts that the bank will have.
         #[arg(long, value_name = "N")]
         accounts: u64,
@@ -136,7 +136,7 @@ enum Command {
         allow_admin.")]
     Client {
         #[command(flatten)]
-        config: Config,
+        config: ConfigFlag,
         #[command(subcommand)]
         request: Option<Request>,
     },
@@ -151,8 +151,10 @@ enum Command {
     #[command(subcommand)]
     Wal(WalCommand),
     /// List the committed transactions of numbered accounts in a data directory.
-    #[command(after_help = "The list is in log order. The exit code is 1 if damage keeps some transactions \
-        out of it. `bank export` lists the transactions of named accounts.")]
+    #[command(
+        after_help = "The list is in log order. The exit code is 1 if damage leaves some transactions \
+        out of it. `bank export` lists the transactions of named accounts."
+    )]
     Log {
         /// A server's data directory, or a directory that contains several.
         dir: PathBuf,
@@ -188,7 +190,7 @@ enum Command {
 
 /// The `--config` flag, which selects a bank whose servers run as processes.
 #[derive(Args)]
-struct Config {
+struct ConfigFlag {
     #[arg(long = "config", help = CONFIG_HELP, value_name = "BANK", value_parser = config_file())]
     #[arg(env = configuration::VARIABLE, default_value = configuration::DEFAULT)]
     path: PathBuf,
@@ -196,7 +198,7 @@ struct Config {
 
 /// Selects the bank of a command that has no other operand, either by an operand or by `--config`.
 #[derive(Args)]
-struct Named {
+struct BankOperand {
     #[arg(help = CONFIG_HELP, value_parser = config_file())]
     bank: Option<PathBuf>,
     /// Another way to name the bank. The default is $BANK_CONFIG, or ./cluster.toml if it is unset.
@@ -204,13 +206,13 @@ struct Named {
     config: Option<PathBuf>,
 }
 
-impl Named {
+impl BankOperand {
     fn path(self) -> PathBuf {
         // Clap would treat the environment variable like the flag, and report a conflict with the
         // operand.
         let variable = || std::env::var_os(configuration::VARIABLE).filter(|path| !path.is_empty());
-        let named = self.bank.or(self.config).or_else(|| Some(configuration::locate(variable()?.into())));
-        named.unwrap_or_else(|| configuration::DEFAULT.into())
+        let given = self.bank.or(self.config).or_else(|| Some(configuration::locate(variable()?.into())));
+        given.unwrap_or_else(|| configuration::DEFAULT.into())
     }
 }
 
@@ -266,7 +268,7 @@ fn slots(text: &str) -> Result<(u64, u64), BadValue> {
 }
 
 #[derive(Args)]
-struct Run {
+struct RunFlags {
     /// The set file; see below, and docs/start/set-files.md. Without one, a short tour runs.
     file: Option<PathBuf>,
     /// Number of clusters; each holds one shard. By default 3. If --clusters, --servers and
@@ -318,7 +320,7 @@ struct Run {
     #[arg(long, value_name = "BANK", value_parser = config_file())]
     config: Option<PathBuf>,
     #[command(flatten)]
-    mode: Mode,
+    mode: RunMode,
 }
 
 #[derive(Args)]
@@ -327,12 +329,12 @@ struct Demo {
     #[arg(long)]
     load: bool,
     #[command(flatten)]
-    mode: Mode,
+    mode: RunMode,
 }
 
 /// How a set file runs.
 #[derive(Args)]
-struct Mode {
+struct RunMode {
     /// Offer the prompt even without a terminal, and obey the commands on standard input.
     #[arg(long, conflicts_with_all = ["no_interactive", "json"])]
     interactive: bool,
@@ -348,27 +350,27 @@ struct Mode {
     trace: Option<PathBuf>,
 }
 
-impl Mode {
+impl RunMode {
     fn is_interactive(&self) -> bool {
         self.interactive || !self.no_interactive && !self.json && at_terminal()
     }
 }
 
-impl Run {
+impl RunFlags {
     fn into_args(self) -> RunArgs {
-        let usual = Topology::default();
+        let defaults = Topology::default();
         RunArgs {
             file: self.file,
             load: false,
             commas: if self.split_commas { Commas::Split } else { Commas::Join },
             topology: Topology {
-                clusters: self.clusters.unwrap_or(usual.clusters),
-                servers_per_cluster: self.servers.unwrap_or(usual.servers_per_cluster),
-                accounts: self.accounts.unwrap_or(usual.accounts),
+                clusters: self.clusters.unwrap_or(defaults.clusters),
+                servers_per_cluster: self.servers.unwrap_or(defaults.servers_per_cluster),
+                accounts: self.accounts.unwrap_or(defaults.accounts),
                 initial_balance: self.balance,
             },
             is_shape_open: (self.clusters, self.servers, self.accounts) == (None, None, None),
-            options: Options {
+            options: RunOptions {
                 in_flight: self.in_flight as usize,
                 race: self.race,
                 reset_each_set: self.reset_each_set,
@@ -394,7 +396,7 @@ impl Run {
 #[derive(Args)]
 struct Node {
     #[command(flatten)]
-    config: Config,
+    config: ConfigFlag,
     /// The name of this server in the configuration, such as S4.
     #[arg(long)]
     server: String,
@@ -468,7 +470,7 @@ struct Init {
 #[derive(Args)]
 struct Local {
     #[command(flatten)]
-    bank: Named,
+    bank: BankOperand,
     /// The parent of the servers' directories; by default, the directory of the configuration.
     #[arg(long)]
     data_dir: Option<PathBuf>,
@@ -522,7 +524,7 @@ impl Sim {
     fn run(self) -> Exit {
         let exit = match self.seed {
             Some(seed) => soak::run_seed(seed, self.log, self.trace.as_deref()),
-            None => soak::run_seeds(&Plan {
+            None => soak::run_seeds(&SoakPlan {
                 first: self.seeds.0,
                 end: self.seeds.1,
                 only_splits: self.splits,
@@ -567,13 +569,13 @@ fn main() -> ExitCode {
 
 /// Runs a command. `typed` is the request of `bank client`, if the grammar has parsed it instead of
 /// clap.
-fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError> {
+fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, CommandError> {
     Ok(match command {
         Command::Demo(Demo { load, mode }) => {
             let args = RunArgs::demo(mode.is_interactive(), mode.json);
             run::run(RunArgs { trace: mode.trace, load, ..args })?
         }
-        Command::Run(run) => run::run(run.into_args())?,
+        Command::RunFlags(run) => run::run(run.into_args())?,
         Command::Node(node) => node::node(NodeArgs {
             config: node.config.path,
             server: node.server,
@@ -597,8 +599,8 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
             done(init::init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only })?)
         }
         Command::Status { bank, json, watch } => {
-            let form = if watch { Form::Watch } else { Form::Text };
-            status::status(&bank.path(), if json { Form::Json } else { form })?
+            let form = if watch { StatusFormat::Watch } else { StatusFormat::Text };
+            status::status(&bank.path(), if json { StatusFormat::Json } else { form })?
         }
         Command::Add(add) => done(add.run()?),
         Command::Split(split) => done(split.run()?),
@@ -619,12 +621,12 @@ fn execute(command: Command, typed: Option<Typed>) -> Result<Exit, CommandError>
         }
         Command::Cert(cert) => done(cert.run()?),
         Command::User(user) => done(user.run()?),
-        Command::Wal(WalCommand::Verify { dir }) => inspect::command(&dir, &Look::Verify),
+        Command::Wal(WalCommand::Verify { dir }) => inspect::command(&dir, &Inspection::Verify),
         Command::Wal(WalCommand::Dump { dir, slot, json }) => {
-            inspect::command(&dir, &Look::Dump { slots: slot, json })
+            inspect::command(&dir, &Inspection::Dump { slots: slot, json })
         }
         Command::Log { dir, json, account } => {
-            inspect::command(&dir, &Look::Log { json, account: account.map(AccountId) })
+            inspect::command(&dir, &Inspection::Log { json, account: account.map(AccountId) })
         }
         Command::Backup(backup) => backup.run()?,
         Command::Restore(restore) => restore.run()?,

@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::{BadValue, LOCKS_HELP, config_file};
 use shardpaxosbank::config::{Locks, Topology};
-use shardpaxosbank::internal::bench::{BenchArgs, End, Interface, Load, MAX_BATCH, Mix, Place};
+use shardpaxosbank::internal::bench::{BenchArgs, Deployment, EndCondition, Interface, Load, MAX_BATCH, Mix};
 
 #[derive(Args)]
 pub struct Bench {
@@ -153,10 +153,10 @@ impl Bench {
         let span = Duration::from_secs_f64(self.seconds);
         BenchArgs {
             predict: self.predict,
-            place: match (self.config, self.processes || self.tls) {
-                (Some(config), _) => Place::Elsewhere(config),
-                (None, true) => Place::Processes,
-                (None, false) => Place::Threads,
+            deployment: match (self.config, self.processes || self.tls) {
+                (Some(config), _) => Deployment::Existing(config),
+                (None, true) => Deployment::Processes,
+                (None, false) => Deployment::Threads,
             },
             is_confirmed: self.yes,
             pinned: self.pin,
@@ -175,7 +175,7 @@ impl Bench {
                 batch: self.batch as usize,
                 rate: self.rate,
                 warm_up: Duration::from_secs_f64(self.warm_up),
-                end: self.transfers.map_or(End::After(span), End::Operations),
+                end: self.transfers.map_or(EndCondition::After(span), EndCondition::Operations),
             },
             mix: match self.mix {
                 Kind::Transfers => Mix::Plain { cross: self.cross, reads: self.reads },

@@ -1,10 +1,12 @@
 //! The arguments of `bank export`.
 
 use clap::Args;
-use shardpaxosbank::internal::operate::export::{ExportArgs, Format, Range, Start, Subject};
+use shardpaxosbank::internal::operate::export::{
+    ExportArgs, ExportFormat, ExportStart, ExportSubject, JournalRange,
+};
 use shardpaxosbank::ledger::{Date, Moment, Stamp};
 
-use crate::Config;
+use crate::ConfigFlag;
 
 const TIME_HELP: &str = "\
 A time is a day in UTC such as 2026-11-30, a time such as 2026-11-30T14:05:00Z,
@@ -22,7 +24,7 @@ begins with '('. For example:
 pub struct Export {
     /// Begin at this time instead of the first entry.
     #[arg(long, value_name = "TIME")]
-    from: Option<Start>,
+    from: Option<ExportStart>,
     /// End at this time instead of the present.
     #[arg(long, value_name = "TIME")]
     to: Option<Moment>,
@@ -45,19 +47,19 @@ pub struct Export {
     #[arg(long, value_name = "TIME", requires = "accounts", conflicts_with_all = ["from", "to", "follow"])]
     at: Option<Moment>,
     #[command(flatten)]
-    config: Config,
+    config: ConfigFlag,
 }
 
 impl Export {
     pub fn args(self) -> ExportArgs {
-        let from = self.from.unwrap_or(Start::FIRST);
+        let from = self.from.unwrap_or(ExportStart::FIRST);
         let to = self.to.map_or(Stamp::MAX, Moment::end);
         let subject = match self.accounts {
-            true => Subject::Accounts {
+            true => ExportSubject::Accounts {
                 at: self.at.map(Moment::end).filter(|at| *at != Stamp::MAX),
                 date_to: self.date_to,
             },
-            false => Subject::Journal(Range {
+            false => ExportSubject::Journal(JournalRange {
                 from,
                 to,
                 is_followed: self.follow,
@@ -65,7 +67,7 @@ impl Export {
                 date_to: self.date_to,
             }),
         };
-        let format = if self.json { Format::Json } else { Format::Csv };
+        let format = if self.json { ExportFormat::Json } else { ExportFormat::Csv };
         ExportArgs { config: self.config.path, subject, format }
     }
 }

@@ -10,7 +10,7 @@ use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::operate::split::{SplitArgs, split};
 use shardpaxosbank::types::ShardId;
 
-use crate::{Named, config_file};
+use crate::{BankOperand, config_file};
 
 /// The operands of both commands: an optional bank, followed by names of clusters.
 #[derive(Args)]
@@ -35,7 +35,7 @@ impl Operands {
         let clusters: Option<Vec<ShardId>> = self.words.iter().map(cluster).collect();
         let clusters =
             clusters.and_then(|all| all.try_into().ok()).ok_or_else(|| CommandError::usage(hint))?;
-        Ok((Named { bank, config: self.config }.path(), clusters))
+        Ok((BankOperand { bank, config: self.config }.path(), clusters))
     }
 }
 
@@ -76,7 +76,7 @@ impl Add {
 #[derive(Args)]
 #[command(override_usage = "bank split [OPTIONS] [BANK] <CLUSTER> <NEW_CLUSTER>")]
 #[command(
-    after_help = "The new cluster copies the journal of the other one while the bank serves, and then takes \
+    after_help = "The new cluster copies the journal of the old one while the bank keeps serving, and then takes \
                         over at a cut, which is final. After Ctrl-C, the same command continues. The \
                         configuration must set allow_admin."
 )]

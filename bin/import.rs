@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use shardpaxosbank::internal::operate::import::{
-    DateOrder, Decimals, ImportArgs, Layout, Renamed, SkippedRows, parse_currency,
+    CsvLayout, DateOrder, Decimals, ImportArgs, Renamed, SkippedRows, parse_currency,
 };
 use shardpaxosbank::ledger::Limit;
 
-use crate::Config;
+use crate::ConfigFlag;
 
 const FILE_HELP: &str = "\
 The header names the columns key, from, to and amount, and may name account,
@@ -45,7 +45,7 @@ pub struct Import {
     #[arg(long, value_name = "LIMIT", conflicts_with = "accounts")]
     open_missing: Option<Limit>,
     #[command(flatten)]
-    config: Config,
+    config: ConfigFlag,
     /// Read a column under another name, as in from=Payer. An empty name ignores the column.
     #[arg(long, value_name = "COLUMN=NAME", help_heading = LAYOUT)]
     column: Vec<Renamed>,
@@ -88,7 +88,7 @@ pub struct Import {
 impl Import {
     pub fn args(self) -> ImportArgs {
         let day_first = self.day_first.then_some(DateOrder::DayFirst);
-        let layout = Layout {
+        let layout = CsvLayout {
             lists_accounts: self.accounts,
             renamed: self.column,
             decimals: self.decimals,

@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction};
 use clap_complete::Shell;
 use clap_mangen::Man;
-use shardpaxosbank::internal::cli::request::{Keyword, MANUAL, NOTES, Page};
+use shardpaxosbank::internal::cli::request::{Keyword, MANUAL, ManualPage, NOTES};
 use shardpaxosbank::internal::exit::{CommandError, Exit, ResultExt, deliver};
 use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::print;
@@ -54,7 +54,7 @@ pub fn with_named_accounts(client: clap::Command) -> clap::Command {
     })
 }
 
-fn request(page: &'static Page) -> clap::Command {
+fn request(page: &'static ManualPage) -> clap::Command {
     let operands = page.operands.iter().map(|operand| Arg::new(operand.as_str()).required(true));
     let flags = page.keywords.iter().filter_map(|Keyword { word, values, flag }| {
         let same = format!("The same as `{}`", format!("{word} {}", values.join(" ")).trim_end());

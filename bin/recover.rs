@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 use shardpaxosbank::internal::operate::recover::RecoverArgs;
 
-use crate::Config;
+use crate::ConfigFlag;
 
 const HELP: &str = "\
-Use it when a cluster has lost a majority of its disks for good, or has come
-back from the past. Stop all servers first. The command lists what may be lost,
-and asks before it writes. It only reads the old directories. For example:
+Use it when a cluster has permanently lost a majority of its disks, or was
+started from stale copies. Stop all servers first. The command lists what may be
+lost, and asks before it writes. It only reads the old directories. For example:
 
   bank down mybank
   bank recover --config mybank mybank --to again
@@ -25,7 +25,7 @@ pub struct Recover {
     #[arg(required = true)]
     dirs: Vec<PathBuf>,
     #[command(flatten)]
-    config: Config,
+    config: ConfigFlag,
     /// A new or empty directory, which will contain one directory for each server.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use shardpaxosbank::client::{Bank, config_file};
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::admin::command::AdminCommand;
-use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 
@@ -24,7 +24,7 @@ const PROBE_EVERY: Duration = Duration::from_millis(1);
 /// backup in as much again.
 const REST: Duration = Duration::from_secs(5);
 
-fn configuration(servers: &Cluster) -> String {
+fn configuration(servers: &ThreadFleet) -> String {
     let context = servers.context();
     let addresses = context.addresses.iter().map(|(server, at)| format!("{server} = \"{}\"\n", at.client));
     format!(
@@ -48,7 +48,7 @@ fn execute(bank: &Bank, count: u64, mut request: impl FnMut(u64) -> Request) {
 }
 
 /// Asks the servers until `goes_on` fails, and returns the longest wait for an answer.
-fn longest_pause(servers: &mut Cluster, mut goes_on: impl FnMut() -> bool) -> Duration {
+fn longest_pause(servers: &mut ThreadFleet, mut goes_on: impl FnMut() -> bool) -> Duration {
     let mut longest = Duration::ZERO;
     for _ in crossbeam::channel::tick(PROBE_EVERY).iter().take_while(|_| goes_on()) {
         for server in TOPOLOGY.roster().servers() {
@@ -65,7 +65,7 @@ fn peak_kb(process: u32) -> Option<u64> {
     status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?.trim_end_matches("kB").trim().parse().ok()
 }
 
-fn measure(servers: &mut Cluster, dir: &Path) {
+fn measure(servers: &mut ThreadFleet, dir: &Path) {
     let [_, idle] = [(); 2].map(|()| {
         let begun = Instant::now();
         longest_pause(servers, || begun.elapsed() < REST)
@@ -92,7 +92,7 @@ fn measure(servers: &mut Cluster, dir: &Path) {
 pub fn run(accounts: u64, transfers: u64) {
     let data = DataDir::temporary().expect("a directory");
     let dir = data.path().to_path_buf();
-    let mut servers = Cluster::start(TOPOLOGY, Settings::default(), data).expect("the servers start");
+    let mut servers = ThreadFleet::start(TOPOLOGY, Settings::default(), data).expect("the servers start");
     fs::write(dir.join("cluster.toml"), configuration(&servers)).expect("a file");
     let config = config_file::load(&dir.join("cluster.toml")).expect("a sound configuration");
     let bank = Bank::connect_to(&config).expect("a connection").with_timeout(Duration::from_secs(600));

@@ -12,8 +12,8 @@ use shardpaxosbank::client::{Bank, ClusterConfig};
 use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::metrics::{median, quantile};
-use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::runner::report::Change;
+use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
+use shardpaxosbank::internal::runner::report::ServerChange;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
 use shardpaxosbank::types::NodeId;
@@ -35,14 +35,14 @@ const RESTARTS: usize = 5;
 /// The pause between two transfers of a light load.
 const LIGHT_PAUSE: Duration = Duration::from_millis(10);
 
-pub fn start(clusters: u16) -> (Cluster, PathBuf) {
+pub fn start(clusters: u16) -> (ThreadFleet, PathBuf) {
     let topology = Topology { clusters, servers_per_cluster: SERVERS, accounts: 10, initial_balance: 0 };
     let data = DataDir::temporary().expect("a directory for the logs");
     let dir = data.path().to_path_buf();
-    (Cluster::start(topology, Settings::default(), data).expect("the servers start"), dir)
+    (ThreadFleet::start(topology, Settings::default(), data).expect("the servers start"), dir)
 }
 
-pub fn connect(servers: &Cluster) -> Bank {
+pub fn connect(servers: &ThreadFleet) -> Bank {
     let context = servers.context().clone();
     let settings = Settings::default();
     let bank = Bank::connect_to(&ClusterConfig { context, settings, allow_admin: false });
@@ -101,7 +101,7 @@ fn file_bytes(dir: &Path, prefix: &str) -> f64 {
 
 /// A bank whose history grows.
 struct History {
-    servers: Cluster,
+    servers: ThreadFleet,
     bank: Bank,
     busy: Vec<Account>,
     /// The lines of these accounts are spread over the whole history.
@@ -114,7 +114,7 @@ struct History {
 }
 
 impl History {
-    fn new(servers: Cluster) -> History {
+    fn new(servers: ThreadFleet) -> History {
         let bank = connect(&servers);
         let mut random = SplitMix64::new(1);
         let [busy, quiet, dormant] =
@@ -152,9 +152,9 @@ impl History {
     /// The time from the start of a server that has crashed until it answers.
     fn restart(&mut self) -> Duration {
         let server = NodeId(SERVERS);
-        self.servers.change(server, Change::Crash).expect("it crashes");
+        self.servers.change(server, ServerChange::Crash).expect("it crashes");
         timed(|| {
-            self.servers.change(server, Change::Restart).expect("it starts");
+            self.servers.change(server, ServerChange::Restart).expect("it starts");
             self.servers.ask(server, AdminCommand::Status).expect("it answers");
         })
     }

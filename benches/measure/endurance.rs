@@ -8,13 +8,13 @@ use std::time::Instant;
 
 use shardpaxosbank::config::{Keep, Limits, Topology};
 use shardpaxosbank::internal::bank::Bank;
-use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::bank::command::{self, TxnRange};
 use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
 use shardpaxosbank::internal::shard::{self, Input, PeerMessage, Shard};
-use shardpaxosbank::internal::two_phase::message::{Request, Response};
+use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::wal::{
-    CommitStats, Disk, DiskFile, Expected, FileDisk, Identity, Retention, Wal,
+    CommitStats, DirectoryIdentity, Disk, DiskFile, ExpectedIdentity, FileDisk, Retention, Wal,
 };
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Origin, Session, ShardId, Time, Transfer, Value};
 
@@ -32,11 +32,11 @@ struct Nobody {
 
 impl Ports for Nobody {
     fn peer(&mut self, _: NodeId, _: &PeerMessage) {}
-    fn client(&mut self, _: ClientId, response: Response) {
-        assert!(matches!(response, Response::Done { .. }), "{response:?}");
+    fn client(&mut self, _: ClientId, response: ShardResponse) {
+        assert!(matches!(response, ShardResponse::Done { .. }), "{response:?}");
         self.answered += 1;
     }
-    fn remote(&mut self, _: NodeId, _: Request) {}
+    fn remote(&mut self, _: NodeId, _: ShardRequest) {}
     fn connect(&mut self, _: NodeId) {}
     fn flush(&mut self) {}
     fn synced(&mut self, _: &CommitStats) {}
@@ -63,7 +63,7 @@ fn blocks(session: Session, first: u64) -> Value {
     let transfers: Vec<Transfer> = (first..first + BATCH).map(transfer).collect();
     let mut bytes = Vec::new();
     command::put_mark(&mut bytes, session, first);
-    command::put_transfers(&mut bytes, Range { session, first, count: BATCH as u32 }, &transfers);
+    command::put_transfers(&mut bytes, TxnRange { session, first, count: BATCH as u32 }, &transfers);
     Value::from_slice(&bytes)
 }
 
@@ -72,10 +72,15 @@ pub fn run() {
         Topology { clusters: 1, servers_per_cluster: 1, accounts: ACCOUNTS, initial_balance: 1000 };
     let dir = tempfile::tempdir().expect("a temporary directory");
     let disk = FileDisk::open(dir.path().join("S1")).expect("a directory");
-    let identity =
-        Identity { cluster_id: 1, topology, server: NodeId(1), incarnation: 1, origin: Origin::Founder };
+    let identity = DirectoryIdentity {
+        cluster_id: 1,
+        topology,
+        server: NodeId(1),
+        incarnation: 1,
+        origin: Origin::Founder,
+    };
     drop(Wal::format(disk.clone(), identity, 4 << 20).expect("an empty directory"));
-    let expected = Expected { cluster_id: Some(1), topology, server: NodeId(1) };
+    let expected = ExpectedIdentity { cluster_id: Some(1), topology, server: NodeId(1) };
     let (wal, recovered) = Wal::open(disk.clone(), expected).expect("sound");
     let retention = Retention { audit_bytes: KEEP.audit_bytes(), audit_age: KEEP.audit_age() };
     let mut wal = wal.with_retention(retention).expect("the disk works");
@@ -99,7 +104,7 @@ pub fn run() {
     let mut request = 0;
     let mut submit = |blocks: Value| {
         request += 1;
-        Input::Request { client: ClientId(1), request: Request::Submit { request, blocks } }
+        Input::Request { client: ClientId(1), request: ShardRequest::Submit { request, blocks } }
     };
     let mut open = Vec::new();
     command::put_open(&mut open);

@@ -16,7 +16,7 @@ use shardpaxosbank::config::{Settings, Topology};
 use shardpaxosbank::internal::metrics::{median, quantile};
 use shardpaxosbank::internal::net::Address;
 use shardpaxosbank::internal::resp::reply_reader::read_reply;
-use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::types::NodeId;
 
 const TOPOLOGY: Topology =
@@ -36,7 +36,7 @@ const BETWEEN_READS: Duration = Duration::from_millis(100);
 struct Connection(BufReader<TcpStream>);
 
 impl Connection {
-    fn open(cluster: &Cluster, server: u16) -> Connection {
+    fn open(cluster: &ThreadFleet, server: u16) -> Connection {
         let address: &Address = &cluster.context().addresses[&NodeId(server)].client;
         let stream = TcpStream::connect(address.to_string()).expect("the server listens");
         stream.set_nodelay(true).expect("an open connection");
@@ -68,7 +68,7 @@ struct Run {
 }
 
 /// Reads each of these accounts ten times a second, and returns the latencies by account.
-fn read(cluster: &Cluster, accounts: &[u64]) -> Vec<Vec<Duration>> {
+fn read(cluster: &ThreadFleet, accounts: &[u64]) -> Vec<Vec<Duration>> {
     let mut connections: Vec<_> = (1..=SERVERS).map(|server| Connection::open(cluster, server)).collect();
     let mut latencies = vec![Vec::new(); accounts.len()];
     let ticks = crossbeam::channel::tick(BETWEEN_READS / accounts.len() as u32);
@@ -87,7 +87,7 @@ fn read(cluster: &Cluster, accounts: &[u64]) -> Vec<Vec<Duration>> {
 
 /// Lets all clients pay for a while. Client `n` pays to the account `to(n)`. Another client reads
 /// the accounts in `reads` meanwhile.
-fn pay(cluster: &Cluster, to: impl Fn(u64) -> u64 + Sync, reads: &[u64]) -> Run {
+fn pay(cluster: &ThreadFleet, to: impl Fn(u64) -> u64 + Sync, reads: &[u64]) -> Run {
     let over = AtomicBool::new(false);
     let to = &to;
     let over = &over;
@@ -122,7 +122,7 @@ fn pay(cluster: &Cluster, to: impl Fn(u64) -> u64 + Sync, reads: &[u64]) -> Run 
 }
 
 /// Sends a hundred payments at once, and returns how many committed.
-fn burst(cluster: &Cluster) -> usize {
+fn burst(cluster: &ThreadFleet) -> usize {
     let mut connection = Connection::open(cluster, 1);
     let payments: Vec<String> = (1..=100).map(|from| format!("TRANSFER {from} {MERCHANT} 1\r\n")).collect();
     connection.send(&payments.concat());
@@ -135,7 +135,7 @@ fn milliseconds(time: Option<&Duration>) -> f64 {
 
 pub fn run() {
     let data = DataDir::temporary().expect("a directory for the logs");
-    let cluster = Cluster::start(TOPOLOGY, Settings::default(), data).expect("nine servers");
+    let cluster = ThreadFleet::start(TOPOLOGY, Settings::default(), data).expect("nine servers");
     // The first requests wait for leaders and for the newest rules.
     pay(&cluster, |n| 1001 + n, &[]);
     let committed: Vec<f64> = (0..RUNS).map(|_| burst(&cluster) as f64).collect();

@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use shardpaxosbank::config::{Timeouts, Topology, limits};
-use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::bank::{Bank, Effects};
+use shardpaxosbank::internal::bank::command::{self, TxnRange};
+use shardpaxosbank::internal::bank::{Bank, SlotEffects};
 use shardpaxosbank::internal::codec::{self, kind};
 use shardpaxosbank::internal::metrics::{Latencies, quantile};
 use shardpaxosbank::internal::net;
 use shardpaxosbank::internal::paxos::message::{Accept, Accepted, PreVoteReply, Promise};
 use shardpaxosbank::internal::paxos::{DurableState, Message, Replica};
 use shardpaxosbank::internal::shard::{Input, Output, PeerMessage, Shard};
-use shardpaxosbank::internal::two_phase::message::Request;
-use shardpaxosbank::internal::wal::{FileDisk, Identity, Wal};
+use shardpaxosbank::internal::two_phase::message::ShardRequest;
+use shardpaxosbank::internal::wal::{DirectoryIdentity, FileDisk, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, ClientId, Incarnation, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer,
     Value,
@@ -50,7 +50,7 @@ impl Values {
         if self.next == 0 {
             command::put_open(&mut bytes);
         } else {
-            let range = Range { session, first: (self.next - 1) * BATCH + 1, count: BATCH as u32 };
+            let range = TxnRange { session, first: (self.next - 1) * BATCH + 1, count: BATCH as u32 };
             command::put_mark(&mut bytes, session, range.first);
             let mut account = || AccountId(self.rng.random_range(1..=TOPOLOGY.accounts));
             let transfers: Vec<Transfer> =
@@ -65,7 +65,7 @@ impl Values {
 fn apply() {
     let mut values = Values::new();
     let mut bank = Bank::new(TOPOLOGY, ShardId(1));
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     bank.apply(Slot(1), &values.next(), &mut effects);
     time(
         "a slot is applied",
@@ -127,7 +127,7 @@ fn step() {
     assert!(shard.replica().is_leader());
     time(
         "a leader: a request becomes a slot, and is decided",
-        || Request::Submit { request: 1, blocks: values.next() },
+        || ShardRequest::Submit { request: 1, blocks: values.next() },
         |request| {
             turn(&mut shard, now, Input::Request { client: ClientId(1), request });
             let position = shard.replica().position();
@@ -181,8 +181,13 @@ fn frames() {
 fn log() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = FileDisk::open(dir.path().join("S1")).expect("a disk");
-    let identity =
-        Identity { cluster_id: 1, topology: TOPOLOGY, server: S1, incarnation: 1, origin: Origin::Founder };
+    let identity = DirectoryIdentity {
+        cluster_id: 1,
+        topology: TOPOLOGY,
+        server: S1,
+        incarnation: 1,
+        origin: Origin::Founder,
+    };
     let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).expect("a log");
     let mut values = Values::new();
     let mut slot = 0;

@@ -5,11 +5,11 @@
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Limits, Topology};
-use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::bank::{Bank, BlockResult, Effects};
+use shardpaxosbank::internal::bank::command::{self, TxnRange};
+use shardpaxosbank::internal::bank::{Bank, BlockResult, SlotEffects};
 use shardpaxosbank::internal::metrics::median;
 use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
-use shardpaxosbank::internal::wal::{Expected, FileDisk, Identity, Pieces, Wal};
+use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, FileDisk, Pieces, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, NodeId, Origin, Record, Session, ShardId, Slot, SnapshotInfo, Time, Transfer, Value,
 };
@@ -27,12 +27,12 @@ fn topology(accounts: u64) -> Topology {
     Topology { clusters: 1, servers_per_cluster: 1, accounts, initial_balance: 1000 }
 }
 
-fn identity(topology: Topology) -> Identity {
-    Identity { cluster_id: 1, topology, server: ME, incarnation: 1, origin: Origin::Founder }
+fn identity(topology: Topology) -> DirectoryIdentity {
+    DirectoryIdentity { cluster_id: 1, topology, server: ME, incarnation: 1, origin: Origin::Founder }
 }
 
-fn expected(topology: Topology) -> Expected {
-    Expected { cluster_id: Some(1), topology, server: ME }
+fn expected(topology: Topology) -> ExpectedIdentity {
+    ExpectedIdentity { cluster_id: Some(1), topology, server: ME }
 }
 
 fn print(what: &str, figure: String) {
@@ -61,7 +61,7 @@ fn batch_of(count: u32, session: Session, first: u64, accounts: u64) -> Value {
     let transfers: Vec<Transfer> = (first..first + u64::from(count)).map(transfer).collect();
     let mut bytes = Vec::new();
     command::put_mark(&mut bytes, session, first);
-    command::put_transfers(&mut bytes, Range { session, first, count }, &transfers);
+    command::put_transfers(&mut bytes, TxnRange { session, first, count }, &transfers);
     Value::from_slice(&bytes)
 }
 
@@ -112,7 +112,7 @@ fn log_of_transfers() {
     }
     for _ in 0..RUNS {
         let mut bank = Bank::new(topology, ShardId(1));
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         let mut open = Vec::new();
         command::put_open(&mut open);
         bank.apply(Slot(1), &Value::from_slice(&open), &mut effects);
@@ -146,7 +146,7 @@ fn log_of_transfers() {
 
 /// Provides an image piece by piece, without the checks that servers make.
 #[derive(Debug)]
-struct Source(shardpaxosbank::internal::bank::Image);
+struct Source(shardpaxosbank::internal::bank::StateImage);
 
 impl Pieces for Source {
     fn info(&self) -> SnapshotInfo {
@@ -166,7 +166,7 @@ fn first_slots_after_a_cut(bank: &Bank, count: u32) {
     let mut ends = Vec::new();
     for _ in 0..RUNS {
         let mut bank = bank.clone();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         let mut open = Vec::new();
         command::put_open(&mut open);
         let mut slot = bank.applied().next();
@@ -211,7 +211,7 @@ fn many_accounts() {
     // The state counts as that of slot 64, although none of these slots changed it.
     let noop = |slot| Record::Accept { slot: Slot(slot), ballot: Ballot::new(1, ME), value: Value::noop() };
     let mut bank = bank;
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     for slot in 1..=64 {
         wal.append(&noop(slot));
         bank.apply(Slot(slot), &Value::noop(), &mut effects);

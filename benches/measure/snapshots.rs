@@ -9,8 +9,10 @@
 use std::time::{Duration, Instant};
 
 use shardpaxosbank::config::{Locks, Rules, Topology, limits};
-use shardpaxosbank::internal::bank::command::{self, Intent, Keyed, Range};
-use shardpaxosbank::internal::bank::{Bank, Effects, Image, Incoming, Verifier, client_id_window};
+use shardpaxosbank::internal::bank::command::{self, AttemptKey, Intent, TxnRange};
+use shardpaxosbank::internal::bank::{
+    Bank, ImageVerifier, IncomingImage, SlotEffects, StateImage, client_id_window,
+};
 use shardpaxosbank::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
 const RUNS: u64 = 5;
@@ -56,12 +58,12 @@ fn put_named(out: &mut Vec<u8>, session: Session, first: u64, count: u64) {
     let account = |n: u64| AccountId(1 + (session.0 + n) % 1_000_000);
     let transfer = |seq| Transfer { from: account(seq), to: account(seq + 1), amount: 1 };
     let transfers: Vec<Transfer> = (first..first + count).map(transfer).collect();
-    command::with_client_id::put_transfers(out, Range { session, first, count: count as u32 }, &transfers);
+    command::with_client_id::put_transfers(out, TxnRange { session, first, count: count as u32 }, &transfers);
 }
 
 fn apply(bank: &mut Bank, bytes: Vec<u8>) -> Duration {
     let value = Value(bytes.into());
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     timed(|| bank.apply(bank.applied().next(), &value, &mut effects)).0
 }
 
@@ -98,7 +100,7 @@ fn put_keyed(out: &mut Vec<u8>, slot: u64) {
         let transfer = Transfer { from: account, to: AccountId(account.0 + 1), amount: 1 };
         let text = format!("order-{seq:010}");
         let contents = u128::from(seq);
-        let key = Keyed { account, text: text.as_bytes(), contents, until: 1, intent: Intent::Pay };
+        let key = AttemptKey { account, text: text.as_bytes(), contents, until: 1, intent: Intent::Pay };
         command::put_transaction(out, TxnId { session, seq }, &[SHARD], &[transfer], None, Some(key));
     }
 }
@@ -118,10 +120,10 @@ fn bank_with_keys() -> Bank {
 }
 
 /// Writes an image and restores a bank from it. Returns the longest step of each, and the new bank.
-fn write_and_read(mut image: Image) -> (Duration, Duration, Bank) {
+fn write_and_read(mut image: StateImage) -> (Duration, Duration, Bank) {
     let cut = image.info();
-    let mut verifier = Verifier::new(cut, &TOPOLOGY, SHARD);
-    let mut incoming = Incoming::new(cut, &TOPOLOGY, SHARD).expect("a likely size");
+    let mut verifier = ImageVerifier::new(cut, &TOPOLOGY, SHARD);
+    let mut incoming = IncomingImage::new(cut, &TOPOLOGY, SHARD).expect("a likely size");
     let mut written = Duration::ZERO;
     let mut read = Duration::ZERO;
     for _ in 0..cut.pieces() {

@@ -18,10 +18,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
-use shardpaxosbank::internal::admin::status::{Role, Status};
-use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::runner::report::Change;
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
+use shardpaxosbank::internal::admin::status::{ServerRole, Status};
+use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
+use shardpaxosbank::internal::runner::report::ServerChange;
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Transfer};
 
 use browser::Browser;
@@ -80,7 +80,7 @@ fn bank() -> Vec<u8> {
         let mut server = |name| {
             bank.ask(name, AdminCommand::AwaitApplied(leader.decided)).expect("the server catches up");
             let accounts = own.iter().map(|(account, _)| *account).collect();
-            let Ok(Report::Balances(held)) = bank.ask(name, AdminCommand::Balances(accounts)) else {
+            let Ok(AdminReport::Balances(held)) = bank.ask(name, AdminCommand::Balances(accounts)) else {
                 panic!("{name} tells no balance")
             };
             Server { name, balance: held.first().copied().flatten() }
@@ -122,7 +122,7 @@ fn console() -> Vec<u8> {
         let _ends_the_load = Ends(&is_over);
         browser.until(&after(20));
         let leader = leader(&mut bank, ShardId(2)).server;
-        bank.change(leader, Change::Fail).expect("the leader obeys");
+        bank.change(leader, ServerChange::Fail).expect("the leader obeys");
         browser.until(&after(32));
         photograph(&mut browser)
     })
@@ -137,16 +137,16 @@ impl Drop for Ends<'_> {
     }
 }
 
-fn start(topology: Topology) -> Cluster {
+fn start(topology: Topology) -> ThreadFleet {
     let data = DataDir::temporary().expect("a temporary directory");
-    Cluster::start(topology, Settings::default(), data).expect("the servers start")
+    ThreadFleet::start(topology, Settings::default(), data).expect("the servers start")
 }
 
 /// The status of a cluster's leader.
-fn leader(bank: &mut Cluster, shard: ShardId) -> Status {
+fn leader(bank: &mut ThreadFleet, shard: ShardId) -> Status {
     let topology = bank.context().topology;
     let leads = |server| match bank.ask(server, AdminCommand::Status) {
-        Ok(Report::Status(status)) if status.role == Role::Leader => Some(*status),
+        Ok(AdminReport::Status(status)) if status.role == ServerRole::Leader => Some(*status),
         _ => None,
     };
     topology.roster().servers_of(shard).find_map(leads).expect("a cluster that answers has a leader")
@@ -172,7 +172,7 @@ fn photograph(browser: &mut Browser) -> Vec<u8> {
 struct Client(BufReader<TcpStream>);
 
 impl Client {
-    fn connect(bank: &Cluster, server: NodeId) -> Client {
+    fn connect(bank: &ThreadFleet, server: NodeId) -> Client {
         let address = bank.context().addresses[&server].client.to_string();
         Client(BufReader::new(TcpStream::connect(address).expect("the server listens")))
     }

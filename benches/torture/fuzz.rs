@@ -28,7 +28,7 @@ use shardpaxosbank::internal::node::http;
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::shard::witness::Testimony;
 use shardpaxosbank::internal::two_phase::Op;
-use shardpaxosbank::internal::two_phase::message::Request;
+use shardpaxosbank::internal::two_phase::message::ShardRequest;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer, Value};
@@ -294,9 +294,10 @@ fn hello(random: &mut SplitMix64) -> bool {
                 codec::encode(&Hello::new(7, topology, timeouts, NodeId(1), opener), &mut bytes);
             }
             1 => codec::encode(&Capabilities::up_to_level(3), &mut bytes),
-            2 => {
-                codec::encode(&Request::Submit { request: 1, blocks: Value(vec![7; 40].into()) }, &mut bytes)
-            }
+            2 => codec::encode(
+                &ShardRequest::Submit { request: 1, blocks: Value(vec![7; 40].into()) },
+                &mut bytes,
+            ),
             3 => {
                 let [from, to] = ["a/EUR", "b/EUR"].map(|name| name.parse().expect("a name"));
                 let request = ledger::Request::transfer("k", &from, &to, ledger::Amount(3)).memo("rent");
@@ -323,7 +324,7 @@ fn hello(random: &mut SplitMix64) -> bool {
     }
     let others = [
         codec::decode_prefix::<(Capabilities, Option<Testimony>)>(&bytes).is_ok(),
-        codec::decode::<Request>(&bytes).is_ok(),
+        codec::decode::<ShardRequest>(&bytes).is_ok(),
         codec::decode::<Call>(&bytes).is_ok_and(|call| match call.op {
             Op::Ledger { request, .. } => request.check().is_ok(),
             _ => true,

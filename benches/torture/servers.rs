@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
-use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::admin::status::Status;
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::types::{NodeId, ShardId};
@@ -191,13 +191,14 @@ impl Servers {
 
     pub fn status(&self, server: u16) -> Option<Status> {
         match connection::ask(&self.config.context, NodeId(server), &AdminCommand::Status) {
-            Ok(Report::Status(status)) => Some(*status),
+            Ok(AdminReport::Status(status)) => Some(*status),
             _ => None,
         }
     }
 
     pub fn leader(&self, shard: ShardId) -> Option<u16> {
-        let leads = |s: &u16| self.is_running(*s) && self.status(*s).is_some_and(|s| s.role == Role::Leader);
+        let leads =
+            |s: &u16| self.is_running(*s) && self.status(*s).is_some_and(|s| s.role == ServerRole::Leader);
         self.members(shard).into_iter().find(leads)
     }
 
@@ -217,8 +218,10 @@ impl Servers {
                 let Some(status) = self.status(server) else {
                     return Some(format!("S{server} does not answer"));
                 };
-                let well =
-                    status.role != Role::Learner && !status.repairing && !status.disputed && status.lag < 64;
+                let well = status.role != ServerRole::Learner
+                    && !status.repairing
+                    && !status.disputed
+                    && status.lag < 64;
                 let led = status.leader.is_some() && status.room.is_none();
                 (!well || !led || !has_journal(&status)).then(|| {
                     format!(

@@ -123,14 +123,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "At the present rate, the {{ $labels.directory }} disk of {{ $labels.server }} will be full in {{ $value | humanizeDuration }}."
+          summary: "At the current rate, the {{ $labels.directory }} disk of {{ $labels.server }} will be full in {{ $value | humanizeDuration }}."
           runbook: docs/runbooks.md#bankdiskfillsup
       - alert: BankColdDirectory
         expr: max without (kind, severity) (shardpaxosbank_findings{kind=~"cold-unavailable|cold-slow"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The cold directory of {{ $labels.server }} is slow, full or gone. Requests under new keys go on; `bank status` names the cause."
+          summary: "The cold directory of {{ $labels.server }} is slow, full or gone. Requests under new keys still work; `bank status` names the cause."
           runbook: docs/runbooks.md#bankcolddirectory
       - alert: BankDiskSlow
         expr: histogram_quantile(0.99, rate(shardpaxosbank_sync_duration_seconds_bucket[5m])) > 0.1

@@ -29,12 +29,14 @@ pub mod numbered;
 pub(crate) mod participant;
 pub(crate) mod tables;
 
-pub use apply::{AccountRef, Bank, Effects, Lock, LockTable, Money};
-pub(crate) use apply::{CannotBegin, NewerRules, StoppedShards, UserRecords, begin_anew, begin_mended};
+pub use apply::{AccountRef, Bank, Lock, LockTable, Money, SlotEffects};
+pub(crate) use apply::{
+    NewBankError, NewerRules, StoppedShards, UserRecords, begin_recovered, begin_restored,
+};
 pub use command::Fingerprint;
 pub(crate) use image::ImageError;
-pub use image::{Image, Incoming, Verifier};
+pub use image::{ImageVerifier, IncomingImage, StateImage};
 pub use numbered::commit_list::Committed;
 pub use participant::session::client_id_window;
-pub use participant::{BlockResult, KeyAnswer, Note, Sessions, Status, Tally};
+pub use participant::{BlockResult, KeyAnswer, ShardSessions, SlotTally, TxnStatus, VoteNote};
 pub(crate) use tables::prefetch::prefetch;

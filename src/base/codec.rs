@@ -253,7 +253,7 @@ pub(crate) fn decode_rejection(payload: &[u8]) -> Result<String, DecodeError> {
     Ok(match version {
         Some(version) => format!("{reason}; {}", remedy(version)),
         None if reason.contains("its configuration differs: [timeouts]") => format!(
-            "{reason}; that server runs release 0.2.0, which needs equal time-outs: change them only when \
+            "{reason}; that server runs release 0.2.0, which needs equal timeouts: change them only when \
              all servers are upgraded"
         ),
         None => reason,

@@ -85,8 +85,8 @@ impl<T, E: Display> ResultExt<T> for Result<T, E> {
 
 /// Returns the subject of an error about a file, such as `a.csv: cannot be read`, where `verb` is
 /// `read`.
-pub(crate) fn cannot_be(done: &str, path: &Path) -> String {
-    format!("{}: cannot be {done}", path.display())
+pub(crate) fn cannot_be(verb: &str, path: &Path) -> String {
+    format!("{}: cannot be {verb}", path.display())
 }
 
 /// Prints the result of a command. Returns `exit`, or [`Exit::Failure`] if the result cannot be

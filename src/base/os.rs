@@ -71,8 +71,8 @@ pub(crate) fn unanswered_for(socket: BorrowedFd<'_>) -> Option<Duration> {
     // SAFETY: the socket is open, and the system writes at most `size` bytes. Zeros are valid
     // for the rest.
     let info = unsafe {
-        let place = info.as_mut_ptr().cast();
-        libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, place, &mut size);
+        let buffer = info.as_mut_ptr().cast();
+        libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, buffer, &mut size);
         info.assume_init()
     };
     (info.tcpi_retransmits > 0).then(|| Duration::from_millis(info.tcpi_last_ack_recv.into()))
@@ -136,10 +136,10 @@ pub(crate) fn rename_thread(name: &str) -> io::Result<()> {
 
 /// Pins this thread to the `index`-th allowed core, modulo their number. `SCHED_BATCH` keeps it
 /// from preempting other threads there.
-pub(crate) fn pin_thread(turn: usize) -> io::Result<()> {
+pub(crate) fn pin_thread(index: usize) -> io::Result<()> {
     let allowed = sched_getaffinity(None)?;
     let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect();
-    let Some(core) = cores.get(turn % cores.len().max(1)) else {
+    let Some(core) = cores.get(index % cores.len().max(1)) else {
         return Err(io::Error::other("this process may not use any core"));
     };
     let mut only = CpuSet::new();

@@ -24,9 +24,10 @@ pub(crate) fn in_parallel<I: Send, T: Send>(
 ) -> Result<Vec<T>, CommandError> {
     let items: Vec<I> = items.into_iter().collect();
     let bar = server_bar(items.len(), what);
-    let others = AT_ONCE.min(items.len()).saturating_sub(1);
+    let threads = AT_ONCE.min(items.len());
+    let results = Mutex::new(items.iter().map(|_| None).collect::<Vec<_>>());
     let queue = Mutex::new(items.into_iter().enumerate());
-    let results = Mutex::new(Vec::new());
+
     let work_through = || {
         loop {
             let Some((number, item)) = queue.lock().next() else { return };
@@ -35,22 +36,24 @@ pub(crate) fn in_parallel<I: Send, T: Send>(
                 // Empties the queue, so that the other workers stop.
                 queue.lock().by_ref().for_each(drop);
             }
-            results.lock().push((number, result));
+            results.lock()[number] = Some(result);
             bar.inc(1);
         }
     };
-    thread::scope(|scope| {
-        for _ in 0..others {
-            // If no further thread can be started, the others do its work. This thread always takes
-            // part.
-            let _ = thread::Builder::new().spawn_scoped(scope, work_through);
-        }
-        work_through();
-    });
+    run_on_threads(threads, &work_through);
     bar.finish_and_clear();
-    let mut results = results.into_inner();
-    results.sort_by_key(|(number, _)| *number);
-    results.into_iter().map(|(_, result)| result).collect()
+    results.into_inner().into_iter().flatten().collect()
+}
+
+/// Runs `work` on up to `threads` threads, of which this one is the first, and waits for all.
+fn run_on_threads(threads: usize, work: &(dyn Fn() + Sync)) {
+    thread::scope(|scope| {
+        for _ in 1..threads {
+            // If a thread cannot be started, the others do its work.
+            let _ = thread::Builder::new().spawn_scoped(scope, work);
+        }
+        work();
+    });
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ pub(crate) fn memory_bytes() -> Option<(u64, u64)> {
 }
 
 /// Returns the user and the system CPU time of all threads.
-pub(crate) fn processor_time() -> (Duration, Duration) {
+pub(crate) fn cpu_time() -> (Duration, Duration) {
     let mut usage: MaybeUninit<libc::rusage> = MaybeUninit::zeroed();
     // SAFETY: the system fills the structure, and all zeros are a valid value too.
     let usage = unsafe {
@@ -36,10 +36,10 @@ mod tests {
 
     #[test]
     fn work_and_memory_are_counted() {
-        let before = processor_time();
+        let before = cpu_time();
         let total = |(user, system)| user + system;
         let mut filled = Vec::new();
-        while total(processor_time()) < total(before) + Duration::from_millis(5) {
+        while total(cpu_time()) < total(before) + Duration::from_millis(5) {
             filled = black_box(vec![1_u8; 16 << 20]);
         }
         let (mapped, resident) = memory_bytes().expect("Linux reports them");

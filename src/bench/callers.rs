@@ -26,7 +26,7 @@ pub enum Interface {
 }
 
 /// One transfer of a batch.
-pub(super) struct Payment {
+pub(super) struct KeyedTransfer {
     /// The key has the hexadecimal digits of this number.
     pub key: u64,
     pub from: Account,
@@ -34,7 +34,7 @@ pub(super) struct Payment {
     pub amount: u32,
 }
 
-impl Payment {
+impl KeyedTransfer {
     fn key(&self) -> [u8; 16] {
         std::array::from_fn(|n| b"0123456789abcdef"[(self.key >> (4 * n)) as usize % 16])
     }
@@ -52,7 +52,7 @@ impl Payment {
     /// Appends the transfer as an HTTP request. The benchmark's account names need no escapes in
     /// JSON.
     fn put_http(&self, out: &mut Vec<u8>) {
-        let Payment { from, to, amount, .. } = self;
+        let KeyedTransfer { from, to, amount, .. } = self;
         let body = format!(r#"{{"transfers":[{{"from":"{from}","to":"{to}","amount":"{amount}"}}]}}"#);
         out.extend_from_slice(b"POST /v1/transactions HTTP/1.1\r\nHost: localhost\r\n");
         out.extend_from_slice(b"Content-Type: application/json\r\nIdempotency-Key: ");
@@ -63,7 +63,7 @@ impl Payment {
         out.extend_from_slice(body.as_bytes());
     }
 
-    fn put(&self, out: &mut Vec<u8>) {
+    fn put_resp(&self, out: &mut Vec<u8>) {
         let mut amount = itoa::Buffer::new();
         let mut length = itoa::Buffer::new();
         out.extend_from_slice(b"*6\r\n$8\r\nTRANSFER");
@@ -79,7 +79,7 @@ impl Payment {
     }
 }
 
-pub(super) enum Caller {
+pub(super) enum BenchClient {
     Library(Bank),
     Redis(BufReader<TcpStream>),
     Http(BufReader<TcpStream>),
@@ -99,16 +99,16 @@ pub(super) fn connect(server: &Endpoints) -> Result<BufReader<TcpStream>, Comman
         .or_failure("a client cannot connect")
 }
 
-impl Caller {
+impl BenchClient {
     /// Makes the transfers, and returns their outcomes: committed, aborted or unknown.
     ///
     /// # Errors
     ///
     /// A transfer has ended in a way that load alone cannot cause.
-    pub(super) fn pay(&mut self, payments: &[Payment]) -> Result<Vec<Outcome>, CommandError> {
+    pub(super) fn pay(&mut self, payments: &[KeyedTransfer]) -> Result<Vec<Outcome>, CommandError> {
         match self {
-            Caller::Library(bank) => {
-                let results = bank.execute_all(payments.iter().map(Payment::request));
+            BenchClient::Library(bank) => {
+                let results = bank.execute_all(payments.iter().map(KeyedTransfer::request));
                 let outcome = |result| match result {
                     Ok(_) => Ok(Outcome::Committed),
                     Err(Error::UnknownKey { .. }) => Ok(Outcome::Unknown),
@@ -120,8 +120,8 @@ impl Caller {
                 };
                 results.into_iter().map(outcome).collect::<Result<_, _>>().or_failure(FAILED)
             }
-            Caller::Redis(stream) => pipeline(stream, payments).or_failure(FAILED),
-            Caller::Http(stream) => payments
+            BenchClient::Redis(stream) => pipeline(stream, payments).or_failure(FAILED),
+            BenchClient::Http(stream) => payments
                 .iter()
                 .map(|payment| post(stream, payment))
                 .collect::<io::Result<_>>()
@@ -133,13 +133,13 @@ impl Caller {
 const FAILED: &str = "a transfer has failed";
 const CLOSED: &str = "the server has closed the connection";
 
-fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[Payment]) -> io::Result<Vec<Outcome>> {
+fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[KeyedTransfer]) -> io::Result<Vec<Outcome>> {
     let mut outcomes = Vec::with_capacity(payments.len());
     let mut bytes = Vec::new();
     for part in payments.chunks(PIPELINE) {
         bytes.clear();
         for payment in part {
-            payment.put(&mut bytes);
+            payment.put_resp(&mut bytes);
         }
         stream.get_mut().write_all(&bytes)?;
         for _ in part {
@@ -154,7 +154,7 @@ fn pipeline(stream: &mut BufReader<TcpStream>, payments: &[Payment]) -> io::Resu
 }
 
 /// Sends one transfer over HTTP, and waits for its response.
-fn post(stream: &mut BufReader<TcpStream>, payment: &Payment) -> io::Result<Outcome> {
+fn post(stream: &mut BufReader<TcpStream>, payment: &KeyedTransfer) -> io::Result<Outcome> {
     let mut bytes = Vec::with_capacity(512);
     payment.put_http(&mut bytes);
     stream.get_mut().write_all(&bytes)?;

@@ -7,7 +7,7 @@ use crate::base::exit::CommandError;
 use crate::base::print::layout::joined;
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::bench::drive::Finished;
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::status::Status;
 use crate::runner::cluster::{Fleet, unexpected};
 use crate::runner::report::ServerState;
@@ -39,7 +39,7 @@ fn of_server(fleet: &mut dyn Fleet, shard: ShardId, server: NodeId) -> Result<Ve
     for first in accounts.clone().step_by(AT_ONCE) {
         let asked = (first..=*accounts.end()).take(AT_ONCE).map(AccountId);
         let report = fleet.ask(server, AdminCommand::Balances(asked.collect()))?;
-        let Report::Balances(balances) = report else { return Err(unexpected(server, report)) };
+        let AdminReport::Balances(balances) = report else { return Err(unexpected(server, report)) };
         for (account, balance) in (first..).zip(balances) {
             let absent = || CommandError::failure(format!("{server} does not hold account {account}"));
             all.push(balance.ok_or_else(absent)?);
@@ -50,7 +50,7 @@ fn of_server(fleet: &mut dyn Fleet, shard: ShardId, server: NodeId) -> Result<Ve
 
 pub(crate) fn status(fleet: &mut dyn Fleet, server: NodeId) -> Result<Status, CommandError> {
     match fleet.ask(server, AdminCommand::Status)? {
-        Report::Status(status) => Ok(*status),
+        AdminReport::Status(status) => Ok(*status),
         other => Err(unexpected(server, other)),
     }
 }
@@ -78,7 +78,9 @@ pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, C
         }
         // Waits until the servers that lag behind have caught up.
         for server in roster.servers_of(shard) {
-            if let Report::Behind { applied } = fleet.ask(server, AdminCommand::AwaitApplied(furthest))? {
+            if let AdminReport::Behind { applied } =
+                fleet.ask(server, AdminCommand::AwaitApplied(furthest))?
+            {
                 let what = format!("{server} has no space for its log and has stopped at slot {applied}");
                 return Err(CommandError::failure(what));
             }
@@ -132,14 +134,14 @@ mod tests {
     use super::*;
     use crate::base::config::{Settings, Topology};
     use crate::bench::drive::Measured;
-    use crate::runner::cluster::{Cluster, DataDir};
+    use crate::runner::cluster::{DataDir, ThreadFleet};
 
     /// Without this test, a check that never finds anything would go unnoticed.
     #[test]
     fn what_is_off_is_named() {
         let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 10, initial_balance: 100 };
         let data = DataDir::temporary().expect("a directory");
-        let mut bank = Cluster::start(topology, Settings::default(), data).expect("a bank");
+        let mut bank = ThreadFleet::start(topology, Settings::default(), data).expect("a bank");
         let before = balances(&mut bank).expect("balances");
         assert_eq!(before, [100; 10]);
         let finished = |changes: Vec<i64>, unresolved| Finished {

@@ -3,15 +3,15 @@
 use crate::base::config::Topology;
 use crate::base::print::layout::{count, shape};
 use crate::bench::figures::grouped;
-use crate::bench::{BenchArgs, Interface, Load, Mix, Place};
+use crate::bench::{BenchArgs, Deployment, Interface, Load, Mix};
 
 /// Describes the bank and the load.
 pub(crate) fn run(args: &BenchArgs, topology: &Topology) -> String {
-    let place = match &args.place {
-        Place::Threads => "as threads of this process".to_string(),
-        Place::Processes if args.tls => "as processes with encrypted connections".to_string(),
-        Place::Processes => "as processes".to_string(),
-        Place::Elsewhere(config) => format!("as {} describes them", config.display()),
+    let place = match &args.deployment {
+        Deployment::Threads => "as threads of this process".to_string(),
+        Deployment::Processes if args.tls => "as processes with encrypted connections".to_string(),
+        Deployment::Processes => "as processes".to_string(),
+        Deployment::Existing(config) => format!("as {} describes them", config.display()),
     };
     let path = match args.named {
         true if args.interface == Interface::Http => {

@@ -68,7 +68,7 @@ pub enum Mix {
 
 /// The kinds of operations whose latencies are measured separately.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum OpKind {
     #[default]
     Within,
     Across,
@@ -78,16 +78,16 @@ pub(crate) enum Kind {
 /// A submitted operation that waits for its outcome. It is kept small, because a batch of them has
 /// left the CPU cache by the time the outcomes arrive.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked {
+pub(crate) struct Submitted {
     pub from: AccountId,
     pub to: AccountId,
     pub amount: u32,
-    pub kind: Kind,
+    pub kind: OpKind,
 }
 
-impl Asked {
-    fn read(account: u64) -> Asked {
-        Asked { from: AccountId(account), to: AccountId(account), amount: 0, kind: Kind::Read }
+impl Submitted {
+    fn read(account: u64) -> Submitted {
+        Submitted { from: AccountId(account), to: AccountId(account), amount: 0, kind: OpKind::Read }
     }
 
     #[inline]
@@ -96,7 +96,7 @@ impl Asked {
     }
 
     pub(crate) fn op(&self) -> Op {
-        if self.kind == Kind::Read {
+        if self.kind == OpKind::Read {
             Op::Read(self.from, Detail::Balance)
         } else {
             Op::Transfer(self.transfer())
@@ -105,14 +105,14 @@ impl Asked {
 }
 
 /// An endless source of operations.
-pub(crate) struct Source {
+pub(crate) struct OpGenerator {
     mix: Mix,
     /// The accounts of each shard.
     shards: Vec<RangeInclusive<u64>>,
     ranks: Ranks,
     rng: SmallRng,
     /// The operations of the last SmallBank transaction that did not fit into its batch.
-    rest: Vec<Asked>,
+    rest: Vec<Submitted>,
 }
 
 /// The distribution of the first account's rank.
@@ -123,9 +123,9 @@ enum Ranks {
     First,
 }
 
-impl Source {
+impl OpGenerator {
     /// Creates a source. `skew` is between 0 and 1.
-    pub(crate) fn new(topology: &Topology, mix: Mix, skew: f64, seed: u64) -> Source {
+    pub(crate) fn new(topology: &Topology, mix: Mix, skew: f64, seed: u64) -> OpGenerator {
         let ranks = match Zipf::new(topology.accounts as f64, skew / (1.0 - skew)) {
             Ok(zipf) if skew > 0.0 => Ranks::Zipf(zipf),
             Ok(_) => Ranks::Uniform,
@@ -133,12 +133,12 @@ impl Source {
         };
         let shards =
             topology.roster().shards().map(|shard| topology.placement().first_accounts(shard)).collect();
-        Source { mix, shards, ranks, rng: SmallRng::seed_from_u64(seed), rest: Vec::new() }
+        OpGenerator { mix, shards, ranks, rng: SmallRng::seed_from_u64(seed), rest: Vec::new() }
     }
 
     /// Fills `out` with exactly `count` operations. A load at a fixed rate relies on the exact
     /// number.
-    pub(crate) fn fill(&mut self, out: &mut Vec<Asked>, count: usize) {
+    pub(crate) fn fill(&mut self, out: &mut Vec<Submitted>, count: usize) {
         out.append(&mut self.rest);
         while out.len() < count {
             self.draw(out);
@@ -147,12 +147,12 @@ impl Source {
     }
 
     #[inline(always)]
-    fn draw(&mut self, out: &mut Vec<Asked>) {
+    fn draw(&mut self, out: &mut Vec<Submitted>) {
         match self.mix {
             Mix::Plain { cross, reads } => {
                 let (shard, first) = self.first();
                 if reads > 0.0 && self.rng.random_bool(reads) {
-                    return out.push(Asked::read(first));
+                    return out.push(Submitted::read(first));
                 }
                 let second = self.second(shard, first, cross);
                 let (from, to) =
@@ -166,11 +166,11 @@ impl Source {
     /// Returns a transfer with a random amount. `shard` is the index of the shard of one of the two
     /// accounts.
     #[inline(always)]
-    fn transfer(&mut self, shard: usize, from: u64, to: u64) -> Asked {
+    fn transfer(&mut self, shard: usize, from: u64, to: u64) -> Submitted {
         let amount = 1 + self.below(MAX_AMOUNT.into()) as u32;
         let own = &self.shards[shard];
-        let kind = if own.contains(&from) & own.contains(&to) { Kind::Within } else { Kind::Across };
-        Asked { from: AccountId(from), to: AccountId(to), amount, kind }
+        let kind = if own.contains(&from) & own.contains(&to) { OpKind::Within } else { OpKind::Across };
+        Submitted { from: AccountId(from), to: AccountId(to), amount, kind }
     }
 
     /// Draws an account by its rank, and returns it with the index of its shard.
@@ -223,7 +223,7 @@ impl Source {
         drawn + u64::from(drawn >= first)
     }
 
-    fn draw_small_bank(&mut self, cross: f64, out: &mut Vec<Asked>) {
+    fn draw_small_bank(&mut self, cross: f64, out: &mut Vec<Submitted>) {
         let (shard, first) = self.first();
         let mut dice = self.rng.random_range(0..100);
         let kind = SMALL_BANK.iter().find(|(_, share)| {
@@ -236,7 +236,7 @@ impl Source {
         let desk = *self.shards[shard].end();
         match kind {
             SmallBank::Balance => {
-                out.extend([savings, checking].map(Asked::read));
+                out.extend([savings, checking].map(Submitted::read));
             }
             SmallBank::DepositChecking => out.push(self.transfer(shard, desk, checking)),
             SmallBank::TransactSavings => out.push(self.transfer(shard, desk, savings)),
@@ -244,8 +244,8 @@ impl Source {
             SmallBank::Amalgamate | SmallBank::SendPayment => {
                 let other = loop {
                     let other = self.second(shard, first, cross);
-                    let place = self.shards.iter().position(|accounts| accounts.contains(&other));
-                    let (_, other) = self.customer(place.unwrap_or(shard), other);
+                    let other_shard = self.shards.iter().position(|accounts| accounts.contains(&other));
+                    let (_, other) = self.customer(other_shard.unwrap_or(shard), other);
                     if other != checking {
                         break other;
                     }
@@ -269,7 +269,7 @@ impl Source {
 }
 
 /// The minimum number of accounts in each shard for a mix.
-pub(crate) fn least_accounts(mix: Mix) -> u64 {
+pub(crate) fn min_accounts(mix: Mix) -> u64 {
     match mix {
         Mix::Plain { .. } => 2,
         Mix::SmallBank { .. } => 5,
@@ -286,14 +286,14 @@ mod tests {
         Topology { clusters: 3, servers_per_cluster: 3, accounts: 100, initial_balance: 10 };
 
     fn drawn(mix: Mix, skew: f64, count: usize) -> Vec<Op> {
-        let mut source = Source::new(&TOPOLOGY, mix, skew, 7);
+        let mut source = OpGenerator::new(&TOPOLOGY, mix, skew, 7);
         let mut ops = Vec::new();
         source.fill(&mut ops, count);
-        for asked in ops.iter().filter(|asked| asked.kind != Kind::Read) {
+        for asked in ops.iter().filter(|asked| asked.kind != OpKind::Read) {
             let (from, to) = TOPOLOGY.placement().homes_of(asked.from, asked.to).expect("two accounts");
-            assert_eq!(asked.kind == Kind::Within, from == to);
+            assert_eq!(asked.kind == OpKind::Within, from == to);
         }
-        ops.iter().map(Asked::op).collect()
+        ops.iter().map(Submitted::op).collect()
     }
 
     fn transfers(ops: &[Op]) -> Vec<Transfer> {
@@ -347,11 +347,11 @@ mod tests {
     #[test]
     fn small_batches_have_their_size_and_lose_nothing() {
         let mix = Mix::SmallBank { cross: 0.5 };
-        let mut source = Source::new(&TOPOLOGY, mix, 0.0, 7);
+        let mut source = OpGenerator::new(&TOPOLOGY, mix, 0.0, 7);
         for expected in drawn(mix, 0.0, 100) {
             let mut batch = Vec::new();
             source.fill(&mut batch, 1);
-            assert_eq!(batch.iter().map(Asked::op).collect::<Vec<_>>(), [expected]);
+            assert_eq!(batch.iter().map(Submitted::op).collect::<Vec<_>>(), [expected]);
         }
     }
 }

@@ -18,11 +18,11 @@ use crate::base::exit::{CommandError, ResultExt};
 use crate::base::metrics::Latencies;
 use crate::base::os::Timer;
 use crate::base::types::{Reason, Slot, Time};
-use crate::bench::draw::{Asked, Kind, Source};
+use crate::bench::draw::{OpGenerator, OpKind, Submitted};
 use crate::bench::floor::wait;
 use crate::net::connections::coordinator_io::CoordinatorIo;
-use crate::net::connections::{Conns, Context, Item};
-use crate::two_phase::{self, Answer, Coordinator, Op, Outcome, Output, Reach};
+use crate::net::connections::{Conns, Context, ReceivedItem};
+use crate::two_phase::{self, Coordinator, Op, OpAnswer, Outcome, Output, ShardReach};
 
 const WAKER: Token = Token(0);
 const TIMER: Token = Token(1);
@@ -32,7 +32,7 @@ const STRIDE: usize = 1 << 24;
 /// The number of low bits of a tag that hold an operation's index in its batch.
 const INDEX_BITS: u32 = 20;
 /// The tag of control operations, which belong to no batch.
-const LAST: u64 = u64::MAX;
+const CONTROL_TAG: u64 = u64::MAX;
 /// The longest sleep, and so the longest delay until an interrupt is noticed.
 pub(crate) const MAX_SLEEP: Duration = Duration::from_millis(100);
 /// The time for finding all leaders at the beginning, and for the last answers at the end.
@@ -45,7 +45,7 @@ pub const MAX_BATCH: usize = (1 << INDEX_BITS) - 8;
 
 /// The condition that ends the measurement.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum End {
+pub enum EndCondition {
     After(Duration),
     /// The measurement ends once this number of operations has been answered after the warm-up.
     Operations(u64),
@@ -63,7 +63,7 @@ pub struct Load {
     pub rate: Option<f64>,
     /// Time before the measurement begins.
     pub warm_up: Duration,
-    pub end: End,
+    pub end: EndCondition,
 }
 
 /// The results of the measurement. Latencies are in microseconds.
@@ -75,7 +75,7 @@ pub(crate) struct Measured {
     pub aborted: BTreeMap<Reason, u64>,
     pub unknown: u64,
     /// Reads that were refused.
-    pub unread: u64,
+    pub refused_reads: u64,
     /// Latencies of operations, from the time at which their batch was due: transfers within a
     /// shard, transfers across shards, and reads.
     pub within: Latencies,
@@ -84,7 +84,7 @@ pub(crate) struct Measured {
     /// Latencies of batches, up to the last answer.
     pub batch: Latencies,
     /// The number of commits in each [`INTERVAL`] of the measurement.
-    pub course: Vec<u64>,
+    pub commits_per_interval: Vec<u64>,
     /// All answered transfers, including those of the warm-up and those in flight at the end.
     pub transfers_in_all: u64,
     /// The committed ones among `transfers_in_all`.
@@ -94,24 +94,24 @@ pub(crate) struct Measured {
 impl Measured {
     /// The operations that were answered during the measurement.
     pub(crate) fn answered(&self) -> u64 {
-        self.committed + self.reads + self.unknown + self.unread + self.aborted.values().sum::<u64>()
+        self.committed + self.reads + self.unknown + self.refused_reads + self.aborted.values().sum::<u64>()
     }
 
     /// Records operations that share an outcome and a latency. `at` is the time since the start of
     /// the measurement. `kinds` holds the numbers of transfers within a shard, of transfers across
     /// shards, and of reads.
-    pub(crate) fn count(&mut self, outcome: &Outcome, at: Duration, latency: Duration, kinds: [u64; 3]) {
+    pub(crate) fn record(&mut self, outcome: &Outcome, at: Duration, latency: Duration, kinds: [u64; 3]) {
         let [.., reads] = kinds;
         let count = kinds.iter().sum::<u64>();
         match outcome {
             Outcome::Unknown => self.unknown += count,
             Outcome::Committed => self.committed += count,
             Outcome::Balance(_) => self.reads += count,
-            _ if reads > 0 => self.unread += count,
+            _ if reads > 0 => self.refused_reads += count,
             Outcome::Aborted(reason) => *self.aborted.entry(*reason).or_default() += count,
             _ => {}
         }
-        self.add_to_course(at, if *outcome == Outcome::Committed { count } else { 0 });
+        self.add_commits(at, if *outcome == Outcome::Committed { count } else { 0 });
         let all = [&mut self.within, &mut self.across, &mut self.read].into_iter().zip(kinds);
         for (latencies, count) in all.filter(|(_, count)| *count > 0) {
             latencies.record_many(latency, count);
@@ -119,12 +119,12 @@ impl Measured {
     }
 
     /// Adds commits to the interval that contains `at`, a time since the start of the measurement.
-    pub(crate) fn add_to_course(&mut self, at: Duration, committed: u64) {
+    pub(crate) fn add_commits(&mut self, at: Duration, committed: u64) {
         let interval = (at.as_micros() / INTERVAL.as_micros()) as usize;
-        if self.course.len() <= interval {
-            self.course.resize(interval + 1, 0);
+        if self.commits_per_interval.len() <= interval {
+            self.commits_per_interval.resize(interval + 1, 0);
         }
-        self.course[interval] += committed;
+        self.commits_per_interval[interval] += committed;
     }
 
     /// Returns the commits per second during the first `count` commits and during the last `count`,
@@ -138,7 +138,7 @@ impl Measured {
     /// Returns the seconds that the first `count` commits took, assuming an even spread within each
     /// interval.
     fn seconds_until(&self, mut count: u64) -> f64 {
-        for (start, &commits) in (0..).map(|n| INTERVAL * n).zip(&self.course) {
+        for (start, &commits) in (0..).map(|n| INTERVAL * n).zip(&self.commits_per_interval) {
             if count <= commits {
                 let length = INTERVAL.min(self.span.saturating_sub(start));
                 return start.as_secs_f64() + length.as_secs_f64() * count as f64 / commits as f64;
@@ -171,9 +171,9 @@ pub(crate) struct Finished {
     pub decided: Vec<Slot>,
 }
 
-struct Batch {
+struct InFlightBatch {
     due: Time,
-    asked: Vec<Asked>,
+    ops: Vec<Submitted>,
     left: usize,
     /// The number of operations that were answered during the measurement.
     counted: u64,
@@ -181,27 +181,27 @@ struct Batch {
     unknown: BTreeSet<usize>,
 }
 
-struct Client {
-    outlet: CoordinatorIo,
+struct LoadClient {
+    io: CoordinatorIo,
     out: Output,
-    received: Vec<Item>,
+    received: Vec<ReceivedItem>,
     /// Batches in the order of submission. Finished ones at the front are removed.
-    batches: VecDeque<Batch>,
+    batches: VecDeque<InFlightBatch>,
     /// The number of the first batch in `batches`.
     first: u64,
-    under_way: usize,
+    in_flight: usize,
     /// Due times of batches that are not submitted yet.
     waiting: VecDeque<Time>,
     deadline: Option<Time>,
 }
 
-struct Driver<'a> {
+struct LoadDriver<'a> {
     load: Load,
     clock: Clock,
-    source: Source,
-    clients: Vec<Client>,
+    source: OpGenerator,
+    clients: Vec<LoadClient>,
     touched: Vec<usize>,
-    spare: Vec<Vec<Asked>>,
+    spare: Vec<Vec<Submitted>>,
     changes: Vec<i64>,
     measured: Measured,
     unresolved: u64,
@@ -209,7 +209,7 @@ struct Driver<'a> {
     answered: u64,
     /// The start of the warm-up. `measured_from` is its end, and `over` the end of the measurement.
     begun: Time,
-    warm: Time,
+    measured_from: Time,
     over: Option<Time>,
     stop: &'a AtomicBool,
     progress: &'a dyn Fn(f64),
@@ -224,7 +224,7 @@ struct Driver<'a> {
 pub(crate) fn drive(
     context: &Context,
     load: Load,
-    source: Source,
+    source: OpGenerator,
     stop: &AtomicBool,
     progress: &dyn Fn(f64),
 ) -> Result<Finished, CommandError> {
@@ -238,9 +238,9 @@ pub(crate) fn drive(
         let conns = Conns::new(context.clone(), registry, waker.clone(), (n + 1) * STRIDE);
         let coordinator = Coordinator::new(context.topology, context.timeouts, clock.now())
             .with_roster(context.roster(), clock.now());
-        clients.push(Client::new(CoordinatorIo { conns, coordinator }));
+        clients.push(LoadClient::new(CoordinatorIo { conns, coordinator }));
     }
-    let mut driver = Driver {
+    let mut driver = LoadDriver {
         load,
         clock,
         source,
@@ -252,7 +252,7 @@ pub(crate) fn drive(
         unresolved: 0,
         answered: 0,
         begun: Time::default(),
-        warm: Time::default(),
+        measured_from: Time::default(),
         over: None,
         stop,
         progress,
@@ -260,15 +260,15 @@ pub(crate) fn drive(
     driver.run(&mut poll)
 }
 
-impl Client {
-    fn new(outlet: CoordinatorIo) -> Client {
-        Client {
-            outlet,
+impl LoadClient {
+    fn new(io: CoordinatorIo) -> LoadClient {
+        LoadClient {
+            io,
             out: Output::default(),
             received: Vec::new(),
             batches: VecDeque::new(),
             first: 0,
-            under_way: 0,
+            in_flight: 0,
             waiting: VecDeque::new(),
             deadline: None,
         }
@@ -276,48 +276,48 @@ impl Client {
 
     #[inline]
     fn submit(&mut self, now: Time, tag: u64, op: Op) {
-        self.outlet.coordinator.step(now, two_phase::Input::Submit { tag, op }, &mut self.out);
+        self.io.coordinator.step(now, two_phase::Input::Submit { tag, op }, &mut self.out);
     }
 }
 
 /// Adds committed transfers to the changes of their accounts. A loop that does nothing else lets
 /// their cache misses overlap.
-pub(crate) fn add_changes<'a>(changes: &mut [i64], committed: impl Iterator<Item = &'a Asked>) {
-    for Asked { from, to, amount, .. } in committed {
+pub(crate) fn add_changes<'a>(changes: &mut [i64], committed: impl Iterator<Item = &'a Submitted>) {
+    for Submitted { from, to, amount, .. } in committed {
         changes[from.0 as usize - 1] -= i64::from(*amount);
         changes[to.0 as usize - 1] += i64::from(*amount);
     }
 }
 
 /// Whether two answers can be recorded together: both are commits of one batch, as nearly all are.
-fn are_alike(one: &Answer, next: &Answer) -> bool {
+fn are_alike(one: &OpAnswer, next: &OpAnswer) -> bool {
     one.tag >> INDEX_BITS == next.tag >> INDEX_BITS
         && matches!((&one.outcome, &next.outcome), (Outcome::Committed, Outcome::Committed))
 }
 
 /// The progress of a control operation, which every client's coordinator executes before or after
 /// the load.
-struct Question {
+struct ControlRound {
     left: usize,
     /// The last decided slot of each shard, according to the first answer to a `Confirm`.
     decided: Option<Vec<Slot>>,
 }
 
-impl Driver<'_> {
+impl LoadDriver<'_> {
     fn run(&mut self, poll: &mut Poll) -> Result<Finished, CommandError> {
         let mut events = Events::with_capacity(1024);
         let timer = Timer::new(poll.registry(), TIMER).or_failure("no timer")?;
         // Connects to all servers and finds the leaders before the measurement begins.
-        self.ask_all(poll, &mut events, Op::Confirm { anew: true })?;
+        self.run_control_op(poll, &mut events, Op::Confirm { anew: true })?;
         self.begun = self.clock.now();
-        self.warm = self.begun + self.load.warm_up;
+        self.measured_from = self.begun + self.load.warm_up;
         let gap = self.load.rate.map(|rate| Duration::from_secs_f64(self.load.batch as f64 / rate));
         let mut due = self.begun;
         let mut next = 0;
         self.touched = (0..self.clients.len()).collect();
         loop {
             let now = self.clock.now();
-            self.judge_time(now);
+            self.end_if_done(now);
             if self.over.is_some() {
                 break;
             }
@@ -339,45 +339,45 @@ impl Driver<'_> {
             client.waiting.clear();
         }
         let since = self.clock.now();
-        while self.clients.iter().any(|client| client.under_way > 0) {
-            self.check_patience(since, "some operations are not answered")?;
+        while self.clients.iter().any(|client| client.in_flight > 0) {
+            self.check_timeout(since, "some operations are not answered")?;
             self.wait(poll, &mut events)?;
             self.serve(self.clock.now(), None);
         }
-        self.ask_all(poll, &mut events, Op::Settle)?;
+        self.run_control_op(poll, &mut events, Op::Settle)?;
         Ok(Finished {
-            decided: self.ask_all(poll, &mut events, Op::Confirm { anew: true })?,
+            decided: self.run_control_op(poll, &mut events, Op::Confirm { anew: true })?,
             measured: std::mem::take(&mut self.measured),
             changes: std::mem::take(&mut self.changes),
             unresolved: self.unresolved,
         })
     }
 
-    fn check_patience(&self, since: Time, what: &str) -> Result<(), CommandError> {
+    fn check_timeout(&self, since: Time, what: &str) -> Result<(), CommandError> {
         let is_over = self.clock.now().since(since) >= ANSWER_TIMEOUT;
         if is_over { Err(CommandError::failure(format!("{what} after {ANSWER_TIMEOUT:?}"))) } else { Ok(()) }
     }
 
     /// Ends the measurement when its time or its number of operations is reached.
-    fn judge_time(&mut self, now: Time) {
+    fn end_if_done(&mut self, now: Time) {
         let done = match self.load.end {
-            End::After(span) => now.since(self.warm).as_secs_f64() / span.as_secs_f64(),
-            End::Operations(count) => self.answered as f64 / count as f64,
+            EndCondition::After(span) => now.since(self.measured_from).as_secs_f64() / span.as_secs_f64(),
+            EndCondition::Operations(count) => self.answered as f64 / count as f64,
         };
         (self.progress)(done.clamp(0.0, 1.0));
         if done >= 1.0 || self.stop.load(Ordering::Relaxed) {
             self.over = Some(now);
-            self.measured.span = now.since(self.warm);
+            self.measured.span = now.since(self.measured_from);
         }
     }
 
     fn wait(&mut self, poll: &mut Poll, events: &mut Events) -> Result<(), CommandError> {
         let now = self.clock.now();
-        let more = |client: &Client| client.outlet.conns.has_more();
+        let more = |client: &LoadClient| client.io.conns.has_more();
         let busy = !self.touched.is_empty() || self.clients.iter().any(more);
         let deadline = self.clients.iter().filter_map(|client| client.deadline).min();
-        let patience = deadline.map_or(MAX_SLEEP, |deadline| until(now, deadline)).min(MAX_SLEEP);
-        wait(poll, events, if busy { Duration::ZERO } else { patience })
+        let timeout = deadline.map_or(MAX_SLEEP, |deadline| until(now, deadline)).min(MAX_SLEEP);
+        wait(poll, events, if busy { Duration::ZERO } else { timeout })
             .or_failure("the clients cannot poll")?;
         for event in events.iter() {
             match event.token() {
@@ -385,7 +385,7 @@ impl Driver<'_> {
                 TIMER => {}
                 Token(token) => {
                     let n = token / STRIDE - 1;
-                    self.clients[n].outlet.conns.wake(event);
+                    self.clients[n].io.conns.handle_event(event);
                     self.touched.push(n);
                 }
             }
@@ -403,48 +403,53 @@ impl Driver<'_> {
 
     /// Submits an operation to every client's coordinator, and waits for all answers. After a
     /// `Confirm`, it returns the last decided slot of each shard.
-    fn ask_all(&mut self, poll: &mut Poll, events: &mut Events, op: Op) -> Result<Vec<Slot>, CommandError> {
+    fn run_control_op(
+        &mut self,
+        poll: &mut Poll,
+        events: &mut Events,
+        op: Op,
+    ) -> Result<Vec<Slot>, CommandError> {
         let since = self.clock.now();
-        let mut question = Question { left: self.clients.len(), decided: None };
+        let mut round = ControlRound { left: self.clients.len(), decided: None };
         for n in 0..self.clients.len() {
-            self.clients[n].submit(since, LAST, op.clone());
+            self.clients[n].submit(since, CONTROL_TAG, op.clone());
             self.touched.push(n);
         }
         loop {
-            self.serve(self.clock.now(), Some(&mut question));
-            if question.left == 0 {
-                return Ok(question.decided.unwrap_or_default());
+            self.serve(self.clock.now(), Some(&mut round));
+            if round.left == 0 {
+                return Ok(round.decided.unwrap_or_default());
             }
-            self.check_patience(since, "some shard has no leader")?;
+            self.check_timeout(since, "some shard has no leader")?;
             self.wait(poll, events)?;
         }
     }
 
     /// Runs one turn of each client that has input or a deadline.
-    fn serve(&mut self, now: Time, mut question: Option<&mut Question>) {
+    fn serve(&mut self, now: Time, mut round: Option<&mut ControlRound>) {
         let mut touched = std::mem::take(&mut self.touched);
         for n in touched.drain(..) {
             let client = &mut self.clients[n];
-            client.outlet.conns.dial_resolved(now);
+            client.io.conns.dial_resolved(now);
             let mut received = std::mem::take(&mut client.received);
-            client.outlet.conns.receive(now, &mut received);
+            client.io.conns.receive(now, &mut received);
             for item in received.drain(..) {
-                if let Some(why) = client.outlet.take(now, item, &mut client.out) {
+                if let Some(why) = client.io.take(now, item, &mut client.out) {
                     log::error!("client {}: {why}", n + 1);
                 }
             }
             loop {
-                if question.is_none() && self.over.is_none() {
-                    self.ask_for_more(now, n);
+                if round.is_none() && self.over.is_none() {
+                    self.submit_batches(now, n);
                 }
                 let client = &mut self.clients[n];
-                let answers = client.outlet.end_turn(now, &mut client.out);
+                let answers = client.io.end_turn(now, &mut client.out);
                 let is_done = answers.is_empty() && client.out.answers.is_empty();
                 for run in answers.chunk_by(are_alike) {
-                    if run[0].tag == LAST {
-                        self.answer_last(n, &run[0].outcome, question.as_deref_mut());
+                    if run[0].tag == CONTROL_TAG {
+                        self.record_control_answer(n, &run[0].outcome, round.as_deref_mut());
                     } else {
-                        self.answer(now, n, run);
+                        self.record_answers(now, n, run);
                     }
                 }
                 self.clients[n].out.reuse(answers);
@@ -453,9 +458,9 @@ impl Driver<'_> {
                 }
             }
             let client = &mut self.clients[n];
-            client.outlet.conns.flush(&mut received);
+            client.io.conns.flush(&mut received);
             client.received = received;
-            client.deadline = client.outlet.coordinator.next_deadline();
+            client.deadline = client.io.coordinator.next_deadline();
             if !client.received.is_empty() {
                 // A connection broke during the write.
                 client.deadline = Some(now);
@@ -466,45 +471,43 @@ impl Driver<'_> {
 
     /// Records an answer to a control operation. All shards need a leader, so a client that does
     /// not know one for each repeats its `Confirm`.
-    fn answer_last(&mut self, n: usize, outcome: &Outcome, question: Option<&mut Question>) {
-        let Some(question) = question else { return };
+    fn record_control_answer(&mut self, n: usize, outcome: &Outcome, round: Option<&mut ControlRound>) {
+        let Some(round) = round else { return };
         if let Outcome::Confirmed(reaches) = outcome {
             let decided =
-                |reach| if let Reach::Leader { decided, .. } = reach { Some(decided) } else { None };
+                |reach| if let ShardReach::Leader { decided, .. } = reach { Some(decided) } else { None };
             let Some(decided) = reaches.iter().copied().map(decided).collect() else {
-                return self.clients[n].submit(self.clock.now(), LAST, Op::Confirm { anew: true });
+                return self.clients[n].submit(self.clock.now(), CONTROL_TAG, Op::Confirm { anew: true });
             };
-            question.decided.get_or_insert(decided);
+            round.decided.get_or_insert(decided);
         }
-        question.left -= 1;
+        round.left -= 1;
     }
 
-    fn ask_for_more(&mut self, now: Time, n: usize) {
+    fn submit_batches(&mut self, now: Time, n: usize) {
         let open = self.load.rate.is_some();
-        while self.clients[n].under_way < self.load.in_flight {
+        while self.clients[n].in_flight < self.load.in_flight {
             let due = if open { self.clients[n].waiting.pop_front() } else { Some(now) };
             let Some(due) = due else { return };
-            let mut asked = self.spare.pop().unwrap_or_default();
+            let mut ops = self.spare.pop().unwrap_or_default();
             let client = &mut self.clients[n];
             let number = client.first + client.batches.len() as u64;
-            self.source.fill(&mut asked, self.load.batch);
-            for (tag, asked) in (number << INDEX_BITS..).zip(&asked) {
-                match asked.kind {
-                    Kind::Read => client.submit(now, tag, asked.op()),
-                    _ => {
-                        client.outlet.coordinator.submit_transfer(now, tag, asked.transfer(), &mut client.out)
-                    }
+            self.source.fill(&mut ops, self.load.batch);
+            for (tag, ops) in (number << INDEX_BITS..).zip(&ops) {
+                match ops.kind {
+                    OpKind::Read => client.submit(now, tag, ops.op()),
+                    _ => client.io.coordinator.submit_transfer(now, tag, ops.transfer(), &mut client.out),
                 }
             }
-            client.under_way += 1;
-            let left = asked.len();
+            client.in_flight += 1;
+            let left = ops.len();
             let unknown = BTreeSet::new();
-            client.batches.push_back(Batch { due, left, counted: 0, unknown, asked });
+            client.batches.push_back(InFlightBatch { due, left, counted: 0, unknown, ops });
         }
     }
 
     /// Records answers of client `n` that are [alike](are_alike).
-    fn answer(&mut self, now: Time, n: usize, run: &[Answer]) {
+    fn record_answers(&mut self, now: Time, n: usize, run: &[OpAnswer]) {
         let client = &mut self.clients[n];
         let outcome = &run[0].outcome;
         let place = (run[0].tag >> INDEX_BITS).checked_sub(client.first).map(|place| place as usize);
@@ -516,18 +519,18 @@ impl Driver<'_> {
         let mut reads = 0;
         let indices = run.iter().map(|answer| (answer.tag & ((1 << INDEX_BITS) - 1)) as usize);
         if is_committed {
-            add_changes(&mut self.changes, indices.clone().map(|index| &batch.asked[index]));
+            add_changes(&mut self.changes, indices.clone().map(|index| &batch.ops[index]));
         }
         for index in indices {
-            let kind = batch.asked[index].kind;
+            let kind = batch.ops[index].kind;
             // A second answer to an operation resolves its unknown outcome, and is not recorded as
             // another result.
             if !batch.unknown.is_empty() && batch.unknown.remove(&index) {
                 self.unresolved -= 1;
             } else {
                 count += 1;
-                across += u64::from(kind == Kind::Across);
-                reads += u64::from(kind == Kind::Read);
+                across += u64::from(kind == OpKind::Across);
+                reads += u64::from(kind == OpKind::Read);
             }
             if is_unknown {
                 batch.unknown.insert(index);
@@ -535,24 +538,29 @@ impl Driver<'_> {
             }
         }
         let measured = &mut self.measured;
-        let counts = self.over.is_none() && now >= self.warm;
+        let is_measured = self.over.is_none() && now >= self.measured_from;
         measured.transfers_in_all += count - reads;
         measured.committed_in_all += if is_committed { count } else { 0 };
         batch.left -= count as usize;
-        let is_whole = count > 0 && batch.left == 0;
-        if counts && count > 0 {
+        let is_finished = count > 0 && batch.left == 0;
+        if is_measured && count > 0 {
             let latency = now.since(batch.due);
-            measured.count(outcome, now.since(self.warm), latency, [count - across - reads, across, reads]);
+            measured.record(
+                outcome,
+                now.since(self.measured_from),
+                latency,
+                [count - across - reads, across, reads],
+            );
             batch.counted += count;
-            if is_whole {
+            if is_finished {
                 measured.batch.record(latency);
             }
         }
-        if is_whole {
+        if is_finished {
             // Only finished batches bring the run nearer to its end. Reads are answered before
             // transfers, so a short run would otherwise measure only reads.
             self.answered += batch.counted;
-            client.under_way -= 1;
+            client.in_flight -= 1;
         }
         self.forget_done(n);
     }
@@ -561,8 +569,8 @@ impl Driver<'_> {
         let client = &mut self.clients[n];
         while let Some(mut batch) = client.batches.pop_front_if(|b| b.left == 0 && b.unknown.is_empty()) {
             client.first += 1;
-            batch.asked.clear();
-            self.spare.push(batch.asked);
+            batch.ops.clear();
+            self.spare.push(batch.ops);
         }
     }
 }

@@ -12,8 +12,8 @@ use crate::bench::floor::Floor;
 /// The resources used by a server, or by all clients together, during the whole run including the
 /// warm-up.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Cost {
-    pub processor_ns: Option<u64>,
+pub(crate) struct ResourceUse {
+    pub cpu_ns: Option<u64>,
     /// The number of syncs of the disk.
     pub syncs: u64,
     pub wal_bytes: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Figures {
     pub checked: String,
     pub measured: Measured,
     /// The costs by the name of the server, or by [`CLIENTS`].
-    pub costs: BTreeMap<String, Cost>,
+    pub costs: BTreeMap<String, ResourceUse>,
     pub floor: Option<Floor>,
 }
 
@@ -72,8 +72,8 @@ impl Figures {
         aborted as f64 / (self.measured.committed + aborted).max(1) as f64
     }
 
-    pub(crate) fn processor_ns_per_transfer(&self) -> Option<f64> {
-        let all: Option<u64> = self.costs.values().map(|cost| cost.processor_ns).sum();
+    pub(crate) fn cpu_ns_per_transfer(&self) -> Option<f64> {
+        let all: Option<u64> = self.costs.values().map(|cost| cost.cpu_ns).sum();
         all.map(|ns| self.per_transfer(ns))
     }
 
@@ -81,7 +81,7 @@ impl Figures {
     /// machine for each server, this one would limit the rate.
     fn busiest_server(&self) -> Option<(&str, f64)> {
         let servers = self.costs.iter().filter(|(name, _)| *name != CLIENTS);
-        let (ns, name) = servers.filter_map(|(name, cost)| Some((cost.processor_ns?, name))).max()?;
+        let (ns, name) = servers.filter_map(|(name, cost)| Some((cost.cpu_ns?, name))).max()?;
         (ns > 0 && self.measured.transfers_in_all > 0).then(|| (name.as_str(), self.per_transfer(ns)))
     }
 
@@ -110,14 +110,14 @@ impl Figures {
         total as f64 / self.measured.transfers_in_all.max(1) as f64
     }
 
-    fn total(&self, of: impl Fn(&Cost) -> u64) -> u64 {
+    fn total(&self, of: impl Fn(&ResourceUse) -> u64) -> u64 {
         self.costs.values().map(of).sum()
     }
 
     pub(crate) fn json(&self) -> Value {
         let measured = &self.measured;
         let aborted: Value = measured.aborted.iter().map(|(why, count)| (why.name(), *count)).collect();
-        let by_name = |of: &dyn Fn(&Cost) -> Option<Value>| -> Value {
+        let by_name = |of: &dyn Fn(&ResourceUse) -> Option<Value>| -> Value {
             self.costs.iter().filter_map(|(name, cost)| Some((name.clone(), of(cost)?))).collect()
         };
         let mut object = json!({
@@ -127,7 +127,7 @@ impl Figures {
             "unknown": measured.unknown,
             "reads": measured.reads,
             "reads_per_second": self.reads_rate().round(),
-            "reads_refused": measured.unread,
+            "reads_refused": measured.refused_reads,
             "seconds": measured.span.as_secs_f64(),
             "latency_us": {
                 "transfer": percentiles(&self.transfers()),
@@ -136,14 +136,14 @@ impl Figures {
                 "read": percentiles(&measured.read),
                 "batch": percentiles(&measured.batch),
             },
-            "cpu_ns_per_transfer": self.processor_ns_per_transfer().map(rounded),
-            "cpu_ns_per_transfer_by": by_name(&|cost| Some(json!(rounded(self.per_transfer(cost.processor_ns?))))),
+            "cpu_ns_per_transfer": self.cpu_ns_per_transfer().map(rounded),
+            "cpu_ns_per_transfer_by": by_name(&|cost| Some(json!(rounded(self.per_transfer(cost.cpu_ns?))))),
             "syncs": self.total(|cost| cost.syncs),
             "wal_bytes_per_transfer": rounded(self.per_transfer(self.total(|cost| cost.wal_bytes))),
             "net_bytes_per_transfer": rounded(self.per_transfer(self.total(|cost| cost.net_bytes))),
             "rss_bytes": by_name(&|cost| Some(json!(cost.memory?.0))),
             "rss_bytes_most": by_name(&|cost| Some(json!(cost.memory?.1))),
-            "course": { "interval_ms": INTERVAL.as_millis() as u64, "committed": measured.course },
+            "course": { "interval_ms": INTERVAL.as_millis() as u64, "committed": measured.commits_per_interval },
             "settings": self.settings,
         });
         if let Some((name, ns)) = self.busiest_server() {
@@ -197,19 +197,19 @@ impl Figures {
         if !aborted.is_empty() {
             lines.push(format!("aborted: {aborted}"));
         }
-        if measured.unknown + measured.unread > 0 {
-            lines.push(format!("unknown: {}; reads refused: {}", measured.unknown, measured.unread));
+        if measured.unknown + measured.refused_reads > 0 {
+            lines.push(format!("unknown: {}; reads refused: {}", measured.unknown, measured.refused_reads));
         }
         lines.push(self.latency_table());
 
         // The column for memory appears only if the servers are separate processes.
         let columns = 5 + usize::from(self.costs.values().any(|cost| cost.memory.is_some()));
-        let row = |(name, cost): (&String, &Cost)| {
+        let row = |(name, cost): (&String, &ResourceUse)| {
             let number = |total: u64| format!("{:.1}", self.per_transfer(total));
             let server = |text: String| if name == CLIENTS { "—".to_string() } else { text };
             let mut row = vec![
                 name.clone(),
-                cost.processor_ns.map_or("—".into(), |ns| format!("{:.0}", self.per_transfer(ns))),
+                cost.cpu_ns.map_or("—".into(), |ns| format!("{:.0}", self.per_transfer(ns))),
                 server(number(cost.wal_bytes)),
                 server(number(cost.net_bytes)),
                 server(grouped(cost.syncs)),
@@ -218,7 +218,7 @@ impl Figures {
             row.truncate(columns);
             row
         };
-        let header = ["per transfer", "processor ns", "log bytes", "sent bytes", "all syncs", "RAM, MB"];
+        let header = ["per transfer", "CPU ns", "log bytes", "sent bytes", "all syncs", "RAM, MB"];
         lines.push(plain(&header[..columns], self.costs.iter().map(row).collect(), 1..columns));
         if let Some((name, ns)) = self.busiest_server() {
             let rate = grouped(rounded(1e9 / ns).round() as u64);
@@ -254,9 +254,9 @@ mod tests {
 
     #[test]
     fn the_first_and_the_last_commits_have_rates_of_their_own() {
-        let course = vec![200, 0, 50, 25];
+        let commits_per_interval = vec![200, 0, 50, 25];
         let span = INTERVAL * 7 / 2;
-        let measured = Measured { committed: 275, course, span, ..Measured::default() };
+        let measured = Measured { committed: 275, commits_per_interval, span, ..Measured::default() };
         let rates = |count| measured.first_and_last_rate(count).map(|rates| rates.map(f64::round));
         assert_eq!([rates(50), rates(138)], [Some([2000.0, 500.0]), None]);
     }

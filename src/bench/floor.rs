@@ -86,16 +86,16 @@ pub fn measure(pattern: Pattern, span: Duration, dir: &Path) -> io::Result<Floor
     for n in 0..pattern.followers {
         let listener = TcpListener::bind(local())?;
         followers.push(listener.local_addr()?);
-        let journal = Journal::create(&dir.join(format!("follower-{n}")))?;
+        let journal = RingFile::create(&dir.join(format!("follower-{n}")))?;
         let over = over.clone();
         let run = move || follow(listener, journal, pattern.accounts, &over);
         threads.push(cores::spawn("follower", pattern.pinned.then_some(n + 1), run)?);
     }
     let listener = TcpListener::bind(local())?;
     let address = listener.local_addr()?;
-    let journal = Journal::create(&dir.join("leader"))?;
+    let journal = RingFile::create(&dir.join("leader"))?;
     let stop = over.clone();
-    let run = move || Leader::new(listener, &followers, journal, pattern.accounts)?.run(&stop);
+    let run = move || FloorLeader::new(listener, &followers, journal, pattern.accounts)?.run(&stop);
     threads.push(cores::spawn("leader", pattern.pinned.then_some(0), run)?);
     let measured = drive(address, pattern, span);
     over.store(true, Ordering::Relaxed);
@@ -114,8 +114,8 @@ fn local() -> SocketAddr {
 const MAX_SLEEP: Duration = Duration::from_millis(100);
 
 /// Polls for events. A signal only ends the wait early.
-pub(super) fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> io::Result<()> {
-    match poll.poll(events, Some(patience)) {
+pub(super) fn wait(poll: &mut Poll, events: &mut Events, timeout: Duration) -> io::Result<()> {
+    match poll.poll(events, Some(timeout)) {
         Err(e) if e.kind() != ErrorKind::Interrupted => Err(e),
         _ => Ok(()),
     }
@@ -123,20 +123,20 @@ pub(super) fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> 
 
 /// A zero-filled file that is overwritten in a circle. It stands in for the write-ahead log, and is
 /// never read.
-struct Journal {
+struct RingFile {
     file: RealFile,
     at: u64,
 }
 
-impl Journal {
-    fn create(dir: &Path) -> io::Result<Journal> {
+impl RingFile {
+    fn create(dir: &Path) -> io::Result<RingFile> {
         let mut file = FileDisk::open(dir)?.create("journal")?;
         let zeros = vec![0; 1 << 20];
         for at in (0..FILE_BYTES).step_by(zeros.len()) {
             file.write_at(&zeros, at)?;
         }
         file.sync_data()?;
-        Ok(Journal { file, at: 0 })
+        Ok(RingFile { file, at: 0 })
     }
 
     fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
@@ -195,12 +195,12 @@ impl Pipe {
         let start = into.len();
         while into.len() - start < READ_BUDGET {
             into.reserve(READ_BUDGET / 4);
-            let room = into.capacity() - into.len();
+            let capacity = into.capacity() - into.len();
             match rustix::io::read(&self.stream, spare_capacity(into)) {
                 Ok(0) => return Ok((false, false)),
                 // A short read means that nothing is left, as in the bank. If that hides the end of
                 // the connection, the thread stops with all others.
-                Ok(count) if count < room => return Ok((true, false)),
+                Ok(count) if count < capacity => return Ok((true, false)),
                 Ok(_) => {}
                 Err(Errno::WOULDBLOCK | Errno::NOTCONN) => return Ok((true, false)),
                 Err(Errno::CONNRESET) => return Ok((false, false)),
@@ -216,7 +216,7 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 }
 
 /// The length of the first frame including its prefix, if it is complete.
-fn whole_frame(bytes: &[u8]) -> Option<usize> {
+fn complete_frame(bytes: &[u8]) -> Option<usize> {
     let length = PREFIX + u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     (bytes.len() >= length).then_some(length)
 }
@@ -224,7 +224,7 @@ fn whole_frame(bytes: &[u8]) -> Option<usize> {
 /// Applies the transfers of the complete frames at the beginning of `bytes`. Returns their length.
 fn apply(balances: &mut [u64], bytes: &[u8]) -> usize {
     let mut done = 0;
-    while let Some(length) = whole_frame(&bytes[done..]) {
+    while let Some(length) = complete_frame(&bytes[done..]) {
         for record in bytes[done + PREFIX..done + length].chunks_exact(RECORD) {
             let [from, to, amount] = [0, 8, 16].map(|at| u64::from_le_bytes(field(record, at)));
             let from = from as usize;
@@ -240,7 +240,7 @@ fn apply(balances: &mut [u64], bytes: &[u8]) -> usize {
 }
 
 /// Runs a follower, which writes the received bytes to its file and reports how many it has.
-fn follow(listener: TcpListener, mut journal: Journal, accounts: u64, over: &AtomicBool) -> io::Result<()> {
+fn follow(listener: TcpListener, mut journal: RingFile, accounts: u64, over: &AtomicBool) -> io::Result<()> {
     let mut poll = Poll::new()?;
     let mut events = Events::with_capacity(16);
     let mut listener = listener;
@@ -259,9 +259,9 @@ fn follow(listener: TcpListener, mut journal: Journal, accounts: u64, over: &Ato
         }
         let Some(pipe) = &mut leader else { continue };
         let before = bytes.len();
-        let (there, again) = pipe.fill(&mut bytes)?;
-        more = again;
-        if !there {
+        let (is_open, has_more) = pipe.fill(&mut bytes)?;
+        more = has_more;
+        if !is_open {
             return Ok(());
         }
         if bytes.len() > before {
@@ -291,10 +291,10 @@ struct Follower {
     /// The length of all frames that the follower has written.
     acknowledged: u64,
     /// Whether there may be something to read.
-    heard: bool,
+    is_readable: bool,
 }
 
-struct Leader {
+struct FloorLeader {
     poll: Poll,
     listener: TcpListener,
     followers: Vec<Follower>,
@@ -302,7 +302,7 @@ struct Leader {
     clients: Vec<(Pipe, Vec<u8>)>,
     /// Clients from which there may be more to read.
     unread: Vec<usize>,
-    journal: Journal,
+    journal: RingFile,
     balances: Vec<u64>,
     /// Turns whose frames a majority may not have yet.
     open: VecDeque<Turn>,
@@ -312,13 +312,13 @@ struct Leader {
     total: u64,
 }
 
-impl Leader {
+impl FloorLeader {
     fn new(
         mut listener: TcpListener,
         addresses: &[SocketAddr],
-        journal: Journal,
+        journal: RingFile,
         accounts: u64,
-    ) -> io::Result<Leader> {
+    ) -> io::Result<FloorLeader> {
         let poll = Poll::new()?;
         poll.registry().register(&mut listener, Token(0), Interest::READABLE)?;
         let mut followers = Vec::new();
@@ -326,9 +326,9 @@ impl Leader {
             // The kernel accepts these connections for the followers. Nothing is sent before the
             // first client connects.
             let pipe = Pipe::connect(*address, &poll, Token(1 + n))?;
-            followers.push(Follower { pipe, bytes: Vec::new(), acknowledged: 0, heard: false });
+            followers.push(Follower { pipe, bytes: Vec::new(), acknowledged: 0, is_readable: false });
         }
-        Ok(Leader {
+        Ok(FloorLeader {
             poll,
             listener,
             followers,
@@ -345,9 +345,10 @@ impl Leader {
     fn run(mut self, over: &AtomicBool) -> io::Result<()> {
         let mut events = Events::with_capacity(256);
         while !over.load(Ordering::Relaxed) {
-            let is_idle = self.unread.is_empty() && !self.followers.iter().any(|follower| follower.heard);
+            let is_idle =
+                self.unread.is_empty() && !self.followers.iter().any(|follower| follower.is_readable);
             wait(&mut self.poll, &mut events, if is_idle { MAX_SLEEP } else { Duration::ZERO })?;
-            let ready = self.see(&events)?;
+            let ready = self.handle_events(&events)?;
             let turn = self.read_frames(ready)?;
             self.replicate(turn)?;
             self.read_acknowledgements()?;
@@ -357,7 +358,7 @@ impl Leader {
     }
 
     /// Accepts connections. Returns the clients that may have sent something.
-    fn see(&mut self, events: &Events) -> io::Result<Vec<usize>> {
+    fn handle_events(&mut self, events: &Events) -> io::Result<Vec<usize>> {
         let first_client = 1 + self.followers.len();
         let mut ready = std::mem::take(&mut self.unread);
         for event in events {
@@ -371,7 +372,7 @@ impl Leader {
                     }
                 }
                 Token(n) if n >= first_client => ready.push(n - first_client),
-                Token(n) => self.followers[n - 1].heard = true,
+                Token(n) => self.followers[n - 1].is_readable = true,
             }
         }
         Ok(ready)
@@ -382,13 +383,13 @@ impl Leader {
         let mut turn = Turn { frames: self.spare.pop().unwrap_or_default(), ..Turn::default() };
         for n in ready {
             let (pipe, bytes) = &mut self.clients[n];
-            let (_, again) = pipe.fill(bytes)?;
+            let (_, has_more) = pipe.fill(bytes)?;
             pipe.flush()?;
-            if again {
+            if has_more {
                 self.unread.push(n);
             }
             let mut whole = 0;
-            while let Some(length) = whole_frame(&bytes[whole..]) {
+            while let Some(length) = complete_frame(&bytes[whole..]) {
                 whole += length;
                 turn.from.push(n);
             }
@@ -415,10 +416,10 @@ impl Leader {
     }
 
     fn read_acknowledgements(&mut self) -> io::Result<()> {
-        for Follower { pipe, bytes, acknowledged, heard } in &mut self.followers {
+        for Follower { pipe, bytes, acknowledged, is_readable } in &mut self.followers {
             pipe.flush()?;
-            if std::mem::take(heard) {
-                (_, *heard) = pipe.fill(bytes)?;
+            if std::mem::take(is_readable) {
+                (_, *is_readable) = pipe.fill(bytes)?;
             }
             let whole = bytes.len() / 8 * 8;
             if whole > 0 {
@@ -485,8 +486,8 @@ fn drive(address: SocketAddr, pattern: Pattern, span: Duration) -> io::Result<Fl
     loop {
         for n in ready.drain(..) {
             let (pipe, sent, bytes) = &mut clients[n];
-            let (there, _) = pipe.fill(bytes)?;
-            if !there {
+            let (is_open, _) = pipe.fill(bytes)?;
+            if !is_open {
                 return Err(io::Error::other("the leader of the floor closed a connection"));
             }
             let now = Instant::now();

@@ -31,7 +31,7 @@ impl Machine {
     pub(crate) fn now() -> Machine {
         let read = |path: &str| os::read_proc(path).unwrap_or_default();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let cpu = field(&read("cpuinfo"), "model name").unwrap_or_else(|| "unknown processor".into());
+        let cpu = field(&read("cpuinfo"), "model name").unwrap_or_else(|| "unknown CPU".into());
         let kib = field(&read("meminfo"), "MemTotal").and_then(|text| text.split(' ').next()?.parse().ok());
         let memory = kib.map_or(String::new(), |kib: f64| format!(", {:.0} GiB of memory", kib / 1048576.0));
         let system = read("sys/kernel/osrelease");

@@ -33,7 +33,7 @@ use serde_json::{Value, json};
 
 pub use callers::Interface;
 pub use draw::Mix;
-pub use drive::{End, Load, MAX_BATCH};
+pub use drive::{EndCondition, Load, MAX_BATCH};
 
 use crate::base::config::{Locks, Settings, Topology};
 use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be, deliver};
@@ -41,14 +41,14 @@ use crate::base::print::layout::fold;
 use crate::base::print::progress;
 use crate::base::types::NodeId;
 use crate::base::{print, signals};
-use crate::bench::draw::Source;
-use crate::bench::figures::{CLIENTS, Cost, Figures};
+use crate::bench::draw::OpGenerator;
+use crate::bench::figures::{CLIENTS, Figures, ResourceUse};
 use crate::bench::named::Twins;
 use crate::cli::{build, local};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::operate::health::poll;
 use crate::operate::init::{InitArgs, init, port_stride};
-use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes};
+use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet};
 
 /// The error for `--predict`.
 const NO_FORECAST: &str = "--predict: the forecast for many clusters is gone, because it overestimated them; bank bench \
@@ -56,19 +56,19 @@ const NO_FORECAST: &str = "--predict: the forecast for many clusters is gone, be
 
 /// The location of the servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Place {
+pub enum Deployment {
     /// In threads of this process.
     Threads,
     /// In processes that are started for the run.
     Processes,
     /// In a running bank with this configuration.
-    Elsewhere(PathBuf),
+    Existing(PathBuf),
 }
 
 /// Arguments of `bank bench`.
 #[derive(Clone, Debug)]
 pub struct BenchArgs {
-    pub place: Place,
+    pub deployment: Deployment,
     /// Whether the user has already agreed that the balances of a running bank change.
     pub is_confirmed: bool,
     /// Whether each server thread is pinned to a core, including those of the [`floor`].
@@ -108,11 +108,11 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
     }
     if args.named && args.load.clients * args.load.in_flight > named::MAX_THREADS {
         return Err(CommandError::usage(format!(
-            "--named needs a thread for each batch under way; --clients times --in-flight may be at most {}",
+            "--named needs a thread for each batch in flight; --clients times --in-flight may be at most {}",
             named::MAX_THREADS
         )));
     }
-    if let Place::Elsewhere(config) = &args.place {
+    if let Deployment::Existing(config) = &args.deployment {
         confirm(config, args.is_confirmed)?;
     }
     let stop = Arc::new(AtomicBool::new(false));
@@ -123,7 +123,7 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
             std::fs::create_dir_all(dir).or_usage(cannot_be("created", dir))?;
             report::write(args, dir, &stop)
         }
-        None => measure(args, Bank::start(args).map_err(CommandError::usage)?, &stop),
+        None => measure(args, BankUnderTest::start(args).map_err(CommandError::usage)?, &stop),
     };
     let figures = figures.map_err(CommandError::failure)?;
     if !build::IS_FAST_BUILD {
@@ -160,20 +160,20 @@ fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
 }
 
 /// The bank that is being measured, with the servers that were started for it.
-struct Bank {
+struct BankUnderTest {
     // The fields are dropped in this order: the servers stop before their directories are removed.
     fleet: Box<dyn Fleet>,
     /// The process of each server, if it was started for the run.
     pids: BTreeMap<NodeId, u32>,
-    _stops: Option<Stops>,
+    _stop_guard: Option<StopGuard>,
     /// The directory of the bank's logs, which the floor uses as well.
     dir: DataDir,
 }
 
 /// A guard that stops the server processes of the bank with this configuration when it is dropped.
-struct Stops(PathBuf);
+struct StopGuard(PathBuf);
 
-impl Drop for Stops {
+impl Drop for StopGuard {
     fn drop(&mut self) {
         if let Err(e) = local::down(&self.0, None) {
             log::error!("{e}");
@@ -190,36 +190,36 @@ impl BenchArgs {
     }
 }
 
-impl Bank {
-    fn start(args: &BenchArgs) -> Result<Bank, CommandError> {
+impl BankUnderTest {
+    fn start(args: &BenchArgs) -> Result<BankUnderTest, CommandError> {
         let dir = args.work_dir()?;
         let place = dir.path().join("bank");
         let &BenchArgs { topology, pinned, locks, tls, .. } = args;
         let connect =
             |config: &Path| Processes::connect(&poll::counted(&load(config)?.context)).map(Box::new);
         let mut pids = BTreeMap::new();
-        let mut stops = None;
-        let fleet: Box<dyn Fleet> = match &args.place {
-            Place::Threads => {
+        let mut stop_guard = None;
+        let fleet: Box<dyn Fleet> = match &args.deployment {
+            Deployment::Threads => {
                 let settings = Settings { pinned, locks, ..Settings::default() };
-                Box::new(Cluster::start(topology, settings, DataDir::Kept(place))?)
+                Box::new(ThreadFleet::start(topology, settings, DataDir::Kept(place))?)
             }
-            Place::Processes => {
+            Deployment::Processes => {
                 let hosts = vec!["127.0.0.1".to_string()];
                 let base_port = free_ports(&topology)?;
                 let dir = place.clone();
                 let config = place.join("cluster.toml");
                 init(&InitArgs { dir, topology, hosts, base_port, locks, tls, config_only: false })?;
-                stops = Some(Stops(config.clone()));
+                stop_guard = Some(StopGuard(config.clone()));
                 local::up(&config, None)?;
                 pids = local::pids(&place, topology.roster());
                 connect(&config)?
             }
-            Place::Elsewhere(config) => connect(config)?,
+            Deployment::Existing(config) => connect(config)?,
         };
-        let mut bank = Bank { fleet, pids, _stops: stops, dir };
+        let mut bank = BankUnderTest { fleet, pids, _stop_guard: stop_guard, dir };
         let topology = bank.fleet.context().topology;
-        let least = draw::least_accounts(args.mix);
+        let least = draw::min_accounts(args.mix);
         if topology.accounts / u64::from(topology.clusters) < least {
             return Err(CommandError::usage(format!(
                 "each shard needs at least {least} accounts for this load"
@@ -231,13 +231,13 @@ impl Bank {
     }
 
     /// Returns the servers' counters, and the CPU time used by the servers and the clients.
-    fn costs(&mut self) -> Result<BTreeMap<String, Cost>, CommandError> {
+    fn costs(&mut self) -> Result<BTreeMap<String, ResourceUse>, CommandError> {
         let mut costs = BTreeMap::new();
         let threads = usage::threads()?;
         for server in self.fleet.context().roster().servers() {
             let metrics = check::status(&mut *self.fleet, server)?.metrics;
             let pid = self.pids.get(&server);
-            let processor_ns = match pid {
+            let cpu_ns = match pid {
                 Some(pid) => Some(usage::process(*pid)?),
                 // Servers that run elsewhere have no threads here.
                 None => {
@@ -246,8 +246,8 @@ impl Bank {
                     own.map(|(_, ns)| *ns).reduce(|sum, ns| sum + ns)
                 }
             };
-            let cost = Cost {
-                processor_ns,
+            let cost = ResourceUse {
+                cpu_ns,
                 syncs: metrics.syncs,
                 wal_bytes: metrics.wal_bytes,
                 net_bytes: metrics.bytes_out,
@@ -273,13 +273,13 @@ fn free_ports(topology: &Topology) -> Result<u16, CommandError> {
     Err(CommandError::usage(format!("no {} ports in a row are free between 20000 and 32000", 3 * stride)))
 }
 
-fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figures, CommandError> {
+fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Result<Figures, CommandError> {
     let topology = bank.fleet.context().topology;
     let twins = args.named.then(|| Twins::open(bank.fleet.context())).transpose()?;
     check::all_agree(&mut *bank.fleet)?;
     let before = check::balances(&mut *bank.fleet)?;
     let costs_before = bank.costs()?;
-    let source = Source::new(&topology, args.mix, args.skew, args.seed);
+    let source = OpGenerator::new(&topology, args.mix, args.skew, args.seed);
     // Writes out dirty pages, which earlier runs or the start of this one have left, so that they
     // do not count as load.
     rustix::fs::sync();
@@ -294,7 +294,7 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
         // The kernel keeps the thread's statistics only while the thread exists.
         Ok((finished, usage::threads()?.get(CLIENTS).copied()))
     };
-    let (finished, ran) = std::thread::scope(|scope| {
+    let (finished, client_cpu_ns) = std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name(CLIENTS.into()).spawn_scoped(scope, clients);
         let ended = thread.or_failure("the clients' thread cannot be started")?.join();
         ended.unwrap_or_else(|_| Err(CommandError::failure("the clients' thread panicked")))
@@ -307,13 +307,12 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     let mut costs = bank.costs()?;
     for (name, cost) in &mut costs {
         let Some(before) = costs_before.get(name) else { continue };
-        cost.processor_ns =
-            cost.processor_ns.zip(before.processor_ns).map(|(now, then)| now.saturating_sub(then));
+        cost.cpu_ns = cost.cpu_ns.zip(before.cpu_ns).map(|(now, then)| now.saturating_sub(then));
         cost.syncs -= before.syncs;
         cost.wal_bytes -= before.wal_bytes;
         cost.net_bytes -= before.net_bytes;
     }
-    costs.insert(CLIENTS.into(), Cost { processor_ns: ran, ..Cost::default() });
+    costs.insert(CLIENTS.into(), ResourceUse { cpu_ns: client_cpu_ns, ..ResourceUse::default() });
     let checked = match &twins {
         Some(twins) => twins.check(&finished).and_then(|()| check::all_agree(&mut *bank.fleet)),
         None => check::check(&mut *bank.fleet, &before, &finished),
@@ -322,8 +321,8 @@ fn measure(args: &BenchArgs, mut bank: Bank, stop: &AtomicBool) -> Result<Figure
     let settings = settings(args, &topology);
     let description = describe::run(args, &topology);
     let checked = describe::check(&topology, args.named, finished.unresolved);
-    let Bank { fleet, _stops: stops, dir, .. } = bank;
-    drop((fleet, stops));
+    let BankUnderTest { fleet, _stop_guard: stop_guard, dir, .. } = bank;
+    drop((fleet, stop_guard));
     let floor = args.floor.map(|span| floor::measure(pattern(args, &topology), span, dir.path()));
     let floor = floor.transpose().or_failure("the floor cannot be measured")?;
     Ok(Figures { settings, description, checked, measured: finished.measured, costs, floor })
@@ -349,10 +348,10 @@ fn settings(args: &BenchArgs, topology: &Topology) -> Value {
         Mix::Plain { cross, reads } => ("transfers", cross, reads),
         Mix::SmallBank { cross } => ("smallbank", cross, 0.0),
     };
-    let place = match &args.place {
-        Place::Threads => "threads".to_string(),
-        Place::Processes => "processes".to_string(),
-        Place::Elsewhere(path) => path.display().to_string(),
+    let place = match &args.deployment {
+        Deployment::Threads => "threads".to_string(),
+        Deployment::Processes => "processes".to_string(),
+        Deployment::Existing(path) => path.display().to_string(),
     };
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     json!({
@@ -375,8 +374,8 @@ fn settings(args: &BenchArgs, topology: &Topology) -> Value {
         "skew": args.skew,
         "seed": args.seed,
         "warm_up_seconds": warm_up.as_secs_f64(),
-        "seconds": if let End::After(span) = end { json!(span.as_secs_f64()) } else { Value::Null },
-        "operations": if let End::Operations(count) = end { json!(count) } else { Value::Null },
+        "seconds": if let EndCondition::After(span) = end { json!(span.as_secs_f64()) } else { Value::Null },
+        "operations": if let EndCondition::Operations(count) = end { json!(count) } else { Value::Null },
         "build": {
             "version": env!("CARGO_PKG_VERSION"),
             "optimised": build::IS_FAST_BUILD,

@@ -13,9 +13,9 @@ use rand::{Rng, SeedableRng};
 
 use crate::base::config::{Settings, Topology};
 use crate::base::exit::{CommandError, ResultExt};
-use crate::bench::callers::{Caller, Interface, Payment, connect};
-use crate::bench::draw::{Asked, Kind, Source};
-use crate::bench::drive::{End, Finished, Load, MAX_SLEEP, Measured, add_changes};
+use crate::bench::callers::{BenchClient, Interface, KeyedTransfer, connect};
+use crate::bench::draw::{OpGenerator, OpKind, Submitted};
+use crate::bench::drive::{EndCondition, Finished, Load, MAX_SLEEP, Measured, add_changes};
 use crate::bench::figures::CLIENTS;
 use crate::bench::usage;
 use crate::client::{Bank, ClusterConfig};
@@ -65,9 +65,9 @@ impl Twins {
 
     /// Returns one caller for each batch in flight. Callers of the library share the connection of
     /// their client. Other callers are spread over the servers round-robin.
-    fn callers(&self, load: Load, interface: Interface) -> Result<Vec<Caller>, CommandError> {
+    fn callers(&self, load: Load, interface: Interface) -> Result<Vec<BenchClient>, CommandError> {
         if interface != Interface::Library {
-            let caller = if interface == Interface::Resp { Caller::Redis } else { Caller::Http };
+            let caller = if interface == Interface::Resp { BenchClient::Redis } else { BenchClient::Http };
             let servers = self.config.context.addresses.values().cycle();
             return servers
                 .take(load.clients * load.in_flight)
@@ -78,7 +78,7 @@ impl Twins {
         Ok(banks
             .into_iter()
             .flat_map(|bank| std::iter::repeat_n(bank, load.in_flight))
-            .map(Caller::Library)
+            .map(BenchClient::Library)
             .collect())
     }
 
@@ -87,7 +87,7 @@ impl Twins {
         &self,
         load: Load,
         interface: Interface,
-        source: Source,
+        source: OpGenerator,
         stop: &AtomicBool,
         progress: &(dyn Fn(f64) + Sync),
     ) -> Result<(Finished, Option<u64>), CommandError> {
@@ -96,14 +96,22 @@ impl Twins {
         let begun = Instant::now();
         let finished =
             Finished { measured: Measured::default(), changes, unresolved: 0, decided: Vec::new() };
-        let tally = Mutex::new(Tally { source, drawn: 0, finished, is_over: false });
-        let run = Run { twins: self, load, begun, warm: begun + load.warm_up, tally, stop, progress };
-        let ran = std::thread::scope(|scope| {
+        let shared = Mutex::new(SharedState { source, drawn: 0, finished, is_over: false });
+        let run = NamedLoad {
+            twins: self,
+            load,
+            begun,
+            measured_from: begun + load.warm_up,
+            shared,
+            stop,
+            progress,
+        };
+        let cpu_ns = std::thread::scope(|scope| {
             let spawn = |caller| {
                 let thread = std::thread::Builder::new().name(CLIENTS.into());
                 let run = &run;
                 let spawned = thread.spawn_scoped(scope, move || run.send_batches(caller));
-                spawned.inspect_err(|_| run.tally.lock().is_over = true)
+                spawned.inspect_err(|_| run.shared.lock().is_over = true)
             };
             let threads: Result<Vec<_>, _> = callers.iter_mut().map(spawn).collect();
             let threads = threads.or_failure("the clients' threads cannot be started")?;
@@ -112,8 +120,8 @@ impl Twins {
             ended.collect::<Result<Vec<Option<u64>>, _>>()
         })?;
         let relays = (interface == Interface::Library).then_some(usage::threads()?.get(RELAY).copied());
-        let ran = ran.into_iter().chain(relays).sum();
-        Ok((run.tally.into_inner().finished, ran))
+        let cpu_ns = cpu_ns.into_iter().chain(relays).sum();
+        Ok((run.shared.into_inner().finished, cpu_ns))
     }
 
     /// Checks that the totals and all balances match the outcomes that the clients received.
@@ -166,50 +174,55 @@ fn names(topology: &Topology) -> Vec<Account> {
 }
 
 /// The state that the threads of a run share.
-struct Tally {
-    source: Source,
+struct SharedState {
+    source: OpGenerator,
     /// The number of batches that were drawn.
     drawn: u64,
     finished: Finished,
     is_over: bool,
 }
 
-struct Run<'a> {
+struct NamedLoad<'a> {
     twins: &'a Twins,
     load: Load,
     /// The start of the warm-up. `measured_from` is its end.
     begun: Instant,
-    warm: Instant,
-    tally: Mutex<Tally>,
+    measured_from: Instant,
+    shared: Mutex<SharedState>,
     stop: &'a AtomicBool,
     progress: &'a (dyn Fn(f64) + Sync),
 }
 
-impl Run<'_> {
+impl NamedLoad<'_> {
     /// Sends one batch after another until the run is over, and returns the thread's CPU time.
-    fn send_batches(&self, caller: &mut Caller) -> Result<Option<u64>, CommandError> {
+    fn send_batches(&self, caller: &mut BenchClient) -> Result<Option<u64>, CommandError> {
         let mut keys = SmallRng::seed_from_u64(rand::random());
         while let Some((due, batch)) = self.next_batch() {
-            let payment = |asked: &Asked| {
+            let payment = |asked: &Submitted| {
                 let [from, to] = [asked.from, asked.to].map(|n| &self.twins.accounts[n.0 as usize - 1]);
-                Payment { key: keys.next_u64(), from: from.clone(), to: to.clone(), amount: asked.amount }
+                KeyedTransfer {
+                    key: keys.next_u64(),
+                    from: from.clone(),
+                    to: to.clone(),
+                    amount: asked.amount,
+                }
             };
             let outcomes = caller.pay(&batch.iter().map(payment).collect::<Vec<_>>());
-            let mut tally = self.tally.lock();
-            let outcomes = outcomes.inspect_err(|_| tally.is_over = true)?;
-            self.record(&mut tally, due, &batch, &outcomes);
+            let mut shared = self.shared.lock();
+            let outcomes = outcomes.inspect_err(|_| shared.is_over = true)?;
+            self.record(&mut shared, due, &batch, &outcomes);
         }
         Ok(usage::this_thread())
     }
 
     /// Draws a batch, and waits until it is due.
-    fn next_batch(&self) -> Option<(Instant, Vec<Asked>)> {
-        let mut tally = self.tally.lock();
+    fn next_batch(&self) -> Option<(Instant, Vec<Submitted>)> {
+        let mut shared = self.shared.lock();
         let mut batch = Vec::with_capacity(self.load.batch);
-        tally.source.fill(&mut batch, self.load.batch);
-        let earlier = (tally.drawn * self.load.batch as u64) as f64;
-        tally.drawn += 1;
-        drop(tally);
+        shared.source.fill(&mut batch, self.load.batch);
+        let earlier = (shared.drawn * self.load.batch as u64) as f64;
+        shared.drawn += 1;
+        drop(shared);
         let due_at = |rate| self.begun + Duration::from_secs_f64(earlier / rate);
         let due = self.load.rate.map_or_else(Instant::now, due_at);
         while !self.is_over() {
@@ -222,26 +235,26 @@ impl Run<'_> {
     /// Whether the measurement is over. Ends it when its time or its number of operations is
     /// reached.
     fn is_over(&self) -> bool {
-        let mut tally = self.tally.lock();
-        if !tally.is_over {
-            let measured = &mut tally.finished.measured;
-            let span = self.warm.elapsed();
+        let mut shared = self.shared.lock();
+        if !shared.is_over {
+            let measured = &mut shared.finished.measured;
+            let span = self.measured_from.elapsed();
             let done = match self.load.end {
-                End::After(whole) => span.as_secs_f64() / whole.as_secs_f64(),
-                End::Operations(count) => measured.answered() as f64 / count as f64,
+                EndCondition::After(whole) => span.as_secs_f64() / whole.as_secs_f64(),
+                EndCondition::Operations(count) => measured.answered() as f64 / count as f64,
             };
             measured.span = span;
             (self.progress)(done.min(1.0));
-            tally.is_over = done >= 1.0 || self.stop.load(Ordering::Relaxed);
+            shared.is_over = done >= 1.0 || self.stop.load(Ordering::Relaxed);
         }
-        tally.is_over
+        shared.is_over
     }
 
     /// Records the outcomes of a batch, which a call returns all at once.
-    fn record(&self, tally: &mut Tally, due: Instant, batch: &[Asked], outcomes: &[Outcome]) {
-        let Finished { measured, changes, unresolved, .. } = &mut tally.finished;
+    fn record(&self, shared: &mut SharedState, due: Instant, batch: &[Submitted], outcomes: &[Outcome]) {
+        let Finished { measured, changes, unresolved, .. } = &mut shared.finished;
         let now = Instant::now();
-        let at = now.checked_duration_since(self.warm).filter(|_| !tally.is_over);
+        let at = now.checked_duration_since(self.measured_from).filter(|_| !shared.is_over);
         let mut rest = batch;
         for run in
             outcomes.chunk_by(|one, next| matches!((one, next), (Outcome::Committed, Outcome::Committed)))
@@ -254,9 +267,9 @@ impl Run<'_> {
             }
             *unresolved += u64::from(run[0] == Outcome::Unknown);
             measured.transfers_in_all += count;
-            let across = asked.iter().filter(|asked| asked.kind == Kind::Across).count() as u64;
+            let across = asked.iter().filter(|asked| asked.kind == OpKind::Across).count() as u64;
             if let Some(at) = at {
-                measured.count(&run[0], at, now - due, [count - across, across, 0]);
+                measured.record(&run[0], at, now - due, [count - across, across, 0]);
             }
         }
         if at.is_some() {
@@ -268,14 +281,14 @@ impl Run<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runner::cluster::{Cluster, DataDir, Fleet};
+    use crate::runner::cluster::{DataDir, Fleet, ThreadFleet};
 
     /// Without this test, a check that never finds anything would go unnoticed.
     #[test]
     fn a_wrong_balance_and_wrong_books_are_named() {
         let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 10, initial_balance: 100 };
         let data = DataDir::temporary().expect("a directory");
-        let servers = Cluster::start(topology, Settings::default(), data).expect("a bank");
+        let servers = ThreadFleet::start(topology, Settings::default(), data).expect("a bank");
         let twins = Twins::open(servers.context()).expect("accounts");
         let changes = vec![0; 10];
         let measured = Measured::default();

@@ -33,7 +33,7 @@ pub(crate) enum Scale {
 
 /// The unit of an axis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unit {
+pub(crate) enum AxisUnit {
     One,
     Microseconds,
 }
@@ -42,17 +42,17 @@ pub(crate) enum Unit {
 pub(crate) struct Axis {
     pub label: &'static str,
     pub scale: Scale,
-    pub unit: Unit,
+    pub unit: AxisUnit,
 }
 
 impl Axis {
     /// A number with its unit, in a short form.
     pub(crate) fn text(&self, value: f64) -> String {
         match self.unit {
-            Unit::One => short(value),
-            Unit::Microseconds if value >= 1e6 => format!("{} s", short(value / 1e6)),
-            Unit::Microseconds if value >= 1e3 => format!("{} ms", short(value / 1e3)),
-            Unit::Microseconds => format!("{} µs", short(value)),
+            AxisUnit::One => short(value),
+            AxisUnit::Microseconds if value >= 1e6 => format!("{} s", short(value / 1e6)),
+            AxisUnit::Microseconds if value >= 1e3 => format!("{} ms", short(value / 1e3)),
+            AxisUnit::Microseconds => format!("{} µs", short(value)),
         }
     }
 }
@@ -76,25 +76,26 @@ pub(crate) struct Plot {
 }
 
 impl Scale {
-    fn place(self, value: f64) -> f64 {
+    fn position(self, value: f64) -> f64 {
         match self {
             Scale::Linear => value,
             Scale::Log => value.max(1e-3).log10(),
         }
     }
 
-    fn value(self, place: f64) -> f64 {
+    fn value(self, position: f64) -> f64 {
         match self {
-            Scale::Linear => place,
-            Scale::Log => 10_f64.powf(place),
+            Scale::Linear => position,
+            Scale::Log => 10_f64.powf(position),
         }
     }
 
     /// The range from just below the smallest to just above the greatest value. A linear axis
     /// begins at zero.
     fn range(self, values: impl Iterator<Item = f64>) -> Range<f64> {
-        let places = values.map(|value| self.place(value));
-        let (least, most) = places.fold((f64::MAX, f64::MIN), |(a, b), place| (a.min(place), b.max(place)));
+        let positions = values.map(|value| self.position(value));
+        let (least, most) =
+            positions.fold((f64::MAX, f64::MIN), |(a, b), position| (a.min(position), b.max(position)));
         match self {
             _ if least > most => 0.0..1.0,
             Scale::Linear => least.min(0.0)..if most > 0.0 { most * 1.05 } else { 1.0 },
@@ -123,7 +124,7 @@ impl Scale {
                 let factors: &[f64] = if span > 2.0 { &[1.0] } else { &[1.0, 2.0, 5.0] };
                 let powers = range.start as i32..=range.end as i32;
                 let all = powers.flat_map(|power| factors.iter().map(move |f| f64::from(power) + f.log10()));
-                all.filter(|place| *place <= range.end).collect()
+                all.filter(|position| *position <= range.end).collect()
             }
         }
     }
@@ -132,21 +133,25 @@ impl Scale {
 /// Maps the values of an axis to pixels.
 struct Ruler<'a> {
     axis: &'a Axis,
-    places: Range<f64>,
+    positions: Range<f64>,
     pixels: Range<f64>,
 }
 
 impl Ruler<'_> {
     fn pixel(&self, value: f64) -> f64 {
-        let Ruler { axis, places, pixels } = self;
-        let share = (axis.scale.place(value) - places.start) / (places.end - places.start);
+        let Ruler { axis, positions, pixels } = self;
+        let share = (axis.scale.position(value) - positions.start) / (positions.end - positions.start);
         (pixels.start + share * (pixels.end - pixels.start)).round()
     }
 
     /// The pixel and the label of each tick.
     fn ticks(&self) -> impl Iterator<Item = (f64, String)> {
-        let values =
-            self.axis.scale.ticks(&self.places).into_iter().map(|place| self.axis.scale.value(place));
+        let values = self
+            .axis
+            .scale
+            .ticks(&self.positions)
+            .into_iter()
+            .map(|position| self.axis.scale.value(position));
         values.map(|value| (self.pixel(value), self.axis.text(value)))
     }
 }
@@ -173,8 +178,10 @@ pub(crate) fn svg(plot: &Plot) -> String {
     let has_legend = plot.series.len() > 1;
     let right = if has_legend { RIGHT - LEGEND } else { RIGHT };
     let points = || plot.series.iter().flat_map(|series| &series.points);
-    let x = Ruler { axis: &plot.x, places: plot.x.scale.range(points().map(|p| p.0)), pixels: LEFT..right };
-    let y = Ruler { axis: &plot.y, places: plot.y.scale.range(points().map(|p| p.1)), pixels: BOTTOM..TOP };
+    let x =
+        Ruler { axis: &plot.x, positions: plot.x.scale.range(points().map(|p| p.0)), pixels: LEFT..right };
+    let y =
+        Ruler { axis: &plot.y, positions: plot.y.scale.range(points().map(|p| p.1)), pixels: BOTTOM..TOP };
     let mut svg =
         format!(r#"<svg role="img" viewBox="0 0 {WIDTH} {HEIGHT}" font-size="13" fill="currentColor">"#);
     svg += &path(format!("M{LEFT} {TOP}V{BOTTOM}H{right}"), AXES);
@@ -228,10 +235,10 @@ mod tests {
         assert_eq!(Scale::Linear.ticks(&(0.0..1_234_567.0)), [0.0, 5e5, 1e6]);
         assert_eq!(Scale::Linear.ticks(&(0.0..1.05)), [0.0, 0.2, 0.4, 0.6000000000000001, 0.8, 1.0]);
         let values =
-            |range| Scale::Log.ticks(&range).into_iter().map(|place| Scale::Log.value(place).round());
+            |range| Scale::Log.ticks(&range).into_iter().map(|position| Scale::Log.value(position).round());
         assert_eq!(values(1.0..5.0).collect::<Vec<_>>(), [1e1, 1e2, 1e3, 1e4, 1e5]);
         assert_eq!(values(2.0..3.0).collect::<Vec<_>>(), [100.0, 200.0, 500.0, 1000.0]);
-        let latency = Axis { label: "", scale: Scale::Log, unit: Unit::Microseconds };
+        let latency = Axis { label: "", scale: Scale::Log, unit: AxisUnit::Microseconds };
         assert_eq!([200.0, 2000.0, 1e7].map(|us| latency.text(us)), ["200 µs", "2 ms", "10 s"]);
     }
 
@@ -241,7 +248,7 @@ mod tests {
             name: name.into(),
             points: [1.0, 10.0, 100.0].map(|x| (x, x * factor)).to_vec(),
         };
-        let axis = |label, scale| Axis { label, scale, unit: Unit::One };
+        let axis = |label, scale| Axis { label, scale, unit: AxisUnit::One };
         let id = "load";
         let title = "Latency";
         let note = String::new();

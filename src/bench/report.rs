@@ -16,8 +16,8 @@ use crate::base::print;
 use crate::bench::drive::INTERVAL;
 use crate::bench::figures::Figures;
 use crate::bench::machine::Machine;
-use crate::bench::plot::{Axis, Plot, Scale, Series, Unit, short, svg};
-use crate::bench::{Bank, BenchArgs, Load, Place, draw, measure};
+use crate::bench::plot::{Axis, AxisUnit, Plot, Scale, Series, short, svg};
+use crate::bench::{BankUnderTest, BenchArgs, Deployment, Load, draw, measure};
 use crate::cli::build;
 use crate::runner::trace::page::escaped;
 
@@ -31,10 +31,10 @@ const SHARES: [f64; 10] = [0.0, 0.25, 0.5, 0.75, 0.9, 0.95, 0.99, 0.995, 0.999, 
 
 /// A run that is still to be made: the name of its series, the value that the series varies, and
 /// its arguments.
-type Run = (&'static str, f64, BenchArgs);
+type PlannedRun = (&'static str, f64, BenchArgs);
 
 /// The results of a run.
-struct Measured {
+struct SeriesPoint {
     series: &'static str,
     value: f64,
     figures: Figures,
@@ -47,7 +47,7 @@ struct Measured {
 /// The directory cannot be written, or a run fails. Earlier results are lost then.
 pub(crate) fn write(args: &BenchArgs, dir: &Path, stop: &AtomicBool) -> Result<Figures, CommandError> {
     let machine = Machine::now();
-    let base = measure(args, Bank::start(args)?, stop)?;
+    let base = measure(args, BankUnderTest::start(args)?, stop)?;
     let runs = series(args, &base);
     let mut measured = Vec::new();
     for (n, &(series, value, ref args)) in runs.iter().enumerate() {
@@ -55,9 +55,14 @@ pub(crate) fn write(args: &BenchArgs, dir: &Path, stop: &AtomicBool) -> Result<F
             return Err(CommandError::failure("interrupted"));
         }
         print::note(format_args!("run {} of {}: {series} {}", n + 2, runs.len() + 1, short(value)));
-        measured.push(Measured { series, value, figures: measure(args, Bank::start(args)?, stop)? });
+        measured.push(SeriesPoint {
+            series,
+            value,
+            figures: measure(args, BankUnderTest::start(args)?, stop)?,
+        });
     }
-    let to_json = |m: &Measured| json!({"series": m.series, "value": m.value, "figures": m.figures.json()});
+    let to_json =
+        |m: &SeriesPoint| json!({"series": m.series, "value": m.value, "figures": m.figures.json()});
     let others: Value = measured.iter().map(to_json).collect();
     let all = json!({ "about": machine, "base": base.json(), "runs": others });
     let data = dir.join("report.json");
@@ -68,7 +73,7 @@ pub(crate) fn write(args: &BenchArgs, dir: &Path, stop: &AtomicBool) -> Result<F
     Ok(base)
 }
 
-fn series(args: &BenchArgs, base: &Figures) -> Vec<Run> {
+fn series(args: &BenchArgs, base: &Figures) -> Vec<PlannedRun> {
     let plain = BenchArgs { floor: None, report: None, ..args.clone() };
     let mut runs = Vec::new();
     for share in LOADS {
@@ -80,15 +85,15 @@ fn series(args: &BenchArgs, base: &Figures) -> Vec<Run> {
     let clusters = CLUSTERS.map(|n| ("clusters", f64::from(n), Topology { clusters: n, ..args.topology }));
     for (series, value, topology) in accounts.into_iter().chain(clusters) {
         // The accounts and clusters of a running bank are fixed.
-        let is_fixed = matches!(args.place, Place::Elsewhere(_));
-        if !is_fixed && topology.accounts >= draw::least_accounts(args.mix) * u64::from(topology.clusters) {
+        let is_fixed = matches!(args.deployment, Deployment::Existing(_));
+        if !is_fixed && topology.accounts >= draw::min_accounts(args.mix) * u64::from(topology.clusters) {
             runs.push((series, value, BenchArgs { topology, ..plain.clone() }));
         }
     }
     runs
 }
 
-fn plots(args: &BenchArgs, base: &Figures, measured: &[Measured]) -> Vec<Plot> {
+fn plots(args: &BenchArgs, base: &Figures, measured: &[SeriesPoint]) -> Vec<Plot> {
     let line = |series: &str, name: &str, y: &dyn Fn(&Figures) -> f64| Series {
         name: name.into(),
         points: runs_of(series, measured).map(|run| (run.value, y(&run.figures))).collect(),
@@ -96,7 +101,7 @@ fn plots(args: &BenchArgs, base: &Figures, measured: &[Measured]) -> Vec<Plot> {
     let aborted = line("skew", "aborted", &|figures| 100.0 * figures.aborted_share());
     let committed = line("skew", "committed", &Figures::throughput);
     let mut plots = vec![
-        course_plot(base),
+        throughput_plot(base),
         percentiles_plot(base),
         load_plot(args, base, measured),
         Plot {
@@ -118,8 +123,8 @@ fn plots(args: &BenchArgs, base: &Figures, measured: &[Measured]) -> Vec<Plot> {
             series: vec![committed],
         },
     ];
-    if !matches!(args.place, Place::Elsewhere(_)) {
-        let cost = |figures: &Figures| figures.processor_ns_per_transfer().unwrap_or(0.0);
+    if !matches!(args.deployment, Deployment::Existing(_)) {
+        let cost = |figures: &Figures| figures.cpu_ns_per_transfer().unwrap_or(0.0);
         let accounts = line("accounts", "all", &cost);
         plots.push(cost_plot("accounts", "Cost per transfer against accounts", Scale::Log, accounts));
         let clusters = line("clusters", "all", &cost);
@@ -129,21 +134,22 @@ fn plots(args: &BenchArgs, base: &Figures, measured: &[Measured]) -> Vec<Plot> {
 }
 
 fn linear(label: &'static str) -> Axis {
-    Axis { label, scale: Scale::Linear, unit: Unit::One }
+    Axis { label, scale: Scale::Linear, unit: AxisUnit::One }
 }
 
 fn latency(label: &'static str) -> Axis {
-    Axis { label, scale: Scale::Log, unit: Unit::Microseconds }
+    Axis { label, scale: Scale::Log, unit: AxisUnit::Microseconds }
 }
 
-fn runs_of<'a>(series: &str, measured: &'a [Measured]) -> impl Iterator<Item = &'a Measured> {
+fn runs_of<'a>(series: &str, measured: &'a [SeriesPoint]) -> impl Iterator<Item = &'a SeriesPoint> {
     measured.iter().filter(move |run| run.series == series)
 }
 
-fn course_plot(base: &Figures) -> Plot {
+fn throughput_plot(base: &Figures) -> Plot {
     let seconds = INTERVAL.as_secs_f64();
     // The last interval is incomplete.
-    let course = &base.measured.course[..base.measured.course.len().saturating_sub(1)];
+    let course =
+        &base.measured.commits_per_interval[..base.measured.commits_per_interval.len().saturating_sub(1)];
     let course = course.iter().enumerate().map(|(n, count)| (n as f64 * seconds, *count as f64 / seconds));
     Plot {
         id: "course",
@@ -164,16 +170,17 @@ fn percentiles_plot(base: &Figures) -> Plot {
         id: "percentiles",
         title: "Latency percentiles",
         note: "Latencies of the first run. At 100, one in a hundred took longer (p99).".into(),
-        x: Axis { label: "one in so many took longer", scale: Scale::Log, unit: Unit::One },
+        x: Axis { label: "one in N took longer", scale: Scale::Log, unit: AxisUnit::One },
         y: latency("latency"),
         series: base.measured.kinds().map(percentiles).collect(),
     }
 }
 
-fn load_plot(args: &BenchArgs, base: &Figures, measured: &[Measured]) -> Plot {
+fn load_plot(args: &BenchArgs, base: &Figures, measured: &[SeriesPoint]) -> Plot {
     let series = |name: &str, figure: fn(&Latencies) -> u64| {
-        let point =
-            |run: &Measured| (base.operations_rate() * run.value, figure(&run.figures.measured.batch) as f64);
+        let point = |run: &SeriesPoint| {
+            (base.operations_rate() * run.value, figure(&run.figures.measured.batch) as f64)
+        };
         let points = runs_of("load", measured).map(point).collect();
         Series { name: name.into(), points }
     };
@@ -199,8 +206,8 @@ fn cost_plot(id: &'static str, title: &'static str, scale: Scale, series: Series
     Plot {
         id,
         title,
-        note: format!("Processor time of all servers and clients together, by the number of {id}."),
-        x: Axis { label: id, scale, unit: Unit::One },
+        note: format!("CPU time of all servers and clients together, by the number of {id}."),
+        x: Axis { label: id, scale, unit: AxisUnit::One },
         y: linear("ns per transfer"),
         series: vec![series],
     }

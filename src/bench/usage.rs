@@ -14,19 +14,19 @@ use crate::base::os;
 ///
 /// The kernel does not provide it: `/proc` is missing, or scheduler statistics are disabled.
 pub(crate) fn threads() -> Result<BTreeMap<String, u64>, CommandError> {
-    let mut ran = BTreeMap::new();
+    let mut cpu_times = BTreeMap::new();
     for task in tasks("self/task")? {
         // The thread may have ended in the meantime.
-        if let (Ok(name), Some(nanos)) = (fs::read_to_string(task.join("comm")), on_processor(&task)) {
-            *ran.entry(name.trim_end().to_string()).or_default() += nanos;
+        if let (Ok(name), Some(nanos)) = (fs::read_to_string(task.join("comm")), cpu_ns(&task)) {
+            *cpu_times.entry(name.trim_end().to_string()).or_default() += nanos;
         }
     }
-    Ok(ran)
+    Ok(cpu_times)
 }
 
 /// Returns the CPU time of the calling thread in nanoseconds.
 pub(crate) fn this_thread() -> Option<u64> {
-    on_processor(&os::proc_path("thread-self"))
+    cpu_ns(&os::proc_path("thread-self"))
 }
 
 /// Returns the CPU time of all threads of a process in nanoseconds.
@@ -35,7 +35,7 @@ pub(crate) fn this_thread() -> Option<u64> {
 ///
 /// Like [`threads`], or the process does not exist.
 pub(crate) fn process(pid: u32) -> Result<u64, CommandError> {
-    Ok(tasks(&format!("{pid}/task"))?.iter().filter_map(|task| on_processor(task)).sum())
+    Ok(tasks(&format!("{pid}/task"))?.iter().filter_map(|task| cpu_ns(task)).sum())
 }
 
 /// Returns the resident bytes of a process, now and at their peak.
@@ -54,12 +54,12 @@ pub(crate) fn memory(pid: u32) -> Result<(u64, u64), CommandError> {
     Ok((field("VmRSS:")?, field("VmHWM:")?))
 }
 
-fn tasks(place: &str) -> Result<Vec<PathBuf>, CommandError> {
-    let place = os::proc_path(place);
-    Ok(fs::read_dir(&place).or_failure(place.display())?.flatten().map(|entry| entry.path()).collect())
+fn tasks(path: &str) -> Result<Vec<PathBuf>, CommandError> {
+    let path = os::proc_path(path);
+    Ok(fs::read_dir(&path).or_failure(path.display())?.flatten().map(|entry| entry.path()).collect())
 }
 
-fn on_processor(task: &Path) -> Option<u64> {
+fn cpu_ns(task: &Path) -> Option<u64> {
     let text = fs::read_to_string(task.join("schedstat")).ok()?;
     text.split_whitespace().next()?.parse().ok()
 }
@@ -73,13 +73,13 @@ mod tests {
         // Measures only one thread, because other tests start and end threads of this process.
         let name = "usage-measured";
         let busy = || {
-            let ran = || threads().expect("threads").get(name).copied().unwrap_or(0);
-            let before = ran();
+            let cpu_times = || threads().expect("threads").get(name).copied().unwrap_or(0);
+            let before = cpu_times();
             // The kernel updates the statistics at clock ticks.
-            while ran() <= before {
+            while cpu_times() <= before {
                 std::hint::black_box((0..300_000_u64).fold(1_u64, |a, b| a.wrapping_mul(31).wrapping_add(b)));
             }
-            let one = ran();
+            let one = cpu_times();
             let all = process(std::process::id()).expect("this process");
             assert!(all >= one, "{all} ns of all threads, {one} of one of them");
         };

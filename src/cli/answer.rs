@@ -8,7 +8,7 @@ use crate::base::print::layout::{Tone, key_text};
 use crate::base::types::Reason;
 use crate::cli::output::tables;
 use crate::gateway::failure::{Advice, Failure};
-use crate::gateway::results::{self, Fetched, Success, Written};
+use crate::gateway::results::{self, ReadResult, Success, WriteResult};
 use crate::ledger::{Cause, Reading, Unread};
 use crate::runner::set_file::Letters;
 use crate::two_phase::Op;
@@ -30,36 +30,36 @@ pub(super) fn painted(error: &CommandError) -> String {
 /// Formats the result of a successful operation, or converts its failure into an error.
 pub(super) fn describe(op: &Op, result: Result<Success, Failure>) -> Result<String, CommandError> {
     Ok(match result.map_err(|failure| error(op, failure))? {
-        Success::Write(Written::Committed) => match op.intent() {
+        Success::Write(WriteResult::Committed) => match op.intent() {
             Some(Intent::Hold(_)) => "reserved".into(),
             Some(Intent::Void) => "released".into(),
             Some(Intent::Cancel) => "cancelled".into(),
             _ => "committed".into(),
         },
-        Success::Write(Written::Stamped { stamp, .. }) => stamp.to_string(),
-        Success::Read(Fetched::Account(info)) => info.balance.to_string(),
-        Success::Read(Fetched::Balance(balance)) => balance.to_string(),
-        Success::Read(Fetched::FullBalance { balance, reserved }) => {
+        Success::Write(WriteResult::Stamped { stamp, .. }) => stamp.to_string(),
+        Success::Read(ReadResult::Account(info)) => info.balance.to_string(),
+        Success::Read(ReadResult::Balance(balance)) => balance.to_string(),
+        Success::Read(ReadResult::FullBalance { balance, reserved }) => {
             format!("{balance}, and {reserved} reserved")
         }
-        Success::Read(Fetched::Statement(statement)) => tables::statement(&statement, Letters::default()),
-        Success::Read(Fetched::Session(session)) => session.to_string(),
-        Success::Read(Fetched::Found(found)) => found.to_string(),
-        Success::Read(Fetched::Past(_)) => return Err(misplaced()),
+        Success::Read(ReadResult::Statement(statement)) => tables::statement(&statement, Letters::default()),
+        Success::Read(ReadResult::Session(session)) => session.to_string(),
+        Success::Read(ReadResult::Found(found)) => found.to_string(),
+        Success::Read(ReadResult::Query(_)) => return Err(mismatched_result()),
     })
 }
 
 /// Extracts the answer to a query about the past, or converts its failure into an error.
 pub(super) fn reading(op: &Op, result: Result<Success, Failure>) -> Result<Reading, CommandError> {
     match result.map_err(|failure| error(op, failure))? {
-        Success::Read(Fetched::Past(reading)) => Ok(*reading),
-        _ => Err(misplaced()),
+        Success::Read(ReadResult::Query(reading)) => Ok(*reading),
+        _ => Err(mismatched_result()),
     }
 }
 
 /// Returns the error for a result whose kind does not match the request.
-pub(super) fn misplaced() -> CommandError {
-    CommandError::failure(format!("error: {}", results::misplaced()))
+pub(super) fn mismatched_result() -> CommandError {
+    CommandError::failure(format!("error: {}", results::mismatched_answer()))
 }
 
 /// Converts a failure into an error. Scripts read the name of an abort reason, so any explanation
@@ -72,14 +72,14 @@ fn error(op: &Op, failure: Failure) -> CommandError {
         }
         _ if !failure.is_definite() => unknown(failure),
         Failure::Aborted(reason) => aborted(reason),
-        Failure::Unreached => aborted(Reason::NoQuorum),
-        Failure::Unread(Unread::UnknownAccount(account)) => {
+        Failure::ReadUnanswered => aborted(Reason::NoQuorum),
+        Failure::QueryRefused(Unread::UnknownAccount(account)) => {
             error(op, Failure::Declined { cause: Cause::UnknownAccount, account })
         }
         Failure::Denied(why) => CommandError::failure(format!("not allowed: {why}")),
         Failure::NotReserved | Failure::SessionClosed | Failure::SessionFull { .. } => aborted(failure),
         Failure::KeysFull | Failure::Unsupported => CommandError::failure(format!("error: {failure}")),
-        Failure::CancelTooLate | Failure::KeySpent => aborted(format!("{}: {failure}", Reason::IdReused)),
+        Failure::CancelTooLate | Failure::KeyMismatch => aborted(format!("{}: {failure}", Reason::IdReused)),
         _ if let Some(reason) = failure.reason() => aborted(format!("{reason}\n{failure}")),
         _ => CommandError::failure(format!("error: {failure}")),
     }

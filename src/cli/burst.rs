@@ -12,9 +12,9 @@ use crate::base::config::{Settings, Topology};
 use crate::base::exit::CommandError;
 use crate::base::types::{AccountId, Transfer};
 use crate::cli::output::performance::Overview;
-use crate::runner::cluster::{Cluster, DataDir};
-use crate::runner::set_file::{Command, Row, Set, SetFile};
-use crate::runner::{Factory, Options, Runner};
+use crate::runner::cluster::{DataDir, ThreadFleet};
+use crate::runner::set_file::{Set, SetCommand, SetFile, SetRow};
+use crate::runner::{Factory, RunOptions, Runner};
 
 /// The number of concurrent transfers.
 pub(super) const IN_FLIGHT: usize = 64;
@@ -22,10 +22,11 @@ const DURATION: Duration = Duration::from_secs(1);
 
 /// Puts a new bank under load, and returns the overview of its figures.
 pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<String, CommandError> {
-    let factory: Factory =
-        Box::new(move || Ok(Box::new(Cluster::start(topology, Settings::default(), DataDir::temporary()?)?)));
+    let factory: Factory = Box::new(move || {
+        Ok(Box::new(ThreadFleet::start(topology, Settings::default(), DataDir::temporary()?)?))
+    });
     let mut runner =
-        Runner::new(factory, Options { in_flight: IN_FLIGHT, ..Options::default() }, Some(interrupt))?;
+        Runner::new(factory, RunOptions { in_flight: IN_FLIGHT, ..RunOptions::default() }, Some(interrupt))?;
     let mut accounts: Vec<AccountId> = (1..=topology.accounts).map(AccountId).collect();
     accounts.shuffle(&mut rand::rng());
     while runner.whole_run().span < DURATION {
@@ -45,6 +46,7 @@ pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<Str
 /// two rows share an account, so none waits for another.
 fn pairs(topology: &Topology, accounts: &[AccountId]) -> Set {
     let transfers = accounts.as_chunks().0.iter().map(|&[from, to]| Transfer { from, to, amount: 1 });
-    let rows = transfers.map(|transfer| Row { line: 0, command: Command::Transfer(transfer) }).collect();
+    let rows =
+        transfers.map(|transfer| SetRow { line: 0, command: SetCommand::Transfer(transfer) }).collect();
     Set { number: 0, line: 0, live: topology.roster().servers().collect(), contacts: Vec::new(), rows }
 }

@@ -10,14 +10,14 @@ use crate::base::print;
 use crate::base::print::layout::Tone;
 use crate::base::types::{AccountId, NodeId, Reason, Transfer};
 use crate::cli::answer::{self, aborted, unknown};
-use crate::cli::prompt::lacks;
-use crate::cli::request::{Begun, Typed};
+use crate::cli::prompt::describe_shortfall;
+use crate::cli::request::{BegunRequest, TypedRequest};
 use crate::client::config_file::ClusterConfig;
-use crate::client::relay::{Relay, Reply, shuffled_servers};
-use crate::client::retry::{Attempts, Caller};
+use crate::client::relay::{Relay, RelayReply, shuffled_servers};
+use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::gateway::failure::Failure;
-use crate::gateway::results::{self, Fetched, Success};
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::gateway::results::{self, ReadResult, Success};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::is_down;
@@ -30,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum ClientRequest {
     Op(Op),
     /// A request in the grammar that Redis clients also use.
-    Typed(Typed),
+    Typed(TypedRequest),
     /// Show the balance that each server of the account's cluster has applied, which may be stale.
     /// This needs `allow_admin`.
     LocalBalances(AccountId),
@@ -46,12 +46,12 @@ pub fn client(path: &Path, request: &ClientRequest) -> Exit {
 
 fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
-    let (op, made_up) = match request {
+    let (op, generated_key_note) = match request {
         ClientRequest::Op(op) => (op.clone(), None),
         ClientRequest::Typed(typed) => match typed.begin(|op| ask(&config, path, op, answer::reading))? {
-            Begun::Answer(text) if text.is_empty() => return Ok(Exit::Success),
-            Begun::Answer(text) => return Ok(deliver(text, Exit::Success)),
-            Begun::Operation(op, made_up) => (op, made_up),
+            BegunRequest::Answer(text) if text.is_empty() => return Ok(Exit::Success),
+            BegunRequest::Answer(text) => return Ok(deliver(text, Exit::Success)),
+            BegunRequest::Operation(op, generated_key_note) => (op, generated_key_note),
         },
         ClientRequest::LocalBalances(account) => {
             return Ok(deliver(local_balances(&config, path, *account)?, Exit::Success));
@@ -64,7 +64,7 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
             "error: {count} transfers; a transaction has at most {max}"
         )));
     }
-    if let Some(note) = made_up {
+    if let Some(note) = generated_key_note {
         print::note(note);
     }
     let text = ask(&config, path, &op, |op, result| match request {
@@ -87,13 +87,13 @@ fn ask<T>(
     op: &Op,
     show: impl FnOnce(&Op, Result<Success, Failure>) -> Result<T, CommandError>,
 ) -> Result<T, CommandError> {
-    let Answer { result, rejection } = submit(config, op)?;
+    let SubmitResult { result, rejection } = submit(config, op)?;
     let hint = match (&result, rejection) {
-        (Err(failure), Some(why)) if failure.is_unreached() => {
+        (Err(failure), Some(why)) if failure.suggests_unreachable_shard() => {
             let exit = if matches!(failure, Failure::Unknown { .. }) { Exit::Unknown } else { Exit::Usage };
             return Err(CommandError::new(exit, format!("error: {why}")));
         }
-        (Err(failure), _) if failure.is_unreached() && is_down(&config.context) => {
+        (Err(failure), _) if failure.suggests_unreachable_shard() && is_down(&config.context) => {
             Some(advise_start(&config.context, path))
         }
         (Err(failure), _) => explain(config, op, failure),
@@ -117,8 +117,9 @@ fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String>
         Failure::Aborted(Reason::InsufficientBalance) => {
             match submit(config, &Op::Read(transfer.from, Detail::Balance)) {
                 // Money may have arrived meanwhile.
-                Ok(Answer { result: Ok(Success::Read(Fetched::Balance(held))), .. }) => {
-                    (i128::from(held) < i128::from(transfer.amount)).then(|| lacks(transfer, held))
+                Ok(SubmitResult { result: Ok(Success::Read(ReadResult::Balance(held))), .. }) => {
+                    (i128::from(held) < i128::from(transfer.amount))
+                        .then(|| describe_shortfall(transfer, held))
                 }
                 _ => None,
             }
@@ -132,16 +133,16 @@ fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String>
 }
 
 /// The result of an operation, and the reason if a server has rejected this program's connection.
-struct Answer {
+struct SubmitResult {
     result: Result<Success, Failure>,
     rejection: Option<String>,
 }
 
 /// Executes an operation at one server, and retries it at another when the retry rule
 /// (`client::retry`) calls for that.
-fn submit(config: &ClusterConfig, op: &Op) -> Result<Answer, CommandError> {
+fn submit(config: &ClusterConfig, op: &Op) -> Result<SubmitResult, CommandError> {
     let mut servers = shuffled_servers(&config.context);
-    let mut attempts = Attempts::default();
+    let mut attempts = AttemptHistory::default();
     let mut rejection = None;
     loop {
         let result = match submit_at(config, servers.clone(), op) {
@@ -149,18 +150,18 @@ fn submit(config: &ClusterConfig, op: &Op) -> Result<Answer, CommandError> {
                 rejection = reply.refusal.take().or(rejection);
                 reply.into_result(|outcome, obstacle| results::of_any(op, outcome, obstacle))
             }
-            Err(_) if attempts.is_unsure() => Err(attempts.unknown(op, None)),
+            Err(_) if attempts.has_unknown_attempt() => Err(attempts.unknown(op, None)),
             Err(error) => return Err(error),
         };
-        if let Some(result) = attempts.record(Caller::Command, op, result) {
-            return Ok(Answer { result, rejection });
+        if let Some(result) = attempts.record(CallerKind::Command, op, result) {
+            return Ok(SubmitResult { result, rejection });
         }
         servers.reverse();
     }
 }
 
 /// Executes an operation at the first of `servers` that answers.
-fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<Reply, CommandError> {
+fn submit_at(config: &ClusterConfig, servers: Vec<NodeId>, op: &Op) -> Result<RelayReply, CommandError> {
     let relay = Relay::start_at(&config.context, servers).or_failure("error: the client cannot start")?;
     relay.ask(op.clone(), REQUEST_TIMEOUT).map_err(|e| {
         let what = match e {
@@ -184,13 +185,15 @@ fn local_balances(config: &ClusterConfig, path: &Path, account: AccountId) -> Re
         let report = connection::ask(&config.context, server, &AdminCommand::Balances(vec![account]));
         answered |= report.is_ok();
         let line = match report {
-            Ok(Report::Balances(balances)) if let [Some(balance), ..] = balances[..] => balance.to_string(),
-            Ok(Report::Balances(_)) => {
+            Ok(AdminReport::Balances(balances)) if let [Some(balance), ..] = balances[..] => {
+                balance.to_string()
+            }
+            Ok(AdminReport::Balances(_)) => {
                 absent += 1;
                 "unknown".into()
             }
-            Ok(Report::Failed(why)) => why,
-            Ok(_) => "an answer to another question".into(),
+            Ok(AdminReport::Failed(why)) => why,
+            Ok(_) => "an answer to another request".into(),
             Err(e @ connection::AskError::Refused(_)) => {
                 return Err(CommandError::usage(format!("error: {e}")));
             }

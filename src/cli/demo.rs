@@ -20,7 +20,7 @@ use crate::two_phase::Op;
 /// The load uses the last `ACCOUNTS_PER_SHARD` accounts of each shard.
 const ACCOUNTS_PER_SHARD: usize = 100;
 /// The interval between two transfers of the load.
-const PAUSE: Duration = Duration::from_millis(5);
+const INTERVAL: Duration = Duration::from_millis(5);
 /// The load sends nothing while this many of its transfers are unanswered, as during an outage.
 const MAX_UNANSWERED: usize = 256;
 
@@ -33,7 +33,7 @@ pub(super) fn open(
     runner: &mut Runner,
     file: &SetFile,
     has_load: bool,
-) -> Result<Option<Load>, CommandError> {
+) -> Result<Option<DemoLoad>, CommandError> {
     print::note(format_args!("console:        {}", runner.servers.console()?));
     let context = runner.servers.context();
     // The user may fail any server, so this prints one server of each cluster.
@@ -49,40 +49,40 @@ pub(super) fn open(
     }
     print::note(format_args!(
         "load:           a transfer every {} ms, among the last {ACCOUNTS_PER_SHARD} accounts of each shard",
-        PAUSE.as_millis()
+        INTERVAL.as_millis()
     ));
-    Load::start(context, ring(&context.topology, file)).map(Some).or_failure("--load: cannot be started")
+    DemoLoad::start(context, ring(&context.topology, file)).map(Some).or_failure("--load: cannot be started")
 }
 
 /// Returns transfers in which each account pays one unit and receives one, so that they can be
 /// repeated forever. They avoid the accounts of the set file, so the outcomes of its sets do not
 /// change.
 fn ring(topology: &Topology, file: &SetFile) -> Vec<Transfer> {
-    let named = file.all_accounts();
+    let in_set_file = file.all_accounts();
     let shards = topology.roster().shards();
     let last =
         shards.flat_map(|shard| topology.placement().first_accounts(shard).rev().take(ACCOUNTS_PER_SHARD));
-    let mut accounts: Vec<_> = last.map(AccountId).filter(|account| !named.contains(account)).collect();
+    let mut accounts: Vec<_> = last.map(AccountId).filter(|account| !in_set_file.contains(account)).collect();
     accounts.shuffle(&mut rand::rng());
     let receivers = accounts.iter().cycle().skip(1);
     accounts.iter().zip(receivers).map(|(from, to)| Transfer { from: *from, to: *to, amount: 1 }).collect()
 }
 
 /// A client that sends transfers until it is dropped.
-pub(super) struct Load {
+pub(super) struct DemoLoad {
     stop: Sender<()>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Load {
-    fn start(context: &Context, transfers: Vec<Transfer>) -> std::io::Result<Load> {
+impl DemoLoad {
+    fn start(context: &Context, transfers: Vec<Transfer>) -> std::io::Result<DemoLoad> {
         let relay = Relay::start(context)?;
         let (stop, stopped) = bounded(1);
         let thread = std::thread::Builder::new().name("load".into()).spawn(move || {
             let (to, replies) = unbounded();
             let mut unanswered = 0;
             let mut transfers = transfers.into_iter().cycle();
-            while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 unanswered -= replies.try_iter().flatten().count();
                 if unanswered < MAX_UNANSWERED
                     && let Some(transfer) = transfers.next()
@@ -92,11 +92,11 @@ impl Load {
                 }
             }
         })?;
-        Ok(Load { stop, thread: Some(thread) })
+        Ok(DemoLoad { stop, thread: Some(thread) })
     }
 }
 
-impl Drop for Load {
+impl Drop for DemoLoad {
     fn drop(&mut self) {
         // Both calls fail only if the thread has panicked, and the panic has already been printed.
         let _ = self.stop.send(());

@@ -75,7 +75,7 @@ pub(super) fn after_sets(runner: &mut Runner, last: &SetReport) -> String {
             ),
         }
     }));
-    hints.extend(failure(runner));
+    hints.extend(failure_hint(runner));
     hints.push(ledger());
     what_next(&hints)
 }
@@ -158,20 +158,20 @@ fn transfer(runner: &mut Runner, preferred: &[AccountId]) -> Option<Transfer> {
 }
 
 /// Suggests recovering the failed servers if there are any, and otherwise failing a leader.
-fn failure(runner: &mut Runner) -> Option<Hint> {
+fn failure_hint(runner: &mut Runner) -> Option<Hint> {
     let servers = &mut runner.servers;
     let roster = servers.roster();
     if !servers.with_state(ServerState::Failed).is_empty() {
         return Some(Hint::new("recover all", "bring back the servers that are down"));
     }
-    let is_whole =
+    let is_all_live =
         |shard: &ShardId| roster.servers_of(*shard).all(|server| servers.state(server) == ServerState::Live);
-    let shard = roster.shards().find(is_whole)?;
+    let shard = roster.shards().find(is_all_live)?;
     if roster.cluster_size() <= 1 {
         return None;
     }
     let leader = servers.leader(shard).ok()??.server;
     let verb = if servers.are_threads() { "crash" } else { "fail" };
-    let effect = format!("take the leader from {}, which elects another and goes on", cluster(shard));
+    let effect = format!("fail the leader of {}, which elects another and goes on", cluster(shard));
     Some(Hint::new(format!("{verb} {leader}"), effect))
 }

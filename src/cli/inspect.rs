@@ -21,13 +21,14 @@ use crate::operate::backup::sources;
 use crate::operate::data_dirs::servers;
 use crate::runner::set_file::Letters;
 use crate::shard::drive::{self, ServerConfig};
-use crate::shard::history::committed_log::{self, Listing, Replay};
+use crate::shard::history::committed_log::{self, CommitLister, Listing};
 use crate::wal::{
-    DecidedReader, Expected, FileDisk, Identity, Overlay, Seen, StorageError, Survey, Wal, survey,
+    DecidedReader, DirectoryIdentity, DirectorySurvey, ExpectedIdentity, FileDisk, Overlay, StorageError,
+    SurveyedRecord, Wal, survey,
 };
 
 /// A command that reads data directories.
-pub enum Look {
+pub enum Inspection {
     Verify,
     /// Print the records of these slots, or of all slots, as JSON lines or as text.
     Dump {
@@ -43,7 +44,7 @@ pub enum Look {
 
 /// Runs the command on `dir`, which is one server's data directory or contains those of several
 /// servers, and prints to standard output.
-pub fn command(dir: &Path, look: &Look) -> Exit {
+pub fn command(dir: &Path, inspection: &Inspection) -> Exit {
     let dirs = match servers(dir) {
         Ok(dirs) => dirs,
         Err(e) => return e.report_plain(),
@@ -51,28 +52,28 @@ pub fn command(dir: &Path, look: &Look) -> Exit {
     let mut out = print::buffered();
     let mut exit = Exit::Success;
     for dir in &dirs {
-        let disk = FileDisk::look(dir);
-        let place = print::escape_hidden(&dir.display().to_string());
-        let done = match look {
-            Look::Verify => verify(&disk, &place, &mut out)
-                .and_then(|sound| Ok(verify_journal(&disk, &place, &mut out)? && sound)),
-            Look::Dump { slots, json } => dump(&disk, &place, *slots, *json, &mut out),
-            Look::Log { json, account } => {
-                let form = Form { json: *json, names: dirs.len() > 1, account: *account };
-                log(&disk, &place, form, &mut out)
+        let disk = FileDisk::open_read_only(dir);
+        let dir_name = print::escape_hidden(&dir.display().to_string());
+        let done = match inspection {
+            Inspection::Verify => verify(&disk, &dir_name, &mut out)
+                .and_then(|is_intact| Ok(verify_journal(&disk, &dir_name, &mut out)? && is_intact)),
+            Inspection::Dump { slots, json } => dump(&disk, &dir_name, *slots, *json, &mut out),
+            Inspection::Log { json, account } => {
+                let options = ListOptions { json: *json, shows_server: dirs.len() > 1, account: *account };
+                log(&disk, &dir_name, options, &mut out)
             }
         };
-        match done.and_then(|sound| out.flush().map(|()| sound).map_err(Problem::from)) {
+        match done.and_then(|is_intact| out.flush().map(|()| is_intact).map_err(InspectError::from)) {
             Ok(true) => {}
             Ok(false) => exit = Exit::Failure,
-            Err(Problem::Output(e)) => return after_output(Err(e), exit),
-            Err(Problem::Storage(e)) => {
-                print::note(format_args!("{place}/{}", e.what()));
+            Err(InspectError::Output(e)) => return after_output(Err(e), exit),
+            Err(InspectError::Storage(e)) => {
+                print::note(format_args!("{dir_name}/{}", e.what()));
                 exit = Exit::Failure;
             }
         }
     }
-    if matches!(look, Look::Verify) {
+    if matches!(inspection, Inspection::Verify) {
         for contradiction in contradictions(&sources(&dirs)) {
             exit = Exit::Failure;
             print::remark(contradiction);
@@ -82,7 +83,7 @@ pub fn command(dir: &Path, look: &Look) -> Exit {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Problem {
+enum InspectError {
     #[error(transparent)]
     Output(#[from] io::Error),
     #[error(transparent)]
@@ -91,7 +92,7 @@ enum Problem {
 
 /// Verifies the write-ahead log and the snapshots, and prints all faults. Returns `true` if there
 /// are none.
-fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Problem> {
+fn verify(disk: &FileDisk, dir_name: &str, out: &mut impl Write) -> Result<bool, InspectError> {
     let mut survey = survey(disk, |_| {})?;
     if let Some(identity) = survey.identity {
         for cut in &survey.snapshots {
@@ -102,12 +103,12 @@ fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Pr
             survey.faults.extend(check_history(disk).err().map(Into::into));
         }
     }
-    let Survey { segments, records, groups, bytes, snapshots, torn, faults, .. } = survey;
+    let DirectorySurvey { segments, records, groups, bytes, snapshots, torn, faults, .. } = survey;
     for fault in &faults {
-        writeln!(out, "{place}/{fault}")?;
+        writeln!(out, "{dir_name}/{fault}")?;
     }
     if let Some(torn) = torn {
-        writeln!(out, "{place}/{torn} (a write that was interrupted; the next start cuts it off)")?;
+        writeln!(out, "{dir_name}/{torn} (a write that was interrupted; the next start cuts it off)")?;
     }
     let snapshots = match &snapshots[..] {
         [] => "no snapshot".to_string(),
@@ -118,7 +119,10 @@ fn verify(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Pr
     let records = count(records, "record");
     let groups = count(groups, "group");
     let verdict = verdict(faults.len());
-    writeln!(out, "{place}: {segments} with {records} in {groups}, {bytes} bytes; {snapshots}: {verdict}")?;
+    writeln!(
+        out,
+        "{dir_name}: {segments} with {records} in {groups}, {bytes} bytes; {snapshots}: {verdict}"
+    )?;
     Ok(faults.is_empty())
 }
 
@@ -127,14 +131,15 @@ fn verdict(faults: usize) -> String {
 }
 
 /// Like [`verify`], for the files of the journal and of its index, if there are any.
-fn verify_journal(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<bool, Problem> {
+fn verify_journal(disk: &FileDisk, dir_name: &str, out: &mut impl Write) -> Result<bool, InspectError> {
     let unreadable = |source| StorageError::Io { file: "journal-*".into(), doing: "read", source };
-    let journal::Survey { inventory, index_files, faults } = journal::Survey::of(disk).map_err(unreadable)?;
+    let journal::JournalSurvey { inventory, index_files, faults } =
+        journal::JournalSurvey::of(disk).map_err(unreadable)?;
     for fault in &faults {
-        writeln!(out, "{place}/{fault}")?;
+        writeln!(out, "{dir_name}/{fault}")?;
     }
     for name in &inventory.rejected {
-        writeln!(out, "{place}/{name} (set aside by the server, because its events were changed)")?;
+        writeln!(out, "{dir_name}/{name} (set aside by the server, because its events were changed)")?;
     }
     if !inventory.files.is_empty() || index_files > 0 {
         let bytes: u64 = inventory.files.iter().map(|file| file.bytes).sum();
@@ -142,7 +147,7 @@ fn verify_journal(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<
         let index = count(index_files, "file");
         writeln!(
             out,
-            "{place}: a journal of {bytes} bytes in {files}, an index in {index}: {}",
+            "{dir_name}: a journal of {bytes} bytes in {files}, an index in {index}: {}",
             verdict(faults.len())
         )?;
     }
@@ -150,8 +155,8 @@ fn verify_journal(disk: &FileDisk, place: &str, out: &mut impl Write) -> Result<
 }
 
 fn check_history(disk: &FileDisk) -> Result<(), StorageError> {
-    let (mut audit, _) = DecidedReader::open(disk)?;
-    while let Some(entries) = audit.advance(disk)? {
+    let (mut reader, _) = DecidedReader::open(disk)?;
+    while let Some(entries) = reader.advance(disk)? {
         Listing::default().extend(entries)?;
     }
     Ok(())
@@ -161,11 +166,11 @@ fn check_history(disk: &FileDisk) -> Result<(), StorageError> {
 /// `true` if the log has no faults.
 fn dump(
     disk: &FileDisk,
-    place: &str,
+    dir_name: &str,
     slots: Option<(u64, u64)>,
     json: bool,
     out: &mut impl Write,
-) -> Result<bool, Problem> {
+) -> Result<bool, InspectError> {
     let mut written = Ok(());
     let survey = survey(disk, |seen| {
         if written.is_ok() && slots.is_none_or(|(from, to)| (from..=to).contains(&seen.slot.0)) {
@@ -176,12 +181,12 @@ fn dump(
     // Faults go to standard error after the complete records on standard output.
     out.flush()?;
     for fault in survey.faults.iter().chain(&survey.torn) {
-        print::note(format_args!("{place}/{fault}"));
+        print::note(format_args!("{dir_name}/{fault}"));
     }
     Ok(survey.faults.is_empty())
 }
 
-fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
+fn print(seen: &SurveyedRecord<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
     let value = matches!(seen.kind, "accept" | "learn");
     let blocks: Vec<String> = if value { blocks(seen.payload, Letters::default()) } else { Vec::new() };
     if json {
@@ -219,17 +224,17 @@ fn print(seen: &Seen<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
 
 /// The options for listing transactions.
 #[derive(Clone, Copy)]
-struct Form {
+struct ListOptions {
     json: bool,
     /// Whether to print the server's name, because the output covers several servers.
-    names: bool,
+    shows_server: bool,
     /// If set, only the transfers from or to this account are listed.
     account: Option<AccountId>,
 }
 
 /// The JSON line for one committed transfer.
 #[derive(Serialize)]
-struct Line {
+struct TransferLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     server: Option<String>,
     slot: u64,
@@ -248,7 +253,7 @@ struct Line {
 
 /// The JSON line for an inclusive range of slots that the log does not contain.
 #[derive(Serialize)]
-struct Missing {
+struct MissingSlotsLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     server: Option<String>,
     missing_from: u64,
@@ -257,16 +262,21 @@ struct Missing {
 
 /// Prints the committed transactions that the server would list if it were started. Returns `false`
 /// if damage has made the list incomplete.
-fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result<bool, Problem> {
-    let (mut audit, identity) = DecidedReader::open(disk)?;
-    let Identity { cluster_id, topology, server, .. } = identity;
-    if form.names && !form.json {
+fn log(
+    disk: &FileDisk,
+    dir_name: &str,
+    options: ListOptions,
+    out: &mut impl Write,
+) -> Result<bool, InspectError> {
+    let (mut reader, identity) = DecidedReader::open(disk)?;
+    let DirectoryIdentity { cluster_id, topology, server, .. } = identity;
+    if options.shows_server && !options.json {
         writeln!(out, "{server}:")?;
     }
-    let expected = Expected { cluster_id: Some(cluster_id), topology, server };
+    let expected = ExpectedIdentity { cluster_id: Some(cluster_id), topology, server };
     let started = Wal::open(Overlay::new(disk.clone()), expected).and_then(|(mut wal, recovered)| {
         for damaged in &recovered.damaged {
-            print::note(format_args!("{place}/{damaged}"));
+            print::note(format_args!("{dir_name}/{damaged}"));
         }
         let config = ServerConfig::new(server, topology);
         let loss = recovered.loss.clone();
@@ -278,39 +288,39 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
     match started {
         Ok((wal, shard, loss, is_damaged)) => {
             let applied = shard.bank().applied();
-            let mut replay = Replay::new(&wal, applied);
+            let mut replay = CommitLister::new(&wal, applied);
             let mut missing = Listing::default();
             let mut is_last = false;
             while !is_last {
                 let part;
                 (part, is_last) = replay.advance(&wal, &shard)?;
                 missing.append(Listing { gaps: part.gaps.clone(), ..Listing::default() });
-                list(part, &mut keys, &identity, form, out)?;
+                list(part, &mut keys, &identity, options, out)?;
             }
             let lost =
                 loss.as_ref().filter(|loss| loss.known > applied).map(|loss| (applied.next(), loss.known));
             let lost = Listing { gaps: lost.into_iter().collect(), ..Listing::default() };
-            list(lost, &mut keys, &identity, form, out)?;
+            list(lost, &mut keys, &identity, options, out)?;
             out.flush()?;
             if !is_damaged && let Some(damage) = replay.damage() {
-                print::note(format_args!("{place}/{damage}"));
+                print::note(format_args!("{dir_name}/{damage}"));
             }
             if shard.bank().ledger().opened_accounts() > 0 {
                 let what = "the list covers only numbered accounts; `bank wal dump` shows the requests of named ones";
-                print::note(format_args!("{place}: {what}"));
+                print::note(format_args!("{dir_name}: {what}"));
             }
-            Ok(explain(place, &missing.gaps, replay.damage().is_some(), loss.as_ref(), applied))
+            Ok(explain(dir_name, &missing.gaps, replay.damage().is_some(), loss.as_ref(), applied))
         }
         // The server could not start from this log, but the intact part of its history can still be
         // listed.
         Err(e) => {
-            while let Ok(Some(entries)) = audit.advance(disk) {
+            while let Ok(Some(entries)) = reader.advance(disk) {
                 let mut part = Listing::default();
                 part.extend(entries)?;
-                list(part, &mut keys, &identity, form, out)?;
+                list(part, &mut keys, &identity, options, out)?;
             }
             out.flush()?;
-            print::note(format_args!("{place}: the list ends with slot {}, for:", audit.covered()));
+            print::note(format_args!("{dir_name}: the list ends with slot {}, because:", reader.covered()));
             Err(e.into())
         }
     }
@@ -318,8 +328,8 @@ fn log(disk: &FileDisk, place: &str, form: Form, out: &mut impl Write) -> Result
 
 /// Explains on standard error why a list that ends with the slot `last` is incomplete. Returns
 /// `false` if damage is one of the causes.
-fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&Loss>, last: Slot) -> bool {
-    let say = |what: String| print::note(format_args!("{place}: {what}"));
+fn explain(dir_name: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&Loss>, last: Slot) -> bool {
+    let say = |what: String| print::note(format_args!("{dir_name}: {what}"));
     let others = "the other servers of the cluster may list";
     for (from, to) in gaps {
         let lacks = format!("the list lacks {}", slots(*from, *to));
@@ -348,16 +358,16 @@ fn explain(place: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&L
 fn list(
     mut part: Listing,
     keys: &mut BTreeMap<TxnId, Vec<u8>>,
-    identity: &Identity,
-    form: Form,
+    identity: &DirectoryIdentity,
+    options: ListOptions,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let Form { json, names, account } = form;
+    let ListOptions { json, shows_server, account } = options;
     keys.append(&mut part.keys);
-    let server = || names.then(|| identity.server.to_string());
+    let server = || shows_server.then(|| identity.server.to_string());
     for (from, to) in &part.gaps {
         if json {
-            let missing = Missing { server: server(), missing_from: from.0, missing_to: to.0 };
+            let missing = MissingSlotsLine { server: server(), missing_from: from.0, missing_to: to.0 };
             print::json_line(out, &missing)?;
         } else {
             writeln!(out, "slots {from} to {to} are not in this log any more")?;
@@ -379,7 +389,8 @@ fn list(
                     (Some(key_text(key)), Some(key.iter().map(|byte| format!("{byte:02x}")).collect()))
                 }
             };
-            let line = Line { server: server(), slot, id, from, to, amount: t.amount, scope, key, key_hex };
+            let line =
+                TransferLine { server: server(), slot, id, from, to, amount: t.amount, scope, key, key_hex };
             print::json_line(out, &line)?;
         } else {
             let key = key.map_or(String::new(), |key| format!("  KEY {}", key_text(key)));

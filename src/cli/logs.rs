@@ -16,18 +16,18 @@ use crate::base::print;
 const FORMAT_VARIABLE: &str = "BANK_LOG_FORMAT";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Format {
+pub(crate) enum LogFormat {
     Text,
     Json,
 }
 
-impl Format {
+impl LogFormat {
     /// Returns the format that the environment selects.
-    pub(crate) fn requested() -> Result<Format, CommandError> {
+    pub(crate) fn requested() -> Result<LogFormat, CommandError> {
         let value = std::env::var_os(FORMAT_VARIABLE).unwrap_or_default();
         match value.to_ascii_lowercase().to_str() {
-            Some("" | "text") => Ok(Format::Text),
-            Some("json") => Ok(Format::Json),
+            Some("" | "text") => Ok(LogFormat::Text),
+            Some("json") => Ok(LogFormat::Json),
             _ => Err(CommandError::usage(format!("{FORMAT_VARIABLE} is {value:?}; it must be text or json"))),
         }
     }
@@ -40,7 +40,7 @@ impl Format {
 ///
 /// The environment variable is set to an unknown format.
 pub fn choose_format(words: &[OsString]) -> Result<(), CommandError> {
-    if words.get(1).is_some_and(|command| command == "node") && Format::requested()? == Format::Json {
+    if words.get(1).is_some_and(|command| command == "node") && LogFormat::requested()? == LogFormat::Json {
         print::log_in_json(server_in(words));
         std::panic::set_hook(Box::new(|panic| {
             let backtrace = Backtrace::capture();

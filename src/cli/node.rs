@@ -22,22 +22,22 @@ use crate::cli::own_address::{self, Bound};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::client::config_reload::ReloadedConfig;
 use crate::journal::cold::ColdOptions;
-use crate::net::admin::config_changes::{ConfigNews, LatestNews};
+use crate::net::admin::config_changes::{ConfigState, SharedConfigState};
 use crate::net::admin::status::Status;
 use crate::net::connections::{Audience, Context, Endpoints};
-use crate::net::security::certificate::Subject;
+use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::keep_private;
 use crate::net::{Address, listen};
 use crate::node::event_loop::{self, Control, Directories, poll_and_waker};
-use crate::node::http::{self, Pages};
-use crate::runner::capacity::affordable;
-use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
+use crate::node::http::{self, ServerPages};
+use crate::runner::capacity::affordable_connections;
+use crate::runner::cluster::{EventLoop, IfUnformatted, open_log, prepare};
 use crate::wal::FileDisk;
 
 /// How long a server waits for an address or a directory that another process uses. A process that
 /// was killed a moment ago may still hold them.
 const IN_USE_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The environment variable that names the supervisor's socket; see sd_notify(3).
 pub(super) const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
@@ -68,14 +68,15 @@ pub struct NodeArgs {
 pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let (server, config, file) = configure(&args.config, &args.server)?;
     let topology = config.context.topology;
-    let named = |e: CommandError| e.about(server);
+    let with_server_name = |e: CommandError| e.about(server);
     let host = args.listen.as_deref();
-    let Listening { listeners, place, bound } = open_listeners(server, &config, host).map_err(named)?;
+    let Listening { listeners, description, bound } =
+        open_listeners(server, &config, host).map_err(with_server_name)?;
     let id = config.context.cluster_id;
     let blank = match (args.format, args.rejoin) {
-        (true, _) => Blank::Format(id, Origin::Provisional),
-        (_, true) => Blank::Format(id, Origin::Replacement),
-        _ => Blank::Refuse,
+        (true, _) => IfUnformatted::Format(id, Origin::Provisional),
+        (_, true) => IfUnformatted::Format(id, Origin::Replacement),
+        _ => IfUnformatted::Refuse,
     };
     if args.data_dir.is_dir() {
         // Waits until a process that is about to end has released its lock. `open_log` takes the
@@ -97,9 +98,9 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         let _ = wake.wake();
     })?;
     let own_address = watch_address(server, bound, control.clone(), waker.clone())?;
-    let news = LatestNews::default();
-    let tell = teller(news.clone(), control.clone(), waker.clone());
-    let watcher = file.map(|file| file.watch(server, config.clone(), tell)).transpose();
+    let news = SharedConfigState::default();
+    let on_update = config_callback(news.clone(), control.clone(), waker.clone());
+    let watcher = file.map(|file| file.watch(server, config.clone(), on_update)).transpose();
     let _watcher = watcher.or_usage(format_args!("{server}: no thread"))?;
     let status = Arc::new(Mutex::new(Status::new(server)));
     let clock = Clock::start();
@@ -107,7 +108,8 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let reach = limits::WITNESS_REACH;
     let event_loop =
         EventLoop { poll, waker, listeners, control: commands, status: status.clone(), admin, reach };
-    let connections = affordable(config.settings.connections, 1, &config.context.grown_topology());
+    let connections =
+        affordable_connections(config.settings.connections, 1, &config.context.grown_topology());
     let own_level = config.settings.highest_level;
     let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));
     let settings = Settings { connections, highest_level, ..config.settings };
@@ -115,24 +117,25 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let mut setup = prepare(server, context.clone(), settings, clock, log, event_loop)?;
     setup.directories = directories(&args)?;
     // Serves the pages until this function returns.
-    let pages = || Pages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
-    let serve = |address| bind(address, host, |found| http::serve(found, pages().with_news(news.clone())));
-    let _http = context.addresses[&server].admin.as_ref().map(serve).transpose().map_err(named)?;
+    let pages = || ServerPages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
+    let serve =
+        |address| bind(address, host, |found| http::serve(found, pages().with_config_updates(news.clone())));
+    let _http = context.addresses[&server].admin.as_ref().map(serve).transpose().map_err(with_server_name)?;
     // The lock on the directory guarantees that no running server's file is overwritten.
     if let Some(path) = &args.pid_file {
         write_pid(path)?;
     }
-    tell_supervisor();
-    print::remark(format_args!("{server} listens on {place}"));
+    notify_supervisor();
+    print::remark(format_args!("{server} listens on {description}"));
     let thread = std::thread::Builder::new().name(server.to_string()).spawn(move || event_loop::run(setup));
     let thread = thread.or_usage(format_args!("{server}: no thread"))?;
     let ended =
         thread.join().unwrap_or_else(|_| Err(io::Error::other("its thread panicked; see the message above")));
     // The sender had to live until here, because a closed channel stops the event loop.
     drop(control);
-    ended.or_failure("the server has stopped for good")?;
+    ended.or_failure("the server has stopped permanently")?;
     match own_address.move_found() {
-        Some(why) => Err(named(CommandError::new(Exit::NotYet, why))),
+        Some(why) => Err(with_server_name(CommandError::new(Exit::NotYet, why))),
         None => Ok(Exit::Success),
     }
 }
@@ -144,13 +147,13 @@ fn watch_address(
     bound: Vec<Bound>,
     control: Sender<Control>,
     waker: Arc<Waker>,
-) -> Result<own_address::Watcher, CommandError> {
+) -> Result<own_address::AddressWatcher, CommandError> {
     let stop = move || {
         // If the loop has ended, the process is about to end too.
         let _ = control.send(Control::Leave);
         let _ = waker.wake();
     };
-    own_address::Watcher::start(server, bound, stop).or_usage(format_args!("{server}: no thread"))
+    own_address::AddressWatcher::start(server, bound, stop).or_usage(format_args!("{server}: no thread"))
 }
 
 /// Returns the server's directories. It does not access the cold directory, because a server must
@@ -163,7 +166,11 @@ fn directories(args: &NodeArgs) -> Result<Directories, CommandError> {
 
 /// Returns the callback that passes each configuration update to the HTTP pages and to the event
 /// loop.
-fn teller(latest: LatestNews, control: Sender<Control>, waker: Arc<Waker>) -> impl Fn(Arc<ConfigNews>) {
+fn config_callback(
+    latest: SharedConfigState,
+    control: Sender<Control>,
+    waker: Arc<Waker>,
+) -> impl Fn(Arc<ConfigState>) {
     move |news| {
         *latest.lock() = Some(news.clone());
         // If the loop has ended, the process is about to end too.
@@ -180,7 +187,7 @@ pub(super) fn configure(
 ) -> Result<(NodeId, ClusterConfig, Option<ReloadedConfig>), CommandError> {
     let (mut config, file) = ReloadedConfig::open(path).map_err(CommandError::usage)?;
     let server = config_file::server_in(config.context.roster(), name).or_usage("--server")?;
-    config.context.act_as(Subject::Server(server));
+    config.context.act_as(CertificateSubject::Server(server));
     if let Some(security) = config.context.security() {
         security.check().or_usage(server)?;
         security.users().or_usage(server)?;
@@ -206,7 +213,7 @@ fn protect(dir: &Path, context: &Context) {
 struct Listening {
     listeners: Vec<(TcpListener, Audience)>,
     /// The addresses of the listeners, formatted for the startup message.
-    place: String,
+    description: String,
     bound: Vec<Bound>,
 }
 
@@ -220,7 +227,7 @@ fn open_listeners(
     let (listener, peer) = bind(&endpoints.peer, host, listen)?;
     if host.is_none() && is_hidden(&endpoints.peer, peer, config.context.addresses.values()) {
         log::warn!(
-            "{server} listens on {} only, for which {} stands on this machine (see /etc/hosts): other machines cannot reach \
+            "{server} listens on {} only, to which {} resolves on this machine (see /etc/hosts): other machines cannot reach \
              it; --listen names another host",
             peer.ip(),
             endpoints.peer.host()
@@ -236,14 +243,18 @@ fn open_listeners(
     if endpoints.peer == endpoints.client {
         return Ok(Listening {
             listeners: vec![(listener, Audience::Anybody)],
-            place: peer.to_string(),
+            description: peer.to_string(),
             bound,
         });
     }
     let (clients, client) = bind(&endpoints.client, host, listen)?;
-    let place = format!("{client} for clients, and on {peer} for servers");
+    let description = format!("{client} for clients, and on {peer} for servers");
     bound.push(Bound { address: on_host(&endpoints.client, host)?, socket: client });
-    Ok(Listening { listeners: vec![(listener, Audience::Peers), (clients, Audience::Clients)], place, bound })
+    Ok(Listening {
+        listeners: vec![(listener, Audience::Peers), (clients, Audience::Clients)],
+        description,
+        bound,
+    })
 }
 
 /// Returns `address`, with its host replaced by `host` if that is given.
@@ -265,10 +276,10 @@ fn bind<T>(
     attempt: impl Fn(SocketAddr) -> io::Result<T>,
 ) -> Result<T, CommandError> {
     let address = on_host(address, host)?;
-    when_free(|| address.first(&attempt)).map_err(|e| {
-        let lasting = matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
+    when_free(|| address.try_each(&attempt)).map_err(|e| {
+        let is_permanent = matches!(e.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
         // Other errors may be temporary: while a machine boots, names and addresses can be missing.
-        CommandError::new(if lasting { Exit::Usage } else { Exit::NotYet }, e.to_string())
+        CommandError::new(if is_permanent { Exit::Usage } else { Exit::NotYet }, e.to_string())
     })
 }
 
@@ -286,7 +297,7 @@ fn when_free<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
                 }
                 // Polls, because the system sends no notification when an address or a lock becomes
                 // free.
-                std::thread::park_timeout(RETRY);
+                std::thread::park_timeout(RETRY_INTERVAL);
             }
             done => return done,
         }
@@ -312,7 +323,7 @@ fn write_pid(path: &Path) -> Result<(), CommandError> {
 
 /// Notifies the supervisor, such as systemd or `bank up`, that the server listens; see
 /// sd_notify(3).
-fn tell_supervisor() {
+fn notify_supervisor() {
     let Some(name) = std::env::var_os(NOTIFY_SOCKET) else { return };
     let sent = socket_of(&name).and_then(|address| {
         let message = format!("READY=1\nMAINPID={}", std::process::id());

@@ -24,7 +24,7 @@ pub(super) struct Bound {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Change {
+enum AddressChange {
     /// The name resolves to this other address, which belongs to this machine.
     Here(IpAddr),
     /// The name resolves only to addresses on which the server cannot listen. This is the first of
@@ -32,34 +32,34 @@ enum Change {
     Elsewhere(IpAddr),
 }
 
-impl Change {
-    fn of(bound: IpAddr, found: &[SocketAddr], is_local: impl Fn(IpAddr) -> bool) -> Option<Change> {
+impl AddressChange {
+    fn of(bound: IpAddr, found: &[SocketAddr], is_local: impl Fn(IpAddr) -> bool) -> Option<AddressChange> {
         if found.iter().any(|socket| socket.ip() == bound) {
             return None;
         }
         // Without its name server, a machine may answer for its own name with a loopback address.
         let is_usable = |ip: &IpAddr| (bound.is_loopback() || !ip.is_loopback()) && is_local(*ip);
         match found.iter().map(SocketAddr::ip).find(is_usable) {
-            Some(ip) => Some(Change::Here(ip)),
-            None => Some(Change::Elsewhere(found.first()?.ip())),
+            Some(ip) => Some(AddressChange::Here(ip)),
+            None => Some(AddressChange::Elsewhere(found.first()?.ip())),
         }
     }
 }
 
 /// A handle to the thread that looks the names up. The thread ends when the handle is dropped.
-pub(super) struct Watcher {
+pub(super) struct AddressWatcher {
     _alive: Sender<()>,
     moves: Receiver<String>,
 }
 
-impl Watcher {
+impl AddressWatcher {
     /// Watches the addresses in `all` that are host names, and calls `stop` when one of them has
     /// moved to another address of this machine.
     pub(super) fn start(
         server: NodeId,
         mut all: Vec<Bound>,
         stop: impl FnOnce() + Send + 'static,
-    ) -> io::Result<Watcher> {
+    ) -> io::Result<AddressWatcher> {
         let (_alive, dropped) = bounded(0);
         let (moved, moves) = bounded(1);
         all.retain(|bound| !bound.address.is_literal());
@@ -72,7 +72,7 @@ impl Watcher {
                 }
             })?;
         }
-        Ok(Watcher { _alive, moves })
+        Ok(AddressWatcher { _alive, moves })
     }
 
     /// Returns a description of the address change that stopped the server, if one did.
@@ -88,11 +88,11 @@ fn await_move(server: NodeId, all: &[Bound], dropped: &Receiver<()>) -> Option<S
     while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
         for (Bound { address, socket }, logged) in all.iter().zip(&mut logged) {
             let Ok(found) = address.resolve() else { continue };
-            let change = Change::of(socket.ip(), &found, |ip| UdpSocket::bind((ip, 0)).is_ok());
-            let what = |ip| format!("it listens on {socket}, but {} now stands for {ip}", address.host());
+            let change = AddressChange::of(socket.ip(), &found, |ip| UdpSocket::bind((ip, 0)).is_ok());
+            let what = |ip| format!("it listens on {socket}, but {} now resolves to {ip}", address.host());
             match change {
-                Some(Change::Here(ip)) => return Some(format!("{}; start it again", what(ip))),
-                Some(Change::Elsewhere(ip)) if *logged != change => log::warn!(
+                Some(AddressChange::Here(ip)) => return Some(format!("{}; start it again", what(ip))),
+                Some(AddressChange::Elsewhere(ip)) if *logged != change => log::warn!(
                     "{server}: {}, where it cannot listen; correct the name, or move the server",
                     what(ip)
                 ),
@@ -114,13 +114,13 @@ mod tests {
         let is_local = |address: IpAddr| address.is_loopback() || address == ip("10.0.0.2");
         for (bound, found, expected) in [
             ("10.0.0.1", &["10.0.0.2", "10.0.0.1"][..], None),
-            ("10.0.0.1", &["10.9.9.9", "10.0.0.2"], Some(Change::Here(ip("10.0.0.2")))),
-            ("10.0.0.1", &["10.9.9.9"], Some(Change::Elsewhere(ip("10.9.9.9")))),
-            ("10.0.0.1", &["127.0.1.1"], Some(Change::Elsewhere(ip("127.0.1.1")))),
-            ("127.0.0.1", &["127.0.0.2"], Some(Change::Here(ip("127.0.0.2")))),
+            ("10.0.0.1", &["10.9.9.9", "10.0.0.2"], Some(AddressChange::Here(ip("10.0.0.2")))),
+            ("10.0.0.1", &["10.9.9.9"], Some(AddressChange::Elsewhere(ip("10.9.9.9")))),
+            ("10.0.0.1", &["127.0.1.1"], Some(AddressChange::Elsewhere(ip("127.0.1.1")))),
+            ("127.0.0.1", &["127.0.0.2"], Some(AddressChange::Here(ip("127.0.0.2")))),
         ] {
             let found: Vec<SocketAddr> = found.iter().map(|text| SocketAddr::new(ip(text), 7001)).collect();
-            assert_eq!(Change::of(ip(bound), &found, is_local), expected);
+            assert_eq!(AddressChange::of(ip(bound), &found, is_local), expected);
         }
     }
 
@@ -129,9 +129,10 @@ mod tests {
         let address = "localhost:7001".parse().expect("an address");
         let bound = Bound { address, socket: SocketAddr::from(([127, 0, 0, 2], 7001)) };
         let (stop, stopped) = bounded(1);
-        let watcher = Watcher::start(NodeId(1), vec![bound], move || _ = stop.send(())).expect("a thread");
+        let watcher =
+            AddressWatcher::start(NodeId(1), vec![bound], move || _ = stop.send(())).expect("a thread");
         stopped.recv_timeout(30 * INTERVAL).expect("the name stands for 127.0.0.1");
         let why = watcher.move_found().expect("a reason");
-        assert!(why.starts_with("it listens on 127.0.0.2:7001, but localhost now stands for"), "{why}");
+        assert!(why.starts_with("it listens on 127.0.0.2:7001, but localhost now resolves to"), "{why}");
     }
 }

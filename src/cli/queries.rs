@@ -8,27 +8,27 @@ use crate::base::exit::CommandError;
 use crate::base::print::layout::{Tone, fold, stack};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
 use crate::cli::output::locks::{self, ServerLocks};
-use crate::cli::output::logs::{self, ClusterLog, Replica};
+use crate::cli::output::logs::{self, ClusterLog, ReplicaLog};
 use crate::cli::output::performance::Overview;
 use crate::cli::output::slot::{self, SlotCopy};
-use crate::cli::output::tables::{self, Rows};
+use crate::cli::output::tables::{self, RowLimit};
 use crate::cli::output::total::{Holding, ShardMoney, Total};
 use crate::cli::output::wal;
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::status::Status;
 use crate::runner::cluster::unexpected;
-use crate::runner::report::{Performance, Role, ServerRow, ServerState};
+use crate::runner::report::{Performance, ServerRole, ServerRow, ServerState};
 use crate::runner::set_file::SetFile;
-use crate::runner::{Runner, Servers};
+use crate::runner::{RunServers, Runner};
 
 /// How long `total` keeps trying to get two consecutive counts between which no shard changes.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
 /// Counting the money scans all accounts of each server and delays its clients. So between attempts
 /// `total` sleeps for this multiple of the time that the last attempt took, which leaves a large
 /// bank two attempts.
-const QUIET_PAUSE: u32 = 10;
+const BACKOFF_FACTOR: u32 = 10;
 /// How long `performance` samples the load from other clients.
-const WATCHED: Duration = Duration::from_millis(500);
+const SAMPLE_DURATION: Duration = Duration::from_millis(500);
 /// How long `log` waits for lagging servers to catch up.
 const LAG_TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which `log` polls lagging servers.
@@ -45,7 +45,7 @@ pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<St
         n => format!("there is no account {first}, nor {n} more of these; the accounts are 1 to {last}"),
     });
     let balances = servers.balances(accounts.iter().copied())?;
-    let table = tables::balances(&balances, &servers.server_rows(), Rows::All, runner.letters);
+    let table = tables::balances(&balances, &servers.server_rows(), RowLimit::All, runner.letters);
     Ok(stack([table, fold(&note.unwrap_or_default())]))
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, Comman
         file.sets.iter().flat_map(|set| file.all_transfer_accounts(set)).collect();
     let servers: Vec<NodeId> = runner.topology().roster().servers().collect();
     let mut has_others = false;
-    let table = side_by_side(runner, &servers, Rows::Abridged, |transfer| {
+    let table = side_by_side(runner, &servers, RowLimit::Abridged, |transfer| {
         let is_used = used.contains(&transfer.from) || used.contains(&transfer.to);
         has_others |= !is_used;
         is_used
@@ -84,7 +84,7 @@ pub(crate) fn logs(runner: &mut Runner, file: &SetFile) -> Result<String, Comman
 }
 
 /// Appends a note that `answer` covers only numbered accounts, if the bank also has named ones.
-fn with_scope(runner: &mut Runner, answer: String) -> String {
+fn with_scope_note(runner: &mut Runner, answer: String) -> String {
     let mut ledgers = runner.servers.statuses().into_iter().filter_map(|(_, status)| status?.ledger);
     match ledgers.any(|ledger| ledger.accounts > 0) {
         true => stack([answer, "This covers only numbered accounts. The bank has named ones, too.".into()]),
@@ -92,12 +92,16 @@ fn with_scope(runner: &mut Runner, answer: String) -> String {
     }
 }
 
-/// Formats the whole log of one server, or the logs of several side by side. With [`Rows::All`],
-/// the output includes the phases of two-phase commits.
-pub(crate) fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Result<String, CommandError> {
+/// Formats the whole log of one server, or the logs of several side by side. With
+/// [`RowLimit::All`], the output includes the phases of two-phase commits.
+pub(crate) fn logs_of(
+    runner: &mut Runner,
+    wanted: &[NodeId],
+    rows: RowLimit,
+) -> Result<String, CommandError> {
     runner.catch_up()?;
     if let [server] = *wanted {
-        let log = runner.servers.log_with(server, rows == Rows::All, u64::MAX)?;
+        let log = runner.servers.log_with(server, rows == RowLimit::All, u64::MAX)?;
         return Ok(logs::one(server, &log, runner.letters));
     }
     Ok(side_by_side(runner, wanted, rows, |_| true))
@@ -106,7 +110,7 @@ pub(crate) fn logs_of(runner: &mut Runner, wanted: &[NodeId], rows: Rows) -> Res
 fn side_by_side(
     runner: &mut Runner,
     wanted: &[NodeId],
-    rows: Rows,
+    rows: RowLimit,
     mut is_shown: impl FnMut(&Transfer) -> bool,
 ) -> String {
     let Runner { servers, letters, .. } = runner;
@@ -114,19 +118,19 @@ fn side_by_side(
     // The logs are read one after the other while other clients extend them, so all are cut off at
     // the same point.
     let journal_ends = journal_lengths(servers);
-    let ends = present_slots(servers);
+    let ends = applied_slots(servers);
     let mut replica = |server: NodeId| {
         let shard = roster.shard_of(server);
-        let mut log = servers.log_with(server, rows == Rows::All, journal_ends[&shard]);
+        let mut log = servers.log_with(server, rows == RowLimit::All, journal_ends[&shard]);
         if let Ok(log) = &mut log {
             log.lines.retain(|line| line.slot <= ends[&shard] && is_shown(&line.transfer));
             log.phases.retain(|entry| entry.slot <= ends[&shard]);
         }
-        Replica { server, state: servers.state(server), log }
+        ReplicaLog { server, state: servers.state(server), log }
     };
     let cluster = |shard| {
         let wanted = roster.servers_of(shard).filter(|server| wanted.contains(server));
-        let replicas: Vec<Replica> = wanted.map(&mut replica).collect();
+        let replicas: Vec<ReplicaLog> = wanted.map(&mut replica).collect();
         (!replicas.is_empty()).then(|| ClusterLog::new(shard, &replicas, *letters))
     };
     logs::many(&roster.shards().filter_map(cluster).collect::<Vec<_>>(), rows)
@@ -179,7 +183,7 @@ pub(crate) fn wal(runner: &mut Runner, servers: &[NodeId]) -> Result<String, Com
 }
 
 /// Returns the current length of each cluster's journal.
-fn journal_lengths(servers: &mut Servers) -> BTreeMap<ShardId, u64> {
+fn journal_lengths(servers: &mut RunServers) -> BTreeMap<ShardId, u64> {
     let mut lengths = BTreeMap::new();
     for (server, status) in servers.statuses() {
         let length = status.and_then(|status| status.ledger).map_or(0, |ledger| ledger.journal.length);
@@ -191,7 +195,7 @@ fn journal_lengths(servers: &mut Servers) -> BTreeMap<ShardId, u64> {
 
 /// Returns the last slot that each cluster has applied, after waiting up to [`LAG_TIMEOUT`] for its
 /// live servers to reach that slot.
-fn present_slots(servers: &mut Servers) -> BTreeMap<ShardId, Slot> {
+fn applied_slots(servers: &mut RunServers) -> BTreeMap<ShardId, Slot> {
     let begun = Instant::now();
     let mut rows = servers.server_rows();
     let ends = highest(&rows, |row| row.applied);
@@ -230,7 +234,7 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
         let begun = Instant::now();
         let before = runner.servers.count_before_set();
         let halves_before = runner.servers.half_commits();
-        sleep(WATCHED);
+        sleep(SAMPLE_DURATION);
         // Both rounds reach each server with the same delay, so the span runs from the start of the
         // first round to the start of the second.
         let mut watched = Performance { span: begun.elapsed(), ..Performance::default() };
@@ -238,7 +242,8 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
         halves = runner.servers.half_commits();
         servers = std::mem::take(&mut watched.servers);
         // Only leaders are included, because a follower may be catching up.
-        let leaders = servers.iter().filter(|row| row.up == ServerState::Live && row.role == Role::Leader);
+        let leaders =
+            servers.iter().filter(|row| row.up == ServerState::Live && row.role == ServerRole::Leader);
         let grown = leaders.map(|row| halves[&row.server].saturating_sub(halves_before[&row.server]));
         watched.committed = grown.sum::<u64>().div_ceil(2);
         others = (watched.committed > 0).then_some(watched);
@@ -250,7 +255,7 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
 
 /// Formats the sum of all numbered accounts on every server.
 pub(crate) fn total(runner: &mut Runner) -> Result<String, CommandError> {
-    numbered_total(runner).map(|total| with_scope(runner, total))
+    numbered_total(runner).map(|total| with_scope_note(runner, total))
 }
 
 /// Counts the money twice. The sum is valid only if no shard has changed between the two counts, so
@@ -274,7 +279,7 @@ fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
         if begun >= end {
             return Ok(alarm.unwrap_or_else(|| total.text()));
         }
-        sleep((begun.elapsed() * QUIET_PAUSE).min(QUIET_TIMEOUT));
+        sleep((begun.elapsed() * BACKOFF_FACTOR).min(QUIET_TIMEOUT));
     }
 }
 
@@ -283,7 +288,7 @@ fn sleep(time: Duration) {
 }
 
 /// Asks each server for its total, and which of the transactions in `about` it has committed.
-fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], about: &[TxnId]) -> Total {
+fn count_money(servers: &mut RunServers, statuses: &[(NodeId, Option<Status>)], about: &[TxnId]) -> Total {
     let topology = *servers.topology();
     let nothing = |shard| ShardMoney { shard, has_leader: false, servers: Vec::new() };
     let mut shards: Vec<ShardMoney> = topology.roster().shards().map(nothing).collect();
@@ -296,7 +301,7 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
             _ => money(servers, *server, about),
         };
         let shard = &mut shards[topology.roster().shard_of(*server).index()];
-        let leads = status.as_ref().is_some_and(|status| status.role == Role::Leader && !status.failed);
+        let leads = status.as_ref().is_some_and(|status| status.role == ServerRole::Leader && !status.failed);
         shard.has_leader |= leads && money.is_ok();
         shard.servers.push(Holding { server: *server, state: servers.state(*server), money });
     }
@@ -304,9 +309,9 @@ fn count_money(servers: &mut Servers, statuses: &[(NodeId, Option<Status>)], abo
     Total { expected, shards, is_simultaneous: false }
 }
 
-fn money(servers: &mut Servers, server: NodeId, about: &[TxnId]) -> Result<Money, CommandError> {
+fn money(servers: &mut RunServers, server: NodeId, about: &[TxnId]) -> Result<Money, CommandError> {
     match servers.ask(server, AdminCommand::Money { about: about.to_vec() })? {
-        Some(Report::Money(money)) => Ok(money),
+        Some(AdminReport::Money(money)) => Ok(money),
         Some(other) => Err(unexpected(server, other)),
         None => Err(CommandError::failure(format!("{server} has crashed"))),
     }

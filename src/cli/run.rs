@@ -12,19 +12,19 @@ use crate::base::print::layout;
 use crate::base::{os, print, signals};
 use crate::cli::demo;
 use crate::cli::output::tables;
-use crate::cli::prompt::{Ended, comment, interact};
+use crate::cli::prompt::{EarlyExit, comment, interact};
 use crate::cli::run_warnings::{note_lock_flags, warn_of_absent_clusters, warn_of_unknown};
-use crate::cli::tour::{self, Figures, PageDir};
+use crate::cli::tour::{self, FigureSource, PageDir};
 use crate::client::config_file::ClusterConfig;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::data_dirs;
 use crate::runner::capacity::shared_timeouts;
-use crate::runner::cluster::{Cluster, DataDir, Fleet, Processes, remove_server_dirs};
-use crate::runner::json::Json;
+use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet, remove_server_dirs};
+use crate::runner::json::SetJson;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
-use crate::runner::set_file::{self, Commas, Mistake, Note, ParseError, SetFile, parse_sets, shape};
-use crate::runner::{Factory, Options, Runner, tracing};
-use crate::wal::{FileDisk, Identity, read_identity};
+use crate::runner::set_file::{self, Commas, ParseError, ReportNote, RowMistake, SetFile, parse_sets, shape};
+use crate::runner::{Factory, RunOptions, Runner, tracing};
+use crate::wal::{DirectoryIdentity, FileDisk, read_identity};
 
 /// The default number of concurrent transactions.
 pub const IN_FLIGHT: u32 = 8192;
@@ -39,7 +39,7 @@ pub struct RunArgs {
     /// Whether no flag sets the number of clusters, servers or accounts, so that the data directory
     /// or the set file may determine them.
     pub is_shape_open: bool,
-    pub options: Options,
+    pub options: RunOptions,
     pub keep: Keep,
     pub locks: Locks,
     pub data_dir: Option<PathBuf>,
@@ -57,14 +57,14 @@ pub struct RunArgs {
 impl RunArgs {
     /// Returns the arguments of `bank demo`.
     pub fn demo(interactive: bool, json: bool) -> RunArgs {
-        let options = Options { in_flight: IN_FLIGHT as usize, progress: !json, ..Options::default() };
+        let options = RunOptions { in_flight: IN_FLIGHT as usize, progress: !json, ..RunOptions::default() };
         RunArgs { options, interactive, json, ..RunArgs::default() }
     }
 }
 
 /// Runs a set file.
 pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
-    let Prepared { mut runner, file, figures, _page_dir } = prepare_run(&args, signals::interrupt()?)?;
+    let PreparedRun { mut runner, file, figures, _page_dir } = prepare_run(&args, signals::interrupt()?)?;
     let has_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
     let _load = has_addresses.then(|| demo::open(&mut runner, &file, args.load)).transpose()?;
     if args.interactive {
@@ -74,9 +74,9 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
     let result = run_all(&mut runner, &file, figures, args.json);
     // If a set has failed, the page shows the sets before that one.
     let written = match runner.write_trace() {
-        Err(e) => Err(Ended::Failed(e)),
+        Err(e) => Err(EarlyExit::Failed(e)),
         Ok(Some(page)) if result.is_ok() && !args.json => {
-            print::line(tour::ending(page)).map_err(Ended::from)
+            print::line(tour::ending(page)).map_err(EarlyExit::from)
         }
         Ok(Some(page)) => {
             print::note(format_args!("trace: {}", page.display()));
@@ -84,7 +84,7 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
         }
         Ok(None) => Ok(()),
     };
-    if let Some(note) = runner.servers.farewell() {
+    if let Some(note) = runner.servers.exit_warning() {
         print::note(note);
     }
     conclude(&runner, result.and(written))
@@ -96,50 +96,51 @@ pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
     let path = path.to_path_buf();
     let factory: Factory = Box::new(move || reached(Processes::attach(&config.context)?, &path));
-    let mut runner = begin(factory, Options { in_flight: 1, ..Options::default() }, signals::interrupt()?)?;
-    let result = interact(&mut runner, &SetFile::default(), Figures::OfRun);
+    let mut runner =
+        begin(factory, RunOptions { in_flight: 1, ..RunOptions::default() }, signals::interrupt()?)?;
+    let result = interact(&mut runner, &SetFile::default(), FigureSource::OfRun);
     conclude(&runner, result)
 }
 
 /// Creates a runner. Every failure is a usage error, because nothing has run yet.
-fn begin(factory: Factory, options: Options, interrupt: Receiver<()>) -> Result<Runner, CommandError> {
+fn begin(factory: Factory, options: RunOptions, interrupt: Receiver<()>) -> Result<Runner, CommandError> {
     Runner::new(factory, options, Some(interrupt)).map_err(CommandError::usage)
 }
 
-fn conclude(runner: &Runner, result: Result<(), Ended>) -> Result<Exit, CommandError> {
+fn conclude(runner: &Runner, result: Result<(), EarlyExit>) -> Result<Exit, CommandError> {
     let written = match result {
         Ok(()) => Ok(()),
-        Err(Ended::Output(e)) => Err(e),
-        Err(Ended::Failed(e)) if e.exit == Exit::Interrupted => return Ok(e.exit),
+        Err(EarlyExit::Output(e)) => Err(e),
+        Err(EarlyExit::Failed(e)) if e.exit == Exit::Interrupted => return Ok(e.exit),
         // Transactions may have run, so this is no usage error, whatever caused it.
-        Err(Ended::Failed(e)) => return Err(CommandError::failure(e)),
+        Err(EarlyExit::Failed(e)) => return Err(CommandError::failure(e)),
     };
     Ok(after_output(written, if runner.has_unknown() { Exit::Unknown } else { Exit::Success }))
 }
 
 /// A run whose servers are up.
-struct Prepared {
+struct PreparedRun {
     runner: Runner,
     file: SetFile,
-    figures: Figures,
+    figures: FigureSource,
     _page_dir: Option<PageDir>,
 }
 
 /// Checks all arguments and the set file before anything is started or changed, and then starts the
 /// servers. The tour is traced even without `--trace`, into a new temporary directory.
-fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, CommandError> {
+fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, CommandError> {
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;
     let bytes = args.file.as_deref().map_or(Ok(tour::FILE.into()), set_file::read);
     let bytes = bytes.or_usage(format_args!("{name}: cannot be read"))?;
     let is_tour = bytes == tour::FILE.as_bytes();
     let needs_page_dir = is_tour && args.trace.is_none() && config.is_none();
-    let (topology, reason) = choose_bank(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
+    let (topology, reason) = choose_topology(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
     let file = if is_tour { tour::parse(&topology) } else { parse_sets(&bytes, &topology, args.commas) };
     let file = file.map_err(|fault| {
         let advice = match (&fault, &config) {
-            ((_, Mistake::UnknownServer { .. }), None) => "; --clusters and --servers choose another bank",
-            ((_, Mistake::UnknownServer { .. }), Some(config))
+            ((_, RowMistake::UnknownServer { .. }), None) => "; --clusters and --servers choose another bank",
+            ((_, RowMistake::UnknownServer { .. }), Some(config))
                 if config.context.roster() != topology.roster() =>
             {
                 "; set files cannot name the servers of added clusters"
@@ -154,7 +155,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     if let Some(why) = &reason {
         announce_bank(&name, &topology, why);
     }
-    if matches!(&reason, Some(Reason::Guessed(guess)) if guess.expects_reset())
+    if matches!(&reason, Some(TopologyReason::Guessed(guess)) if guess.expects_reset())
         && file.sets.len() > 1
         && !args.options.reset_each_set
     {
@@ -165,8 +166,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
     }
     warn_of_absent_clusters(&name, &file, &topology);
     if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
-        let what =
-            "goes with servers in temporary directories only, neither with --data-dir nor with --config";
+        let what = "works only with servers in temporary directories, not with --data-dir or --config";
         return Err(CommandError::usage(what).about("--reset-each-set"));
     }
     if let Some(dir) = &args.trace {
@@ -193,12 +193,13 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<Prepared, Comm
         runner.trace(dir, &name, &file)?;
     }
     // The burst of load runs on the default bank, so its figures say nothing about any other.
-    let is_usual = args.config.is_none()
+    let is_default_bank = args.config.is_none()
         && args.data_dir.is_none()
         && args.locks == Locks::default()
         && topology == Topology::default();
-    let figures = if is_tour && is_usual && !args.load { Figures::UnderLoad } else { Figures::OfRun };
-    Ok(Prepared { runner, file, figures, _page_dir: page_dir })
+    let figures =
+        if is_tour && is_default_bank && !args.load { FigureSource::UnderLoad } else { FigureSource::OfRun };
+    Ok(PreparedRun { runner, file, figures, _page_dir: page_dir })
 }
 
 /// Returns a factory that connects to the servers of `config`, or else starts servers in this
@@ -212,15 +213,15 @@ fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) ->
     let settings = Settings { keep: args.keep, locks: args.locks, timeouts, ..Settings::default() };
     Box::new(move || {
         let data = data_dir.clone().map_or_else(DataDir::temporary, |dir| Ok(DataDir::Kept(dir)))?;
-        let place = place_of(&data);
-        let cluster = Cluster::start(topology, settings, data)?;
-        print::note(format_args!("data directory: {place}"));
+        let description = describe_data_dir(&data);
+        let cluster = ThreadFleet::start(topology, settings, data)?;
+        print::note(format_args!("data directory: {description}"));
         Ok(Box::new(cluster))
     })
 }
 
 /// The reason why a run uses a topology other than the default one, although no flag chose it.
-enum Reason {
+enum TopologyReason {
     /// The data directory holds a bank with this topology.
     Stored,
     Guessed(shape::Guess),
@@ -229,24 +230,24 @@ enum Reason {
 /// Returns the topology that the configuration or the flags specify. If they leave it open, returns
 /// the topology stored in the data directory or else the one guessed from the set file, with the
 /// reason for that choice.
-fn choose_bank(
+fn choose_topology(
     args: &RunArgs,
     bytes: &[u8],
     configured: Option<Topology>,
-) -> Result<(Topology, Option<Reason>), CommandError> {
+) -> Result<(Topology, Option<TopologyReason>), CommandError> {
     let given = configured.unwrap_or(args.topology);
     given.validate().map_err(CommandError::usage)?;
     if !args.is_shape_open || configured.is_some() {
         return Ok((given, None));
     }
     let stored = match &args.data_dir {
-        Some(dir) if !args.fresh => kept_topology(dir),
+        Some(dir) if !args.fresh => stored_topology(dir),
         _ => None,
     };
     let (found, why) = if let Some(stored) = stored {
-        (stored, Reason::Stored)
+        (stored, TopologyReason::Stored)
     } else if let Some(guess) = shape::guess(bytes, &given, args.commas) {
-        (guess.topology, Reason::Guessed(guess))
+        (guess.topology, TopologyReason::Guessed(guess))
     } else {
         return Ok((given, None));
     };
@@ -255,10 +256,10 @@ fn choose_bank(
     Ok((found, (found != given).then_some(why)))
 }
 
-fn announce_bank(name: &str, topology: &Topology, reason: &Reason) {
+fn announce_bank(name: &str, topology: &Topology, reason: &TopologyReason) {
     let why = match reason {
-        Reason::Stored => "the data directory holds it",
-        Reason::Guessed(guess) => &guess.evidence,
+        TopologyReason::Stored => "the data directory holds it",
+        TopologyReason::Guessed(guess) => &guess.evidence,
     };
     let Topology { clusters, servers_per_cluster: servers, accounts, .. } = topology;
     let flags = format!("--clusters {clusters} --servers {servers} --accounts {accounts}");
@@ -267,20 +268,20 @@ fn announce_bank(name: &str, topology: &Topology, reason: &Reason) {
 }
 
 /// The identities of the servers in a data directory.
-fn kept_identities(data: &Path) -> impl Iterator<Item = Identity> {
+fn stored_identities(data: &Path) -> impl Iterator<Item = DirectoryIdentity> {
     let dirs = data_dirs::servers(data).into_iter().flatten();
-    dirs.filter_map(|dir| Some(read_identity(&FileDisk::look(&dir)).ok()?.0))
+    dirs.filter_map(|dir| Some(read_identity(&FileDisk::open_read_only(&dir)).ok()?.0))
 }
 
 /// The topology of the bank in a data directory, if it holds one.
-fn kept_topology(data: &Path) -> Option<Topology> {
-    kept_identities(data).next().map(|identity| identity.topology)
+fn stored_topology(data: &Path) -> Option<Topology> {
+    stored_identities(data).next().map(|identity| identity.topology)
 }
 
 /// Refuses a data directory that contains added clusters. A run starts only the founding clusters,
 /// and those may depend on the added ones (G2).
 fn check_founders_only(data: &Path) -> Result<(), CommandError> {
-    if kept_identities(data).all(|identity| identity.topology.roster().has_server(identity.server)) {
+    if stored_identities(data).all(|identity| identity.topology.roster().has_server(identity.server)) {
         return Ok(());
     }
     let shown = data.display();
@@ -298,7 +299,7 @@ fn reached(fleet: Processes, config: &Path) -> Result<Box<dyn Fleet>, CommandErr
     }
 }
 
-fn place_of(data: &DataDir) -> String {
+fn describe_data_dir(data: &DataDir) -> String {
     let path = data.path().display();
     match data {
         DataDir::Kept(_) => path.to_string(),
@@ -309,7 +310,12 @@ fn place_of(data: &DataDir) -> String {
     }
 }
 
-fn run_all(runner: &mut Runner, file: &SetFile, figures: Figures, as_json: bool) -> Result<(), Ended> {
+fn run_all(
+    runner: &mut Runner,
+    file: &SetFile,
+    figures: FigureSource,
+    as_json: bool,
+) -> Result<(), EarlyExit> {
     for (done, set) in file.sets.iter().enumerate() {
         if !as_json && done > 0 {
             print::line("")?;
@@ -319,17 +325,18 @@ fn run_all(runner: &mut Runner, file: &SetFile, figures: Figures, as_json: bool)
         }
         let mut report = runner.run_set_of(file, set)?;
         if as_json {
-            report.reshard = file.notes(set).any(|note| note == Note::Reshard).then(|| runner.plan(&report));
+            report.reshard =
+                file.notes(set).any(|note| note == ReportNote::Reshard).then(|| runner.plan(&report));
             let mut out = print::buffered();
-            print::json_line(&mut out, &Json(&report))?;
+            print::json_line(&mut out, &SetJson(&report))?;
             out.flush()?;
             continue;
         }
-        let has_db = file.notes(set).any(|note| note == Note::Db);
+        let has_db = file.notes(set).any(|note| note == ReportNote::Db);
         print::line(after_set(&report, !has_db))?;
         let is_last = done + 1 == file.sets.len();
-        for note in file.notes(set).filter(|note| !(is_last && *note == Note::Performance)) {
-            print::line(tour::answer(runner, file, note, &report, figures)?)?;
+        for note in file.notes(set).filter(|note| !(is_last && *note == ReportNote::Performance)) {
+            print::line(tour::requested_report(runner, file, note, &report, figures)?)?;
         }
     }
     if !as_json {
@@ -349,8 +356,12 @@ fn after_set(report: &SetReport, with_balances: bool) -> String {
     let mut changed = report.modified.clone();
     changed.retain(|account, _| accounts.contains(account));
     if with_balances && !changed.is_empty() {
-        let table =
-            tables::balances(&changed, &report.performance.servers, tables::Rows::Abridged, report.letters);
+        let table = tables::balances(
+            &changed,
+            &report.performance.servers,
+            tables::RowLimit::Abridged,
+            report.letters,
+        );
         parts.push(format!("\n{}\n{table}", layout::Tone::Title.paint("Changed balances:")));
     }
     layout::stack(parts)

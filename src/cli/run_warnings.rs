@@ -4,7 +4,7 @@ use crate::base::config::{Locks, Topology};
 use crate::base::print;
 use crate::base::print::layout;
 use crate::runner::set_file::{Conflict, SetFile};
-use crate::runner::{Options, Runner};
+use crate::runner::{RunOptions, Runner};
 
 /// Warns about clusters that some rows need, but that no set lists as live. Such a file was
 /// probably written for another topology.
@@ -49,7 +49,7 @@ pub(super) fn note_lock_flags(
     name: &str,
     file: &SetFile,
     topology: &Topology,
-    options: Options,
+    options: RunOptions,
     locks: Locks,
 ) {
     let is_exclusive = locks == Locks::Exclusive;
@@ -62,7 +62,7 @@ pub(super) fn note_lock_flags(
         if is_exclusive && file.coordinator_failures.is_empty() {
             print::note(format_args!(
                 "note: {name}: --locks exclusive alone changes no outcome, because rows that share an account \
-                 keep their order; --race gives it up"
+                 keep their order; --race lifts that order"
             ));
         }
         return;

@@ -8,23 +8,23 @@ use crossbeam::channel::Receiver;
 use serde_json::{Value, json};
 
 use crate::base::exit::{CommandError, Exit, after_output, deliver};
-use crate::base::print::layout::{Entry, Grid, Tone, fold};
+use crate::base::print::layout::{Grid, GridCell, Tone, fold};
 use crate::base::types::{NodeId, Slot};
 use crate::base::{print, signals};
 use crate::net::admin::connection::AskError;
-use crate::net::admin::status::{Role, Status};
+use crate::net::admin::status::{ServerRole, Status};
 use crate::net::connections::Context;
 use crate::node::http;
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::health::Health;
+use crate::operate::health::BankHealth;
 use crate::operate::health::poll::{StatusResult, look, settled};
 
 /// The interval between two overviews of `--watch`.
-const WATCH_PAUSE: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The output format of `bank status`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Form {
+pub enum StatusFormat {
     Text,
     Json,
     /// Text that is refreshed until Ctrl-C.
@@ -32,20 +32,20 @@ pub enum Form {
 }
 
 /// Queries all servers and prints their status. The exit code is 1 unless the bank is healthy.
-pub fn status(path: &Path, form: Form) -> Result<Exit, CommandError> {
+pub fn status(path: &Path, format: StatusFormat) -> Result<Exit, CommandError> {
     let context = &configuration::load(path)?.context;
-    if form == Form::Watch {
+    if format == StatusFormat::Watch {
         return Ok(watch(context, path, &signals::interrupt()?));
     }
     let (statuses, health) = settled(|| look(context));
-    let text = match form {
-        Form::Json => format!("{:#}", to_json(&statuses, &health, context)),
+    let text = match format {
+        StatusFormat::Json => format!("{:#}", to_json(&statuses, &health, context)),
         _ => to_text(&statuses, &health, context, path),
     };
     Ok(deliver(text, exit(&health)))
 }
 
-fn exit(health: &Health) -> Exit {
+fn exit(health: &BankHealth) -> Exit {
     if health.is_well() { Exit::Success } else { Exit::Failure }
 }
 
@@ -56,7 +56,7 @@ fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
         // Clears the terminal, so that the new overview replaces the old one.
         let clear = if print::out_is_terminal() { print::CLEAR } else { "" };
         let written = print::line(format_args!("{clear}{}", to_text(&statuses, &health, context, path)));
-        if written.is_err() || interrupt.recv_timeout(WATCH_PAUSE).is_ok() {
+        if written.is_err() || interrupt.recv_timeout(WATCH_INTERVAL).is_ok() {
             return after_output(written, exit(&health));
         }
     }
@@ -65,7 +65,7 @@ fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
 /// Formats the health verdict, the state of each cluster, and the state of each server.
 fn to_text(
     statuses: &BTreeMap<NodeId, StatusResult>,
-    health: &Health,
+    health: &BankHealth,
     context: &Context,
     path: &Path,
 ) -> String {
@@ -80,7 +80,7 @@ fn to_text(
     parts.chain([servers]).collect::<Vec<_>>().join("\n")
 }
 
-fn to_json(statuses: &BTreeMap<NodeId, StatusResult>, health: &Health, context: &Context) -> Value {
+fn to_json(statuses: &BTreeMap<NodeId, StatusResult>, health: &BankHealth, context: &Context) -> Value {
     let shard = |server| context.roster().shard_of(server);
     let one = |(server, status): (&NodeId, &StatusResult)| match status {
         Ok(status) => {
@@ -114,18 +114,23 @@ fn to_table(statuses: &BTreeMap<NodeId, StatusResult>, cluster: impl Fn(NodeId) 
                 let lag = newest[&cluster(*server)].0 - status.applied.0;
                 let tone = match status.role {
                     _ if status.failed || status.stopped.is_some() => Tone::Down,
-                    Role::Leader => Tone::Leader,
+                    ServerRole::Leader => Tone::Leader,
                     _ => Tone::Plain,
                 };
-                states.add(state_of(*server, status, lag).map(|text| Entry::new(text, tone)));
+                states.add(state_of(*server, status, lag).map(|text| GridCell::new(text, tone)));
                 let digest = format!("{:016x}", status.digest);
-                logs.add([Entry::from(server), status.decided.into(), status.applied.into(), digest.into()]);
+                logs.add([
+                    GridCell::from(server),
+                    status.decided.into(),
+                    status.applied.into(),
+                    digest.into(),
+                ]);
                 notes.extend(status.stopped.iter().map(|why| format!("{server} has stopped: {why}")));
                 notes.extend(status.metrics.damage.iter().map(|what| format!("{server}: {what}")));
             }
             Err(e) => {
                 let why = if matches!(e, AskError::Refused(_)) { "refuses" } else { "away" };
-                states.add([Entry::new(server, Tone::Down), Entry::new(why, Tone::Down)]);
+                states.add([GridCell::new(server, Tone::Down), GridCell::new(why, Tone::Down)]);
                 notes.push(e.to_string());
             }
         }

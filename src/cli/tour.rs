@@ -14,16 +14,16 @@ use crate::cli::queries::{logs, performance, total};
 use crate::cli::{burst, hints};
 use crate::runner::Runner;
 use crate::runner::report::SetReport;
-use crate::runner::set_file::{self, Commas, Fault, Note, SetFile};
+use crate::runner::set_file::{self, Commas, MistakeAtLine, ReportNote, SetFile};
 
 /// The set file of `bank demo`.
 pub(super) const FILE: &str = include_str!("../../data/demo.csv");
 
-const FIGURES: &str = "Throughput and latency";
+const FIGURES_TITLE: &str = "Throughput and latency";
 
 /// The source of the throughput and latency figures that a run reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Figures {
+pub(super) enum FigureSource {
     /// The transfers of the run itself.
     OfRun,
     /// The transfers of a [`burst`], because the tour's few transfers leave the servers idle.
@@ -33,7 +33,7 @@ pub(super) enum Figures {
 /// Parses the tour. Flags may choose a bank in which the tour's accounts share one shard, where
 /// `CF` (a coordinator failure) is an error. Users cannot edit the tour, so it then runs without
 /// `CF`.
-pub(super) fn parse(topology: &Topology) -> Result<SetFile, Fault> {
+pub(super) fn parse(topology: &Topology) -> Result<SetFile, MistakeAtLine> {
     let parse = |text: &str| set_file::parse_sets(text.as_bytes(), topology, Commas::default());
     let file = parse(FILE).or_else(|_| parse(&FILE.replace("\"CF ", "\"")))?;
     if *topology != Topology::default() {
@@ -56,7 +56,7 @@ impl PageDir {
         dir.map(|dir| PageDir(dir.keep())).map_err(|e| {
             let what =
                 format!("cannot create a directory for the trace page in {}", std::env::temp_dir().display());
-            CommandError::usage(format!("{what}: {e}; --trace DIR chooses another place"))
+            CommandError::usage(format!("{what}: {e}; --trace DIR chooses another directory"))
         })
     }
 
@@ -74,34 +74,38 @@ impl Drop for PageDir {
 
 /// Formats the report that `note` requests after a set. It begins with an empty line and a title
 /// that names the equivalent prompt command.
-pub(super) fn answer(
+pub(super) fn requested_report(
     runner: &mut Runner,
     file: &SetFile,
-    note: Note,
+    note: ReportNote,
     report: &SetReport,
-    figures: Figures,
+    figures: FigureSource,
 ) -> Result<String, CommandError> {
     let (title, text) = match note {
-        Note::Db => ("The balances on every server", tables::modified(report, tables::Rows::Abridged)),
-        Note::Log => ("The committed transactions of every server", logs(runner, file)?),
-        Note::Performance if figures == Figures::UnderLoad => return under_load(runner),
-        Note::Performance => (FIGURES, performance(runner)?),
-        Note::Reshard => ("The placement of accounts", runner.plan(report).text()),
+        ReportNote::Db => {
+            ("The balances on every server", tables::modified(report, tables::RowLimit::Abridged))
+        }
+        ReportNote::Log => ("The committed transactions of every server", logs(runner, file)?),
+        ReportNote::Performance if figures == FigureSource::UnderLoad => return under_load(runner),
+        ReportNote::Performance => (FIGURES_TITLE, performance(runner)?),
+        ReportNote::Reshard => ("The placement of accounts", runner.plan(report).text()),
     };
     Ok(titled(title, note, text))
 }
 
 /// Formats the throughput and latency at the end of a run, and the total of all money.
-pub(super) fn last_figures(runner: &mut Runner, figures: Figures) -> Result<String, CommandError> {
+pub(super) fn last_figures(runner: &mut Runner, figures: FigureSource) -> Result<String, CommandError> {
     Ok(match figures {
-        Figures::OfRun => titled(FIGURES, Note::Performance, stack([performance(runner)?, total(runner)?])),
-        Figures::UnderLoad => stack([total(runner)?, under_load(runner)?]),
+        FigureSource::OfRun => {
+            titled(FIGURES_TITLE, ReportNote::Performance, stack([performance(runner)?, total(runner)?]))
+        }
+        FigureSource::UnderLoad => stack([total(runner)?, under_load(runner)?]),
     })
 }
 
 fn under_load(runner: &Runner) -> Result<String, CommandError> {
     let overview = burst::measure(*runner.topology(), runner.interrupt().clone())?;
-    let title = Tone::Title.paint(format_args!("{FIGURES} of a second bank, under load:"));
+    let title = Tone::Title.paint(format_args!("{FIGURES_TITLE} of a second bank, under load:"));
     let why = fold(&format!(
         "The tour's few transfers leave its bank idle, so a new bank of the same shape has just run {} transfers at \
          a time for 1 s. The servers below are those of that bank. At the prompt, `performance` shows the tour's own.",
@@ -110,7 +114,7 @@ fn under_load(runner: &Runner) -> Result<String, CommandError> {
     Ok(format!("\n{title}\n{why}\n{overview}"))
 }
 
-fn titled(title: &str, note: Note, text: String) -> String {
+fn titled(title: &str, note: ReportNote, text: String) -> String {
     format!("\n{}\n{text}", Tone::Title.paint(format_args!("{title} (`{}` at the prompt):", note.word())))
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::base::types::MAX_KEY_BYTES;
 use crate::client::{Bank, Error};
-use crate::gateway::results::Fetched;
+use crate::gateway::results::ReadResult;
 use crate::ledger::read::Read;
 use crate::ledger::{
     Account, Balances, Books, Entry, Invalid, ListCursor, ListedAccount, Page, Query, Reading, Selection,
@@ -59,8 +59,8 @@ impl Bank {
     /// # Errors
     ///
     /// The same as for [`Bank::journal`].
-    pub fn follow(&self, selection: Selection, patience: Duration) -> Result<Vec<Entry>, Error> {
-        let read = Read::unlimited(Query::Stream { selection, wait_ms: 0 }, Some(patience));
+    pub fn follow(&self, selection: Selection, max_wait: Duration) -> Result<Vec<Entry>, Error> {
+        let read = Read::unlimited(Query::Stream { selection, wait_ms: 0 }, Some(max_wait));
         Ok(self.read_pages(read)?.entries)
     }
 
@@ -143,13 +143,13 @@ impl Bank {
         let began = self.now();
         let mut entries = Vec::new();
         loop {
-            let page = match self.query(read.question(self.now() - began))? {
+            let page = match self.query(read.next_query(self.now() - began))? {
                 Reading::Page(page) => page,
                 other => unreachable!("a gateway answers a query for entries with {other:?}"),
             };
-            let goes_on = read.advance(&page).expect("the library's reads have no limit");
+            let has_more = read.advance(&page).expect("the library's reads have no limit");
             entries.extend(page.entries);
-            if !goes_on {
+            if !has_more {
                 return Ok(Page { entries, ..page });
             }
         }
@@ -157,8 +157,8 @@ impl Bank {
 
     /// Sends `query`, and retries it after temporary failures until the timeout.
     pub(crate) fn query(&self, query: Query) -> Result<Reading, Error> {
-        match self.ask(Op::Query(Arc::new(query)), self.deadline())? {
-            Fetched::Past(reading) => Ok(*reading),
+        match self.fetch(Op::Query(Arc::new(query)), self.deadline())? {
+            ReadResult::Query(reading) => Ok(*reading),
             other => unreachable!("a gateway answers a query with {other:?}"),
         }
     }

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant, SystemTime};
 use crossbeam::channel::unbounded;
 
 use crate::base::types::{Reason, Transfer, TxnId};
-use crate::client::relay::{MAX_IN_FLIGHT, Reply};
-use crate::client::retry::{Attempts, Caller};
+use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
+use crate::client::retry::{AttemptHistory, CallerKind};
 use crate::client::schedule::Scheduler;
 use crate::client::{Bank, Error, Receipt};
 use crate::gateway::failure::Failure;
-use crate::gateway::results::{self, Fetched};
+use crate::gateway::results::{self, ReadResult};
 use crate::two_phase::{Op, Outcome};
 
 /// The backoff before an operation is retried. A gateway probes for a majority at about the same
 /// interval.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A transfer, or a transaction of several transfers, with a client-chosen id.
 pub(super) struct ClientIdOp {
@@ -67,13 +67,17 @@ impl From<Instant> for Expiry {
 
 impl Bank {
     /// Executes a read or a lookup, or opens a session.
-    pub(super) fn ask(&self, op: Op, deadline: Instant) -> Result<Fetched, Error> {
+    pub(super) fn fetch(&self, op: Op, deadline: Instant) -> Result<ReadResult, Error> {
         self.call(&[op], deadline.into(), |op, outcome, _| results::of_read(op, outcome)).remove(0)
     }
 
     /// Executes transactions with client-chosen ids; see
     /// [`Session::submit_all`](super::Session::submit_all).
-    pub(super) fn carry_out(&self, orders: &[ClientIdOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
+    pub(super) fn execute_with_ids(
+        &self,
+        orders: &[ClientIdOp],
+        deadline: Instant,
+    ) -> Vec<Result<Receipt, Error>> {
         let ops: Vec<&Op> = orders.iter().map(|order| &order.op).collect();
         self.call(&ops, deadline.into(), |op, outcome, obstacle| {
             results::of_write(op, &outcome, obstacle)?;
@@ -90,7 +94,7 @@ impl Bank {
         expiry: Expiry,
         interpret: impl Fn(&Op, Outcome, Option<Reason>) -> Result<T, Failure>,
     ) -> Vec<Result<T, Error>> {
-        match self.check() {
+        match self.check_transport() {
             Ok(()) => self.retry_all(ops, expiry, interpret, Error::of),
             Err(broken) => ops.iter().map(|_| Err(broken.clone())).collect(),
         }
@@ -106,29 +110,29 @@ impl Bank {
     ) -> Vec<Result<T, E>> {
         let transport = &self.shared.transport;
         let mut scheduler = schedule(ops);
-        let numbered = |number: usize| (number, ops[number].borrow().clone());
+        let op_with_index = |number: usize| (number, ops[number].borrow().clone());
         let mut results: Vec<Option<Result<T, E>>> = ops.iter().map(|_| None).collect();
-        let mut attempts = vec![Attempts::default(); ops.len()];
-        let mut left = ops.len();
+        let mut attempts = vec![AttemptHistory::default(); ops.len()];
+        let mut unfinished = ops.len();
         // The operations that await a retry, as (due time, index in `ops`). All backoffs have the
         // same length, so the queue is sorted by time.
-        let mut paused: VecDeque<(Instant, usize)> = VecDeque::new();
+        let mut backing_off: VecDeque<(Instant, usize)> = VecDeque::new();
         let mut rejection = None;
         let (to, replies) = unbounded();
         let payments =
             self.shared.lanes.as_ref().and_then(|lanes| lanes.begin(ops.iter().map(Borrow::borrow)));
         let began = transport.now();
-        while left > 0 && last_attempt.is_none_or(|last| transport.wall_time() <= last) {
+        while unfinished > 0 && last_attempt.is_none_or(|last| transport.wall_time() <= last) {
             let now = transport.now();
-            let mut due: Vec<_> = std::iter::from_fn(|| scheduler.next()).map(numbered).collect();
+            let mut due: Vec<_> = std::iter::from_fn(|| scheduler.next()).map(op_with_index).collect();
             if let Some(payments) = &payments {
                 payments.divert(&mut due, &to);
             }
-            let retries = std::iter::from_fn(|| paused.pop_front_if(|(until, _)| *until <= now));
-            due.splice(..0, retries.map(|(_, number)| numbered(number)));
-            let until = paused.front().map_or(deadline, |(until, _)| deadline.min(*until));
+            let retries = std::iter::from_fn(|| backing_off.pop_front_if(|(until, _)| *until <= now));
+            due.splice(..0, retries.map(|(_, number)| op_with_index(number)));
+            let until = backing_off.front().map_or(deadline, |(until, _)| deadline.min(*until));
             if !due.is_empty() {
-                transport.submit(due, &to, (left == 1).then_some(until));
+                transport.submit(due, &to, (unfinished == 1).then_some(until));
             }
             let first = transport.receive(&replies, until);
             if first.is_none() && transport.now() >= deadline {
@@ -139,7 +143,7 @@ impl Bank {
                 let op = ops[number].borrow();
                 // A lane has returned the operation without sending it.
                 if matches!(reply.outcome, Outcome::Skipped) {
-                    paused.push_front((now, number));
+                    backing_off.push_front((now, number));
                     continue;
                 }
                 if reply.refusal.is_some() {
@@ -147,19 +151,19 @@ impl Bank {
                 }
                 if !self.has_met_own_lock(op, &reply, began, deadline) {
                     let result = reply.into_result(|outcome, obstacle| interpret(op, outcome, obstacle));
-                    if let Some(result) = attempts[number].record(Caller::Independent, op, result) {
+                    if let Some(result) = attempts[number].record(CallerKind::Independent, op, result) {
                         results[number] = Some(result.map_err(|failure| encode(op, failure)));
                         scheduler.finish(number);
-                        left -= 1;
+                        unfinished -= 1;
                         continue;
                     }
                 }
-                paused.push_back((transport.now() + PAUSE, number));
+                backing_off.push_back((transport.now() + RETRY_BACKOFF, number));
             }
         }
         let give_up = |number: usize| {
             let op = ops[number].borrow();
-            Err(encode(op, attempts[number].give_up(Caller::Independent, op, rejection.clone())))
+            Err(encode(op, attempts[number].give_up(CallerKind::Independent, op, rejection.clone())))
         };
         results
             .into_iter()
@@ -172,14 +176,14 @@ impl Bank {
     /// call, which took another lane. Such retries stop halfway through the timeout, to leave time
     /// for a definite answer.
     #[inline]
-    fn has_met_own_lock(&self, op: &Op, reply: &Reply, began: Instant, deadline: Instant) -> bool {
+    fn has_met_own_lock(&self, op: &Op, reply: &RelayReply, began: Instant, deadline: Instant) -> bool {
         matches!((op, &reply.outcome), (Op::Ledger { .. }, Outcome::Aborted(Reason::LockContention)))
-            && self.now() - began + PAUSE < (deadline - began) / 2
+            && self.now() - began + RETRY_BACKOFF < (deadline - began) / 2
             && self.shared.lanes.as_ref().is_some_and(|lanes| lanes.may_have_overtaken(began))
     }
 
     /// Makes one attempt. Returns `None` if no reply has arrived by `deadline`.
-    pub(super) fn attempt(&self, op: Op, deadline: Instant) -> Option<Reply> {
+    pub(super) fn attempt(&self, op: Op, deadline: Instant) -> Option<RelayReply> {
         let (to, replies) = unbounded();
         self.shared.transport.submit(vec![(0, op)], &to, None);
         drop(to);
@@ -190,7 +194,7 @@ impl Bank {
         self.shared.transport.receive(&crossbeam::channel::never(), until);
     }
 
-    pub(super) fn check(&self) -> Result<(), Error> {
+    pub(super) fn check_transport(&self) -> Result<(), Error> {
         if self.shared.transport.has_ended() {
             return Err(Error::Broken("its thread has ended".into()));
         }

@@ -15,7 +15,7 @@ use crate::base::config::{Keep, Locks, Roster, Settings, Timeouts, Topology, lim
 use crate::base::types::NodeId;
 use crate::net::Address;
 use crate::net::connections::{Context, Endpoints};
-use crate::net::security::certificate::Subject;
+use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::users::check_name;
 use crate::net::security::{OPERATOR, Security, Tls};
 
@@ -121,8 +121,8 @@ impl Fault {
     }
 
     /// Creates an error whose message begins with `location`, the name of a table or setting.
-    fn within(place: impl Display, message: impl Display) -> Fault {
-        Fault::new(format_args!("{place} {message}"))
+    fn within(location: impl Display, message: impl Display) -> Fault {
+        Fault::new(format_args!("{location} {message}"))
     }
 }
 
@@ -144,21 +144,23 @@ pub fn check(path: &Path, text: &str) -> Result<ClusterConfig, String> {
 }
 
 fn check_with_certificates(path: &Path, text: &str) -> Result<(ClusterConfig, PathBuf), ConfigError> {
-    let (mut config, Secrets { tls, dir }) = parse(text).map_err(|e| ConfigError::Invalid(path.into(), e))?;
-    let named = dir.unwrap_or_else(|| DEFAULT_CERTIFICATES.into());
-    let beside = path.parent().map_or_else(|| named.clone(), |parent| parent.join(&named));
-    let dir = std::env::var_os(CERTIFICATES).map_or(beside, PathBuf::from);
+    let (mut config, TlsSettings { tls, dir }) =
+        parse(text).map_err(|e| ConfigError::Invalid(path.into(), e))?;
+    let configured_dir = dir.unwrap_or_else(|| DEFAULT_CERTIFICATES.into());
+    let resolved_dir =
+        path.parent().map_or_else(|| configured_dir.clone(), |parent| parent.join(&configured_dir));
+    let dir = std::env::var_os(CERTIFICATES).map_or(resolved_dir, PathBuf::from);
     if tls != Tls::Off {
         let user = std::env::var(USER).unwrap_or_else(|_| OPERATOR.into());
         check_name(&user).map_err(|e| ConfigError::User(Fault::new(e)))?;
-        let me = Subject::User(user);
+        let me = CertificateSubject::User(user);
         config.context.secure(&Arc::new(Security::new(dir.clone(), tls == Tls::Required, me)));
     }
     Ok((config, dir))
 }
 
 /// The settings that protect connections.
-struct Secrets {
+struct TlsSettings {
     tls: Tls,
     /// The directory of certificates and keys, relative to the directory of the configuration file.
     dir: Option<PathBuf>,
@@ -227,7 +229,7 @@ fn addresses(
     }
 }
 
-fn parse(text: &str) -> Result<(ClusterConfig, Secrets), Fault> {
+fn parse(text: &str) -> Result<(ClusterConfig, TlsSettings), Fault> {
     let file: File = toml::from_str(text).map_err(|e| {
         let line = e.span().map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
         Fault { line, message: e.message().replace('\n', " ") }
@@ -244,7 +246,7 @@ fn parse(text: &str) -> Result<(ClusterConfig, Secrets), Fault> {
     timeouts.validate().map_err(|e| Fault::within("[timeouts]", e))?;
     keep.validate().map_err(|e| Fault::within("[keep]", e))?;
     let connections = file.limits.connections.unwrap_or(limits::CONNECTIONS);
-    let least = limits::CONNECTIONS_LEAST;
+    let least = limits::MIN_CONNECTIONS;
     let most = limits::MAX_CONNECTIONS;
     if !(least..=most).contains(&connections) {
         return Err(Fault::new(format!("[limits] connections {connections}: must be {least} to {most}")));
@@ -286,7 +288,7 @@ fn parse(text: &str) -> Result<(ClusterConfig, Secrets), Fault> {
         },
         allow_admin: file.allow_admin,
     };
-    Ok((config, Secrets { tls, dir: file.certificates }))
+    Ok((config, TlsSettings { tls, dir: file.certificates }))
 }
 
 #[cfg(test)]
@@ -321,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn an_error_says_what_is_wrong() {
         for (from, to, line, part) in [
             ("clusters = 1", "clusters = x", Some(2), ""),
             ("clusters = 1", "clusters = 1\nports = 3", Some(3), "unknown field"),
@@ -352,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_addresses_are_named() {
+    fn wrong_addresses_are_reported() {
         for (address, part) in [
             (r#""127.0.0.1:7001""#, "same address"),
             (r#""localhost""#, "[servers] S2: \"localhost\": must be an address"),

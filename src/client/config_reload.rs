@@ -12,10 +12,10 @@ use crossbeam::channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::base::types::NodeId;
 use crate::client::config_file::{self, ClusterConfig};
-use crate::net::admin::config_changes::ConfigNews;
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::config_changes::ConfigState;
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::connections::{Context, Endpoints};
-use crate::net::security::reloaded::{Reloaded, TRUSTED};
+use crate::net::security::reloaded::{RELOAD_INTERVAL, Reloaded};
 
 /// A configuration file, and its last valid contents.
 pub(crate) struct ReloadedConfig {
@@ -26,7 +26,7 @@ pub(crate) struct ReloadedConfig {
 
 /// A handle to the thread that watches a server's configuration file. The thread ends when the
 /// handle is dropped. It is not joined, because a file system may hang.
-pub(crate) struct Watcher {
+pub(crate) struct ConfigWatcher {
     _alive: Sender<()>,
 }
 
@@ -34,19 +34,21 @@ impl ReloadedConfig {
     /// Reads the configuration. Also returns a `ReloadedConfig`, unless `path` is not a regular
     /// file, such as a pipe, and so cannot be read again.
     pub(crate) fn open(path: &Path) -> Result<(ClusterConfig, Option<ReloadedConfig>), String> {
-        let Some(whole) = std::path::absolute(path).ok().filter(|whole| whole.is_file()) else {
+        let Some(absolute_path) =
+            std::path::absolute(path).ok().filter(|absolute_path| absolute_path.is_file())
+        else {
             return Ok((config_file::load(path)?, None));
         };
-        let contents = Reloaded::new(vec![whole.clone()]);
+        let contents = Reloaded::new(vec![absolute_path.clone()]);
         let config = ClusterConfig::clone(&*contents.get(|_| config_file::load(path))?);
-        Ok((config, Some(ReloadedConfig { path: whole, contents })))
+        Ok((config, Some(ReloadedConfig { path: absolute_path, contents })))
     }
 
     /// Returns the last valid contents. Checks the file for changes at most once a second.
-    fn present(&self) -> Arc<ClusterConfig> {
+    fn current(&self) -> Arc<ClusterConfig> {
         let read = |earlier: Option<&ClusterConfig>| {
             let config = config_file::load(&self.path)?;
-            match earlier.and_then(|earlier| other_bank(&earlier.context, &config.context)) {
+            match earlier.and_then(|earlier| differing_identity_key(&earlier.context, &config.context)) {
                 Some(key) => {
                     Err(format!("{}: describes another bank, its {key} differs", self.path.display()))
                 }
@@ -58,28 +60,30 @@ impl ReloadedConfig {
 
     /// Returns the current server addresses for a program that uses `context`.
     pub(crate) fn addresses(&self, context: &Context) -> BTreeMap<NodeId, Endpoints> {
-        moved(context, &self.present().context)
+        updated_addresses(context, &self.current().context)
     }
 
     /// Compares the current file with `started`, the configuration with which the server `me` runs.
     /// Returns the addresses to use and the findings to report.
-    fn news(&self, me: NodeId, started: &ClusterConfig) -> ConfigNews {
-        let present = self.present();
-        let mut addresses = moved(&started.context, &present.context);
+    fn compare_with(&self, me: NodeId, started: &ClusterConfig) -> ConfigState {
+        let current = self.current();
+        let mut addresses = updated_addresses(&started.context, &current.context);
         addresses.insert(me, started.context.addresses[&me].clone());
         let (refusal, failed_reloads) = self.contents.refusal();
         let mut findings: Vec<Finding> = refusal.into_iter().map(Finding::file_refused).collect();
-        let waiting = needs_restart(me, started, &present);
-        let listed_clusters = present.context.roster().clusters();
-        if !waiting.is_empty() {
-            let mut text =
-                format!("the configuration has changed in {}; restart the server", waiting.join(", "));
+        let awaiting_restart = needs_restart(me, started, &current);
+        let listed_clusters = current.context.roster().clusters();
+        if !awaiting_restart.is_empty() {
+            let mut text = format!(
+                "the configuration has changed in {}; restart the server",
+                awaiting_restart.join(", ")
+            );
             if listed_clusters < started.context.roster().clusters() {
-                text += " unless a removed cluster counts";
+                text += " unless a removed cluster has already joined the bank";
             }
-            findings.push(Finding::new(Kind::RestartNeeded, text));
+            findings.push(Finding::new(FindingKind::RestartNeeded, text));
         }
-        ConfigNews { addresses, findings, listed_clusters, failed_reloads }
+        ConfigState { addresses, findings, listed_clusters, failed_reloads }
     }
 
     /// Starts a thread that checks the file every second, so that the event loop of the server `me`
@@ -89,31 +93,31 @@ impl ReloadedConfig {
         self,
         me: NodeId,
         started: ClusterConfig,
-        tell: impl Fn(Arc<ConfigNews>) + Send + 'static,
-    ) -> io::Result<Watcher> {
+        on_change: impl Fn(Arc<ConfigState>) + Send + 'static,
+    ) -> io::Result<ConfigWatcher> {
         let (_alive, dropped) = bounded(0);
         let run = move || {
             let addresses = started.context.addresses.clone();
             let listed_clusters = started.context.roster().clusters();
-            let mut told =
-                Arc::new(ConfigNews { addresses, findings: Vec::new(), listed_clusters, failed_reloads: 0 });
-            while dropped.recv_timeout(TRUSTED) == Err(RecvTimeoutError::Timeout) {
-                let news = self.news(me, &started);
-                if news != *told {
-                    log_changes(me, &told, &news);
-                    told = Arc::new(news);
-                    tell(told.clone());
+            let mut reported =
+                Arc::new(ConfigState { addresses, findings: Vec::new(), listed_clusters, failed_reloads: 0 });
+            while dropped.recv_timeout(RELOAD_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let news = self.compare_with(me, &started);
+                if news != *reported {
+                    log_changes(me, &reported, &news);
+                    reported = Arc::new(news);
+                    on_change(reported.clone());
                 }
             }
         };
         std::thread::Builder::new().name(format!("{me} config")).spawn(run)?;
-        Ok(Watcher { _alive })
+        Ok(ConfigWatcher { _alive })
     }
 }
 
 /// Returns the name of the first setting that shows that two configurations describe different
 /// banks.
-fn other_bank(one: &Context, other: &Context) -> Option<&'static str> {
+fn differing_identity_key(one: &Context, other: &Context) -> Option<&'static str> {
     let ours = one.topology;
     let theirs = other.topology;
     let keys = [
@@ -129,34 +133,34 @@ fn other_bank(one: &Context, other: &Context) -> Option<&'static str> {
 /// Returns the addresses in `current`, combined with the TLS settings of the addresses in `used`.
 /// The roster is fixed while a process runs, so a cluster that was deleted from the file keeps its
 /// addresses.
-fn moved(used: &Context, present: &Context) -> BTreeMap<NodeId, Endpoints> {
-    let follow = |server, at: &Endpoints| at.moved_to(present.addresses.get(server).unwrap_or(at));
+fn updated_addresses(used: &Context, current: &Context) -> BTreeMap<NodeId, Endpoints> {
+    let follow = |server, at: &Endpoints| at.moved_to(current.addresses.get(server).unwrap_or(at));
     used.addresses.iter().map(|(server, at)| (*server, follow(server, at))).collect()
 }
 
 /// Returns the names of the settings that have changed in `current`, and that the server `me`
 /// applies only after a restart.
-fn needs_restart(me: NodeId, started: &ClusterConfig, present: &ClusterConfig) -> Vec<&'static str> {
+fn needs_restart(me: NodeId, started: &ClusterConfig, current: &ClusterConfig) -> Vec<&'static str> {
     let old = started.settings;
-    let new = present.settings;
+    let new = current.settings;
     let old_tls = started.context.security();
-    let new_tls = present.context.security();
+    let new_tls = current.context.security();
     let old_dir = old_tls.and_then(|tls| std::path::absolute(tls.dir()).ok());
     let new_dir = new_tls.and_then(|tls| std::path::absolute(tls.dir()).ok());
     let parts = [
         (
             "this server's own address",
-            started.context.addresses.get(&me) != present.context.addresses.get(&me),
+            started.context.addresses.get(&me) != current.context.addresses.get(&me),
         ),
-        ("the list of clusters", started.context.roster() != present.context.roster()),
-        ("allow_admin", started.allow_admin != present.allow_admin),
+        ("the list of clusters", started.context.roster() != current.context.roster()),
+        ("allow_admin", started.allow_admin != current.allow_admin),
         ("locks", old.locks != new.locks),
         ("tls", old_tls.map(|tls| tls.is_required()) != new_tls.map(|tls| tls.is_required())),
         ("certificates", old_dir.zip(new_dir).is_some_and(|(old, new)| old != new)),
         ("[timeouts]", old.timeouts != new.timeouts),
         ("[keep]", old.keep != new.keep),
         ("[limits]", old.connections != new.connections),
-        ("[clients]", old.require_id != new.require_id || aliases(started, me) != aliases(present, me)),
+        ("[clients]", old.require_id != new.require_id || aliases(started, me) != aliases(current, me)),
     ];
     parts.into_iter().filter_map(|(part, differs)| differs.then_some(part)).collect()
 }
@@ -165,11 +169,12 @@ fn aliases(config: &ClusterConfig, server: NodeId) -> &[String] {
     config.context.addresses.get(&server).map_or(&[], |at| at.client.aliases())
 }
 
-fn log_changes(me: NodeId, before: &ConfigNews, news: &ConfigNews) {
+fn log_changes(me: NodeId, before: &ConfigState, news: &ConfigState) {
     for (server, at) in news.addresses.iter().filter(|(server, at)| before.addresses[server] != **at) {
         log::info!("{me} looks for {server} at {} (peers) and {} (clients) from now on", at.peer, at.client);
     }
-    let is_new = |finding: &&Finding| finding.is(Kind::RestartNeeded) && !before.findings.contains(finding);
+    let is_new =
+        |finding: &&Finding| finding.is(FindingKind::RestartNeeded) && !before.findings.contains(finding);
     for finding in news.findings.iter().filter(is_new) {
         log::warn!("{me}: {}", finding.text);
     }

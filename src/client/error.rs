@@ -84,7 +84,7 @@ pub enum Error {
     /// transfer was sent. `reason` is `None` if there was no answer at all.
     #[error(
         "not available: {}; ask again later",
-        .reason.map_or("no answer before the time-out".into(), |why| why.to_string())
+        .reason.map_or("no answer before the timeout".into(), |why| why.to_string())
     )]
     Unavailable { reason: Option<Reason> },
     /// Like [`Error::Unavailable`], and a server rejected this client because it belongs to another
@@ -109,20 +109,20 @@ impl Error {
                 Error::Aborted { id, reason }
             }
             (Failure::Aborted(reason), _) => Error::Unavailable { reason: Some(reason) },
-            (Failure::CancelTooLate | Failure::KeySpent, _) => {
+            (Failure::CancelTooLate | Failure::KeyMismatch, _) => {
                 Error::Aborted { id, reason: Reason::IdReused }
             }
             (Failure::Declined { cause, account }, _) => Error::Declined { cause, account },
-            (Failure::ReversedOtherwise(account), _) => Error::Declined { cause: Cause::KeyReused, account },
-            (Failure::Unread(Unread::UnknownAccount(account)), _) => {
+            (Failure::ReversalDiffers(account), _) => Error::Declined { cause: Cause::KeyReused, account },
+            (Failure::QueryRefused(Unread::UnknownAccount(account)), _) => {
                 Error::Declined { cause: Cause::UnknownAccount, account }
             }
-            (Failure::Unread(why), _) => Error::Unread(why),
+            (Failure::QueryRefused(why), _) => Error::Unread(why),
             (Failure::Cancelled, _) => Error::Cancelled,
             (Failure::NotReserved, _) => Error::NotReserved,
             (Failure::Denied(why), _) => Error::Denied(why),
-            (Failure::NoAnswer, _) => Error::Unavailable { reason: Some(Reason::NoQuorum) },
-            (Failure::Unreached | Failure::Overloaded(_), _) => Error::Unavailable { reason: None },
+            (Failure::LookupUnanswered, _) => Error::Unavailable { reason: Some(Reason::NoQuorum) },
+            (Failure::ReadUnanswered | Failure::Overloaded(_), _) => Error::Unavailable { reason: None },
             (Failure::SessionFull { .. }, Some(id)) => Error::NoSuchId { id },
             (Failure::SessionClosed, Some(id)) => Error::SessionExpired { id, ruled_out: true },
             (Failure::SessionForgotten, Some(id)) => Error::SessionExpired { id, ruled_out: false },

@@ -13,7 +13,7 @@ use crate::two_phase::Op;
 
 /// How far the wall clock may be set forward while a transfer is in progress. A longer jump is
 /// treated as a suspension of the machine.
-const JUMP: Duration = Duration::from_secs(600);
+const MAX_CLOCK_JUMP: Duration = Duration::from_secs(600);
 
 impl Bank {
     /// Executes `transfers` atomically, and at most once for the idempotency key `key`, which has 1
@@ -48,7 +48,7 @@ impl Bank {
     /// [`Error::KeyRefused`]; [`Error::Broken`].
     pub fn transact(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
         check_size(transfers)?;
-        self.ask_with_key(key.as_ref(), transfers, Intent::Pay)
+        self.write_with_key(key.as_ref(), transfers, Intent::Pay)
     }
 
     /// Reserves the money of `transfer` for the duration `time`. Until the reservation expires,
@@ -61,7 +61,7 @@ impl Bank {
     pub fn hold(&self, key: impl AsRef<[u8]>, transfer: Transfer, time: Duration) -> Result<(), Error> {
         let most = Duration::from_secs(MAX_RESERVATION_SECONDS);
         let ms = time.min(most).as_millis().max(1) as u64;
-        self.ask_with_key(key.as_ref(), &[transfer], Intent::Hold(Ttl(ms)))
+        self.write_with_key(key.as_ref(), &[transfer], Intent::Hold(Ttl(ms)))
     }
 
     /// Executes a transfer with the money that [`Bank::hold`] reserved under `key`. If the amount
@@ -71,7 +71,7 @@ impl Bank {
     ///
     /// The same as for [`Bank::transact`], and [`Error::NotReserved`].
     pub fn post(&self, key: impl AsRef<[u8]>, transfer: Transfer) -> Result<(), Error> {
-        self.ask_with_key(key.as_ref(), &[transfer], Intent::Post)
+        self.write_with_key(key.as_ref(), &[transfer], Intent::Post)
     }
 
     /// Releases the money that [`Bank::hold`] reserved under `key` in the account `from`.
@@ -80,7 +80,7 @@ impl Bank {
     ///
     /// The same as for [`Bank::post`].
     pub fn void(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
-        self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Void)
+        self.write_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Void)
     }
 
     /// Cancels an unused key of the account `from`, for as long as the bank remembers keys. Every
@@ -92,7 +92,7 @@ impl Bank {
     /// [`Reason::IdReused`](crate::base::types::Reason) means that a request with the key has
     /// already taken effect.
     pub fn cancel(&self, key: impl AsRef<[u8]>, from: AccountId) -> Result<(), Error> {
-        self.ask_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Cancel)
+        self.write_with_key(key.as_ref(), &[Transfer { from, to: from, amount: 0 }], Intent::Cancel)
     }
 
     /// Like [`Bank::transact`], but the key belongs to the payer `account` instead of the payer
@@ -109,7 +109,7 @@ impl Bank {
         key: impl AsRef<[u8]>,
         transfers: &[Transfer],
     ) -> Result<(), Error> {
-        self.ask_for(account, key.as_ref(), transfers, Intent::Pay)
+        self.write_for_owner(account, key.as_ref(), transfers, Intent::Pay)
     }
 
     /// Like [`Bank::post`] for the first transfer. The other transfers, such as a fee, are executed
@@ -120,10 +120,10 @@ impl Bank {
     /// The same as for [`Bank::post`].
     pub fn post_all(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
         check_size(transfers)?;
-        self.ask_for(transfers[0].from, key.as_ref(), transfers, Intent::Post)
+        self.write_for_owner(transfers[0].from, key.as_ref(), transfers, Intent::Post)
     }
 
-    fn ask_for(
+    fn write_for_owner(
         &self,
         account: AccountId,
         key: &[u8],
@@ -132,24 +132,27 @@ impl Bank {
     ) -> Result<(), Error> {
         check_size(transfers)?;
         check_numbered(account, transfers, intent == Intent::Post)?;
-        self.ask_keyed(
+        self.execute_keyed(
             key,
             &Op::Keyed { owner: Some(account), key: key.into(), transfers: transfers.into(), intent },
         )
     }
 
-    fn ask_with_key(&self, key: &[u8], transfers: &[Transfer], intent: Intent) -> Result<(), Error> {
-        self.ask_keyed(key, &Op::Keyed { owner: None, key: key.into(), transfers: transfers.into(), intent })
+    fn write_with_key(&self, key: &[u8], transfers: &[Transfer], intent: Intent) -> Result<(), Error> {
+        self.execute_keyed(
+            key,
+            &Op::Keyed { owner: None, key: key.into(), transfers: transfers.into(), intent },
+        )
     }
 
-    fn ask_keyed(&self, key: &[u8], op: &Op) -> Result<(), Error> {
+    fn execute_keyed(&self, key: &[u8], op: &Op) -> Result<(), Error> {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Error::KeyLength { bytes: key.len() });
         }
         // After `last_attempt`, the bank may have forgotten the key, and a retry would pay again.
         // The monotonic deadline is not enough, because it ignores the time during which the
         // machine is suspended.
-        let last_attempt = self.wall_time() + self.shared.key_lifetime.min(self.timeout + JUMP);
+        let last_attempt = self.wall_time() + self.shared.key_lifetime.min(self.timeout + MAX_CLOCK_JUMP);
         let expiry = Expiry { deadline: self.deadline(), last_attempt: Some(last_attempt) };
         let interpret = |op: &Op, outcome, obstacle| results::of_write(op, &outcome, obstacle).map(drop);
         self.call(&[op], expiry, interpret).remove(0)

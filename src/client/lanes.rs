@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use super::ClusterConfig;
 use super::config_reload::ReloadedConfig;
-use super::relay::{Relay, ReplyTo, shuffled_servers};
+use super::relay::{Relay, ReplySender, shuffled_servers};
 use crate::base::config::BucketMap;
 use crate::base::config::rules::Locks;
 use crate::base::types::ShardId;
@@ -44,7 +44,7 @@ struct Lane {
     /// Started on first use. `None` if the relay's thread could not be started.
     relay: OnceLock<Option<Relay>>,
     /// When the relay was last requested to connect.
-    asked: Mutex<Option<Instant>>,
+    last_connect_request: Mutex<Option<Instant>>,
 }
 
 pub(super) struct Lanes {
@@ -56,12 +56,12 @@ pub(super) struct Lanes {
     /// The number of payments in all current [`PaymentCall`]s.
     in_progress: AtomicUsize,
     /// When a call that used lanes last sent payments or ended.
-    used: Mutex<Option<Instant>>,
+    last_used: Mutex<Option<Instant>>,
 }
 
 /// A call that consists only of payments. They are included in `Lanes::in_progress` until this
 /// value is dropped.
-pub(super) struct Payments<'a> {
+pub(super) struct PaymentCall<'a> {
     lanes: &'a Lanes,
     count: usize,
     uses_lanes: Cell<bool>,
@@ -81,35 +81,38 @@ impl Lanes {
             file,
             all,
             in_progress: AtomicUsize::new(0),
-            used: Mutex::new(None),
+            last_used: Mutex::new(None),
         }
     }
 
     /// Registers a call. Returns `None` if there are no lanes, or if any of `ops` is not a payment.
-    pub(super) fn begin<'o>(&self, mut ops: impl ExactSizeIterator<Item = &'o Op>) -> Option<Payments<'_>> {
+    pub(super) fn begin<'o>(
+        &self,
+        mut ops: impl ExactSizeIterator<Item = &'o Op>,
+    ) -> Option<PaymentCall<'_>> {
         let count = ops.len();
         let pays = |op: &Op| matches!(op, Op::Ledger { request, .. } if request.kind().pays());
         if self.all.is_empty() || !ops.all(pays) {
             return None;
         }
         self.in_progress.fetch_add(count, Ordering::Relaxed);
-        Some(Payments { lanes: self, count, uses_lanes: Cell::new(false) })
+        Some(PaymentCall { lanes: self, count, uses_lanes: Cell::new(false) })
     }
 
     pub(super) fn note_use(&self) {
-        *self.used.lock() = Some(Instant::now());
+        *self.last_used.lock() = Some(Instant::now());
     }
 
     /// Whether a call that started at `began` may have met the lock of an earlier call of this
     /// program. If the earlier call's gateway does not release such a lock, a recoverer does (T4).
     pub(super) fn may_have_overtaken(&self, began: Instant) -> bool {
         let lock_time = self.context.timeouts.in_doubt() + self.context.timeouts.unreachable();
-        self.used.lock().is_some_and(|used| used.min(began).elapsed() < lock_time)
+        self.last_used.lock().is_some_and(|used| used.min(began).elapsed() < lock_time)
     }
 
     /// Returns the relay of the lane to `shard` if it is ready. Otherwise makes the lane connect,
     /// for later calls.
-    fn ready(&self, shard: ShardId) -> Option<&Relay> {
+    fn ready_relay(&self, shard: ShardId) -> Option<&Relay> {
         let lane = &self.all[shard.index()];
         let start = || {
             let mut servers = shuffled_servers(&self.context);
@@ -121,7 +124,7 @@ impl Lanes {
         if relay.is_suitable() {
             return Some(relay);
         }
-        let mut asked = lane.asked.lock();
+        let mut asked = lane.last_connect_request.lock();
         if asked.is_none_or(|at| at.elapsed() >= CONNECT_INTERVAL) {
             *asked = Some(Instant::now());
             relay.submit(vec![(0, Op::Settle)], &unbounded().0);
@@ -130,10 +133,10 @@ impl Lanes {
     }
 }
 
-impl Payments<'_> {
+impl PaymentCall<'_> {
     /// Submits the payments in `ops` to their lanes. Leaves in `ops` the payments that the main
     /// relay has to send.
-    pub(super) fn divert(&self, ops: &mut Vec<(usize, Op)>, to: &ReplyTo) {
+    pub(super) fn divert(&self, ops: &mut Vec<(usize, Op)>, to: &ReplySender) {
         let lanes = self.lanes;
         if ops.is_empty() || lanes.in_progress.load(Ordering::Relaxed) < BUSY_PAYMENTS {
             return;
@@ -148,7 +151,7 @@ impl Payments<'_> {
             }
         }
         for (shard, part) in lanes.context.roster().shards().zip(parts).filter(|(_, part)| !part.is_empty()) {
-            match lanes.ready(shard) {
+            match lanes.ready_relay(shard) {
                 Some(relay) => {
                     self.uses_lanes.set(true);
                     lanes.note_use();
@@ -161,7 +164,7 @@ impl Payments<'_> {
     }
 }
 
-impl Drop for Payments<'_> {
+impl Drop for PaymentCall<'_> {
     fn drop(&mut self) {
         self.lanes.in_progress.fetch_sub(self.count, Ordering::Relaxed);
         if self.uses_lanes.get() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
 use crate::gateway::failure::Failure;
-use crate::gateway::results::{self, Fetched, Written};
+use crate::gateway::results::{self, ReadResult, WriteResult};
 use crate::ledger::{Account, AccountInfo, Request, Stamp};
 use crate::two_phase::{Op, Outcome};
 
@@ -37,25 +37,25 @@ impl Bank {
     pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
         let requests = requests.into_iter();
         let mut ops = Vec::with_capacity(requests.size_hint().0);
-        let mut mistakes = BTreeMap::new();
+        let mut invalid_requests = BTreeMap::new();
         for (number, request) in requests.enumerate() {
             match request.check() {
-                Ok(()) => ops.push(Op::ledger(with_made_up_key(request, || self.random()))),
-                Err(mistake) => _ = mistakes.insert(number, mistake),
+                Ok(()) => ops.push(Op::ledger(with_random_key_if_missing(request, || self.random()))),
+                Err(invalid) => _ = invalid_requests.insert(number, invalid),
             }
         }
         let results = self.call(&ops, self.deadline().into(), |op, outcome, obstacle| {
             executed(op, &outcome, obstacle).map(|executed| executed.stamp)
         });
-        if mistakes.is_empty() {
+        if invalid_requests.is_empty() {
             return results;
         }
-        let count = ops.len() + mistakes.len();
+        let count = ops.len() + invalid_requests.len();
         let mut results = results.into_iter();
         let mut merged = Vec::with_capacity(count);
         for number in 0..count {
-            match mistakes.remove(&number) {
-                Some(mistake) => merged.push(Err(mistake.into())),
+            match invalid_requests.remove(&number) {
+                Some(invalid) => merged.push(Err(invalid.into())),
                 None => merged.extend(results.next()),
             }
         }
@@ -70,8 +70,8 @@ impl Bank {
     /// [`Error::Declined`] if the account has not been opened, [`Error::Refused`] if a server runs
     /// an older release, and otherwise the same as for [`Bank::balance`].
     pub fn account(&self, account: &Account) -> Result<AccountInfo, Error> {
-        match self.ask(Op::Account(account.clone()), self.deadline())? {
-            Fetched::Account(info) => Ok(*info),
+        match self.fetch(Op::Account(account.clone()), self.deadline())? {
+            ReadResult::Account(info) => Ok(*info),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
@@ -79,7 +79,7 @@ impl Bank {
 
 /// Adds a random idempotency key to a request that has no key and needs one to be safe to retry.
 #[inline]
-pub(crate) fn with_made_up_key(request: Request, random: impl FnOnce() -> u128) -> Request {
+pub(crate) fn with_random_key_if_missing(request: Request, random: impl FnOnce() -> u128) -> Request {
     if request.lacks_key() { request.key(&format!("{:032x}", random())) } else { request }
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn with_made_up_key(request: Request, random: impl FnOnce() -> u128) 
 #[inline]
 pub(super) fn executed(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> Result<Executed, Failure> {
     match results::of_write(op, outcome, obstacle)? {
-        Written::Stamped { stamp, is_repeated } => Ok(Executed::new(stamp, is_repeated)),
-        Written::Committed => unreachable!("a gateway answers a request of named accounts with a stamp"),
+        WriteResult::Stamped { stamp, is_replay } => Ok(Executed::new(stamp, is_replay)),
+        WriteResult::Committed => unreachable!("a gateway answers a request of named accounts with a stamp"),
     }
 }

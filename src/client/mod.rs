@@ -124,9 +124,9 @@ use crate::base::types::MAX_HISTORY;
 use crate::client::call::ClientIdOp;
 use crate::client::config_reload::ReloadedConfig;
 use crate::client::lanes::Lanes;
-use crate::client::relay::{Relay, Reply};
-use crate::client::transport::{Network, Transport};
-use crate::gateway::results::Fetched;
+use crate::client::relay::{Relay, RelayReply};
+use crate::client::transport::{RelayTransport, Transport};
+use crate::gateway::results::ReadResult;
 use crate::two_phase::{Detail, Op};
 
 pub use crate::bank::numbered::statement::{End as StatementEnd, Movement, Statement};
@@ -167,12 +167,12 @@ pub struct FullBalance {
 /// A connection to a bank; see the [module documentation](self).
 #[derive(Clone)]
 pub struct Bank {
-    shared: Arc<Shared>,
+    shared: Arc<BankInner>,
     timeout: Duration,
 }
 
 /// The state that all clones of a [`Bank`] share.
-struct Shared {
+struct BankInner {
     transport: Box<dyn Transport>,
     /// The additional connections for payments under high load. `None` in the simulator.
     lanes: Option<Lanes>,
@@ -215,13 +215,13 @@ impl Bank {
         let relay =
             Relay::spawn(&config.context, relay::shuffled_servers(&config.context), file.clone(), false)
                 .map_err(|e| Error::Broken(e.to_string()))?;
-        let patience = config.context.timeouts.unreachable() * (relay::MAX_WAIT + 1);
-        let reply = relay.ask(Op::Confirm { anew: false }, patience);
-        if let Ok(Reply { refusal: Some(why), .. }) = reply {
+        let connect_timeout = config.context.timeouts.unreachable() * (relay::MAX_WAIT_IN_TIMEOUTS + 1);
+        let reply = relay.ask(Op::Confirm { anew: false }, connect_timeout);
+        if let Ok(RelayReply { refusal: Some(why), .. }) = reply {
             return Err(Error::Refused(why));
         }
-        let transport = Box::new(Network { relay, clock: Clock::start() });
-        let shared = Shared {
+        let transport = Box::new(RelayTransport { relay, clock: Clock::start() });
+        let shared = BankInner {
             transport,
             lanes: Some(Lanes::new(config, file)),
             accounts: config.context.topology.accounts,
@@ -231,8 +231,12 @@ impl Bank {
     }
 
     /// Creates a handle that sends everything through `transport`, for the simulator.
-    pub(crate) fn over(transport: Box<dyn Transport>, accounts: u64, key_lifetime: Duration) -> Bank {
-        Bank { shared: Shared { transport, lanes: None, accounts, key_lifetime }.into(), timeout: TIMEOUT }
+    pub(crate) fn with_transport(
+        transport: Box<dyn Transport>,
+        accounts: u64,
+        key_lifetime: Duration,
+    ) -> Bank {
+        Bank { shared: BankInner { transport, lanes: None, accounts, key_lifetime }.into(), timeout: TIMEOUT }
     }
 
     /// Returns a handle to the same bank whose calls use `timeout`, which is capped at one day.
@@ -268,8 +272,8 @@ impl Bank {
     /// until the timeout, the account's shard had no majority or an unfinished transfer kept the
     /// account locked; [`Error::Refused`]; [`Error::Broken`].
     pub fn balance(&self, account: AccountId) -> Result<u64, Error> {
-        match self.ask(Op::Read(account, Detail::Balance), self.deadline())? {
-            Fetched::Balance(balance) => Ok(balance),
+        match self.fetch(Op::Read(account, Detail::Balance), self.deadline())? {
+            ReadResult::Balance(balance) => Ok(balance),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
@@ -281,8 +285,8 @@ impl Bank {
     ///
     /// The same as for [`Bank::balance`].
     pub fn full_balance(&self, account: AccountId) -> Result<FullBalance, Error> {
-        match self.ask(Op::Read(account, Detail::WithReserved), self.deadline())? {
-            Fetched::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
+        match self.fetch(Op::Read(account, Detail::WithReserved), self.deadline())? {
+            ReadResult::FullBalance { balance, reserved } => Ok(FullBalance { balance, reserved }),
             other => unreachable!("a gateway answers a read with {other:?}"),
         }
     }
@@ -295,8 +299,8 @@ impl Bank {
     ///
     /// The same as for [`Bank::balance`], and [`Error::Refused`] if a server runs an older release.
     pub fn history(&self, account: AccountId, count: u32) -> Result<Statement, Error> {
-        match self.ask(Op::Statement(account, count.min(MAX_HISTORY)), self.deadline())? {
-            Fetched::Statement(statement) => Ok(statement),
+        match self.fetch(Op::Statement(account, count.min(MAX_HISTORY)), self.deadline())? {
+            ReadResult::Statement(statement) => Ok(statement),
 
             other => unreachable!("a gateway answers a query with {other:?}"),
         }
@@ -311,8 +315,8 @@ impl Bank {
     /// [`Error::Unavailable`] if a shard had no majority until the timeout; [`Error::Refused`];
     /// [`Error::Broken`].
     pub fn look_up(&self, id: TxnId) -> Result<Found, Error> {
-        match self.ask(Op::Lookup(id), self.deadline())? {
-            Fetched::Found(found) => Ok(found),
+        match self.fetch(Op::Lookup(id), self.deadline())? {
+            ReadResult::Found(found) => Ok(found),
             other => unreachable!("a gateway answers a query with {other:?}"),
         }
     }
@@ -332,7 +336,7 @@ impl Bank {
     pub fn repeat_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
         let orders: Vec<ClientIdOp> =
             orders.iter().map(|&(id, transfer)| ClientIdOp::transfer(id, transfer)).collect();
-        self.carry_out(&orders, self.deadline())
+        self.execute_with_ids(&orders, self.deadline())
     }
 
     /// Like [`Bank::repeat`], for a transaction of several transfers; see
@@ -342,7 +346,7 @@ impl Bank {
     ///
     /// The same as for [`Session::submit_transaction`].
     pub fn repeat_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
-        self.carry_out(&[ClientIdOp::transaction(id, transfers)?], self.deadline()).remove(0)
+        self.execute_with_ids(&[ClientIdOp::transaction(id, transfers)?], self.deadline()).remove(0)
     }
 
     fn deadline(&self) -> Instant {

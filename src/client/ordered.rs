@@ -8,12 +8,12 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::client::call::PAUSE;
-use crate::client::ledger::{executed, with_made_up_key};
-use crate::client::relay::{MAX_IN_FLIGHT, Reply};
-use crate::client::retry::{Attempts, Caller};
-use crate::client::turns::{Effect, overtaken};
-use crate::client::window::Window;
+use crate::client::call::RETRY_BACKOFF;
+use crate::client::ledger::{executed, with_random_key_if_missing};
+use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
+use crate::client::retry::{AttemptHistory, CallerKind};
+use crate::client::turns::{RequestEffect, overtaken};
+use crate::client::window::BatchWindow;
 use crate::client::{Bank, Error};
 use crate::gateway::failure::Failure;
 use crate::ledger::{Request, Stamp};
@@ -24,9 +24,9 @@ use crate::two_phase::{Op, Outcome, StepOutcome};
 /// round trip of its own, and the gateway answers the whole sequence at once.
 const FIRST_WINDOW: usize = 256;
 
-const MISSED_TURN: &str = "its answer was lost, and it has probably been refused; it was not sent again, \
+const OVERTAKEN_MESSAGE: &str = "its answer was lost, and it has probably been refused; it was not sent again, \
                            because a later request of its account has taken effect";
-const BEHIND_UNSUPPORTED: &str = "this call did not try the request, because one before it needs the rules of a \
+const AFTER_UNSUPPORTED_MESSAGE: &str = "this call did not try the request, because one before it needs the rules of a \
                                   newer release; an earlier call may have executed it, so keep its key";
 
 /// A transaction of an ordered call that has taken effect.
@@ -50,11 +50,11 @@ impl Executed {
 }
 
 /// A request of an ordered call, with the state of its attempts.
-struct Open {
+struct TrackedRequest {
     /// The position of the request in the call, from 0.
     number: usize,
     op: Op,
-    attempts: Attempts,
+    attempts: AttemptHistory,
 }
 
 /// The point at which an ordered call stops.
@@ -72,11 +72,11 @@ struct OrderedCall<'a> {
     bank: &'a Bank,
     until: Until,
     /// The requests that have no result yet, in call order.
-    open: VecDeque<Open>,
+    pending: VecDeque<TrackedRequest>,
     /// The requests that have taken effect.
-    done: Vec<(Open, Stamp)>,
+    done: Vec<(TrackedRequest, Stamp)>,
     /// Whether an answer was lost since the idempotency keys were last looked up.
-    has_new_doubts: bool,
+    has_new_lost_answer: bool,
     results: Vec<Option<Result<Executed, Error>>>,
     /// The latest reason that a server gave for rejecting this client.
     refusal: Option<String>,
@@ -132,76 +132,87 @@ impl Bank {
 
 impl<'a> OrderedCall<'a> {
     fn new(bank: &'a Bank, requests: impl IntoIterator<Item = Request>, until: Until) -> Self {
-        let mut open = VecDeque::new();
+        let mut pending = VecDeque::new();
         let mut results = Vec::new();
         for (number, request) in requests.into_iter().enumerate() {
-            results.push(request.check().err().map(|mistake| Err(mistake.into())));
+            results.push(request.check().err().map(|invalid| Err(invalid.into())));
             if results[number].is_none() {
-                open.push_back(Open {
+                pending.push_back(TrackedRequest {
                     number,
-                    op: Op::ledger(with_made_up_key(request, || bank.random())),
-                    attempts: Attempts::default(),
+                    op: Op::ledger(with_random_key_if_missing(request, || bank.random())),
+                    attempts: AttemptHistory::default(),
                 });
             } else if until == Until::Refusal {
                 break;
             }
         }
-        OrderedCall { bank, until, open, done: Vec::new(), has_new_doubts: false, results, refusal: None }
+        OrderedCall {
+            bank,
+            until,
+            pending,
+            done: Vec::new(),
+            has_new_lost_answer: false,
+            results,
+            refusal: None,
+        }
     }
 
     fn run(mut self) -> Vec<Result<Executed, Error>> {
         let mut deadline = self.bank.deadline();
-        let mut window = Window::new(FIRST_WINDOW, MAX_IN_FLIGHT);
-        while !self.open.is_empty() && self.bank.now() < deadline && self.bank.check().is_ok() {
-            let before = self.open.len();
+        let mut window = BatchWindow::new(FIRST_WINDOW, MAX_IN_FLIGHT);
+        while !self.pending.is_empty() && self.bank.now() < deadline && self.bank.check_transport().is_ok() {
+            let before = self.pending.len();
             let sent = self.bank.now();
             self.attempt(window.size(), deadline);
-            window.adapt(before - self.open.len(), self.bank.now() - sent);
+            window.adapt(before - self.pending.len(), self.bank.now() - sent);
             // In a call that stops at a refusal, no request can overtake a refused one (O4).
-            if std::mem::take(&mut self.has_new_doubts) && self.until != Until::Refusal {
+            if std::mem::take(&mut self.has_new_lost_answer) && self.until != Until::Refusal {
                 self.give_up_overtaken(deadline);
             }
-            if self.open.len() < before {
+            if self.pending.len() < before {
                 deadline = self.bank.deadline();
             } else {
-                self.bank.sleep_until(deadline.min(self.bank.now() + PAUSE));
+                self.bank.sleep_until(deadline.min(self.bank.now() + RETRY_BACKOFF));
             }
         }
-        while let Some(open) = self.open.pop_front() {
-            let error = match self.bank.check() {
-                Err(broken) if !open.attempts.is_unsure() => broken,
+        while let Some(tracked) = self.pending.pop_front() {
+            let error = match self.bank.check_transport() {
+                Err(broken) if !tracked.attempts.has_unknown_attempt() => broken,
                 _ => Error::of(
-                    &open.op,
-                    open.attempts.give_up(Caller::Ordered, &open.op, self.refusal.clone()),
+                    &tracked.op,
+                    tracked.attempts.give_up(CallerKind::Ordered, &tracked.op, self.refusal.clone()),
                 ),
             };
-            self.fail(&open, error);
+            self.fail(&tracked, error);
         }
         self.mark_late();
         self.results.into_iter().flatten().collect()
     }
 
     /// Records `error` as the result of `failed`, and ends the call if `until` requires that.
-    fn fail(&mut self, failed: &Open, error: Error) {
+    fn fail(&mut self, failed: &TrackedRequest, error: Error) {
         self.results[failed.number] = Some(Err(error.clone()));
         match (self.until, &error) {
             (Until::Refusal, _) => {
-                self.open.clear();
+                self.pending.clear();
                 self.results.truncate(failed.number + 1);
             }
             // Requests of other accounts may have taken effect already, and keep their results.
             (Until::Denial, Error::Denied(why)) => {
                 let last_result = self.results.iter().rposition(Option::is_some);
-                let last_doubt =
-                    self.open.iter().rfind(|open| open.attempts.is_unsure()).map(|open| open.number);
-                let last = last_result.max(last_doubt).unwrap_or(failed.number);
-                for open in self.open.drain(..).filter(|open| open.number <= last) {
-                    let error = if open.attempts.is_unsure() {
-                        open.unknown(Some(why.clone()))
+                let last_unknown = self
+                    .pending
+                    .iter()
+                    .rfind(|tracked| tracked.attempts.has_unknown_attempt())
+                    .map(|tracked| tracked.number);
+                let last = last_result.max(last_unknown).unwrap_or(failed.number);
+                for tracked in self.pending.drain(..).filter(|tracked| tracked.number <= last) {
+                    let error = if tracked.attempts.has_unknown_attempt() {
+                        tracked.unknown(Some(why.clone()))
                     } else {
                         error.clone()
                     };
-                    self.results[open.number] = Some(Err(error));
+                    self.results[tracked.number] = Some(Err(error));
                 }
             }
             _ => {}
@@ -212,112 +223,116 @@ impl<'a> OrderedCall<'a> {
     /// they were retried (O5). The key lookups use at most half of the remaining time. The other
     /// half is left to retry the requests whose lookup fails.
     fn give_up_overtaken(&mut self, deadline: Instant) {
-        let unsure: Vec<&Open> = self.open.iter().filter(|open| open.attempts.is_unsure()).collect();
+        let unsure: Vec<&TrackedRequest> =
+            self.pending.iter().filter(|tracked| tracked.attempts.has_unknown_attempt()).collect();
         let Some(first) = unsure.first() else { return };
-        let mut known: Vec<(&Open, Effect)> = Vec::new();
-        for (open, stamp) in self.done.iter().filter(|(open, _)| open.number > first.number) {
-            known.push((open, Effect::At(*stamp)));
+        let mut known: Vec<(&TrackedRequest, RequestEffect)> = Vec::new();
+        for (tracked, stamp) in self.done.iter().filter(|(tracked, _)| tracked.number > first.number) {
+            known.push((tracked, RequestEffect::At(*stamp)));
         }
         if unsure.len() == 1 && known.is_empty() {
             return;
         }
         let now = self.bank.now();
-        let requests: Vec<&Request> = unsure.iter().map(|open| open.request()).collect();
+        let requests: Vec<&Request> = unsure.iter().map(|tracked| tracked.request()).collect();
         let effects = self.bank.effects_of(&requests, now + deadline.saturating_duration_since(now) / 2);
         known.extend(unsure.into_iter().zip(effects));
-        for (open, effect) in find_overtaken(known) {
-            if effect == Effect::Absent {
-                self.results[open.number] = Some(Err(open.unknown(Some(MISSED_TURN.into()))));
+        for (tracked, effect) in find_overtaken(known) {
+            if effect == RequestEffect::Absent {
+                self.results[tracked.number] = Some(Err(tracked.unknown(Some(OVERTAKEN_MESSAGE.into()))));
             }
         }
-        self.open.retain(|open| self.results[open.number].is_none());
+        self.pending.retain(|tracked| self.results[tracked.number].is_none());
     }
 
     /// Sets [`Executed::is_late`] for the requests that took effect out of order despite the key
     /// lookups (O5).
     fn mark_late(&mut self) {
-        if !self.done.iter().any(|(open, _)| open.attempts.is_unsure()) {
+        if !self.done.iter().any(|(tracked, _)| tracked.attempts.has_unknown_attempt()) {
             return;
         }
-        let known = self.done.iter().map(|(open, stamp)| (open, Effect::At(*stamp))).collect();
-        for (open, _) in find_overtaken(known) {
-            if let Some(Some(Ok(executed))) = self.results.get_mut(open.number) {
-                executed.is_late = open.attempts.is_unsure();
+        let known = self.done.iter().map(|(tracked, stamp)| (tracked, RequestEffect::At(*stamp))).collect();
+        for (tracked, _) in find_overtaken(known) {
+            if let Some(Some(Ok(executed))) = self.results.get_mut(tracked.number) {
+                executed.is_late = tracked.attempts.has_unknown_attempt();
             }
         }
     }
 
     /// Sends up to `window` pending requests as one sequence, and waits for the answer.
     fn attempt(&mut self, window: usize, deadline: Instant) {
-        let (calls, count) = encode_sequence(self.open.iter().take(window).map(Open::request));
+        let (calls, count) = encode_sequence(self.pending.iter().take(window).map(TrackedRequest::request));
         let op = Op::Sequence { calls, stops_at_refusal: self.until == Until::Refusal };
         match self.bank.attempt(op, deadline) {
-            Some(Reply { denied: Some(why), .. }) => self.take([Err(Failure::Denied(why))]),
-            Some(Reply { outcome: Outcome::Sequence(steps), .. }) => self.take_steps(&steps),
-            Some(Reply { outcome: Outcome::Unsupported, .. }) => self.execute_first(),
+            Some(RelayReply { denied: Some(why), .. }) => self.record_results([Err(Failure::Denied(why))]),
+            Some(RelayReply { outcome: Outcome::Sequence(steps), .. }) => self.record_steps(&steps),
+            Some(RelayReply { outcome: Outcome::Unsupported, .. }) => self.execute_first(),
             lost => {
                 self.refusal = lost.and_then(|reply| reply.refusal).or(self.refusal.take());
-                self.take_steps(&vec![StepOutcome::Unknown; count]);
+                self.record_steps(&vec![StepOutcome::Unknown; count]);
             }
         }
     }
 
     /// Records the outcomes of a sequence.
-    fn take_steps(&mut self, steps: &[StepOutcome]) {
-        self.has_new_doubts |= steps.contains(&StepOutcome::Unknown);
+    fn record_steps(&mut self, steps: &[StepOutcome]) {
+        self.has_new_lost_answer |= steps.contains(&StepOutcome::Unknown);
         let needs_newer_rules = steps.first() == Some(&StepOutcome::Unsupported)
             && steps.iter().all(|step| matches!(step, StepOutcome::Unsupported | StepOutcome::Skipped));
-        let is_first_sure = self.open.front().is_some_and(|first| !first.attempts.is_unsure());
-        let results =
-            self.open.iter().zip(steps).map(|(open, step)| executed(&open.op, &(*step).into(), None));
-        self.take(results.collect::<Vec<_>>());
+        let is_first_sure = self.pending.front().is_some_and(|first| !first.attempts.has_unknown_attempt());
+        let results = self
+            .pending
+            .iter()
+            .zip(steps)
+            .map(|(tracked, step)| executed(&tracked.op, &(*step).into(), None));
+        self.record_results(results.collect::<Vec<_>>());
         if needs_newer_rules && is_first_sure {
-            self.give_up_behind_unsupported();
+            self.give_up_after_unsupported();
         }
     }
 
     /// Fails all pending requests after one that needs newer rules, because each of them would wait
     /// for those rules too. The bank has not checked them, so an earlier call may have executed any
     /// of them.
-    fn give_up_behind_unsupported(&mut self) {
-        while let Some(open) = self.open.pop_front() {
-            let error = if open.attempts.is_unsure() {
-                open.unknown(Some(Failure::Unsupported.to_string()))
+    fn give_up_after_unsupported(&mut self) {
+        while let Some(tracked) = self.pending.pop_front() {
+            let error = if tracked.attempts.has_unknown_attempt() {
+                tracked.unknown(Some(Failure::Unsupported.to_string()))
             } else {
-                Error::KeyRefused(BEHIND_UNSUPPORTED.into())
+                Error::KeyRefused(AFTER_UNSUPPORTED_MESSAGE.into())
             };
-            self.fail(&open, error);
+            self.fail(&tracked, error);
         }
     }
 
     /// Records `results`, which belong to the first pending requests. Requests that have to be
     /// retried stay pending, in their order.
-    fn take(&mut self, results: impl IntoIterator<Item = Result<Executed, Failure>>) {
-        let mut again = Vec::new();
+    fn record_results(&mut self, results: impl IntoIterator<Item = Result<Executed, Failure>>) {
+        let mut to_retry = Vec::new();
         for result in results {
-            let Some(mut open) = self.open.pop_front() else { break };
-            match open.attempts.record(Caller::Ordered, &open.op, result) {
+            let Some(mut tracked) = self.pending.pop_front() else { break };
+            match tracked.attempts.record(CallerKind::Ordered, &tracked.op, result) {
                 Some(Ok(executed)) => {
-                    self.results[open.number] = Some(Ok(executed));
-                    self.done.push((open, executed.stamp));
+                    self.results[tracked.number] = Some(Ok(executed));
+                    self.done.push((tracked, executed.stamp));
                 }
                 // If the call stops at a refusal, a refusal is final only once all earlier requests
                 // have succeeded.
-                Some(Err(failure)) if again.is_empty() || self.until != Until::Refusal => {
-                    self.fail(&open, Error::of(&open.op, failure))
+                Some(Err(failure)) if to_retry.is_empty() || self.until != Until::Refusal => {
+                    self.fail(&tracked, Error::of(&tracked.op, failure))
                 }
-                _ => again.push(open),
+                _ => to_retry.push(tracked),
             }
         }
-        for open in again.into_iter().rev() {
-            self.open.push_front(open);
+        for tracked in to_retry.into_iter().rev() {
+            self.pending.push_front(tracked);
         }
     }
 
     /// Executes the first pending request on its own, for a gateway whose release has no sequences.
     fn execute_first(&mut self) {
-        let Some(open) = self.open.front() else { return };
-        let Request { account, key, .. } = open.request();
+        let Some(tracked) = self.pending.front() else { return };
+        let Request { account, key, .. } = tracked.request();
         // Such a gateway does not report whether the request had already taken effect, so look up
         // the existing stamps first.
         let earlier: Vec<Stamp> = match key {
@@ -331,24 +346,25 @@ impl<'a> OrderedCall<'a> {
             Ok(Executed::new(stamp, earlier.contains(&stamp)))
         };
         let results =
-            self.bank.retry_all(&[&open.op], self.bank.deadline().into(), interpret, |_, failure| failure);
-        let needs_newer_rules = results == [Err(Failure::Unsupported)] && !open.attempts.is_unsure();
-        self.take(results);
+            self.bank.retry_all(&[&tracked.op], self.bank.deadline().into(), interpret, |_, failure| failure);
+        let needs_newer_rules =
+            results == [Err(Failure::Unsupported)] && !tracked.attempts.has_unknown_attempt();
+        self.record_results(results);
         if needs_newer_rules {
-            self.give_up_behind_unsupported();
+            self.give_up_after_unsupported();
         }
     }
 }
 
 /// Returns the requests that were overtaken by a later request for one of their accounts.
-fn find_overtaken(mut known: Vec<(&Open, Effect)>) -> Vec<(&Open, Effect)> {
-    known.sort_unstable_by_key(|(open, _)| open.number);
-    let requests: Vec<_> = known.iter().map(|(open, effect)| (open.request(), *effect)).collect();
-    let verdicts = known.into_iter().zip(overtaken(&requests));
-    verdicts.filter_map(|(request, is_overtaken)| is_overtaken.then_some(request)).collect()
+fn find_overtaken(mut known: Vec<(&TrackedRequest, RequestEffect)>) -> Vec<(&TrackedRequest, RequestEffect)> {
+    known.sort_unstable_by_key(|(tracked, _)| tracked.number);
+    let requests: Vec<_> = known.iter().map(|(tracked, effect)| (tracked.request(), *effect)).collect();
+    let flagged = known.into_iter().zip(overtaken(&requests));
+    flagged.filter_map(|(request, is_overtaken)| is_overtaken.then_some(request)).collect()
 }
 
-impl Open {
+impl TrackedRequest {
     fn request(&self) -> &Request {
         let Op::Ledger { request, .. } = &self.op else {
             unreachable!("these operations were made from requests")

@@ -22,7 +22,7 @@ const REFUSED_AFTER_LOSS: &str = "the answer to an attempt was lost, and the nex
 /// The kind of caller, which determines the failures that are retried. It has no influence on what
 /// an answer proves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Caller {
+pub(crate) enum CallerKind {
     /// A call of the library with independent operations, which waits for shards that are down.
     Independent,
     /// An ordered call of the library. It also waits for locks. It does not retry a refused
@@ -34,20 +34,20 @@ pub(crate) enum Caller {
 
 /// A summary of the attempts that one operation has had so far.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Attempts {
+pub(crate) struct AttemptHistory {
     /// Whether an attempt with an unknown outcome may still take effect.
-    is_unsure: bool,
+    has_unknown_attempt: bool,
     /// The latest failure that led to a retry.
     last: Option<Box<Failure>>,
 }
 
-impl Attempts {
+impl AttemptHistory {
     /// Records the result of an attempt. Returns the final result, or `None` if the operation has
     /// to be retried.
     #[inline]
     pub(crate) fn record<T>(
         &mut self,
-        caller: Caller,
+        caller: CallerKind,
         op: &Op,
         result: Result<T, Failure>,
     ) -> Option<Result<T, Failure>> {
@@ -57,15 +57,15 @@ impl Attempts {
         }
     }
 
-    fn record_failure(&mut self, caller: Caller, op: &Op, failure: Failure) -> Option<Failure> {
+    fn record_failure(&mut self, caller: CallerKind, op: &Op, failure: Failure) -> Option<Failure> {
         let is_unknown = matches!(failure, Failure::Unknown { .. });
-        let is_conclusive = !is_unknown && (!self.is_unsure || lasts(op, &failure));
-        let retries = self.retries(caller, op, &failure, is_conclusive);
-        self.is_unsure |= is_unknown;
+        let is_conclusive = !is_unknown && (!self.has_unknown_attempt || is_permanent(op, &failure));
+        let retries = self.should_retry(caller, op, &failure, is_conclusive);
+        self.has_unknown_attempt |= is_unknown;
         if retries {
-            // A shard's reason for refusing a read is more informative than a later `Unreached`, so
-            // keep it.
-            if failure != Failure::Unreached || self.last.is_none() {
+            // A shard's reason for refusing a read is more informative than a later
+            // `ReadUnanswered`, so keep it.
+            if failure != Failure::ReadUnanswered || self.last.is_none() {
                 self.last = Some(failure.into());
             }
             return None;
@@ -79,7 +79,7 @@ impl Attempts {
 
     /// Whether `caller` retries `op` after `failure`. `is_conclusive` means that the failure
     /// settles the outcome of all attempts so far.
-    fn retries(&self, caller: Caller, op: &Op, failure: &Failure, is_conclusive: bool) -> bool {
+    fn should_retry(&self, caller: CallerKind, op: &Op, failure: &Failure, is_conclusive: bool) -> bool {
         // Without an id or a key, a retry would be a second transfer.
         if !is_conclusive && !op.is_identified() {
             return false;
@@ -90,38 +90,41 @@ impl Attempts {
             return false;
         }
         match (caller, failure) {
-            (Caller::Command, _) => self.last.is_none() && failure.is_unreached(),
-            (Caller::Ordered, Failure::Declined { .. } | Failure::ReversedOtherwise(_)) => false,
+            (CallerKind::Command, _) => self.last.is_none() && failure.suggests_unreachable_shard(),
+            (CallerKind::Ordered, Failure::Declined { .. } | Failure::ReversalDiffers(_)) => false,
             _ if !is_conclusive => true,
             (_, Failure::Aborted(reason)) if !op.is_transaction() => *reason != Reason::UnknownAccount,
-            (_, Failure::Aborted(Reason::LockContention)) => caller == Caller::Ordered,
+            (_, Failure::Aborted(Reason::LockContention)) => caller == CallerKind::Ordered,
             (_, Failure::Aborted(_)) => matches!(op, Op::Ledger { .. }),
-            (_, Failure::Unread(why)) => why.is_temporary(),
+            (_, Failure::QueryRefused(why)) => why.is_temporary(),
             (_, failure) => {
-                matches!(failure, Failure::NoAnswer | Failure::Unreached | Failure::Overloaded(_))
+                matches!(
+                    failure,
+                    Failure::LookupUnanswered | Failure::ReadUnanswered | Failure::Overloaded(_)
+                )
             }
         }
     }
 
     /// Returns the failure to report for an operation that has timed out. `rejection` is the
     /// reason, if a server rejected the program during the call.
-    pub(crate) fn give_up(&self, caller: Caller, op: &Op, rejection: Option<String>) -> Failure {
+    pub(crate) fn give_up(&self, caller: CallerKind, op: &Op, rejection: Option<String>) -> Failure {
         let last = self.last.as_deref();
         if !op.is_transaction() {
-            return rejection.map(Failure::Rejected).or(last.cloned()).unwrap_or(Failure::Unreached);
+            return rejection.map(Failure::Rejected).or(last.cloned()).unwrap_or(Failure::ReadUnanswered);
         }
         // Only an ordered call records every attempt. Other callers may still have an attempt in
         // flight.
         let is_contended = last == Some(&Failure::Aborted(Reason::LockContention));
-        if caller == Caller::Ordered && is_contended && !self.is_unsure {
+        if caller == CallerKind::Ordered && is_contended && !self.has_unknown_attempt {
             return Failure::Aborted(Reason::LockContention);
         }
         self.unknown(op, rejection)
     }
 
     /// Whether an attempt with an unknown outcome may still take effect.
-    pub(crate) fn is_unsure(&self) -> bool {
-        self.is_unsure
+    pub(crate) fn has_unknown_attempt(&self) -> bool {
+        self.has_unknown_attempt
     }
 
     /// Returns the failure that reports an unknown outcome. `detail` says why the caller stops.
@@ -136,12 +139,12 @@ impl Attempts {
 
 /// Whether `failure` is permanent, so that it also settles the outcome of all earlier attempts of
 /// `op`.
-fn lasts(op: &Op, failure: &Failure) -> bool {
+fn is_permanent(op: &Op, failure: &Failure) -> bool {
     match failure {
         // The bank stores the outcome under the id.
         Failure::Aborted(_) => op.id().is_some(),
         Failure::SessionFull { .. } | Failure::SessionClosed | Failure::SessionForgotten => true,
-        Failure::Cancelled | Failure::ReversedOtherwise(_) => true,
+        Failure::Cancelled | Failure::ReversalDiffers(_) => true,
         Failure::Declined { cause: Cause::Cancelled | Cause::KeyReused | Cause::Exists, .. } => true,
         // Only the account that owns the key is conclusive. A closed account in another shard
         // proves nothing: an earlier attempt may have paid into it after this attempt checked the
@@ -162,7 +165,7 @@ mod tests {
     use crate::ledger::{Account, Amount, Decline, Mention, Request};
     use crate::two_phase::{Detail, Outcome};
 
-    const CALLERS: [Caller; 3] = [Caller::Independent, Caller::Ordered, Caller::Command];
+    const CALLERS: [CallerKind; 3] = [CallerKind::Independent, CallerKind::Ordered, CallerKind::Command];
     const TRANSFER: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 3 };
 
     fn payment() -> Op {
@@ -179,8 +182,8 @@ mod tests {
     }
 
     /// The number of attempts that a caller makes if they have these outcomes, and its failure.
-    fn run(caller: Caller, op: &Op, outcomes: &[Outcome]) -> (usize, Option<Failure>) {
-        let mut attempts = Attempts::default();
+    fn run(caller: CallerKind, op: &Op, outcomes: &[Outcome]) -> (usize, Option<Failure>) {
+        let mut attempts = AttemptHistory::default();
         for (made, outcome) in (1..).zip(outcomes) {
             if let Some(result) = attempts.record(caller, op, results::of_any(op, outcome.clone(), None)) {
                 return (made, result.err());
@@ -189,7 +192,7 @@ mod tests {
         (outcomes.len(), Some(attempts.give_up(caller, op, None)))
     }
 
-    fn is_definite(caller: Caller, op: &Op, outcomes: &[Outcome]) -> bool {
+    fn is_definite(caller: CallerKind, op: &Op, outcomes: &[Outcome]) -> bool {
         run(caller, op, outcomes).1.is_some_and(|failure| failure.is_definite())
     }
 
@@ -210,11 +213,11 @@ mod tests {
             (with_id.clone(), insufficient, true),
             (with_id, Outcome::Unsupported, false),
         ];
-        for (op, refusal, lasts) in cases {
+        for (op, refusal, is_permanent) in cases {
             for caller in CALLERS {
                 assert!(is_definite(caller, &op, std::slice::from_ref(&refusal)), "{caller:?}: {refusal:?}");
                 let outcomes = [Outcome::Unknown, refusal.clone()];
-                assert_eq!(is_definite(caller, &op, &outcomes), lasts, "T8: {caller:?}: {refusal:?}");
+                assert_eq!(is_definite(caller, &op, &outcomes), is_permanent, "T8: {caller:?}: {refusal:?}");
             }
         }
     }
@@ -223,7 +226,7 @@ mod tests {
     fn a_denial_after_an_unknown_attempt_ends_the_call_as_unknown() {
         for caller in CALLERS {
             let op = keyed();
-            let mut attempts = Attempts::default();
+            let mut attempts = AttemptHistory::default();
             assert_eq!(attempts.record(caller, &op, results::of_write(&op, &Outcome::Unknown, None)), None);
             let result = attempts.record::<()>(caller, &op, Err(Failure::Denied("no right".into())));
             assert!(matches!(result, Some(Err(Failure::Unknown { detail: Some(_), .. }))), "{result:?}");

@@ -15,7 +15,7 @@ use crate::base::types::AccountId;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Scheduler {
     max_in_flight: usize,
-    rows: Vec<Row>,
+    rows: Vec<ScheduledRow>,
     /// The last row of each account. Only looked up by key, so the map's own order has no effect.
     last: HashMap<AccountId, usize>,
     /// Rows whose predecessors have finished, and that wait only for `max_in_flight`. The lowest
@@ -28,14 +28,14 @@ pub(crate) struct Scheduler {
 }
 
 #[derive(Clone, Debug)]
-struct Row {
-    state: State,
+struct ScheduledRow {
+    state: ScheduledRowState,
     /// The rows that wait for this row. A row appears once for each shared account.
     successors: SmallVec<[usize; 2]>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum ScheduledRowState {
     /// The row has not started. The number counts its accounts that have an unfinished earlier row.
     Waiting(u32),
     InFlight,
@@ -57,7 +57,7 @@ impl Scheduler {
             // If the row lists an account twice, `last` yields the row itself. It is not in `rows`
             // yet, so it does not wait for itself.
             let previous = self.last.insert(*account, index).and_then(|row| self.rows.get_mut(row));
-            if let Some(previous) = previous.filter(|row| row.state != State::Finished) {
+            if let Some(previous) = previous.filter(|row| row.state != ScheduledRowState::Finished) {
                 previous.successors.push(index);
                 awaited += 1;
             }
@@ -65,7 +65,8 @@ impl Scheduler {
         if awaited == 0 {
             self.independent.push_back(index);
         }
-        self.rows.push(Row { state: State::Waiting(awaited), successors: SmallVec::new() });
+        self.rows
+            .push(ScheduledRow { state: ScheduledRowState::Waiting(awaited), successors: SmallVec::new() });
     }
 
     /// Returns the next row that may run now. The row is in flight until [`Self::finish`] is called
@@ -77,7 +78,7 @@ impl Scheduler {
         let is_lowest = |row: &mut usize| self.ready.peek().is_none_or(|Reverse(other)| *row < *other);
         let index = self.independent.pop_front_if(is_lowest).or_else(|| Some(self.ready.pop()?.0))?;
         self.in_flight += 1;
-        self.rows[index].state = State::InFlight;
+        self.rows[index].state = ScheduledRowState::InFlight;
         Some(index)
     }
 
@@ -86,9 +87,9 @@ impl Scheduler {
     pub(crate) fn finish(&mut self, index: usize) {
         assert!(self.is_in_flight(index), "row {index} finished but not in flight");
         self.in_flight -= 1;
-        self.rows[index].state = State::Finished;
+        self.rows[index].state = ScheduledRowState::Finished;
         for next in std::mem::take(&mut self.rows[index].successors) {
-            let State::Waiting(awaited) = &mut self.rows[next].state else {
+            let ScheduledRowState::Waiting(awaited) = &mut self.rows[next].state else {
                 unreachable!("row {next} ran ahead of row {index}")
             };
             *awaited -= 1;
@@ -100,7 +101,7 @@ impl Scheduler {
 
     /// Whether the row `index` is in flight.
     fn is_in_flight(&self, index: usize) -> bool {
-        self.rows.get(index).is_some_and(|row| row.state == State::InFlight)
+        self.rows.get(index).is_some_and(|row| row.state == ScheduledRowState::InFlight)
     }
 }
 

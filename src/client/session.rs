@@ -10,7 +10,7 @@ use crate::base::config::Limits;
 use crate::base::types::{self, AccountId, Time, Transfer, TxnId};
 use crate::client::call::ClientIdOp;
 use crate::client::{Bank, Error, Receipt};
-use crate::gateway::results::Fetched;
+use crate::gateway::results::ReadResult;
 use crate::two_phase::{Found, Op, Outcome};
 
 /// Assigns ids to transfers and executes them. Clones share the session and never hand out the same
@@ -94,7 +94,7 @@ impl Session {
         let deadline = self.bank.deadline();
         let ids = self.take_ids(transfers.len(), deadline)?;
         let orders = ids.into_iter().zip(transfers).map(|(id, transfer)| ClientIdOp::transfer(id, *transfer));
-        Ok(self.carry_out(&orders.collect::<Vec<_>>(), deadline))
+        Ok(self.execute_with_ids(&orders.collect::<Vec<_>>(), deadline))
     }
 
     /// Executes a transfer under an id that this session handed out.
@@ -116,7 +116,7 @@ impl Session {
     pub fn submit_all(&self, orders: &[(TxnId, Transfer)]) -> Vec<Result<Receipt, Error>> {
         let orders: Vec<ClientIdOp> =
             orders.iter().map(|&(id, transfer)| ClientIdOp::transfer(id, transfer)).collect();
-        self.carry_out(&orders, self.bank.deadline())
+        self.execute_with_ids(&orders, self.bank.deadline())
     }
 
     /// Executes 1 to 1000 transfers atomically, under the next id. They take effect at the same
@@ -130,7 +130,7 @@ impl Session {
     pub fn transaction(&self, transfers: &[Transfer]) -> Result<Receipt, Error> {
         let deadline = self.bank.deadline();
         let id = self.take_ids(1, deadline)?[0];
-        self.carry_out(&[ClientIdOp::transaction(id, transfers)?], deadline).remove(0)
+        self.execute_with_ids(&[ClientIdOp::transaction(id, transfers)?], deadline).remove(0)
     }
 
     /// Executes several transfers atomically under an id that this session handed out. The id is
@@ -141,12 +141,12 @@ impl Session {
     /// The same as for [`Session::submit`]; [`Error::TransactionSize`]; and [`Error::Unsupported`]
     /// during an upgrade from a release that has no transactions of several transfers.
     pub fn submit_transaction(&self, id: TxnId, transfers: &[Transfer]) -> Result<Receipt, Error> {
-        self.carry_out(&[ClientIdOp::transaction(id, transfers)?], self.bank.deadline()).remove(0)
+        self.execute_with_ids(&[ClientIdOp::transaction(id, transfers)?], self.bank.deadline()).remove(0)
     }
 
-    fn carry_out(&self, orders: &[ClientIdOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
+    fn execute_with_ids(&self, orders: &[ClientIdOp], deadline: Instant) -> Vec<Result<Receipt, Error>> {
         let begun = self.bank.shared.transport.uptime();
-        let results = self.bank.carry_out(orders, deadline);
+        let results = self.bank.execute_with_ids(orders, deadline);
         let failed = results.iter().find_map(|result| match result {
             Err(Error::SessionExpired { id, .. } | Error::Unknown { id, .. }) => Some(id.session),
             _ => None,
@@ -170,7 +170,7 @@ impl Session {
         };
         let mut taken = Vec::with_capacity(count);
         let uses_current = count > 0 && ids.next <= ids.last;
-        let is_expiring = uses_current && !ids.lives(&self.bank, self.bank.shared.transport.uptime());
+        let is_expiring = uses_current && !ids.stays_valid(&self.bank, self.bank.shared.transport.uptime());
         while taken.len() < count {
             if ids.next > ids.last || (is_expiring && taken.is_empty()) {
                 *ids = Ids::open(&self.bank, deadline)?;
@@ -187,8 +187,8 @@ impl Ids {
         // Read before the bank starts the session's idle timer, so that the client never
         // overestimates the remaining time.
         let used_at = bank.shared.transport.uptime();
-        match bank.ask(Op::Open, deadline)? {
-            Fetched::Session(session) => Ok(Ids {
+        match bank.fetch(Op::Open, deadline)? {
+            ReadResult::Session(session) => Ok(Ids {
                 session,
                 next: 1,
                 last: client_id_window(Limits::default().session_window),
@@ -202,19 +202,20 @@ impl Ids {
     /// Whether the next ids will stay valid for half of the idle timeout. The issuing shard may
     /// have recorded the last use up to 1/16 of the timeout too early, so the session must have
     /// been idle for less than 7/16 of it.
-    fn lives(&self, bank: &Bank, now: Time) -> bool {
+    fn stays_valid(&self, bank: &Bank, now: Time) -> bool {
         // Use the gateway's timeout, because the program's own configuration may be older than the
         // servers'.
-        let Some(idle) = bank.shared.transport.gateway_timeouts(SESSION_CHECK_TIMEOUT).session_idle() else {
+        let Some(idle_timeout) = bank.shared.transport.gateway_timeouts(SESSION_CHECK_TIMEOUT).session_idle()
+        else {
             return true;
         };
-        let unused = now.since(self.used_at);
-        if self.is_unusable || unused >= idle * 7 / 16 {
+        let idle_time = now.since(self.used_at);
+        if self.is_unusable || idle_time >= idle_timeout * 7 / 16 {
             return false;
         }
         // The bank may have expired the session early to free capacity for other sessions. Unless
         // it was used recently, check by looking up the next id.
-        if unused < idle / 16 {
+        if idle_time < idle_timeout / 16 {
             return true;
         }
         let next = TxnId { session: self.session, seq: self.next };

@@ -8,17 +8,17 @@ use crossbeam::channel::Receiver;
 use crate::base::clock::Clock;
 use crate::base::config::Timeouts;
 use crate::base::types::Time;
-use crate::client::relay::{Relay, Reply, ReplyTo};
+use crate::client::relay::{Relay, RelayReply, ReplySender};
 use crate::two_phase::Op;
 
 pub(crate) trait Transport: Send + Sync {
     /// Submits operations, each with a number that the caller chooses. Each operation gets one
     /// reply on `to`, which carries that number. If `idle_until` is set, the caller has nothing
     /// else to do, and the call may block until that time or the next reply.
-    fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, idle_until: Option<Instant>);
+    fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplySender, idle_until: Option<Instant>);
 
     /// Waits for the next replies. Returns `None` at `until`, or if no more replies can arrive.
-    fn receive(&self, replies: &Receiver<Vec<Reply>>, until: Instant) -> Option<Vec<Reply>>;
+    fn receive(&self, replies: &Receiver<Vec<RelayReply>>, until: Instant) -> Option<Vec<RelayReply>>;
 
     /// Returns the timeouts of the current gateway. After a switch to another gateway, the first
     /// caller waits up to `timeout` for the new gateway's values.
@@ -40,20 +40,20 @@ pub(crate) trait Transport: Send + Sync {
 }
 
 /// The transport of a real program: a relay, and the system's clocks and random numbers.
-pub(super) struct Network {
+pub(super) struct RelayTransport {
     pub relay: Relay,
     pub clock: Clock,
 }
 
-impl Transport for Network {
-    fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, idle_until: Option<Instant>) {
+impl Transport for RelayTransport {
+    fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplySender, idle_until: Option<Instant>) {
         match idle_until {
             Some(until) => self.relay.submit_and_help(ops, to, until),
             None => self.relay.submit(ops, to),
         }
     }
 
-    fn receive(&self, replies: &Receiver<Vec<Reply>>, until: Instant) -> Option<Vec<Reply>> {
+    fn receive(&self, replies: &Receiver<Vec<RelayReply>>, until: Instant) -> Option<Vec<RelayReply>> {
         replies.recv_deadline(until).ok()
     }
 

@@ -16,7 +16,7 @@ use crate::two_phase::Op;
 
 /// Whether a request has taken effect, as far as the client knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Effect {
+pub(super) enum RequestEffect {
     /// The request took effect with this stamp.
     At(Stamp),
     /// The request has not taken effect so far.
@@ -35,18 +35,18 @@ pub(crate) fn changed_accounts(request: &Request) -> impl Iterator<Item = &Accou
 
 /// Returns for each request whether a later request that shares an account has taken effect first.
 /// `requests` must be in call order.
-pub(super) fn overtaken(requests: &[(&Request, Effect)]) -> Vec<bool> {
+pub(super) fn overtaken(requests: &[(&Request, RequestEffect)]) -> Vec<bool> {
     let mut earliest_successors: HashMap<&Account, Stamp> = HashMap::new();
     let mut overtaken = vec![false; requests.len()];
-    for (place, (request, effect)) in requests.iter().enumerate().rev() {
+    for (index, (request, effect)) in requests.iter().enumerate().rev() {
         let successor =
             changed_accounts(request).filter_map(|account| earliest_successors.get(account)).min();
-        overtaken[place] = match (*effect, successor) {
-            (Effect::At(own), Some(successor)) => *successor < own,
-            (Effect::Absent, Some(_)) => true,
-            (Effect::Unknown, _) | (_, None) => false,
+        overtaken[index] = match (*effect, successor) {
+            (RequestEffect::At(own), Some(successor)) => *successor < own,
+            (RequestEffect::Absent, Some(_)) => true,
+            (RequestEffect::Unknown, _) | (_, None) => false,
         };
-        if let Effect::At(stamp) = *effect {
+        if let RequestEffect::At(stamp) = *effect {
             for account in changed_accounts(request) {
                 let earliest = earliest_successors.entry(account).or_insert(stamp);
                 *earliest = stamp.min(*earliest);
@@ -59,7 +59,7 @@ pub(super) fn overtaken(requests: &[(&Request, Effect)]) -> Vec<bool> {
 impl Bank {
     /// Looks up the idempotency keys of `requests` concurrently. Returns one result for each
     /// request.
-    pub(super) fn effects_of(&self, requests: &[&Request], deadline: Instant) -> Vec<Effect> {
+    pub(super) fn effects_of(&self, requests: &[&Request], deadline: Instant) -> Vec<RequestEffect> {
         let lookups: Vec<Op> = requests.iter().filter_map(|request| lookup_for(request)).collect();
         let read = |op: &Op, outcome, _| results::of_read(op, outcome)?.into_reading();
         let mut answers = self.call(&lookups, deadline.into(), read).into_iter();
@@ -67,11 +67,11 @@ impl Bank {
         for request in requests {
             let answer = if request.key.is_some() { answers.next() } else { None };
             let Some(Ok(Reading::Page(Page { entries, is_cut: false, .. }))) = answer else {
-                effects.push(Effect::Unknown);
+                effects.push(RequestEffect::Unknown);
                 continue;
             };
             let own = entries.iter().find(|entry| entry.kind.name() == request.kind().name());
-            effects.push(own.map_or(Effect::Absent, |entry| Effect::At(entry.stamp)));
+            effects.push(own.map_or(RequestEffect::Absent, |entry| RequestEffect::At(entry.stamp)));
         }
         effects
     }
@@ -86,12 +86,12 @@ fn lookup_for(request: &Request) -> Option<Op> {
 mod tests {
     use std::time::Duration;
 
-    use super::Effect::{Absent, Unknown};
+    use super::RequestEffect::{Absent, Unknown};
     use super::*;
     use crate::ledger::Amount;
 
-    fn at(millis: u64) -> Effect {
-        Effect::At(format!("{}-100000000001", 1_700_000_000_000 + millis).parse().expect("a stamp"))
+    fn at(millis: u64) -> RequestEffect {
+        RequestEffect::At(format!("{}-100000000001", 1_700_000_000_000 + millis).parse().expect("a stamp"))
     }
 
     #[test]

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 /// The target duration of a batch. If even the fastest batch was slow, the target is three times
 /// its duration, up to [`MAX_TIME`].
-const USUAL_TIME: Duration = Duration::from_millis(400);
+const TARGET_TIME: Duration = Duration::from_millis(400);
 const MAX_TIME: Duration = Duration::from_secs(8);
 /// The largest factor by which the size grows after one batch.
 const MAX_GROWTH: f64 = 4.0;
 
 /// The size of the next batch, in requests.
-pub(crate) struct Window {
+pub(crate) struct BatchWindow {
     size: usize,
     max_size: usize,
     /// The duration of the fastest batch, as an estimate of the round-trip time. A distant bank may
@@ -18,9 +18,9 @@ pub(crate) struct Window {
     fastest: Duration,
 }
 
-impl Window {
-    pub(crate) fn new(size: usize, max_size: usize) -> Window {
-        Window { size, max_size, fastest: MAX_TIME }
+impl BatchWindow {
+    pub(crate) fn new(size: usize, max_size: usize) -> BatchWindow {
+        BatchWindow { size, max_size, fastest: MAX_TIME }
     }
 
     pub(crate) fn size(&self) -> usize {
@@ -34,7 +34,7 @@ impl Window {
         if finished <= 1 || took < self.fastest {
             self.fastest = took;
         }
-        let growth = (3 * self.fastest).clamp(USUAL_TIME, MAX_TIME).div_duration_f64(took).min(MAX_GROWTH);
+        let growth = (3 * self.fastest).clamp(TARGET_TIME, MAX_TIME).div_duration_f64(took).min(MAX_GROWTH);
         let size = finished as f64 * growth;
         // Round away from the current size. Otherwise a small window would never change.
         let rounded = if growth > 1.0 { size.ceil() } else { size.floor() };
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn a_window_shrinks_only_if_that_shortens_the_wait() {
         let settled = |millis: fn(u64) -> u64| {
-            let mut window = Window::new(256, 8000);
+            let mut window = BatchWindow::new(256, 8000);
             window.adapt(256, Duration::from_millis(100));
             for _ in 0..100 {
                 window.adapt(window.size(), Duration::from_millis(millis(window.size() as u64)));

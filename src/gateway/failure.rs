@@ -60,14 +60,14 @@ pub enum Failure {
     },
     /// The entry was already reversed, by a request that differs from this one. Only `FORCE` can
     /// differ. The account is the owner of the reversal's key.
-    ReversedOtherwise(Account),
+    ReversalDiffers(Account),
     /// The key of a numbered account was cancelled.
     Cancelled,
     /// `CANCEL` came too late: a request with this key of a numbered account has taken effect.
     CancelTooLate,
     /// A request to hold, post or void money of a numbered account does not match the state of its
     /// key.
-    KeySpent,
+    KeyMismatch,
     /// A numbered account has no reservation under the key.
     NotReserved,
     /// The payer's shard has reached its limit of remembered keys.
@@ -92,11 +92,11 @@ pub enum Failure {
     },
     /// A shard did not answer the lookup of an id, so the outcome of that transfer stays unknown
     /// (T8).
-    NoAnswer,
+    LookupUnanswered,
     /// A shard did not answer a read.
-    Unreached,
+    ReadUnanswered,
     /// A shard refused a query about named accounts.
-    Unread(Unread),
+    QueryRefused(Unread),
     /// The user lacks a permission, which the text names.
     Denied(String),
     /// The gateway did not accept the request. An earlier request with the same id may still take
@@ -133,17 +133,17 @@ impl Failure {
         match self {
             Failure::Aborted(reason) => describe_abort(*reason).0,
             Failure::Declined { cause, .. } => Code::from(*cause),
-            Failure::ReversedOtherwise(_) | Failure::CancelTooLate | Failure::KeySpent => Code::IdReused,
+            Failure::ReversalDiffers(_) | Failure::CancelTooLate | Failure::KeyMismatch => Code::IdReused,
             Failure::Cancelled => Code::Cancelled,
             Failure::NotReserved => Code::NoHold,
-            Failure::KeysFull | Failure::Overloaded(_) | Failure::Unread(Unread::Busy(_)) => Code::Busy,
+            Failure::KeysFull | Failure::Overloaded(_) | Failure::QueryRefused(Unread::Busy(_)) => Code::Busy,
             Failure::SessionFull { .. } => Code::SessionFull,
             Failure::SessionClosed | Failure::SessionForgotten => Code::Expired,
             Failure::Unknown { .. } => Code::Unknown,
-            Failure::NoAnswer | Failure::Unreached => Code::Unavailable,
-            Failure::Unread(Unread::UnknownAccount(_)) => Code::UnknownAccount,
-            Failure::Unread(why) if why.is_temporary() => Code::Unavailable,
-            Failure::Unread(_) | Failure::Unsupported | Failure::Rejected(_) => Code::Err,
+            Failure::LookupUnanswered | Failure::ReadUnanswered => Code::Unavailable,
+            Failure::QueryRefused(Unread::UnknownAccount(_)) => Code::UnknownAccount,
+            Failure::QueryRefused(why) if why.is_temporary() => Code::Unavailable,
+            Failure::QueryRefused(_) | Failure::Unsupported | Failure::Rejected(_) => Code::Err,
             Failure::Denied(_) => Code::NoPerm,
             Failure::Other { code, .. } => *code,
         }
@@ -152,16 +152,16 @@ impl Failure {
     /// Whether this attempt has changed nothing and never will. That says nothing about an earlier
     /// attempt with the same key.
     pub fn is_definite(&self) -> bool {
-        !matches!(self, Failure::SessionForgotten | Failure::NoAnswer) && self.code() != Code::Unknown
+        !matches!(self, Failure::SessionForgotten | Failure::LookupUnanswered) && self.code() != Code::Unknown
     }
 
     /// Whether the cause may be a shard that the gateway could not reach.
-    pub(crate) fn is_unreached(&self) -> bool {
+    pub(crate) fn suggests_unreachable_shard(&self) -> bool {
         matches!(
             self,
             Failure::Unknown { .. }
-                | Failure::NoAnswer
-                | Failure::Unreached
+                | Failure::LookupUnanswered
+                | Failure::ReadUnanswered
                 | Failure::Aborted(Reason::NoQuorum | Reason::NoSession)
         )
     }
@@ -171,7 +171,7 @@ impl Failure {
         Some(match self {
             Failure::Aborted(reason) => reason.name(),
             Failure::Declined { cause, .. } => cause.name(),
-            Failure::ReversedOtherwise(_) | Failure::CancelTooLate | Failure::KeySpent => {
+            Failure::ReversalDiffers(_) | Failure::CancelTooLate | Failure::KeyMismatch => {
                 Reason::IdReused.name()
             }
             Failure::Cancelled => Cause::Cancelled.name(),
@@ -190,16 +190,16 @@ impl Display for Failure {
         match self {
             Failure::Aborted(reason) => f.write_str(describe_abort(*reason).1),
             Failure::Declined { cause, account } => f.write_str(&cause.explain(account)),
-            Failure::ReversedOtherwise(_) => f.write_str(
-                "this entry is reversed already; nothing was done: a repetition gets the stamp only if it agrees on \
+            Failure::ReversalDiffers(_) => f.write_str(
+                "this entry is reversed already; nothing was done: a retry gets the stamp only if it agrees on \
                  FORCE",
             ),
-            Failure::Cancelled => f.write_str("this KEY is ruled out; nothing was done: a new request needs another KEY"),
+            Failure::Cancelled => f.write_str("this KEY is cancelled; nothing was done: a new request needs another KEY"),
             Failure::CancelTooLate => {
                 f.write_str("a request with this KEY has taken effect, so CANCEL came too late; nothing was done")
             }
-            Failure::KeySpent => f.write_str(
-                "this KEY does not stand for that: less is reserved, for another account, or it was spent or given \
+            Failure::KeyMismatch => f.write_str(
+                "this KEY does not match the request: less is reserved, it is for another account, or it was spent or given \
                  back, or its time is over; nothing was done",
             ),
             Failure::NotReserved => f.write_str(
@@ -228,12 +228,12 @@ impl Display for Failure {
             Failure::Unknown { advice, obstacle: Some(reason), .. } => {
                 write!(f, "it may or may not take effect while {}; {advice}", reason.obstacle())
             }
-            Failure::NoAnswer => f.write_str(
+            Failure::LookupUnanswered => f.write_str(
                 "too few servers of a shard are up to tell what became of it; ask again later, and never send it \
                  under another ID before",
             ),
-            Failure::Unreached => f.write_str("too few servers of a shard are up to answer; ask again later"),
-            Failure::Unread(why) => why.fmt(f),
+            Failure::ReadUnanswered => f.write_str("too few servers of a shard are up to answer; ask again later"),
+            Failure::QueryRefused(why) => why.fmt(f),
             Failure::Denied(why) => write!(f, "{why}; nothing was done"),
             Failure::Overloaded(id) => {
                 f.write_str("too many requests are under way; this one was not taken, send it again later")?;

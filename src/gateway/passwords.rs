@@ -23,30 +23,30 @@ use crate::net::security::users::verify_password;
 
 /// The number of wrong passwords that a network may send before the backoff begins: for one user,
 /// and for all users together.
-const FREE_FAILURES: u32 = 3;
-const FREE_FAILURES_OF_ALL: u32 = 16;
+const FREE_FAILURES_PER_USER: u32 = 3;
+const FREE_FAILURES_PER_NETWORK: u32 = 16;
 /// The first backoff. It doubles with each further wrong password, up to [`MAX_BACKOFF`].
-const PAUSE: Duration = Duration::from_millis(250);
-pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(16);
 /// The maximum number of queued checks, in total and from one [`site`]. Further checks are refused.
 /// The limits are high because one program may open all of a server's connections at once.
 const MAX_QUEUED_CHECKS: usize = 16 * MAX_QUEUED_PER_SITE;
 const MAX_QUEUED_PER_SITE: usize = CONNECTIONS as usize;
 /// Wrong passwords are forgotten after this time.
-const FORGOTTEN: Duration = Duration::from_secs(600);
+const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// A hash that matches no password. Checking against it makes a login take as long for an unknown
 /// user as for a known one.
-const NOBODY: &str =
+const DUMMY_HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// The message that a client gets for [`PasswordResult::Unchecked`].
-pub(crate) const UNCHECKED: &str =
+pub(crate) const UNCHECKED_MESSAGE: &str =
     "too many passwords from this address were wrong, or still wait for their check";
 
 /// The result of a password check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum PasswordResult {
     Right,
     Wrong,
     /// The password was not checked, because its network sent too many wrong passwords, or because
@@ -55,9 +55,9 @@ pub(crate) enum Verdict {
 }
 
 /// A password, and the hash that it should match.
-struct Check {
+struct PasswordCheck {
     /// The token of the client's connection.
-    number: usize,
+    token: usize,
     /// The [`network`] of the client.
     remote: IpAddr,
     user: String,
@@ -68,7 +68,7 @@ struct Check {
 
 /// A handle to the thread that checks passwords. The thread starts with the first check.
 pub(crate) struct Passwords {
-    worker: Worker<Check, (usize, Verdict)>,
+    worker: Worker<PasswordCheck, (usize, PasswordResult)>,
 }
 
 impl Passwords {
@@ -84,21 +84,21 @@ impl Passwords {
     /// Fails if the thread cannot be started.
     pub(crate) fn check(
         &mut self,
-        number: usize,
+        token: usize,
         remote: IpAddr,
         Credentials { user, password }: Credentials,
         hash: Option<String>,
     ) -> io::Result<()> {
         self.worker.ensure_started(|checks, results| {
-            Checker::default().run(checks, |number, verdict| results.send((number, verdict)));
+            PasswordChecker::default().run(checks, |token, verdict| results.send((token, verdict)));
         })?;
         // This fails only if the thread has panicked. The client then gets no answer.
-        self.worker.submit(Check { number, remote: network(remote), user, password, hash });
+        self.worker.submit(PasswordCheck { token, remote: network(remote), user, password, hash });
         Ok(())
     }
 
     /// Returns the token and the result of each check that has finished since the last call.
-    pub(crate) fn results(&self) -> Vec<(usize, Verdict)> {
+    pub(crate) fn results(&self) -> Vec<(usize, PasswordResult)> {
         self.worker.results().collect()
     }
 }
@@ -123,10 +123,10 @@ fn site(network: IpAddr) -> IpAddr {
 
 /// The recent wrong passwords, by network and then by user name.
 #[derive(Default)]
-struct Failures(HashMap<IpAddr, HashMap<String, Failed>>);
+struct WrongPasswords(HashMap<IpAddr, HashMap<String, UserFailures>>);
 
 /// The wrong passwords for one user since the last right one.
-struct Failed {
+struct UserFailures {
     count: u32,
     last: Instant,
     /// The [digest](PasswordChecker::digest) of the last wrong password. A program that keeps
@@ -136,71 +136,77 @@ struct Failed {
 
 /// Returns the end of the backoff after `count` wrong passwords, the latest of which was checked at
 /// `last`. Returns `None` if `count` is below `free`.
-fn pause_after(count: u32, free: u32, last: Instant) -> Option<Instant> {
+fn backoff_end(count: u32, free: u32, last: Instant) -> Option<Instant> {
     let more = count.checked_sub(free)?;
-    Some(last + (PAUSE * (1 << more.min(8))).min(LONGEST_PAUSE))
+    Some(last + (INITIAL_BACKOFF * (1 << more.min(8))).min(MAX_BACKOFF))
 }
 
-impl Failures {
+impl WrongPasswords {
     /// Returns the earliest time at which a check may run, which may have passed. Returns `None` if
     /// no backoff applies to its user or its network.
-    fn admit(&self, Check { remote, user, .. }: &Check) -> Option<Instant> {
+    fn earliest_time(&self, PasswordCheck { remote, user, .. }: &PasswordCheck) -> Option<Instant> {
         let by_user = self.0.get(remote)?;
-        let user_backoff =
-            by_user.get(user).and_then(|failed| pause_after(failed.count, FREE_FAILURES, failed.last));
+        let user_backoff = by_user
+            .get(user)
+            .and_then(|failed| backoff_end(failed.count, FREE_FAILURES_PER_USER, failed.last));
         let last = by_user.values().map(|failed| failed.last).max()?;
         // Each user's contribution is capped, so that a program that keeps sending an outdated
         // password does not lock out the other users.
-        let total = by_user.values().map(|failed| failed.count.min(FREE_FAILURES)).sum();
-        let network_backoff = pause_after(total, FREE_FAILURES_OF_ALL, last);
+        let total = by_user.values().map(|failed| failed.count.min(FREE_FAILURES_PER_USER)).sum();
+        let network_backoff = backoff_end(total, FREE_FAILURES_PER_NETWORK, last);
         user_backoff.max(network_backoff)
     }
 
     /// Returns the end of the backoff that delays a check at `now`, if there is one.
-    fn pause(&self, check: &Check, now: Instant) -> Option<Instant> {
-        self.admit(check).filter(|due| *due > now)
+    fn delayed_until(&self, check: &PasswordCheck, now: Instant) -> Option<Instant> {
+        self.earliest_time(check).filter(|due| *due > now)
     }
 
     /// Records the result of a check. `wrong` is the digest of the password if it was wrong.
     ///
     /// A right password clears the failures of its own user only. Otherwise, anybody with a
     /// password could guess those of other users without a backoff.
-    fn note(&mut self, Check { remote, user, .. }: &Check, wrong: Option<[u8; 32]>, now: Instant) {
+    fn record(
+        &mut self,
+        PasswordCheck { remote, user, .. }: &PasswordCheck,
+        wrong: Option<[u8; 32]>,
+        now: Instant,
+    ) {
         let all = self.0.entry(*remote).or_default();
         let before = all.remove(user).map_or(0, |failed| failed.count);
         if let Some(digest) = wrong {
-            all.insert(user.clone(), Failed { count: before + 1, last: now, digest });
+            all.insert(user.clone(), UserFailures { count: before + 1, last: now, digest });
         }
     }
 
     fn forget_old(&mut self, now: Instant) {
         self.0.retain(|_, all| {
-            all.retain(|_, failed| now.duration_since(failed.last) < FORGOTTEN);
+            all.retain(|_, failed| now.duration_since(failed.last) < FORGET_AFTER);
             !all.is_empty()
         });
     }
 }
 
 /// Logs and reports that a check is refused, because it may not be queued.
-fn refuse(Check { number, remote, user, .. }: Check, tell: impl Fn(usize, Verdict)) {
+fn refuse(PasswordCheck { token, remote, user, .. }: PasswordCheck, report: impl Fn(usize, PasswordResult)) {
     LOGINS.log(format_args!("too many passwords from {remote}; one for {user:?} was not checked"));
-    tell(number, Verdict::Unchecked);
+    report(token, PasswordResult::Unchecked);
 }
 
 /// The state of the thread that checks passwords.
 #[derive(Default)]
-struct Checker {
-    failures: Failures,
+struct PasswordChecker {
+    failures: WrongPasswords,
     /// A queue for each [`site`], in round-robin order. No queue is empty.
-    waiting: Vec<(IpAddr, VecDeque<Check>)>,
+    waiting: Vec<(IpAddr, VecDeque<PasswordCheck>)>,
     /// For each hash, a fast digest of the password that matched it. This cache helps programs with
     /// many connections, which log in over and over.
-    known: HashMap<String, [u8; 32]>,
+    verified: HashMap<String, [u8; 32]>,
     salt: [u8; 32],
 }
 
-impl Checker {
-    fn run(mut self, checks: &Receiver<Check>, tell: impl Fn(usize, Verdict)) {
+impl PasswordChecker {
+    fn run(mut self, checks: &Receiver<PasswordCheck>, report: impl Fn(usize, PasswordResult)) {
         self.salt = rand::random();
         loop {
             let next = match self.next_due(Instant::now()) {
@@ -214,10 +220,10 @@ impl Checker {
                 // hashing of another one.
                 Ok(first) => {
                     for check in std::iter::once(first).chain(checks.try_iter()) {
-                        if self.is_repeated(&check) {
-                            tell(check.number, Verdict::Wrong);
+                        if self.repeats_wrong_password(&check) {
+                            report(check.token, PasswordResult::Wrong);
                         } else if let Err(check) = self.enqueue(check, now) {
-                            refuse(check, &tell);
+                            refuse(check, &report);
                         }
                     }
                 }
@@ -227,14 +233,14 @@ impl Checker {
             // Run only one check, because its result decides how long the others from its network
             // wait.
             if let Some(check) = self.take_next(now) {
-                let is_correct = self.fits(&check);
+                let is_correct = self.is_correct(&check);
                 let now = Instant::now();
-                self.failures.note(&check, (!is_correct).then(|| self.digest(&check)), now);
-                tell(check.number, if is_correct { Verdict::Right } else { Verdict::Wrong });
+                self.failures.record(&check, (!is_correct).then(|| self.digest(&check)), now);
+                report(check.token, if is_correct { PasswordResult::Right } else { PasswordResult::Wrong });
                 if !is_correct {
                     LOGINS.log(format_args!("a wrong password for {:?} from {}", check.user, check.remote));
                     for check in self.take_excess(check.remote, now) {
-                        refuse(check, &tell);
+                        refuse(check, &report);
                     }
                 }
             }
@@ -245,7 +251,7 @@ impl Checker {
     fn next_due(&self, now: Instant) -> Option<Instant> {
         let mut earliest: Option<Instant> = None;
         for check in self.waiting.iter().flat_map(|(_, queue)| queue) {
-            let Some(due) = self.failures.pause(check, now) else { return Some(now) };
+            let Some(due) = self.failures.delayed_until(check, now) else { return Some(now) };
             earliest = Some(earliest.map_or(due, |other| other.min(due)));
         }
         earliest
@@ -253,13 +259,13 @@ impl Checker {
 
     /// Removes and returns the next check that may run now. Its site moves to the end of the
     /// round-robin order.
-    fn take_next(&mut self, now: Instant) -> Option<Check> {
-        let is_due = |check: &Check| self.failures.pause(check, now).is_none();
+    fn take_next(&mut self, now: Instant) -> Option<PasswordCheck> {
+        let is_due = |check: &PasswordCheck| self.failures.delayed_until(check, now).is_none();
         let mut queues = self.waiting.iter().enumerate();
-        let (turn, place) =
-            queues.find_map(|(turn, (_, queue))| Some((turn, queue.iter().position(is_due)?)))?;
-        let (site, mut queue) = self.waiting.remove(turn);
-        let next = queue.remove(place);
+        let (site_index, index) =
+            queues.find_map(|(site_index, (_, queue))| Some((site_index, queue.iter().position(is_due)?)))?;
+        let (site, mut queue) = self.waiting.remove(site_index);
+        let next = queue.remove(index);
         if !queue.is_empty() {
             self.waiting.push((site, queue));
         }
@@ -271,7 +277,7 @@ impl Checker {
     /// Each network may queue only one check that is delayed by a backoff. The decision does not
     /// depend on the password, because a refusal would otherwise give a guesser information without
     /// a backoff.
-    fn enqueue(&mut self, check: Check, now: Instant) -> Result<(), Check> {
+    fn enqueue(&mut self, check: PasswordCheck, now: Instant) -> Result<(), PasswordCheck> {
         if self.waiting.iter().map(|(_, queue)| queue.len()).sum::<usize>() >= MAX_QUEUED_CHECKS {
             return Err(check);
         }
@@ -280,9 +286,10 @@ impl Checker {
             self.waiting.push((check_site, [check].into()));
             return Ok(());
         };
-        let has_pause =
-            |other: &Check| other.remote == check.remote && self.failures.pause(other, now).is_some();
-        if queue.len() >= MAX_QUEUED_PER_SITE || has_pause(&check) && queue.iter().any(has_pause) {
+        let is_delayed = |other: &PasswordCheck| {
+            other.remote == check.remote && self.failures.delayed_until(other, now).is_some()
+        };
+        if queue.len() >= MAX_QUEUED_PER_SITE || is_delayed(&check) && queue.iter().any(is_delayed) {
             return Err(check);
         }
         queue.push_back(check);
@@ -291,7 +298,7 @@ impl Checker {
 
     /// Removes and returns the queued checks of the network `remote` that are delayed by a backoff,
     /// except for the first one.
-    fn take_excess(&mut self, remote: IpAddr, now: Instant) -> VecDeque<Check> {
+    fn take_excess(&mut self, remote: IpAddr, now: Instant) -> VecDeque<PasswordCheck> {
         let Some((_, queue)) = self.waiting.iter_mut().find(|(queue_site, _)| *queue_site == site(remote))
         else {
             return VecDeque::new();
@@ -299,11 +306,11 @@ impl Checker {
         let mut excess = VecDeque::new();
         let mut has_kept_one = false;
         for check in std::mem::take(queue) {
-            let has_pause = check.remote == remote && self.failures.pause(&check, now).is_some();
-            if has_pause && has_kept_one {
+            let is_delayed = check.remote == remote && self.failures.delayed_until(&check, now).is_some();
+            if is_delayed && has_kept_one {
                 excess.push_back(check);
             } else {
-                has_kept_one |= has_pause;
+                has_kept_one |= is_delayed;
                 queue.push_back(check);
             }
         }
@@ -311,27 +318,27 @@ impl Checker {
     }
 
     /// Returns a fast, salted digest of a password and of the hash that it should match.
-    fn digest(&self, Check { password, hash, .. }: &Check) -> [u8; 32] {
+    fn digest(&self, PasswordCheck { password, hash, .. }: &PasswordCheck) -> [u8; 32] {
         let hash = hash.as_deref().unwrap_or_default();
         let parts = [&self.salt[..], hash.as_bytes(), &[0], password];
         parts.iter().fold(Sha256::new(), |all, part| all.chain_update(part)).finalize().into()
     }
 
     /// Whether the password equals the last wrong one for the same user and network.
-    fn is_repeated(&self, check: &Check) -> bool {
+    fn repeats_wrong_password(&self, check: &PasswordCheck) -> bool {
         let failed = self.failures.0.get(&check.remote).and_then(|all| all.get(&check.user));
         failed.is_some_and(|failed| failed.digest == self.digest(check))
     }
 
-    fn fits(&mut self, check: &Check) -> bool {
-        let Some(hash) = &check.hash else { return verify_password(&check.password, NOBODY) };
+    fn is_correct(&mut self, check: &PasswordCheck) -> bool {
+        let Some(hash) = &check.hash else { return verify_password(&check.password, DUMMY_HASH) };
         let digest = self.digest(check);
-        if self.known.get(hash) == Some(&digest) {
+        if self.verified.get(hash) == Some(&digest) {
             return true;
         }
         let is_correct = verify_password(&check.password, hash);
         if is_correct {
-            self.known.insert(hash.clone(), digest);
+            self.verified.insert(hash.clone(), digest);
         }
         is_correct
     }
@@ -347,17 +354,17 @@ mod tests {
     /// The digest of some wrong password.
     const WRONG: [u8; 32] = [7; 32];
 
-    fn from(remote: [u8; 4], user: &str, password: &str, hash: Option<&String>) -> Check {
+    fn from(remote: [u8; 4], user: &str, password: &str, hash: Option<&String>) -> PasswordCheck {
         let remote = remote.into();
         let user = user.into();
         let password = password.into();
-        Check { number: 0, remote, user, password, hash: hash.cloned() }
+        PasswordCheck { token: 0, remote, user, password, hash: hash.cloned() }
     }
 
-    fn check(checker: &mut Checker, password: &str, hash: Option<&String>, remote: [u8; 4]) -> bool {
+    fn check(checker: &mut PasswordChecker, password: &str, hash: Option<&String>, remote: [u8; 4]) -> bool {
         let check = from(remote, "alice", password, hash);
-        let is_correct = checker.fits(&check);
-        checker.failures.note(&check, (!is_correct).then_some(WRONG), Instant::now());
+        let is_correct = checker.is_correct(&check);
+        checker.failures.record(&check, (!is_correct).then_some(WRONG), Instant::now());
         is_correct
     }
 
@@ -367,15 +374,15 @@ mod tests {
         let (checks, waiting) = unbounded();
         let (done, results) = unbounded();
         let hash = Some(hash_password("right"));
-        for (number, password) in ["right", "wrong", "right"].into_iter().enumerate() {
-            let check = Check { number, ..from([10, 0, 0, 1], "alice", password, hash.as_ref()) };
+        for (token, password) in ["right", "wrong", "right"].into_iter().enumerate() {
+            let check = PasswordCheck { token, ..from([10, 0, 0, 1], "alice", password, hash.as_ref()) };
             checks.send(check).expect("the other end");
         }
         std::thread::spawn(move || {
-            Checker::default().run(&waiting, |number, verdict| _ = done.send((number, verdict)))
+            PasswordChecker::default().run(&waiting, |token, verdict| _ = done.send((token, verdict)))
         });
         let answer = || results.recv_timeout(Duration::from_secs(60)).expect("an answer");
-        let expected = [(0, Verdict::Right), (1, Verdict::Wrong), (2, Verdict::Right)];
+        let expected = [(0, PasswordResult::Right), (1, PasswordResult::Wrong), (2, PasswordResult::Right)];
         assert_eq!([answer(), answer(), answer()], expected);
         drop(checks);
         assert!(results.recv().is_err(), "the thread ends with its owner");
@@ -388,15 +395,15 @@ mod tests {
         let (done, results) = unbounded();
         let hash = hash_password("right");
         let count = CONNECTIONS as usize;
-        for number in 0..count {
-            let check = Check { number, ..from([10, 0, 0, 1], "till", "right", Some(&hash)) };
+        for token in 0..count {
+            let check = PasswordCheck { token, ..from([10, 0, 0, 1], "till", "right", Some(&hash)) };
             checks.send(check).expect("the other end");
         }
         std::thread::spawn(move || {
-            Checker::default().run(&waiting, |number, verdict| _ = done.send((number, verdict)))
+            PasswordChecker::default().run(&waiting, |token, verdict| _ = done.send((token, verdict)))
         });
-        for number in 0..count {
-            assert_eq!(results.recv_timeout(Duration::from_secs(60)), Ok((number, Verdict::Right)));
+        for token in 0..count {
+            assert_eq!(results.recv_timeout(Duration::from_secs(60)), Ok((token, PasswordResult::Right)));
         }
     }
 
@@ -407,35 +414,35 @@ mod tests {
         let (done, results) = unbounded();
         let hash = hash_password("new");
         std::thread::spawn(move || {
-            Checker::default().run(&waiting, |number, verdict| _ = done.send((number, verdict)))
+            PasswordChecker::default().run(&waiting, |token, verdict| _ = done.send((token, verdict)))
         });
-        for number in 0..100 {
-            let password = if number == 99 { "new" } else { "old" };
-            let check = Check { number, ..from([10, 0, 0, 1], "till", password, Some(&hash)) };
+        for token in 0..100 {
+            let password = if token == 99 { "new" } else { "old" };
+            let check = PasswordCheck { token, ..from([10, 0, 0, 1], "till", password, Some(&hash)) };
             checks.send(check).expect("the other end");
-            let expected = if number == 99 { Verdict::Right } else { Verdict::Wrong };
-            assert_eq!(results.recv_timeout(Duration::from_secs(60)), Ok((number, expected)));
+            let expected = if token == 99 { PasswordResult::Right } else { PasswordResult::Wrong };
+            assert_eq!(results.recv_timeout(Duration::from_secs(60)), Ok((token, expected)));
         }
     }
 
     #[test]
     fn wrong_passwords_slow_down_their_network_and_user_only() {
         let hash = hash_password("right");
-        let mut checker = Checker::default();
+        let mut checker = PasswordChecker::default();
         let guesser = [10, 0, 0, 1];
         let other = [10, 0, 0, 2];
-        let pause = |checker: &Checker, remote, user| {
+        let pause = |checker: &PasswordChecker, remote, user| {
             let check = from(remote, user, "", None);
             let last = checker.failures.0.get(&check.remote)?.values().map(|failed| failed.last).max()?;
-            Some(checker.failures.admit(&check)? - last)
+            Some(checker.failures.earliest_time(&check)? - last)
         };
         for _ in 0..2 {
             assert!(!check(&mut checker, "wrong", Some(&hash), guesser));
         }
         assert!(!check(&mut checker, "right", None, guesser), "nobody has this name");
-        assert_eq!(pause(&checker, guesser, "alice"), Some(PAUSE));
+        assert_eq!(pause(&checker, guesser, "alice"), Some(INITIAL_BACKOFF));
         assert!(!check(&mut checker, "wrong", Some(&hash), guesser));
-        assert_eq!(pause(&checker, guesser, "alice"), Some(2 * PAUSE));
+        assert_eq!(pause(&checker, guesser, "alice"), Some(2 * INITIAL_BACKOFF));
         assert_eq!([pause(&checker, other, "alice"), pause(&checker, guesser, "bob")], [None, None]);
         // The second time, the password is known, and a wrong one is still wrong.
         for _ in 0..2 {
@@ -445,66 +452,66 @@ mod tests {
         assert_eq!(pause(&checker, guesser, "alice"), None);
         // A program keeps sending an outdated password, which does not delay others on its machine.
         for _ in 0..100 {
-            checker.failures.note(&from(guesser, "cron", "old", None), Some(WRONG), Instant::now());
+            checker.failures.record(&from(guesser, "cron", "old", None), Some(WRONG), Instant::now());
         }
         assert_eq!(
             [pause(&checker, guesser, "cron"), pause(&checker, guesser, "bob")],
-            [Some(LONGEST_PAUSE), None]
+            [Some(MAX_BACKOFF), None]
         );
         checker.failures.0.clear();
         // One password for many names.
-        for name in 0..FREE_FAILURES_OF_ALL {
+        for name in 0..FREE_FAILURES_PER_NETWORK {
             let check = from(guesser, &name.to_string(), "123456", None);
-            checker.failures.note(&check, Some(WRONG), Instant::now());
+            checker.failures.record(&check, Some(WRONG), Instant::now());
         }
-        assert_eq!(pause(&checker, guesser, "carol"), Some(PAUSE));
-        checker.failures.forget_old(Instant::now() + FORGOTTEN);
+        assert_eq!(pause(&checker, guesser, "carol"), Some(INITIAL_BACKOFF));
+        checker.failures.forget_old(Instant::now() + FORGET_AFTER);
         assert!(checker.failures.0.is_empty());
     }
 
     /// Somebody with a password of its own guesses that of another user, and logs in now and then.
     #[test]
     fn a_right_password_makes_up_for_no_guesses_about_others() {
-        let mut failures = Failures::default();
+        let mut failures = WrongPasswords::default();
         let now = Instant::now();
         let remote = [10, 0, 0, 1];
-        for _ in 0..FREE_FAILURES {
-            failures.note(&from(remote, "operator", "guess", None), Some(WRONG), now);
-            failures.note(&from(remote, "eve", "right", None), None, now);
+        for _ in 0..FREE_FAILURES_PER_USER {
+            failures.record(&from(remote, "operator", "guess", None), Some(WRONG), now);
+            failures.record(&from(remote, "eve", "right", None), None, now);
         }
-        assert!(failures.admit(&from(remote, "operator", "", None)).is_some());
-        assert_eq!(failures.admit(&from(remote, "eve", "", None)), None);
+        assert!(failures.earliest_time(&from(remote, "operator", "", None)).is_some());
+        assert_eq!(failures.earliest_time(&from(remote, "eve", "", None)), None);
     }
 
     /// An application opens many connections on a machine where somebody has mistyped a password.
     /// Another network sends one wrong password after the other.
     #[test]
     fn honest_logins_find_a_place_and_take_turns_with_others() {
-        let mut checker = Checker::default();
+        let mut checker = PasswordChecker::default();
         let now = Instant::now();
         let shop = [10, 0, 0, 1];
         let flood = [10, 0, 0, 2];
-        for _ in 0..FREE_FAILURES {
-            checker.failures.note(&from(shop, "default", "typo", None), Some(WRONG), now);
+        for _ in 0..FREE_FAILURES_PER_USER {
+            checker.failures.record(&from(shop, "default", "typo", None), Some(WRONG), now);
         }
-        let mut wait = |number, remote, user| {
-            let check = Check { number, ..from(remote, user, "", None) };
+        let mut wait = |token, remote, user| {
+            let check = PasswordCheck { token, ..from(remote, user, "", None) };
             checker.enqueue(check, now).is_ok()
         };
         assert_eq!((0..5000).filter(|n| wait(1000 + n, flood, "eve")).count(), MAX_QUEUED_PER_SITE);
-        assert!((0..10).all(|number| wait(number, shop, "till")));
+        assert!((0..10).all(|token| wait(token, shop, "till")));
         assert!(wait(10, shop, "default") && !wait(11, shop, "default"), "one that has a pause");
-        let order: Vec<usize> = std::iter::from_fn(|| checker.take_next(now)).map(|c| c.number).collect();
+        let order: Vec<usize> = std::iter::from_fn(|| checker.take_next(now)).map(|c| c.token).collect();
         assert_eq!(order[..6], [1000, 0, 1001, 1, 1002, 2]);
         assert_eq!((order.len(), checker.waiting.len()), (MAX_QUEUED_PER_SITE + 10, 1));
-        for _ in 0..FREE_FAILURES {
-            checker.failures.note(&from(flood, "eve", "", None), Some(WRONG), now);
+        for _ in 0..FREE_FAILURES_PER_USER {
+            checker.failures.record(&from(flood, "eve", "", None), Some(WRONG), now);
         }
-        let queue = (0..3).map(|number| Check { number, ..from(flood, "eve", "", None) }).collect();
+        let queue = (0..3).map(|token| PasswordCheck { token, ..from(flood, "eve", "", None) }).collect();
         checker.waiting = vec![(flood.into(), queue)];
-        assert_eq!(checker.take_excess(flood.into(), now + PAUSE).len(), 0, "the pause is over");
+        assert_eq!(checker.take_excess(flood.into(), now + INITIAL_BACKOFF).len(), 0, "the pause is over");
         let excess = checker.take_excess(flood.into(), now);
-        assert_eq!(excess.iter().map(|check| check.number).collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(excess.iter().map(|check| check.token).collect::<Vec<_>>(), [1, 2]);
     }
 
     #[test]

@@ -16,18 +16,18 @@ use crate::two_phase::{Found, Op, Outcome};
 
 /// The result of a write that has taken effect, in this attempt or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Written {
+pub(crate) enum WriteResult {
     /// A transaction of numbered accounts.
     Committed,
     /// A transaction of named accounts, with its stamp (its time and number). `is_replay` is set if
     /// an earlier request with the same idempotency key produced the stamp. The coordinator reports
     /// that only in pipelines whose mode can stop them.
-    Stamped { stamp: Stamp, is_repeated: bool },
+    Stamped { stamp: Stamp, is_replay: bool },
 }
 
 /// The result of an operation that changes no account and no key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Fetched {
+pub(crate) enum ReadResult {
     Balance(u64),
     FullBalance {
         balance: u64,
@@ -36,7 +36,7 @@ pub(crate) enum Fetched {
     Statement(Statement),
     Account(Box<AccountInfo>),
     /// The answer to an [`Op::Query`], which reads named accounts or their history.
-    Past(Box<Reading>),
+    Query(Box<Reading>),
     Found(Found),
     Session(Session),
 }
@@ -44,8 +44,8 @@ pub(crate) enum Fetched {
 /// The result of any operation, for callers that handle both writes and reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Success {
-    Write(Written),
-    Read(Fetched),
+    Write(WriteResult),
+    Read(ReadResult),
 }
 
 /// Interprets the outcome of any operation. `obstacle` is the reason why a shard cannot answer, if
@@ -62,11 +62,11 @@ pub(crate) fn of_any(op: &Op, outcome: Outcome, obstacle: Option<Reason>) -> Res
 /// Interprets the outcome of a transaction. An outcome of an unexpected kind proves nothing, so it
 /// becomes [`Failure::Unknown`].
 #[inline]
-pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> Result<Written, Failure> {
+pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> Result<WriteResult, Failure> {
     match *outcome {
-        Outcome::Committed => Ok(Written::Committed),
-        Outcome::Stamped(stamp) => Ok(Written::Stamped { stamp, is_repeated: false }),
-        Outcome::Repeated(stamp) => Ok(Written::Stamped { stamp, is_repeated: true }),
+        Outcome::Committed => Ok(WriteResult::Committed),
+        Outcome::Stamped(stamp) => Ok(WriteResult::Stamped { stamp, is_replay: false }),
+        Outcome::Repeated(stamp) => Ok(WriteResult::Stamped { stamp, is_replay: true }),
         _ => Err(refusal(op, outcome).unwrap_or(Failure::Unknown {
             advice: advice(op),
             obstacle,
@@ -82,7 +82,7 @@ fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
         Outcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
             let account = request.account_at(decline.mention).clone();
             if decline.cause == Cause::KeyReused && request.labels.reverses().is_some() {
-                Failure::ReversedOtherwise(account)
+                Failure::ReversalDiffers(account)
             } else {
                 Failure::Declined { cause: decline.cause, account }
             }
@@ -90,7 +90,7 @@ fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
         Outcome::Aborted(Reason::IdReused) => match op.intent() {
             None | Some(Intent::Pay) => Failure::Aborted(Reason::IdReused),
             Some(Intent::Cancel) => Failure::CancelTooLate,
-            Some(_) => Failure::KeySpent,
+            Some(_) => Failure::KeyMismatch,
         },
         Outcome::Aborted(reason) => Failure::Aborted(reason),
         Outcome::NotReserved if op.intent().is_some_and(Intent::takes_key) => Failure::Cancelled,
@@ -119,25 +119,27 @@ pub(crate) fn advice(op: &Op) -> Advice {
 }
 
 /// Interprets the outcome of an operation that is not a transaction.
-pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<Fetched, Failure> {
+pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<ReadResult, Failure> {
     match outcome {
-        Outcome::Balance(balance) => Ok(Fetched::Balance(balance)),
-        Outcome::FullBalance { balance, reserved } => Ok(Fetched::FullBalance { balance, reserved }),
-        Outcome::Statement(statement) => Ok(Fetched::Statement(statement)),
-        Outcome::Account(info) => Ok(Fetched::Account(info)),
-        Outcome::Read(answer) => answer.map(|reading| Fetched::Past(reading.into())).map_err(Failure::Unread),
-        Outcome::Found(found) => Ok(Fetched::Found(found)),
-        Outcome::Opened(session) => Ok(Fetched::Session(session)),
+        Outcome::Balance(balance) => Ok(ReadResult::Balance(balance)),
+        Outcome::FullBalance { balance, reserved } => Ok(ReadResult::FullBalance { balance, reserved }),
+        Outcome::Statement(statement) => Ok(ReadResult::Statement(statement)),
+        Outcome::Account(info) => Ok(ReadResult::Account(info)),
+        Outcome::Read(answer) => {
+            answer.map(|reading| ReadResult::Query(reading.into())).map_err(Failure::QueryRefused)
+        }
+        Outcome::Found(found) => Ok(ReadResult::Found(found)),
+        Outcome::Opened(session) => Ok(ReadResult::Session(session)),
         Outcome::Unsupported => Err(Failure::Unsupported),
         Outcome::Skipped => Err(Failure::Overloaded(None)),
         Outcome::Aborted(Reason::UnknownAccount) if let Op::Account(account) = op => {
             Err(Failure::Declined { cause: Cause::UnknownAccount, account: account.clone() })
         }
-        _ if matches!(op, Op::Query(_)) => Err(Failure::Unreached),
+        _ if matches!(op, Op::Query(_)) => Err(Failure::ReadUnanswered),
         Outcome::Aborted(reason) => Err(Failure::Aborted(reason)),
-        Outcome::NoAnswer => Err(Failure::NoAnswer),
-        Outcome::Unknown => Err(Failure::Unreached),
-        _ => Err(misplaced()),
+        Outcome::NoAnswer => Err(Failure::LookupUnanswered),
+        Outcome::Unknown => Err(Failure::ReadUnanswered),
+        _ => Err(mismatched_answer()),
     }
 }
 
@@ -156,17 +158,17 @@ pub(crate) fn next_write(follow_up: &FollowUp, reading: &Reading) -> Result<Requ
     }
 }
 
-impl Fetched {
+impl ReadResult {
     /// Returns the answer to an [`Op::Query`], or a failure if this is another kind of result.
     pub(crate) fn into_reading(self) -> Result<Reading, Failure> {
         match self {
-            Fetched::Past(reading) => Ok(*reading),
-            _ => Err(misplaced()),
+            ReadResult::Query(reading) => Ok(*reading),
+            _ => Err(mismatched_answer()),
         }
     }
 }
 
 /// Returns the failure for a result whose kind does not match its operation.
-pub(crate) fn misplaced() -> Failure {
-    Failure::new(Code::Err, "an answer to another question")
+pub(crate) fn mismatched_answer() -> Failure {
+    Failure::new(Code::Err, "an answer to another request")
 }

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::copies::Extent;
 use super::stored::{Inventory, StoredFile};
 use crate::bank::command::{self, Command};
-use crate::bank::named::{Anchor, Rows, SplitStatus};
+use crate::bank::named::{AccountRows, Anchor, SplitStatus};
 use crate::bank::{Bank, Lock};
 use crate::base::types::{Slot, Value};
 use crate::ledger::Account;
-use crate::shard::{Piece, Shard};
+use crate::shard::{EventChunk, Shard};
 use crate::wal::Disk;
 
 /// The number of accounts or files in one answer.
@@ -21,7 +21,7 @@ const PAGE_ITEMS: usize = 8192;
 
 /// A request of an auditor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum AuditQuestion {
+pub enum AuditRequest {
     /// Captures the current state, and requests its first page.
     Begin,
     /// Requests the next page of the state that this connection has captured.
@@ -60,31 +60,31 @@ pub enum AuditAnswer {
 }
 
 /// The pages of one state.
-pub(crate) type Pages = Box<dyn Iterator<Item = AuditAnswer>>;
+pub(crate) type AuditPages = Box<dyn Iterator<Item = AuditAnswer>>;
 
 /// One state of a shard, captured for an audit. It shares its memory with the live state, so the
 /// capture is cheap enough for the event loop.
-pub(crate) struct Disclosure {
+pub(crate) struct AuditedState {
     head: Anchor,
     settled: u64,
-    rows: Rows,
-    tail: Vec<Piece>,
+    rows: AccountRows,
+    tail: Vec<EventChunk>,
     locks: Vec<Lock>,
     /// The log values that the server has accepted but not applied yet.
     unapplied: Vec<Value>,
     growth: Option<Box<SplitStatus>>,
 }
 
-impl Disclosure {
-    pub(crate) fn of(shard: &Shard) -> Disclosure {
+impl AuditedState {
+    pub(crate) fn of(shard: &Shard) -> AuditedState {
         let tail = shard.unwritten_events().cloned().collect();
         let open = (shard.bank().applied().next().0..).map_while(|slot| shard.replica().entry(Slot(slot)));
         let unapplied = open.map(|(_, value)| value.clone()).collect();
-        Disclosure { tail, unapplied, ..Disclosure::of_bank(shard.bank()) }
+        AuditedState { tail, unapplied, ..AuditedState::of_bank(shard.bank()) }
     }
 
     /// Captures the state of a `bank` whose journal is entirely in files.
-    pub(crate) fn of_bank(bank: &Bank) -> Disclosure {
+    pub(crate) fn of_bank(bank: &Bank) -> AuditedState {
         let ledger = bank.ledger();
         let head = ledger.head();
         let settled = ledger.all_settled();
@@ -98,12 +98,12 @@ impl Disclosure {
             .collect();
         let growth =
             (ledger.added_clusters() > 0 || !ledger.has_buckets()).then(|| bank.split_status().into());
-        Disclosure { head, settled, rows, growth, tail: Vec::new(), locks, unapplied: Vec::new() }
+        AuditedState { head, settled, rows, growth, tail: Vec::new(), locks, unapplied: Vec::new() }
     }
 
     /// Leaves out the pages that auditors of release 0.3.0 cannot decode.
-    pub(crate) fn without_votes(self) -> Disclosure {
-        Disclosure { locks: Vec::new(), unapplied: Vec::new(), growth: None, ..self }
+    pub(crate) fn without_votes(self) -> AuditedState {
+        AuditedState { locks: Vec::new(), unapplied: Vec::new(), growth: None, ..self }
     }
 
     /// Returns the contents of [`AuditAnswer::Votes`].
@@ -126,10 +126,10 @@ impl Disclosure {
     /// # Errors
     ///
     /// The directory cannot be read.
-    pub(crate) fn pages(self, disk: &impl Disk) -> io::Result<Pages> {
+    pub(crate) fn pages(self, disk: &impl Disk) -> io::Result<AuditPages> {
         let votes: Vec<_> =
             self.votes().chunks(PAGE_ITEMS).map(|page| AuditAnswer::Votes(page.to_vec())).collect();
-        let Disclosure { head, settled, rows, tail, growth, .. } = self;
+        let AuditedState { head, settled, rows, tail, growth, .. } = self;
         let Inventory { files, rejected } = match Inventory::of(disk) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Inventory::default(),
             listed => listed?,
@@ -144,7 +144,7 @@ impl Disclosure {
             let mut page = Vec::new();
             let mut size = 0;
             while size < Extent::MAX_BYTES as usize
-                && let Some(Piece { start, end, bytes }) = tail.next()
+                && let Some(EventChunk { start, end, bytes }) = tail.next()
             {
                 size += bytes.len();
                 page.push((start, end, bytes));

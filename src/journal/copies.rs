@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::cold::location;
 
 use super::stored::{Inventory, StoredFile};
-use crate::bank::named::{Anchor, Event};
+use crate::bank::named::{Anchor, JournalEvent};
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
-use crate::shard::Piece;
+use crate::shard::EventChunk;
 use crate::wal::Disk;
 
 /// The maximum size of a part that is read. No journal file is longer.
@@ -55,7 +55,7 @@ pub(crate) struct JournalCopy {
     pub name: String,
     pub inventory: Inventory,
     /// The newest events, computed from the log, in order. They may be missing from the files.
-    pub tail: Vec<Piece>,
+    pub tail: Vec<EventChunk>,
     /// The error that keeps the files, or some of the cold ones, from being read.
     pub failure: Option<io::Error>,
     read: Box<dyn FnMut(Extent) -> io::Result<Vec<u8>>>,
@@ -100,7 +100,7 @@ impl JournalCopy {
     }
 
     /// Returns the pieces of the tail that overlap `positions`.
-    pub(crate) fn tail_within(&self, positions: &Range<u64>) -> &[Piece] {
+    pub(crate) fn tail_within(&self, positions: &Range<u64>) -> &[EventChunk] {
         let later = &self.tail[self.tail.partition_point(|piece| piece.end.position <= positions.start)..];
         &later[..later.partition_point(|piece| piece.start.position < positions.end)]
     }
@@ -109,7 +109,7 @@ impl JournalCopy {
     fn anchors(&self) -> impl Iterator<Item = Anchor> + '_ {
         let headers = self.inventory.files.iter().flat_map(|file| file.start.into_iter().chain(file.end));
         let mut last_end = None;
-        let begins_part = move |piece: &&Piece| {
+        let begins_part = move |piece: &&EventChunk| {
             let continues_last = last_end == Some(piece.start);
             last_end = Some(piece.end);
             !continues_last || piece.start.position / TAIL_PART_BYTES != piece.end.position / TAIL_PART_BYTES
@@ -150,14 +150,14 @@ pub(super) fn overlay(target: &mut [u8], target_at: u64, source: &[u8], source_a
 
 /// Consecutive events of a journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Part {
+pub(crate) struct JournalPart {
     pub start: Anchor,
     pub end: Anchor,
     /// Whether the copies have events that lead from the start to the end.
     pub is_intact: bool,
 }
 
-impl Part {
+impl JournalPart {
     pub(crate) fn bytes(&self) -> u64 {
         self.end.position - self.start.position
     }
@@ -166,9 +166,13 @@ impl Part {
 /// Divides the journal up to `head` into parts, and returns them in order. If all parts are intact,
 /// their events are verified by the hash in `head`. `progress` is called with the size of each part
 /// in bytes.
-pub(crate) fn trace(copies: &mut [JournalCopy], head: Anchor, mut progress: impl FnMut(u64)) -> Vec<Part> {
+pub(crate) fn trace(
+    copies: &mut [JournalCopy],
+    head: Anchor,
+    mut progress: impl FnMut(u64),
+) -> Vec<JournalPart> {
     let found = trace_back(copies, head).map(|(part, _)| part);
-    let mut parts: Vec<Part> = found.inspect(|part| progress(part.bytes())).collect();
+    let mut parts: Vec<JournalPart> = found.inspect(|part| progress(part.bytes())).collect();
     parts.reverse();
     parts
 }
@@ -177,43 +181,43 @@ pub(crate) fn trace(copies: &mut [JournalCopy], head: Anchor, mut progress: impl
 pub(crate) fn trace_back(
     copies: &mut [JournalCopy],
     head: Anchor,
-) -> impl Iterator<Item = (Part, Option<Vec<u8>>)> + '_ {
+) -> impl Iterator<Item = (JournalPart, Option<Vec<u8>>)> + '_ {
     let claimed = copies.iter().flat_map(JournalCopy::anchors).filter(|anchor| anchor.position > 0);
     let anchors: BTreeSet<_> =
         claimed.chain([Anchor::default()]).map(|anchor| (anchor.position, anchor.hash)).collect();
     let mut end = head;
     std::iter::from_fn(move || {
         let starts = anchors.range(..(end.position, [0; 32])).rev();
-        let possible = starts.map(move |&(position, hash)| Part {
+        let possible = starts.map(move |&(position, hash)| JournalPart {
             start: Anchor { position, hash },
             end,
             is_intact: true,
         });
         let nearest = possible.clone().next()?;
         for part in possible.take_while(|part| part.bytes() <= MAX_PART_BYTES) {
-            if let Some(events) = Stretch::new(copies, part).verified() {
+            if let Some(events) = PartReader::new(copies, part).verified() {
                 end = part.start;
                 return Some((part, Some(events)));
             }
         }
         end = nearest.start;
-        Some((Part { is_intact: false, ..nearest }, None))
+        Some((JournalPart { is_intact: false, ..nearest }, None))
     })
 }
 
 /// Reads one part from all copies. A copy is read only when it is needed.
-pub(crate) struct Stretch<'a> {
+pub(crate) struct PartReader<'a> {
     copies: &'a mut [JournalCopy],
-    part: Part,
+    part: JournalPart,
     positions: Range<u64>,
     /// For each copy, the bytes of the part in its files, once they have been read.
     stored: Vec<Option<Vec<u8>>>,
 }
 
-impl<'a> Stretch<'a> {
-    pub(crate) fn new(copies: &'a mut [JournalCopy], part: Part) -> Stretch<'a> {
+impl<'a> PartReader<'a> {
+    pub(crate) fn new(copies: &'a mut [JournalCopy], part: JournalPart) -> PartReader<'a> {
         let positions = part.start.position..part.start.position + part.bytes().min(MAX_PART_BYTES);
-        Stretch { stored: vec![None; copies.len()], copies, part, positions }
+        PartReader { stored: vec![None; copies.len()], copies, part, positions }
     }
 
     /// Returns the copy with the index `copy`, and the bytes of the part in its files. Missing
@@ -225,7 +229,7 @@ impl<'a> Stretch<'a> {
 
     /// Returns the events of the part, if the copies have events that lead to the hash at its end.
     pub(crate) fn verified(&mut self) -> Option<Vec<u8>> {
-        let Part { start, end, .. } = self.part;
+        let JournalPart { start, end, .. } = self.part;
         let mut assembled = (0..self.copies.len()).map(|first| self.assemble(first));
         assembled.find(|events| start.follow(events, end.position) == end)
     }
@@ -238,17 +242,17 @@ impl<'a> Stretch<'a> {
         let count = self.copies.len();
         let mut events = Vec::new();
         let mut stuck = 0;
-        for turn in first.. {
+        for attempt in first.. {
             if stuck == count || events.len() as u64 == positions.end - positions.start {
                 break;
             }
-            let (copy, stored) = self.stored(turn % count);
+            let (copy, stored) = self.stored(attempt % count);
             let mut bytes = Cow::Borrowed(stored);
             let before = events.len();
             for piece in copy.tail_within(&positions) {
                 overlay(bytes.to_mut(), positions.start, &piece.bytes.0, piece.start.position);
             }
-            while let Some(event) = Event::frame(&bytes[events.len()..]) {
+            while let Some(event) = JournalEvent::frame(&bytes[events.len()..]) {
                 events.extend_from_slice(event);
             }
             stuck = if events.len() > before { 1 } else { stuck + 1 };

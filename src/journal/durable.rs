@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::fetch::Message;
+use super::fetch::KeeperMessage;
 use crate::base::types::{NodeId, Time};
 
-pub(super) struct Durable {
+pub(super) struct SyncProgress {
     /// The position up to which this server has synced its files.
-    pub own: u64,
+    pub locally_synced: u64,
     /// The position that a waiting snapshot needs.
     pub wanted: u64,
     /// The highest synced position that each peer has reported.
@@ -20,21 +20,21 @@ pub(super) struct Durable {
     due: Time,
 }
 
-impl Durable {
-    pub(super) fn new(peers: impl Iterator<Item = NodeId>, interval: Duration) -> Durable {
+impl SyncProgress {
+    pub(super) fn new(peers: impl Iterator<Item = NodeId>, interval: Duration) -> SyncProgress {
         let peers = peers.map(|peer| (peer, 0)).collect();
-        Durable { own: 0, wanted: 0, peers, interval, due: Time::default() }
+        SyncProgress { locally_synced: 0, wanted: 0, peers, interval, due: Time::default() }
     }
 
     /// The position that a majority has synced, this server included.
     pub(super) fn position(&self) -> u64 {
         let mut reports: Vec<u64> = self.peers.values().copied().collect();
         reports.sort_unstable();
-        reports.get(reports.len() / 2).map_or(self.own, |report| self.own.min(*report))
+        reports.get(reports.len() / 2).map_or(self.locally_synced, |report| self.locally_synced.min(*report))
     }
 
     /// Records that `peer` has synced its journal up to the position `synced`.
-    pub(super) fn hear(&mut self, peer: NodeId, synced: u64) {
+    pub(super) fn record_report(&mut self, peer: NodeId, synced: u64) {
         self.peers.entry(peer).and_modify(|known| *known = synced.max(*known));
     }
 
@@ -44,11 +44,11 @@ impl Durable {
     }
 
     /// Sends a sync request to each peer that lags, if the requests are due.
-    pub(super) fn ask(&mut self, now: Time, outbox: &mut Vec<(NodeId, Message)>) {
+    pub(super) fn request_syncs(&mut self, now: Time, outbox: &mut Vec<(NodeId, KeeperMessage)>) {
         if self.next_deadline().is_some_and(|due| due <= now) {
             self.due = now + self.interval;
             let lagging = self.peers.iter().filter(|(_, synced)| **synced < self.wanted);
-            outbox.extend(lagging.map(|(peer, _)| (*peer, Message::Sync(self.wanted))));
+            outbox.extend(lagging.map(|(peer, _)| (*peer, KeeperMessage::Sync(self.wanted))));
         }
     }
 }
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn events_are_durable_once_a_majority_with_this_server_has_synced_them() {
-        for (own, reports, expected) in [
+        for (locally_synced, reports, expected) in [
             (7, &[][..], 7),
             (7, &[0, 0], 0),
             (7, &[0, 5], 5),
@@ -68,13 +68,21 @@ mod tests {
             (7, &[9, 0, 6, 0], 6),
         ] {
             let peers = (2..).map(NodeId).take(reports.len());
-            let mut durable = Durable { own, wanted: own, ..Durable::new(peers.clone(), Duration::ZERO) };
+            let mut durable = SyncProgress {
+                locally_synced,
+                wanted: locally_synced,
+                ..SyncProgress::new(peers.clone(), Duration::ZERO)
+            };
             for (peer, synced) in peers.zip(reports) {
-                durable.hear(peer, *synced);
+                durable.record_report(peer, *synced);
             }
             let mut asked = Vec::new();
-            durable.ask(Time::default(), &mut asked);
-            assert_eq!((durable.position(), asked.is_empty()), (expected, expected == own), "{reports:?}");
+            durable.request_syncs(Time::default(), &mut asked);
+            assert_eq!(
+                (durable.position(), asked.is_empty()),
+                (expected, expected == locally_synced),
+                "{reports:?}"
+            );
         }
     }
 }

@@ -1,29 +1,33 @@
 //! Reads an *excerpt*: confirmed bytes of the journal that the child shard of a split has requested
 //! (G1).
 
-use super::view::{Doubt, Source, View};
+use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::command::MAX_COPY_BYTES;
 use crate::base::types::Value;
-use crate::shard::Excerpt;
-use crate::two_phase::message::Response;
+use crate::shard::ExcerptRequest;
+use crate::two_phase::message::ShardResponse;
 use crate::wal::Disk;
 
 /// Reads as many bytes as the child can copy in one block of its log. Every event is checked, so
 /// the child does not have to handle damage.
-pub(super) fn read<D: Disk>(disk: &D, view: &View<D::File>, excerpt: &Excerpt) -> Result<Response, Doubt> {
-    let mut source = Source::new(disk, view, &excerpt.tail);
+pub(super) fn read<D: Disk>(
+    disk: &D,
+    view: &JournalView<D::File>,
+    excerpt: &ExcerptRequest,
+) -> Result<ShardResponse, ReadFailure> {
+    let mut source = EventSource::new(disk, view, &excerpt.tail);
     let mut bytes = Vec::new();
     let mut next = excerpt.event;
     while next < excerpt.end {
         let event = source.event(next)?.bytes;
         let rest = event.get(excerpt.position.saturating_sub(next) as usize..).unwrap_or_default();
-        let room = MAX_COPY_BYTES - bytes.len();
-        bytes.extend_from_slice(&rest[..rest.len().min(room)]);
-        if rest.len() > room {
+        let space = MAX_COPY_BYTES - bytes.len();
+        bytes.extend_from_slice(&rest[..rest.len().min(space)]);
+        if rest.len() > space {
             break;
         }
         next += event.len() as u64;
     }
-    let Excerpt { request, position, .. } = *excerpt;
-    Ok(Response::Journal { request, position, bytes: Value::from_slice(&bytes), boundary: next })
+    let ExcerptRequest { request, position, .. } = *excerpt;
+    Ok(ShardResponse::Journal { request, position, bytes: Value::from_slice(&bytes), boundary: next })
 }

@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::files::{Files, Span};
-use crate::bank::named::{Anchor, Event};
+use super::files::{FileSpan, Files};
+use crate::bank::named::{Anchor, JournalEvent};
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Notice;
 use crate::wal::Disk;
 
 /// The backoff after a round in which all servers have failed, in election timeouts.
-const ROUND_PAUSE: u32 = 3;
+const ROUND_BACKOFF: u32 = 3;
 
 /// A message between the keepers of one cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Message {
+pub(super) enum KeeperMessage {
     /// Requests bytes of the file that contains the event before `end`. They begin at `from`, or at
     /// the start of that file if `from` is absent or outside of it. A server without that file
     /// sends the bytes that it has at `from`.
@@ -30,7 +30,7 @@ pub(super) enum Message {
     /// The answer to the request for `end`: the bytes at `from`, of a file that begins at `start`.
     Part { end: u64, start: Anchor, from: u64, bytes: Value },
     /// The sender cannot provide the bytes that were requested for `end`.
-    Lack { end: u64 },
+    Unavailable { end: u64 },
     /// Asks a keeper to make its events up to this position durable.
     Sync(u64),
     /// The sender's events are durable up to this position.
@@ -39,31 +39,31 @@ pub(super) enum Message {
 
 /// The chunk of a file that answers a [`KeeperMessage::Want`].
 #[derive(Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct RequestedChunk {
     end: u64,
     start: Anchor,
     from: u64,
     pub length: u64,
 }
 
-impl Wanted {
+impl RequestedChunk {
     /// The offset of the chunk among the events of its file.
     pub(super) fn skip(self) -> u64 {
         self.from - self.start.position
     }
 
-    pub(super) fn answer(self, bytes: Vec<u8>) -> Message {
-        let Wanted { end, start, from, .. } = self;
+    pub(super) fn answer(self, bytes: Vec<u8>) -> KeeperMessage {
+        let RequestedChunk { end, start, from, .. } = self;
         if bytes.is_empty() {
-            Message::Lack { end }
+            KeeperMessage::Unavailable { end }
         } else {
-            Message::Part { end, start, from, bytes: Value(bytes.into()) }
+            KeeperMessage::Part { end, start, from, bytes: Value(bytes.into()) }
         }
     }
 }
 
 /// The bytes that have arrived so far of the last file of a gap.
-struct Received {
+struct PartialFile {
     start: Anchor,
     /// The end of the intact events in `bytes`.
     reached: Anchor,
@@ -79,17 +79,17 @@ pub(super) struct Fetcher {
     /// The number of rounds in which all servers have failed. It selects the gap to fetch.
     rounds: usize,
     /// The end of the gap that is being fetched, and the bytes that have arrived.
-    open: Option<(Anchor, Option<Received>)>,
-    is_asking: bool,
+    current: Option<(Anchor, Option<PartialFile>)>,
+    is_request_pending: bool,
     pub due: Time,
-    patience: Duration,
+    timeout: Duration,
     /// The delay between a useless answer and the next request.
-    pause: Duration,
+    backoff: Duration,
     piece_bytes: u64,
     max_file_bytes: u64,
-    pub outbox: Vec<(NodeId, Message)>,
+    pub outbox: Vec<(NodeId, KeeperMessage)>,
     /// The peers' requests for chunks of cold files, which the keeper passes on to a worker.
-    pub for_cold_files: Vec<(Span, NodeId, Wanted)>,
+    pub for_cold_files: Vec<(FileSpan, NodeId, RequestedChunk)>,
 }
 
 impl Fetcher {
@@ -98,13 +98,13 @@ impl Fetcher {
             sources,
             failures: 0,
             rounds: 0,
-            open: None,
-            is_asking: false,
+            current: None,
+            is_request_pending: false,
             due: Time::default(),
-            patience: timeouts.election(),
-            pause: timeouts.heartbeat(),
+            timeout: timeouts.election(),
+            backoff: timeouts.heartbeat(),
             piece_bytes: limits.piece_bytes.into(),
-            max_file_bytes: limits.journal_file_bytes + Event::MAX_BYTES as u64,
+            max_file_bytes: limits.journal_file_bytes + JournalEvent::MAX_BYTES as u64,
             outbox: Vec::new(),
             for_cold_files: Vec::new(),
         }
@@ -113,52 +113,54 @@ impl Fetcher {
     /// Requests bytes of one of the `gaps` if a request is due. When all servers have failed, it
     /// backs off, and starts over with another gap and another server, because the first bytes may
     /// have come from a different journal.
-    pub(super) fn ask(&mut self, now: Time, lacking: &[(u64, Anchor)]) {
-        if lacking.is_empty() {
-            self.open = None;
-            self.is_asking = false;
+    pub(super) fn request(&mut self, now: Time, gaps: &[(u64, Anchor)]) {
+        if gaps.is_empty() {
+            self.current = None;
+            self.is_request_pending = false;
         }
-        if lacking.is_empty() || self.due > now {
+        if gaps.is_empty() || self.due > now {
             return;
         }
-        if std::mem::take(&mut self.is_asking) {
+        if std::mem::take(&mut self.is_request_pending) {
             self.sources.rotate_left(1);
             self.failures += 1;
         }
         if self.failures > self.sources.len() {
-            self.open = None;
+            self.current = None;
             self.failures = 0;
             self.rounds += 1;
-            self.due = now + self.patience * ROUND_PAUSE;
+            self.due = now + self.timeout * ROUND_BACKOFF;
             return;
         }
-        self.is_asking = true;
-        let (_, end) = lacking[self.rounds % lacking.len()];
-        self.open.take_if(|(other, _)| *other != end);
-        let (_, received) = self.open.get_or_insert((end, None));
+        self.is_request_pending = true;
+        let (_, end) = gaps[self.rounds % gaps.len()];
+        self.current.take_if(|(other, _)| *other != end);
+        let (_, received) = self.current.get_or_insert((end, None));
         let from = received.as_ref().map(|got| got.start.position + got.bytes.len() as u64);
-        self.outbox.push((self.sources[0], Message::Want { end: end.position, from }));
-        self.due = now + self.patience;
+        self.outbox.push((self.sources[0], KeeperMessage::Want { end: end.position, from }));
+        self.due = now + self.timeout;
     }
 
     /// Handles a message from `peer`.
-    pub(super) fn hear<D: Disk>(
+    pub(super) fn handle_message<D: Disk>(
         &mut self,
         now: Time,
         peer: NodeId,
-        message: Message,
+        message: KeeperMessage,
         files: &mut Files<D>,
     ) -> io::Result<()> {
-        let is_awaited =
-            |end| self.is_asking && self.open.as_ref().is_some_and(|(open, _)| open.position == end);
+        let is_awaited = |end| {
+            self.is_request_pending && self.current.as_ref().is_some_and(|(open, _)| open.position == end)
+        };
         match message {
-            Message::Want { end, from } => {
+            KeeperMessage::Want { end, from } => {
                 let answer = self.serve(peer, end, from, files)?;
                 self.outbox.extend(answer.map(|answer| (peer, answer)));
             }
-            Message::Part { end, start, from, bytes } if is_awaited(end) => {
-                if let Some((end, Received { start, bytes, .. })) = self.receive(now, start, from, &bytes.0)
-                    && files.lacking().iter().any(|(_, lacking)| *lacking == end)
+            KeeperMessage::Part { end, start, from, bytes } if is_awaited(end) => {
+                if let Some((end, PartialFile { start, bytes, .. })) =
+                    self.receive(now, start, from, &bytes.0)
+                    && files.gaps().iter().any(|(_, gaps)| *gaps == end)
                 {
                     files.insert(start, end, &bytes)?;
                     files.notices.push(Notice::Fetched {
@@ -168,7 +170,7 @@ impl Fetcher {
                     });
                 }
             }
-            Message::Lack { end } if is_awaited(end) => self.due = now + self.pause,
+            KeeperMessage::Unavailable { end } if is_awaited(end) => self.due = now + self.backoff,
             _ => {}
         }
         Ok(())
@@ -182,14 +184,14 @@ impl Fetcher {
         end: u64,
         from: Option<u64>,
         files: &Files<D>,
-    ) -> io::Result<Option<Message>> {
+    ) -> io::Result<Option<KeeperMessage>> {
         let span = files.spans().rev().find(|span| span.start.position < end && end <= span.end.position);
         let earlier = || files.start_before(from.filter(|from| *from < end)?);
         let Some(start) = span.map(|span| span.start).or_else(earlier) else {
-            return Ok(Some(Message::Lack { end }));
+            return Ok(Some(KeeperMessage::Unavailable { end }));
         };
         let from = from.filter(|from| (start.position..end).contains(from)).unwrap_or(start.position);
-        let wanted = Wanted { end, start, from, length: self.piece_bytes.min(end - from) };
+        let wanted = RequestedChunk { end, start, from, length: self.piece_bytes.min(end - from) };
         if let Some(file) = files.cold_file(start.position) {
             self.for_cold_files.push((file, peer, wanted));
             return Ok(None);
@@ -200,19 +202,25 @@ impl Fetcher {
     /// Appends `bytes` to those that have arrived. Once the file is complete and verified, returns
     /// its end and the file. After a failure the request stays pending, so that the next one goes
     /// to another peer.
-    fn receive(&mut self, now: Time, start: Anchor, from: u64, bytes: &[u8]) -> Option<(Anchor, Received)> {
-        let (end, received) = self.open.as_mut()?;
-        let follows = |got: &Received| got.start.position + got.bytes.len() as u64 == from;
+    fn receive(
+        &mut self,
+        now: Time,
+        start: Anchor,
+        from: u64,
+        bytes: &[u8],
+    ) -> Option<(Anchor, PartialFile)> {
+        let (end, received) = self.current.as_mut()?;
+        let follows = |got: &PartialFile| got.start.position + got.bytes.len() as u64 == from;
         let is_other_file = received.as_ref().is_none_or(|got| !follows(got) && got.start != start);
         if is_other_file
             && from == start.position
             && (1..=self.max_file_bytes).contains(&end.position.saturating_sub(from))
         {
-            *received = Some(Received { start, reached: start, bytes: Vec::new() });
+            *received = Some(PartialFile { start, reached: start, bytes: Vec::new() });
         }
         let got = received.as_mut().filter(|got| follows(got))?;
         got.bytes.extend_from_slice(&bytes[..bytes.len().min((end.position - from) as usize)]);
-        let intact = |got: &Received| (got.reached.position - got.start.position) as usize;
+        let intact = |got: &PartialFile| (got.reached.position - got.start.position) as usize;
         let reached = got.reached.follow(&got.bytes[intact(got)..], end.position);
         if reached != got.reached {
             got.reached = reached;
@@ -221,17 +229,17 @@ impl Fetcher {
         let rest = &got.bytes[intact(got)..];
         let left = (end.position - got.reached.position) as usize;
         // Whether `rest` may be the beginning of an intact event.
-        let may_grow = match Event::length(rest) {
+        let may_grow = match JournalEvent::length(rest) {
             Some(length) => rest.len() < length && length <= left,
             None => rest.len() < size_of::<u32>().min(left),
         };
         if got.reached == *end {
-            self.is_asking = false;
+            self.is_request_pending = false;
             self.due = now;
-            let (end, received) = self.open.take()?;
+            let (end, received) = self.current.take()?;
             return Some((end, received?));
         } else if may_grow {
-            self.is_asking = false;
+            self.is_request_pending = false;
             self.due = now;
             return None;
         }
@@ -241,7 +249,7 @@ impl Fetcher {
             *received = None;
             self.failures = self.sources.len();
         }
-        self.due = now + self.pause;
+        self.due = now + self.backoff;
         None
     }
 }

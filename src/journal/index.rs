@@ -10,10 +10,10 @@ use std::hint::select_unpredictable;
 use std::io;
 use std::sync::Arc;
 
-use super::files::{self, Files, Span};
+use super::files::{self, FileSpan, Files};
 use super::pace::MergePace;
-use super::run::{self, BadRun, Record, Run, Summary, Topic, Writer};
-use crate::bank::named::{Anchor, Event, reference_hash};
+use super::run::{self, DamagedRun, IndexRecord, RunSummary, RunWriter, SortedRun, Topic};
+use crate::bank::named::{Anchor, JournalEvent, reference_hash};
 use crate::base::types::Time;
 use crate::shard::Notice;
 use crate::wal::{Disk, DiskFile};
@@ -22,7 +22,7 @@ use crate::wal::{Disk, DiskFile};
 /// shard's time.
 pub(super) const LATE_NANOS: u64 = 100_000_000;
 /// One event in each interval of this many journal bytes is indexed by its time.
-const STRETCH_BYTES: u64 = 8 * 1024;
+const TIME_INDEX_INTERVAL_BYTES: u64 = 8 * 1024;
 /// The number of runs in a merge. The tournament in [`Merge::step`] is written for exactly eight.
 const MERGED_RUNS: usize = 8;
 /// The number of records in one step of a merge. The keeper writes events between steps.
@@ -31,8 +31,8 @@ const STEP_RECORDS: usize = 128 * 1024;
 const PACED_TIER: u32 = 2;
 
 /// Appends the index records of `event`, which begins at `position`, to `records`.
-pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Record>) {
-    let mut list = |topic| records.push(Record::new(topic, position));
+pub(super) fn list_event(position: u64, event: &JournalEvent<'_>, records: &mut Vec<IndexRecord>) {
+    let mut list = |topic| records.push(IndexRecord::new(topic, position));
     if let Some(key) = event.details.key {
         list(Topic::Key(key));
     }
@@ -52,42 +52,42 @@ pub(super) fn list_event(position: u64, event: &Event<'_>, records: &mut Vec<Rec
     if event.shard_time - event.stamp.nanos() > LATE_NANOS {
         list(Topic::Late);
     }
-    if position % STRETCH_BYTES + event.bytes.len() as u64 >= STRETCH_BYTES {
+    if position % TIME_INDEX_INTERVAL_BYTES + event.bytes.len() as u64 >= TIME_INDEX_INTERVAL_BYTES {
         list(Topic::Time(event.shard_time));
     }
 }
 
 /// A run that a merge reads.
-struct Input<F> {
-    run: Arc<Run<F>>,
+struct MergeInput<F> {
+    run: Arc<SortedRun<F>>,
     next_page: usize,
-    records: std::vec::IntoIter<Record>,
+    records: std::vec::IntoIter<IndexRecord>,
 }
 
-impl<F: DiskFile> Input<F> {
+impl<F: DiskFile> MergeInput<F> {
     #[inline]
-    fn next(&mut self) -> Result<Record, BadRun> {
+    fn next(&mut self) -> Result<IndexRecord, DamagedRun> {
         if self.records.len() == 0 {
             self.records = self.run.page(self.next_page)?.into_iter();
             self.next_page += 1;
         }
-        Ok(self.records.next().unwrap_or(Record::END))
+        Ok(self.records.next().unwrap_or(IndexRecord::END))
     }
 }
 
 struct Merge<F> {
-    summary: Summary,
-    inputs: [Input<F>; MERGED_RUNS],
+    summary: RunSummary,
+    inputs: [MergeInput<F>; MERGED_RUNS],
     /// The next record of each input, once the merge has begun.
-    heads: Option<[Record; MERGED_RUNS]>,
-    writer: Writer<F>,
+    heads: Option<[IndexRecord; MERGED_RUNS]>,
+    writer: RunWriter<F>,
 }
 
 impl<F: DiskFile> Merge<F> {
     /// Fills `records` with the next [`STEP_RECORDS`] records in order. Only the last step yields
     /// fewer.
-    fn step(&mut self, records: &mut Vec<Record>) -> Result<(), BadRun> {
-        let mut heads = self.heads.unwrap_or([Record::END; MERGED_RUNS]);
+    fn step(&mut self, records: &mut Vec<IndexRecord>) -> Result<(), DamagedRun> {
+        let mut heads = self.heads.unwrap_or([IndexRecord::END; MERGED_RUNS]);
         if self.heads.is_none() {
             for (head, input) in heads.iter_mut().zip(&mut self.inputs) {
                 *head = input.next()?;
@@ -97,7 +97,7 @@ impl<F: DiskFile> Merge<F> {
             let lower =
                 |one: usize, other: usize| select_unpredictable(heads[other] < heads[one], other, one);
             let least = lower(lower(lower(0, 1), lower(2, 3)), lower(lower(4, 5), lower(6, 7)));
-            if heads[least] == Record::END {
+            if heads[least] == IndexRecord::END {
                 break;
             }
             records.push(std::mem::replace(&mut heads[least], self.inputs[least].next()?));
@@ -109,26 +109,26 @@ impl<F: DiskFile> Merge<F> {
 
 /// The sorted runs of one server, and their only writer. As with [`Files`], a call may be retried
 /// after a full disk, and any other error is fatal.
-pub(super) struct Index<D: Disk> {
+pub(super) struct JournalIndex<D: Disk> {
     disk: D,
-    runs: Vec<Arc<Run<D::File>>>,
+    runs: Vec<Arc<SortedRun<D::File>>>,
     /// The merges in progress. The newest one advances first, so that small runs do not pile up
     /// while a large merge runs.
     merges: Vec<Merge<D::File>>,
     pace: MergePace,
     /// Merges that ran out of space, each with the position that the index must reach before a
     /// retry.
-    postponed: Vec<(Summary, u64)>,
+    postponed: Vec<(RunSummary, u64)>,
     /// Runs whose files are removed once no reader uses them.
-    retired: Vec<Arc<Run<D::File>>>,
-    records: Vec<Record>,
+    retired: Vec<Arc<SortedRun<D::File>>>,
+    records: Vec<IndexRecord>,
     pub notices: Vec<Notice>,
 }
 
-impl<D: Disk> Index<D> {
+impl<D: Disk> JournalIndex<D> {
     /// Loads the longest intact runs that follow each other, and removes all others.
-    pub(super) fn open(disk: D) -> io::Result<Index<D>> {
-        let mut index = Index {
+    pub(super) fn open(disk: D) -> io::Result<JournalIndex<D>> {
+        let mut index = JournalIndex {
             disk,
             runs: Vec::new(),
             merges: Vec::new(),
@@ -148,7 +148,7 @@ impl<D: Disk> Index<D> {
                 break;
             };
             let name = names.remove(longest);
-            match files::open(&index.disk, &name)?.and_then(Run::load) {
+            match files::open(&index.disk, &name)?.and_then(SortedRun::load) {
                 Some(run) if run.summary.start == index.end() && run.summary.file_name() == name => {
                     index.runs.push(Arc::new(run))
                 }
@@ -170,13 +170,13 @@ impl<D: Disk> Index<D> {
 
     /// Returns the runs if the journal that they were built from leads to the hash in the state,
     /// and none otherwise.
-    pub(super) fn trusted(&self, files: &Files<D>) -> Vec<Arc<Run<D::File>>> {
-        if files.vouches_for(self.end()) { self.runs.clone() } else { Vec::new() }
+    pub(super) fn trusted(&self, files: &Files<D>) -> Vec<Arc<SortedRun<D::File>>> {
+        if files.has_chain_from(self.end()) { self.runs.clone() } else { Vec::new() }
     }
 
     /// Discards the damaged run and all later ones.
-    pub(super) fn distrust(&mut self, bad: BadRun) {
-        let is_bad = |run: &Arc<Run<D::File>>| {
+    pub(super) fn discard_from(&mut self, bad: DamagedRun) {
+        let is_bad = |run: &Arc<SortedRun<D::File>>| {
             (run.summary.start.position, run.summary.end.position) == (bad.start, bad.end)
         };
         if let Some(first) = self.runs.iter().position(is_bad) {
@@ -188,14 +188,14 @@ impl<D: Disk> Index<D> {
     /// Does the next step of work, and returns whether there was any.
     pub(super) fn work(&mut self, now: Time, files: &mut Files<D>) -> io::Result<bool> {
         // Only a journal without gaps proves that a run was built from a different journal.
-        let has_no_gap = files.vouches_for(Anchor::default());
-        let is_foreign = has_no_gap && !files.vouches_for(self.end());
+        let has_no_gap = files.has_chain_from(Anchor::default());
+        let is_foreign = has_no_gap && !files.has_chain_from(self.end());
         if is_foreign {
             self.retired.extend(self.runs.pop());
-            self.tidy()?;
+            self.remove_unused_files()?;
             return Ok(true);
         }
-        self.tidy()?;
+        self.remove_unused_files()?;
         let has_added = self.add_run(files)?;
         let has_merged = self.merge(now)?;
         Ok(has_added || has_merged)
@@ -203,7 +203,7 @@ impl<D: Disk> Index<D> {
 
     /// Removes the files of merges that have lost an input, and of retired runs that no reader
     /// uses.
-    fn tidy(&mut self) -> io::Result<()> {
+    fn remove_unused_files(&mut self) -> io::Result<()> {
         let end = self.end().position;
         for merge in self.merges.extract_if(.., |merge| merge.summary.end.position > end) {
             files::remove(&self.disk, &files::unfinished(&merge.summary.file_name()))?;
@@ -244,8 +244,8 @@ impl<D: Disk> Index<D> {
         }
         run::sort(&mut self.records);
         let keys = self.records.partition_point(|record| record.key().is_some()) as u64;
-        let summary = Summary { start, end: span.end, tier: 0, records: self.records.len() as u64, keys };
-        let built = Writer::create(&self.disk, summary).and_then(|mut writer| {
+        let summary = RunSummary { start, end: span.end, tier: 0, records: self.records.len() as u64, keys };
+        let built = RunWriter::create(&self.disk, summary).and_then(|mut writer| {
             for record in &self.records {
                 writer.push(*record)?;
             }
@@ -261,10 +261,10 @@ impl<D: Disk> Index<D> {
     }
 
     /// Fills `self.records` with the records of a file. Returns whether all its events are intact.
-    fn list_file(&mut self, span: Span, bytes: &[u8]) -> bool {
+    fn list_file(&mut self, span: FileSpan, bytes: &[u8]) -> bool {
         let mut position = span.start.position;
         self.records.clear();
-        for event in Event::all(bytes) {
+        for event in JournalEvent::all(bytes) {
             list_event(position, &event, &mut self.records);
             position += event.bytes.len() as u64;
         }
@@ -274,7 +274,7 @@ impl<D: Disk> Index<D> {
     /// Frees the space of a run that could not be written, and returns `error`. A failed merge
     /// waits until the index has grown by the size of one of its inputs. Otherwise it would take
     /// the last free space from the log again and again.
-    fn abandon<T>(&mut self, summary: Summary, error: io::Error) -> io::Result<T> {
+    fn abandon<T>(&mut self, summary: RunSummary, error: io::Error) -> io::Result<T> {
         let input_bytes = (summary.end.position - summary.start.position) / MERGED_RUNS as u64;
         if summary.tier > 0 {
             self.postponed.push((summary, self.end().position + input_bytes));
@@ -291,22 +291,27 @@ impl<D: Disk> Index<D> {
                 .map(|merge| merge.summary)
                 .chain(self.postponed.iter().map(|(summary, _)| *summary))
         };
-        let is_free = |run: &Arc<Run<D::File>>| {
+        let is_free = |run: &Arc<SortedRun<D::File>>| {
             taken().all(|other| {
                 !(other.start.position..other.end.position).contains(&run.summary.start.position)
             })
         };
-        let are_alike = |runs: &&[Arc<Run<D::File>>]| {
+        let are_alike = |runs: &&[Arc<SortedRun<D::File>>]| {
             runs.iter().all(|run| run.summary.tier == runs[0].summary.tier && is_free(run))
         };
         let Some(runs) = self.runs.windows(MERGED_RUNS).find(are_alike) else { return Ok(()) };
         let first = runs[0].summary;
-        let sum = |count: fn(&Summary) -> u64| runs.iter().map(|run| count(&run.summary)).sum();
+        let sum = |count: fn(&RunSummary) -> u64| runs.iter().map(|run| count(&run.summary)).sum();
         let records = sum(|summary| summary.records);
         let keys = sum(|summary| summary.keys);
-        let summary =
-            Summary { end: runs[MERGED_RUNS - 1].summary.end, tier: first.tier + 1, records, keys, ..first };
-        let inputs = std::array::from_fn(|n| Input {
+        let summary = RunSummary {
+            end: runs[MERGED_RUNS - 1].summary.end,
+            tier: first.tier + 1,
+            records,
+            keys,
+            ..first
+        };
+        let inputs = std::array::from_fn(|n| MergeInput {
             run: runs[n].clone(),
             next_page: 0,
             records: Vec::new().into_iter(),
@@ -315,7 +320,7 @@ impl<D: Disk> Index<D> {
             summary,
             inputs,
             heads: None,
-            writer: Writer::create(&self.disk, summary)?,
+            writer: RunWriter::create(&self.disk, summary)?,
         });
         Ok(())
     }
@@ -333,9 +338,9 @@ impl<D: Disk> Index<D> {
         let summary = merge.summary;
         self.records.clear();
         if let Err(bad) = merge.step(&mut self.records) {
-            self.distrust(bad);
+            self.discard_from(bad);
             self.merges.push(merge);
-            self.tidy()?;
+            self.remove_unused_files()?;
             return Ok(true);
         }
         for &record in &self.records {

@@ -10,43 +10,43 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::census::Census;
 use super::cold::mover::Mover;
-use super::cold::worker::Outcome;
-use super::durable::Durable;
-use super::fetch::{Fetcher, Message};
-use super::files::{self, Files, Span};
-use super::index::Index;
-use super::pace::{CHECK_INTERVAL, pause_after_check};
-use super::view::{Doubt, View};
+use super::cold::worker::ColdJobResult;
+use super::durable::SyncProgress;
+use super::fetch::{Fetcher, KeeperMessage};
+use super::files::{self, FileSpan, Files};
+use super::index::JournalIndex;
+use super::pace::{CHECK_INTERVAL, delay_after_check};
+use super::view::{JournalView, ReadFailure};
 use crate::base::codec;
 use crate::base::types::{ClientId, NodeId, Time, Value};
-use crate::shard::{Notice, Piece, Progress, Shard};
-use crate::two_phase::message::Response;
+use crate::shard::{EventChunk, JournalProgress, Notice, Shard};
+use crate::two_phase::message::ShardResponse;
 use crate::wal::{Disk, is_full};
 
 /// The backoff after running out of disk space.
-const PAUSE: Duration = Duration::from_millis(250);
+const BACKOFF: Duration = Duration::from_millis(250);
 
 /// A request to the keeper.
-pub(super) enum Job {
-    Write(Piece),
+pub(super) enum KeeperJob {
+    Write(EventChunk),
     /// Make the earlier writes durable, on this server and on a majority of the cluster.
     Sync,
     Message(NodeId, Value),
-    Check(Doubt),
+    Check(ReadFailure),
     /// A worker for the cold directory has finished the mover's job.
-    Cold(Outcome),
+    Cold(ColdJobResult),
     /// Send this answer, which a worker has read from a cold file, to a peer.
-    Send(NodeId, Message),
+    Send(NodeId, KeeperMessage),
     /// The server has stopped. Closing the channel would not signal this, because a hung worker
     /// keeps it open.
     Stop,
 }
 
 /// A message from the keeper or a reader to the event loop.
-pub(super) enum News<F> {
-    View(Arc<View<F>>),
+pub(super) enum JournalOutput<F> {
+    View(Arc<JournalView<F>>),
     Message(NodeId, Value),
-    Answer(ClientId, Response),
+    Answer(ClientId, ShardResponse),
     Notice(Notice),
     /// The disk has failed, and the keeper has ended.
     Failed(io::Error),
@@ -63,20 +63,20 @@ enum WorkKind {
 pub struct Keeper<D: Disk> {
     me: NodeId,
     files: Files<D>,
-    index: Index<D>,
+    index: JournalIndex<D>,
     fetcher: Fetcher,
     pub(super) mover: Option<Mover>,
-    jobs: Receiver<Job>,
-    news: Sender<News<D::File>>,
+    jobs: Receiver<KeeperJob>,
+    updates: Sender<JournalOutput<D::File>>,
     /// The pieces (batches of events) that wait to be written. `None` stands for a sync between
     /// them.
-    writes: VecDeque<Option<Piece>>,
+    writes: VecDeque<Option<EventChunk>>,
     messages: Vec<(NodeId, Value)>,
     /// The positions of events that a reader could not read.
-    doubts: BTreeSet<u64>,
-    durable: Durable,
+    read_failures: BTreeSet<u64>,
+    durable: SyncProgress,
     /// The last view that was sent to the event loop.
-    shown: Option<Arc<View<D::File>>>,
+    published: Option<Arc<JournalView<D::File>>>,
     census: Census,
     /// The start position of the file that the background check has checked last. The check goes
     /// from new files to old ones.
@@ -96,8 +96,8 @@ impl<D: Disk + Clone> Keeper<D> {
     pub(super) fn open(
         disk: &D,
         shard: &Shard,
-        jobs: Receiver<Job>,
-        news: Sender<News<D::File>>,
+        jobs: Receiver<KeeperJob>,
+        updates: Sender<JournalOutput<D::File>>,
     ) -> io::Result<Keeper<D>> {
         // The server also asks itself: its damaged copy may have exactly the events that the others
         // are missing.
@@ -106,19 +106,19 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(Keeper {
             me: shard.id(),
             files: Files::open(disk.clone(), shard.limits().journal_file_bytes)?,
-            index: Index::open(disk.clone())?,
+            index: JournalIndex::open(disk.clone())?,
             fetcher: Fetcher::new(sources, shard.timeouts(), shard.limits()),
             mover: None,
             jobs,
-            news,
+            updates,
             writes: VecDeque::new(),
             messages: Vec::new(),
-            doubts: BTreeSet::new(),
-            durable: Durable::new(
+            read_failures: BTreeSet::new(),
+            durable: SyncProgress::new(
                 shard.topology().roster().peers_of(shard.id()),
                 shard.timeouts().heartbeat(),
             ),
-            shown: None,
+            published: None,
             census: Census::default(),
             checked: u64::MAX,
             check_due: Time::default(),
@@ -130,19 +130,19 @@ impl<D: Disk + Clone> Keeper<D> {
         })
     }
 
-    pub(super) fn view(&self) -> View<D::File> {
+    pub(super) fn view(&self) -> JournalView<D::File> {
         let runs = self.index.trusted(&self.files);
-        let progress = Progress {
+        let progress = JournalProgress {
             written: self.files.head().map_or(0, |head| head.position),
             synced: self.durable.position(),
             indexed: runs.last().map_or(0, |run| run.summary.end.position),
-            lacking: self.files.lacking().iter().map(|(start, end)| end.position - start).sum(),
+            missing_bytes: self.files.gaps().iter().map(|(start, end)| end.position - start).sum(),
             is_uncompared: self.has_uncompared_files(),
             lacks_cold_files: false,
         };
         // The files cannot be verified until the first piece brings a hash from the state.
         let sealed = if self.files.head().is_some() { self.files.sealed().clone() } else { Arc::default() };
-        View { sealed, active: self.files.active(), runs, progress, cold: None }
+        JournalView { sealed, active: self.files.active(), runs, progress, cold: None }
     }
 
     fn has_uncompared_files(&self) -> bool {
@@ -162,8 +162,8 @@ impl<D: Disk + Clone> Keeper<D> {
         } else if self.is_busy || !self.jobs.is_empty() || !self.messages.is_empty() {
             return Some(now);
         }
-        let lacks = self.shown.as_ref().is_some_and(|view| view.progress.lacking > 0);
-        let fetch = lacks.then_some(self.fetcher.due);
+        let has_gaps = self.published.as_ref().is_some_and(|view| view.progress.missing_bytes > 0);
+        let fetch = has_gaps.then_some(self.fetcher.due);
         let has_files = self.files.spans().next().is_some() || self.index.has_retired();
         let backoff_end = self.backoffs[WorkKind::Journal as usize].unwrap_or_default();
         let check = has_files.then(|| self.check_due.min(self.census.due()).max(backoff_end));
@@ -178,12 +178,12 @@ impl<D: Disk + Clone> Keeper<D> {
     }
 
     /// Waits up to `timeout` for a job. Returns `false` once the server has stopped.
-    pub fn wait(&mut self, patience: Duration) -> bool {
+    pub fn wait(&mut self, timeout: Duration) -> bool {
         if self.is_stopped {
             return false;
         }
-        match self.jobs.recv_timeout(patience) {
-            Ok(job) => self.take(job),
+        match self.jobs.recv_timeout(timeout) {
+            Ok(job) => self.accept(job),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return false,
         }
@@ -191,31 +191,31 @@ impl<D: Disk + Clone> Keeper<D> {
     }
 
     /// Whether updates wait for the event loop, which then has to call [`super::Journal::poll`].
-    pub fn has_news(&self) -> bool {
-        !self.news.is_empty()
+    pub fn has_updates(&self) -> bool {
+        !self.updates.is_empty()
     }
 
-    fn take(&mut self, job: Job) {
+    fn accept(&mut self, job: KeeperJob) {
         match job {
-            Job::Write(piece) => self.writes.push_back(Some(piece)),
-            Job::Sync => self.writes.push_back(None),
-            Job::Message(from, bytes) => self.messages.push((from, bytes)),
-            Job::Check(Doubt::Event(position)) => _ = self.doubts.insert(position),
-            Job::Check(Doubt::Run(bad)) => self.index.distrust(bad),
-            Job::Cold(outcome) => {
+            KeeperJob::Write(piece) => self.writes.push_back(Some(piece)),
+            KeeperJob::Sync => self.writes.push_back(None),
+            KeeperJob::Message(from, bytes) => self.messages.push((from, bytes)),
+            KeeperJob::Check(ReadFailure::Event(position)) => _ = self.read_failures.insert(position),
+            KeeperJob::Check(ReadFailure::Run(bad)) => self.index.discard_from(bad),
+            KeeperJob::Cold(outcome) => {
                 if let Some(mover) = &mut self.mover {
                     mover.outcome = Some(outcome);
                 }
             }
-            Job::Send(to, message) => self.fetcher.outbox.push((to, message)),
-            Job::Stop => self.is_stopped = true,
+            KeeperJob::Send(to, message) => self.fetcher.outbox.push((to, message)),
+            KeeperJob::Stop => self.is_stopped = true,
         }
     }
 
     /// Takes all queued jobs, and does the next step of each kind of work.
     pub fn work(&mut self, now: Time) {
         while let Ok(job) = self.jobs.try_recv() {
-            self.take(job);
+            self.accept(job);
         }
         if self.has_failed {
             return;
@@ -223,7 +223,7 @@ impl<D: Disk + Clone> Keeper<D> {
         self.is_busy = false;
         let done = self.work_on_disk(now);
         self.fetch(now);
-        self.durable.ask(now, &mut self.fetcher.outbox);
+        self.durable.request_syncs(now, &mut self.fetcher.outbox);
         self.report(done);
     }
 
@@ -234,34 +234,34 @@ impl<D: Disk + Clone> Keeper<D> {
             keeper.write()?;
             keeper.check(now)
         })?;
-        self.talk(now)?;
+        self.handle_messages(now)?;
         self.attempt(now, WorkKind::Index, |keeper| keeper.index.work(now, &mut keeper.files))?;
-        self.tend_cold_files(now)
+        self.work_on_cold_files(now)
     }
 
-    fn tend_cold_files(&mut self, now: Time) -> io::Result<()> {
+    fn work_on_cold_files(&mut self, now: Time) -> io::Result<()> {
         let Some(mover) = &mut self.mover else { return Ok(()) };
         for (file, peer, wanted) in self.fetcher.for_cold_files.drain(..) {
             if !mover.serve(file, peer, wanted) {
                 self.fetcher.outbox.push((peer, wanted.answer(Vec::new())));
             }
         }
-        let indexed = self.shown.as_ref().map_or(0, |view| view.progress.indexed);
+        let indexed = self.published.as_ref().map_or(0, |view| view.progress.indexed);
         self.is_busy |= mover.work(now, &mut self.files, indexed)?;
         Ok(())
     }
 
     fn fetch(&mut self, now: Time) {
-        let mut lacking = self.files.lacking();
+        let mut gaps = self.files.gaps();
         if let Some(mover) = &self.mover
-            && !lacking.is_empty()
+            && !gaps.is_empty()
         {
-            lacking.retain(|(_, end)| mover.may_fetch(*end));
-            if lacking.is_empty() {
-                self.fetcher.due = now + PAUSE;
+            gaps.retain(|(_, end)| mover.may_fetch(*end));
+            if gaps.is_empty() {
+                self.fetcher.due = now + BACKOFF;
             }
         }
-        self.fetcher.ask(now, &lacking);
+        self.fetcher.request(now, &gaps);
     }
 
     /// Runs `work` unless its `kind` is backing off. `work` returns whether more is left to do. If
@@ -285,7 +285,7 @@ impl<D: Disk + Clone> Keeper<D> {
                 if self.backoffs[kind as usize].is_none() {
                     self.files.notices.push(Notice::Blocked(e.to_string()));
                 }
-                self.backoffs[kind as usize] = Some(now + PAUSE);
+                self.backoffs[kind as usize] = Some(now + BACKOFF);
             }
         }
         Ok(())
@@ -306,11 +306,11 @@ impl<D: Disk + Clone> Keeper<D> {
     /// are durable.
     fn sync(&mut self, end: u64) -> io::Result<u64> {
         let written = self.files.head().map_or(0, |head| head.position);
-        if self.durable.own < end.min(written) {
+        if self.durable.locally_synced < end.min(written) {
             self.files.sync()?;
-            self.durable.own = written;
+            self.durable.locally_synced = written;
         }
-        Ok(self.durable.own)
+        Ok(self.durable.locally_synced)
     }
 
     /// Checks the sizes of the next batch of files, and verifies each file that is missing or too
@@ -332,7 +332,7 @@ impl<D: Disk + Clone> Keeper<D> {
     /// Verifies a file at which a reader has failed, or else the next file of the background check.
     /// Returns whether more read failures wait.
     fn check(&mut self, now: Time) -> io::Result<bool> {
-        let span = match self.doubts.pop_first() {
+        let span = match self.read_failures.pop_first() {
             Some(position) => {
                 let span = self.files.spans().rfind(|span| span.start.position <= position);
                 span.filter(|span| !span.is_damaged)
@@ -341,20 +341,21 @@ impl<D: Disk + Clone> Keeper<D> {
             None => None,
         };
         if let Some(span) = span {
-            self.doubts.retain(|position| !(span.start.position..span.end.position).contains(position));
+            self.read_failures
+                .retain(|position| !(span.start.position..span.end.position).contains(position));
             self.files.check(span)?;
         }
-        Ok(!self.doubts.is_empty())
+        Ok(!self.read_failures.is_empty())
     }
 
     /// Returns the next file of the background check, unless it is skipped, and schedules the
     /// following check.
-    fn advance_background_check(&mut self, now: Time) -> Option<Span> {
+    fn advance_background_check(&mut self, now: Time) -> Option<FileSpan> {
         let older = self.files.spans().rfind(|span| span.start.position < self.checked);
         self.is_rechecking |= older.is_none();
         let next = older.or(self.files.spans().next_back());
         let delay = match next {
-            Some(span) if self.is_rechecking => pause_after_check(span.bytes(), self.files.sealed().len()),
+            Some(span) if self.is_rechecking => delay_after_check(span.bytes(), self.files.sealed().len()),
             _ => CHECK_INTERVAL,
         };
         self.check_due = now + delay;
@@ -364,15 +365,15 @@ impl<D: Disk + Clone> Keeper<D> {
     }
 
     /// Handles the messages of peers. If there is no space for a file, it is fetched again later.
-    fn talk(&mut self, now: Time) -> io::Result<()> {
+    fn handle_messages(&mut self, now: Time) -> io::Result<()> {
         for (from, bytes) in std::mem::take(&mut self.messages) {
             match codec::decode(&bytes.0) {
-                Ok(Message::Sync(end)) => {
+                Ok(KeeperMessage::Sync(end)) => {
                     let synced = self.sync(end)?;
-                    self.fetcher.outbox.push((from, Message::Synced(synced)));
+                    self.fetcher.outbox.push((from, KeeperMessage::Synced(synced)));
                 }
-                Ok(Message::Synced(position)) => self.durable.hear(from, position),
-                Ok(message) => match self.fetcher.hear(now, from, message, &mut self.files) {
+                Ok(KeeperMessage::Synced(position)) => self.durable.record_report(from, position),
+                Ok(message) => match self.fetcher.handle_message(now, from, message, &mut self.files) {
                     Err(e) if is_full(&e) => self.fetcher.due = now + CHECK_INTERVAL,
                     done => done?,
                 },
@@ -385,7 +386,7 @@ impl<D: Disk + Clone> Keeper<D> {
     /// Sends all changes to the event loop. Errors in sending are ignored, because they mean that
     /// the server is stopping.
     fn report(&mut self, done: io::Result<()>) {
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         // After a disk failure no message is sent, because its contents cannot be trusted.
         if done.is_err() {
             self.fetcher.outbox.clear();
@@ -396,19 +397,21 @@ impl<D: Disk + Clone> Keeper<D> {
             if to == self.me {
                 self.messages.push((to, Value(bytes.into())));
             } else {
-                news.push(News::Message(to, Value(bytes.into())));
+                updates.push(JournalOutput::Message(to, Value(bytes.into())));
             }
         }
-        news.extend(self.files.notices.drain(..).chain(self.index.notices.drain(..)).map(News::Notice));
+        updates.extend(
+            self.files.notices.drain(..).chain(self.index.notices.drain(..)).map(JournalOutput::Notice),
+        );
         let view = self.view();
         if let Err(error) = done {
             self.has_failed = true;
-            news.push(News::Failed(error));
-        } else if self.shown.as_ref().is_none_or(|shown| !shown.is_same(&view)) {
-            news.push(News::View(self.shown.insert(Arc::new(view)).clone()));
+            updates.push(JournalOutput::Failed(error));
+        } else if self.published.as_ref().is_none_or(|shown| !shown.is_same(&view)) {
+            updates.push(JournalOutput::View(self.published.insert(Arc::new(view)).clone()));
         }
-        for update in news {
-            let _ = self.news.send(update);
+        for update in updates {
+            let _ = self.updates.send(update);
         }
     }
 }

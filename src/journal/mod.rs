@@ -65,25 +65,25 @@ use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 
 use crate::ledger::Unread;
 use crate::shard::drive::Ports;
-use crate::shard::{Event, Excerpt, NamedMessage, Progress, Shard, Task};
-use crate::two_phase::message::Response;
+use crate::shard::{Event, ExcerptRequest, JournalProgress, JournalReadTask, NamedMessage, Shard};
+use crate::two_phase::message::ShardResponse;
 use crate::wal::Disk;
 
-pub use audit_view::{AuditAnswer, AuditQuestion};
-pub(crate) use audit_view::{Disclosure, Pages};
+pub use audit_view::{AuditAnswer, AuditRequest};
+pub(crate) use audit_view::{AuditPages, AuditedState};
 pub use copies::Extent;
-pub(crate) use copies::{JournalCopy, Part, Stretch, trace, trace_back};
-pub use files::{Files, Span, held};
+pub(crate) use copies::{JournalCopy, JournalPart, PartReader, trace, trace_back};
+pub use files::{FileSpan, Files, contiguous_end};
 pub use keeper::Keeper;
-pub use reader::Reader;
+pub use reader::JournalReader;
 pub use recent::RecentEvents;
-pub(crate) use stored::Survey;
+pub(crate) use stored::JournalSurvey;
 pub use stored::{Inventory, StoredFile};
 
 use cold::Volume;
 use cold::events::EventCache;
-use keeper::{Job, News};
-use view::{Doubt, View};
+use keeper::{JournalOutput, KeeperJob};
+use view::{JournalView, ReadFailure};
 
 /// The number of queries that may wait for the reader. Further ones are answered *busy*.
 const MAX_QUEUED_TASKS: usize = 256;
@@ -95,11 +95,11 @@ const MAX_QUEUED_EXCERPTS: usize = 2;
 /// The event loop's handle to a journal.
 pub struct Journal<D: Disk> {
     disk: D,
-    view: Arc<View<D::File>>,
-    jobs: Sender<Job>,
-    news: Receiver<News<D::File>>,
-    tasks: Sender<(Task, Arc<View<D::File>>)>,
-    excerpts: Sender<(Excerpt, Arc<View<D::File>>)>,
+    view: Arc<JournalView<D::File>>,
+    jobs: Sender<KeeperJob>,
+    updates: Receiver<JournalOutput<D::File>>,
+    tasks: Sender<(JournalReadTask, Arc<JournalView<D::File>>)>,
+    excerpts: Sender<(ExcerptRequest, Arc<JournalView<D::File>>)>,
     /// Whether a search for keys has to continue in the next turn.
     is_searching: bool,
     cold_events: Option<EventCache>,
@@ -108,7 +108,7 @@ pub struct Journal<D: Disk> {
 
 impl<D: Disk> Drop for Journal<D> {
     fn drop(&mut self) {
-        let _ = self.jobs.send(Job::Stop);
+        let _ = self.jobs.send(KeeperJob::Stop);
     }
 }
 
@@ -117,28 +117,31 @@ impl<D: Disk> Drop for Journal<D> {
 /// # Errors
 ///
 /// The directory cannot be read.
-pub fn open<D: Disk + Clone>(disk: &D, shard: &Shard) -> io::Result<(Journal<D>, Keeper<D>, Reader<D>)> {
-    let (jobs, taken) = unbounded();
-    let (told, news) = unbounded();
-    let (tasks, waiting) = bounded(MAX_QUEUED_TASKS);
-    let (excerpts, wanted) = bounded(MAX_QUEUED_EXCERPTS);
-    let reader = Reader::new(
+pub fn open<D: Disk + Clone>(
+    disk: &D,
+    shard: &Shard,
+) -> io::Result<(Journal<D>, Keeper<D>, JournalReader<D>)> {
+    let (jobs, queued_jobs) = unbounded();
+    let (update_sender, updates) = unbounded();
+    let (tasks, queued_tasks) = bounded(MAX_QUEUED_TASKS);
+    let (excerpts, queued_excerpts) = bounded(MAX_QUEUED_EXCERPTS);
+    let reader = JournalReader::new(
         disk.clone(),
         shard.shard(),
-        waiting,
-        wanted,
-        told.clone(),
+        queued_tasks,
+        queued_excerpts,
+        update_sender.clone(),
         jobs.clone(),
         shard.limits().journal_file_bytes,
     );
-    let keeper = Keeper::open(disk, shard, taken, told)?;
+    let keeper = Keeper::open(disk, shard, queued_jobs, update_sender)?;
     let view = Arc::new(keeper.view());
     Ok((
         Journal {
             disk: disk.clone(),
             view,
             jobs,
-            news,
+            updates,
             tasks,
             excerpts,
             is_searching: false,
@@ -157,30 +160,36 @@ impl<D: Disk> Journal<D> {
     /// # Errors
     ///
     /// The disk failed, and the server must stop.
-    pub fn tend(&mut self, shard: &mut Shard, ports: &mut impl Ports) -> io::Result<()> {
-        for update in self.news.try_iter() {
+    pub fn poll(&mut self, shard: &mut Shard, ports: &mut impl Ports) -> io::Result<()> {
+        for update in self.updates.try_iter() {
             match update {
-                News::View(view) => self.view = view,
-                News::Message(to, bytes) => ports.peer(to, &NamedMessage::Journal(bytes).into()),
-                News::Answer(client, response) => ports.client(client, response),
-                News::Notice(notice) => ports.shard_event(Event::Journal(notice)),
-                News::Failed(error) => return Err(error),
+                JournalOutput::View(view) => self.view = view,
+                JournalOutput::Message(to, bytes) => ports.peer(to, &NamedMessage::Journal(bytes).into()),
+                JournalOutput::Answer(client, response) => ports.client(client, response),
+                JournalOutput::Notice(notice) => ports.shard_event(Event::Journal(notice)),
+                JournalOutput::Failed(error) => return Err(error),
             }
         }
-        let lacks_cold_files = self.volume.as_deref().is_some_and(Volume::withholds_files);
-        let orders = shard.journal_orders(Progress { lacks_cold_files, ..self.view.progress });
-        let mut doubts = Vec::new();
+        let lacks_cold_files = self.volume.as_deref().is_some_and(Volume::has_unreadable_files);
+        let orders = shard.take_journal_work(JournalProgress { lacks_cold_files, ..self.view.progress });
+        let mut read_failures = Vec::new();
         if let Some(cache) = &mut self.cold_events {
             cache.receive();
         }
-        self.is_searching =
-            !search::search_keys(&self.disk, &self.view, self.cold_events.as_mut(), shard, &mut doubts);
-        let writes = orders.pieces.into_iter().map(Job::Write).chain(orders.syncs.then_some(Job::Sync));
-        let messages = orders.messages.into_iter().map(|(from, bytes)| Job::Message(from, bytes));
-        for job in writes.chain(messages).chain(doubts.into_iter().map(Job::Check)) {
+        self.is_searching = !search::search_keys(
+            &self.disk,
+            &self.view,
+            self.cold_events.as_mut(),
+            shard,
+            &mut read_failures,
+        );
+        let writes =
+            orders.chunks.into_iter().map(KeeperJob::Write).chain(orders.syncs.then_some(KeeperJob::Sync));
+        let messages = orders.messages.into_iter().map(|(from, bytes)| KeeperJob::Message(from, bytes));
+        for job in writes.chain(messages).chain(read_failures.into_iter().map(KeeperJob::Check)) {
             // A keeper that ended after a failure has queued its error, which the next call
             // returns.
-            if self.jobs.send(job).is_err() && self.news.is_empty() {
+            if self.jobs.send(job).is_err() && self.updates.is_empty() {
                 return Err(io::Error::other("the keeper of the journal has ended; see its message above"));
             }
         }
@@ -194,7 +203,7 @@ impl<D: Disk> Journal<D> {
             if self.tasks.try_send((task, self.view.clone())).is_err() {
                 ports.client(
                     client,
-                    Response::Books { request, told: Box::new(Err(Unread::Busy(shard.shard()))) },
+                    ShardResponse::Books { request, told: Box::new(Err(Unread::Busy(shard.shard()))) },
                 );
             }
         }
@@ -204,11 +213,11 @@ impl<D: Disk> Journal<D> {
     /// Makes the keeper verify the file that contains `position`, and repair it if it is damaged.
     pub(crate) fn verify(&self, position: u64) {
         // If the keeper has ended, the server stops in the next turn.
-        let _ = self.jobs.send(Job::Check(Doubt::Event(position)));
+        let _ = self.jobs.send(KeeperJob::Check(ReadFailure::Event(position)));
     }
 
     /// Whether [`Journal::poll`] has work to do, even if the core has none.
     pub fn has_work(&self) -> bool {
-        self.is_searching || !self.news.is_empty()
+        self.is_searching || !self.updates.is_empty()
     }
 }

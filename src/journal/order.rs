@@ -14,15 +14,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::index::LATE_NANOS;
-use super::run::{self, Neighbours, PageCache, Probe, Record, Topic};
-use super::view::{Doubt, Source, View};
-use crate::bank::named::{Event, Line, index_hash};
+use super::run::{self, FilterProbe, IndexRecord, Neighbours, PageCache, Topic};
+use super::view::{EventSource, JournalView, ReadFailure};
+use crate::bank::named::{EventLine, JournalEvent, index_hash};
 use crate::ledger::{Entry, EntryKind, Page, Scope, Selection, Stamp, reversal};
 use crate::wal::Disk;
 
 /// Selects the events that a reader visits.
 #[derive(Clone, Copy)]
-pub(super) enum Track<'a> {
+pub(super) enum EventFilter<'a> {
     All,
     /// The events of the account with this position (its index in the shard) and this name.
     Account(u32, &'a [u8]),
@@ -34,22 +34,22 @@ pub(super) enum Track<'a> {
     },
 }
 
-impl Track<'_> {
+impl EventFilter<'_> {
     /// Returns the topic under which the index lists the events, or `None` for all events.
     fn topic(self) -> Option<Topic> {
         match self {
-            Track::All => None,
-            Track::Account(account, _) => Some(Topic::Account(account)),
-            Track::Reference { hash, .. } => Some(Topic::Reference(hash)),
+            EventFilter::All => None,
+            EventFilter::Account(account, _) => Some(Topic::Account(account)),
+            EventFilter::Reference { hash, .. } => Some(Topic::Reference(hash)),
         }
     }
 
-    fn has(self, event: &Event<'_>, line: Option<Line>) -> bool {
+    fn matches(self, event: &JournalEvent<'_>, line: Option<EventLine>) -> bool {
         match self {
             // G9: the cut of a split is an event, but not an entry.
-            Track::All => event.cut().is_none(),
-            Track::Account(..) => line.is_some(),
-            Track::Reference { hash, text, .. } => {
+            EventFilter::All => event.cut().is_none(),
+            EventFilter::Account(..) => line.is_some(),
+            EventFilter::Reference { hash, text, .. } => {
                 event.entry.is_some_and(|entry| entry.reference == text)
                     || event.details.held_reference == Some(hash)
             }
@@ -57,35 +57,35 @@ impl Track<'_> {
     }
 
     /// Returns the account's line in `event`, if the filter selects an account.
-    fn line(self, event: &Event<'_>) -> Option<Line> {
-        let Track::Account(account, _) = self else { return None };
+    fn line(self, event: &JournalEvent<'_>) -> Option<EventLine> {
+        let EventFilter::Account(account, _) = self else { return None };
         event.lines().find(|line| line.position == account)
     }
 }
 
 /// Reads a journal up to the end that one state has, with an index that covers all of it.
-pub(super) struct Ordered<'a, D: Disk> {
-    pub source: Source<'a, D>,
-    view: &'a View<D::File>,
+pub(super) struct OrderedReader<'a, D: Disk> {
+    pub source: EventSource<'a, D>,
+    view: &'a JournalView<D::File>,
     /// The sorted index records of the events after the last sorted run.
-    recent: &'a [Record],
+    recent: &'a [IndexRecord],
     pub head: u64,
     cache: PageCache,
 }
 
-impl<'a, D: Disk> Ordered<'a, D> {
+impl<'a, D: Disk> OrderedReader<'a, D> {
     pub(super) fn new(
-        source: Source<'a, D>,
-        view: &'a View<D::File>,
-        recent: &'a [Record],
+        source: EventSource<'a, D>,
+        view: &'a JournalView<D::File>,
+        recent: &'a [IndexRecord],
         head: u64,
     ) -> Self {
-        Ordered { source, view, recent, head, cache: PageCache::default() }
+        OrderedReader { source, view, recent, head, cache: PageCache::default() }
     }
 
     /// Returns the position of the first event with `topic` at or after `from`.
-    pub(super) fn next(&mut self, topic: Topic, from: u64) -> Result<Option<u64>, Doubt> {
-        let record = Record::new(topic, from);
+    pub(super) fn next(&mut self, topic: Topic, from: u64) -> Result<Option<u64>, ReadFailure> {
+        let record = IndexRecord::new(topic, from);
         let mut found = None;
         let under = |neighbours: Neighbours| neighbours.at_or_above?.position_under(topic);
         for run in self.view.runs.iter().filter(|run| run.summary.end.position > from) {
@@ -98,17 +98,22 @@ impl<'a, D: Disk> Ordered<'a, D> {
     }
 
     /// Returns the position of the last event with `topic` before `end`.
-    pub(super) fn previous(&mut self, topic: Topic, end: u64) -> Result<Option<u64>, Doubt> {
-        self.last_between(Record::new(topic, 0), Record::new(topic, end), end)
+    pub(super) fn previous(&mut self, topic: Topic, end: u64) -> Result<Option<u64>, ReadFailure> {
+        self.last_between(IndexRecord::new(topic, 0), IndexRecord::new(topic, end), end)
     }
 
     /// Returns the event position in the last record of `low..high`. The caller guarantees that it
     /// is before `end`, so later runs are skipped.
-    fn last_between(&mut self, low: Record, high: Record, end: u64) -> Result<Option<u64>, Doubt> {
+    fn last_between(
+        &mut self,
+        low: IndexRecord,
+        high: IndexRecord,
+        end: u64,
+    ) -> Result<Option<u64>, ReadFailure> {
         let within =
-            |neighbours: Neighbours| neighbours.below.filter(|last| *last >= low).map(Record::position);
+            |neighbours: Neighbours| neighbours.below.filter(|last| *last >= low).map(IndexRecord::position);
         let mut found = within(run::around(self.recent, high));
-        let key = low.key().map(Probe::new);
+        let key = low.key().map(FilterProbe::new);
         for run in self.view.runs.iter().rev().filter(|run| run.summary.start.position < end) {
             if found.is_none() && key.as_ref().is_none_or(|key| run.may_have(key)) {
                 found = within(run.around(high, &mut self.cache)?);
@@ -119,9 +124,9 @@ impl<'a, D: Disk> Ordered<'a, D> {
 
     /// Returns the position of the first event at which the shard's time had reached `time`. All
     /// earlier events have lower stamps.
-    pub(super) fn start_of(&mut self, time: u64) -> Result<u64, Doubt> {
-        let low = Record::new(Topic::Time(0), 0);
-        let high = Record::new(Topic::Time(time), 0);
+    pub(super) fn start_of(&mut self, time: u64) -> Result<u64, ReadFailure> {
+        let low = IndexRecord::new(Topic::Time(0), 0);
+        let high = IndexRecord::new(Topic::Time(time), 0);
         let mut position = self.last_between(low, high, self.head)?.unwrap_or(0).min(self.head);
         while position < self.head {
             let event = self.source.event(position)?;
@@ -138,23 +143,23 @@ impl<'a, D: Disk> Ordered<'a, D> {
     /// malformed.
     fn look_ahead(
         &mut self,
-        track: Track<'_>,
+        filter: EventFilter<'_>,
         mut from: u64,
         mut limit: Stamp,
-        mut visit: impl FnMut(&Event<'_>, Option<Line>) -> Option<Stamp>,
-    ) -> Result<(), Doubt> {
+        mut visit: impl FnMut(&JournalEvent<'_>, Option<EventLine>) -> Option<Stamp>,
+    ) -> Result<(), ReadFailure> {
         let mut is_late = false;
         loop {
-            let next = match track.topic() {
+            let next = match filter.topic() {
                 _ if is_late => self.next(Topic::Late, from)?,
                 Some(topic) => self.next(topic, from)?,
                 None => (from < self.head).then_some(from),
             };
             let Some(position) = next else { return Ok(()) };
             let event = self.source.event(position)?;
-            let line = track.line(&event);
-            if track.has(&event, line) {
-                limit = visit(&event, line).ok_or(Doubt::Event(position))?;
+            let line = filter.line(&event);
+            if filter.matches(&event, line) {
+                limit = visit(&event, line).ok_or(ReadFailure::Event(position))?;
             }
             if line.map_or(event.shard_settled, |line| line.settled) >= limit.nanos() {
                 return Ok(());
@@ -166,7 +171,7 @@ impl<'a, D: Disk> Ordered<'a, D> {
 
     /// Returns the balance of `account` after all stamps up to `at`. `start` is the result of
     /// [`Self::start_of`] for the time of `at`.
-    pub(super) fn balance(&mut self, account: u32, at: Stamp, start: u64) -> Result<i128, Doubt> {
+    pub(super) fn balance(&mut self, account: u32, at: Stamp, start: u64) -> Result<i128, ReadFailure> {
         self.balance_since(0, account, at, start)
     }
 
@@ -178,19 +183,19 @@ impl<'a, D: Disk> Ordered<'a, D> {
         account: u32,
         at: Stamp,
         start: u64,
-    ) -> Result<i128, Doubt> {
+    ) -> Result<i128, ReadFailure> {
         if at.nanos() <= since {
             return Ok(0);
         }
-        let track = Track::Account(account, &[]);
+        let filter = EventFilter::Account(account, &[]);
         let mut balance = 0;
         if let Some(position) = self.previous(Topic::Account(account), start)? {
             let event = self.source.event(position)?;
             if event.shard_time >= since {
-                balance = track.line(&event).ok_or(Doubt::Event(position))?.balance;
+                balance = filter.line(&event).ok_or(ReadFailure::Event(position))?.balance;
             }
         }
-        self.look_ahead(track, start, at, |event, line| {
+        self.look_ahead(filter, start, at, |event, line| {
             balance += if event.stamp <= at { line?.change } else { 0 };
             Some(at)
         })?;
@@ -199,7 +204,7 @@ impl<'a, D: Disk> Ordered<'a, D> {
 
     /// Returns the entry of the `HOLD` with the idempotency key `key`, if `account` is in this
     /// shard.
-    pub(super) fn hold(&mut self, account: &[u8], key: &[u8]) -> Result<Option<Entry>, Doubt> {
+    pub(super) fn hold(&mut self, account: &[u8], key: &[u8]) -> Result<Option<Entry>, ReadFailure> {
         let topic = Topic::Key(index_hash(account, key));
         let mut end = self.head;
         while let Some(position) = self.previous(topic, end)? {
@@ -207,7 +212,7 @@ impl<'a, D: Disk> Ordered<'a, D> {
             if event.kind() == EntryKind::Hold
                 && event.entry.is_some_and(|hold| (hold.account, hold.key) == (account, key))
             {
-                return event.to_entry(None).map(Some).ok_or(Doubt::Event(position));
+                return event.to_entry(None).map(Some).ok_or(ReadFailure::Event(position));
             }
             end = position;
         }
@@ -216,7 +221,7 @@ impl<'a, D: Disk> Ordered<'a, D> {
 
     /// Completes `end`, an entry that ends a reservation, from its `HOLD`. It gets the texts of the
     /// `HOLD` if `inherits` is set, and a `VOID` gets the transfer that it has released.
-    fn add_reservation(&mut self, end: &mut Entry, inherits: bool) -> Result<(), Doubt> {
+    fn add_reservation(&mut self, end: &mut Entry, inherits: bool) -> Result<(), ReadFailure> {
         if !inherits && end.kind != EntryKind::Void {
             return Ok(());
         }
@@ -227,22 +232,22 @@ impl<'a, D: Disk> Ordered<'a, D> {
         }
         if end.kind == EntryKind::Void {
             end.transfers = hold.transfers;
-            end.annex.places = hold.annex.places;
+            end.annex.indices = hold.annex.indices;
         }
         Ok(())
     }
 
     /// Whether the transaction with `key` undoes the entry with the stamp `original` (L8). Each
     /// participant of a reversal has the original in its journal, if only as a copy.
-    fn is_reversal(&mut self, key: &str, original: Stamp) -> Result<bool, Doubt> {
+    fn is_reversal(&mut self, key: &str, original: Stamp) -> Result<bool, ReadFailure> {
         self.inspect(original, |event| {
-            Some(reversal::is_key_of(key, &event.to_entry(None)?, event.entry?.is_whole()))
+            Some(reversal::is_key_of(key, &event.to_entry(None)?, event.entry?.has_all_transfers()))
         })
     }
 
     /// Returns the hash of the request with `stamp`, if the shard has only some of its transfers. A
     /// copy of a partial transaction has lost that hash, so the result is 0 instead (L9).
-    pub(super) fn hash_if_partial(&mut self, stamp: Stamp) -> Result<Option<u128>, Doubt> {
+    pub(super) fn hash_if_partial(&mut self, stamp: Stamp) -> Result<Option<u128>, ReadFailure> {
         let replayed = self.inspect(stamp, |event| {
             let request = event.entry?;
             Some(request.is_replayed.then(|| (request.account.to_vec(), request.key.to_vec())))
@@ -254,12 +259,12 @@ impl<'a, D: Disk> Ordered<'a, D> {
         }
         self.inspect(stamp, |event| {
             let request = event.entry?;
-            Some((!request.is_whole()).then(|| request.contents()))
+            Some((!request.has_all_transfers()).then(|| request.request_hash()))
         })
     }
 
     /// Whether this shard has blocked a key (R4).
-    fn is_blocked(&mut self, account: &[u8], key: &[u8]) -> Result<bool, Doubt> {
+    fn is_blocked(&mut self, account: &[u8], key: &[u8]) -> Result<bool, ReadFailure> {
         let topic = Topic::Key(index_hash(account, key));
         let mut end = self.head;
         while let Some(position) = self.previous(topic, end)? {
@@ -277,11 +282,11 @@ impl<'a, D: Disk> Ordered<'a, D> {
     fn inspect<T: Default>(
         &mut self,
         stamp: Stamp,
-        look: impl Fn(&Event<'_>) -> Option<T>,
-    ) -> Result<T, Doubt> {
+        look: impl Fn(&JournalEvent<'_>) -> Option<T>,
+    ) -> Result<T, ReadFailure> {
         let start = self.start_of(stamp.nanos())?;
         let mut found = T::default();
-        self.look_ahead(Track::All, start, stamp, |event, _| {
+        self.look_ahead(EventFilter::All, start, stamp, |event, _| {
             if event.stamp != stamp || event.entry.is_none() {
                 return Some(stamp);
             }
@@ -295,41 +300,41 @@ impl<'a, D: Disk> Ordered<'a, D> {
     /// `settled`.
     pub(super) fn page(
         &mut self,
-        track: Track<'_>,
+        filter: EventFilter<'_>,
         selection: Selection,
         settled: Stamp,
-    ) -> Result<Page, Doubt> {
+    ) -> Result<Page, ReadFailure> {
         let selection = selection.to(selection.to.min(settled));
         let Selection { from, to, is_reversed, .. } = selection;
-        let mut best = Best {
+        let mut builder = PageBuilder {
             selection,
-            track,
+            filter,
             entries: BTreeMap::new(),
-            heirs: BTreeSet::new(),
+            inheriting: BTreeSet::new(),
             bytes: 0,
-            is_cut: false,
+            is_truncated: false,
         };
         let origin = if is_reversed { to } else { from.previous() };
         let start = self.start_of(origin.nanos())?;
-        self.look_ahead(track, start, to, |event, line| {
-            best.offer(event, line)?;
-            Some(best.selection.to)
+        self.look_ahead(filter, start, to, |event, line| {
+            builder.offer(event, line)?;
+            Some(builder.selection.to)
         })?;
         let mut end = if is_reversed { start } else { 0 };
         while end > 0 {
-            let previous = match track.topic() {
+            let previous = match filter.topic() {
                 Some(topic) => self.previous(topic, end)?,
                 None => Some(self.source.before(end)?),
             };
             let Some(position) = previous else { break };
             let event = self.source.event(position)?;
-            best.offer(&event, track.line(&event)).ok_or(Doubt::Event(position))?;
-            end = if event.shard_time < best.selection.from.nanos() { 0 } else { position };
+            builder.offer(&event, filter.line(&event)).ok_or(ReadFailure::Event(position))?;
+            end = if event.shard_time < builder.selection.from.nanos() { 0 } else { position };
         }
-        let is_cut = best.is_cut && best.entries.len() < selection.count;
-        let mut entries: Vec<Entry> = best.entries.into_values().collect();
+        let is_cut = builder.is_truncated && builder.entries.len() < selection.count;
+        let mut entries: Vec<Entry> = builder.entries.into_values().collect();
         for entry in &mut entries {
-            self.add_reservation(entry, best.heirs.contains(&entry.stamp))?;
+            self.add_reservation(entry, builder.inheriting.contains(&entry.stamp))?;
             if let Some(original) = entry.reverses()
                 && (original >= entry.stamp || !self.is_reversal(&entry.key, original)?)
             {
@@ -339,7 +344,7 @@ impl<'a, D: Disk> Ordered<'a, D> {
         if is_reversed {
             entries.reverse();
         }
-        if let Track::Account(account, _) = track
+        if let EventFilter::Account(account, _) = filter
             && !entries.is_empty()
         {
             // The balances in the events follow the order of application, so they are recomputed in
@@ -356,43 +361,46 @@ impl<'a, D: Disk> Ordered<'a, D> {
 }
 
 /// Keeps the first entries of a selection among the events that it has been offered.
-struct Best<'a> {
+struct PageBuilder<'a> {
     /// The selection, whose range shrinks once the page is full.
     selection: Selection,
-    track: Track<'a>,
+    filter: EventFilter<'a>,
     entries: BTreeMap<Stamp, Entry>,
     /// The stamps of the entries that inherit texts from their `HOLD`.
-    heirs: BTreeSet<Stamp>,
+    inheriting: BTreeSet<Stamp>,
     bytes: usize,
     /// Whether entries were dropped because the page would be too large.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-impl Best<'_> {
+impl PageBuilder<'_> {
     /// Adds the entry of `event` if it belongs on the page. Returns `None` if the event is
     /// malformed.
-    fn offer(&mut self, event: &Event<'_>, line: Option<Line>) -> Option<()> {
+    fn offer(&mut self, event: &JournalEvent<'_>, line: Option<EventLine>) -> Option<()> {
         let Selection { from, to, count, is_reversed } = self.selection;
-        if !(from..=to).contains(&event.stamp) || !self.track.has(event, line) {
+        if !(from..=to).contains(&event.stamp) || !self.filter.matches(event, line) {
             return Some(());
         }
-        let only = if let Track::Account(_, name) = self.track { Some(name) } else { None };
+        let only = if let EventFilter::Account(_, name) = self.filter { Some(name) } else { None };
         let entry = Entry { change: line.map(|line| line.change), ..event.to_entry(only)? };
-        let visible =
-            if let Track::Reference { scope, .. } = self.track { scope.view(entry) } else { Some(entry) };
+        let visible = if let EventFilter::Reference { scope, .. } = self.filter {
+            scope.view(entry)
+        } else {
+            Some(entry)
+        };
         let Some(entry) = visible else { return Some(()) };
         // If the `HOLD` is in another shard, the coordinator adds its texts.
         if event.details.has_held_memo || event.details.held_reference.is_some() {
-            self.heirs.insert(event.stamp);
+            self.inheriting.insert(event.stamp);
         }
         self.bytes += entry.bytes();
         self.entries.insert(event.stamp, entry);
         while self.entries.len() > count || self.entries.len() > 1 && self.bytes > Page::MAX_BYTES {
-            self.is_cut |= self.entries.len() <= count;
+            self.is_truncated |= self.entries.len() <= count;
             let dropped = if is_reversed { self.entries.pop_first() } else { self.entries.pop_last() };
             self.bytes -= dropped?.1.bytes();
         }
-        if self.is_cut || self.entries.len() == count {
+        if self.is_truncated || self.entries.len() == count {
             self.selection = match is_reversed {
                 true => self.selection.from(*self.entries.first_key_value()?.0),
                 false => self.selection.to(*self.entries.last_key_value()?.0),

@@ -4,11 +4,11 @@
 //! The parent answers for that time, and each shard for its own accounts afterwards. A query about
 //! one account needs none of this, because its current owner has its whole history.
 
-use crate::bank::named::Row;
+use crate::bank::named::AccountRow;
 use crate::base::config::{BucketMap, Buckets};
 use crate::base::types::ShardId;
 use crate::ledger::{Account, Selection, Stamp, bucket_of};
-use crate::shard::Task;
+use crate::shard::JournalReadTask;
 
 /// The accounts that a shard owned at the stamp for which a query is answered.
 pub(super) struct Ownership<'a> {
@@ -20,8 +20,8 @@ pub(super) struct Ownership<'a> {
 }
 
 impl Ownership<'_> {
-    pub(super) fn of(task: &Task, shard: ShardId) -> Ownership<'_> {
-        let Task { ref map, at, .. } = *task;
+    pub(super) fn of(task: &JournalReadTask, shard: ShardId) -> Ownership<'_> {
+        let JournalReadTask { ref map, at, .. } = *task;
         let began = map.cut_for(shard).map_or(0, |cut| cut.nanos);
         Ownership { map, at, buckets: map.buckets_at(at.nanos(), shard), began }
     }
@@ -35,14 +35,14 @@ impl Ownership<'_> {
 
     /// Whether the account had been opened by the stamp of the query. `world` has no opening stamp,
     /// and is treated as open at any time.
-    pub(super) fn was_open(&self, row: &Row) -> bool {
+    pub(super) fn was_open(&self, row: &AccountRow) -> bool {
         let opener = || self.map.home_at(row.opened, || bucket_of(row.name.as_bytes()));
         row.opened < self.at.nanos() || Stamp::new(row.opened, opener()) <= self.at
     }
 
     /// Returns the time from which the lines of the account `name` are included in its balance. A
     /// child's parts of `world` begin at its cut (G5).
-    pub(super) fn counts_since(&self, name: &Account) -> u64 {
+    pub(super) fn balance_start_time(&self, name: &Account) -> u64 {
         if name.is_world() { self.began } else { 0 }
     }
 

@@ -17,7 +17,7 @@ const MERGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the delay after rechecking a file of `bytes` in a journal of `files` files. The first
 /// round after a start is faster, and does not use this.
-pub(super) fn pause_after_check(bytes: u64, files: usize) -> Duration {
+pub(super) fn delay_after_check(bytes: u64, files: usize) -> Duration {
     let share_of_round = ROUND.div_f64(files.max(1) as f64);
     Duration::from_secs(bytes / CHECKED_BYTES_PER_SECOND).min(share_of_round).max(CHECK_INTERVAL)
 }
@@ -54,9 +54,9 @@ mod tests {
 
     #[test]
     fn checks_get_faster_as_the_journal_grows() {
-        let seconds = |files| pause_after_check(8 << 20, files).as_secs();
+        let seconds = |files| delay_after_check(8 << 20, files).as_secs();
         assert_eq!([1, 4000, 12_960, 1_000_000].map(seconds), [32, 32, 10, 1]);
-        assert_eq!(pause_after_check(500, 1), CHECK_INTERVAL);
+        assert_eq!(delay_after_check(500, 1), CHECK_INTERVAL);
     }
 
     #[test]

@@ -10,23 +10,23 @@ use std::sync::Arc;
 
 use crossbeam::channel::{Receiver, Select, Sender};
 
-use super::cold::Handover;
+use super::cold::ColdForwarder;
 use super::index::list_event;
-use super::keeper::{Job, News};
-use super::order::{Ordered, Track};
+use super::keeper::{JournalOutput, KeeperJob};
+use super::order::{EventFilter, OrderedReader};
 use super::ownership::Ownership;
-use super::run::{Record, Topic};
-use super::view::{Doubt, Source, View};
+use super::run::{IndexRecord, Topic};
+use super::view::{EventSource, JournalView, ReadFailure};
 use super::{MAX_QUEUED_TASKS, excerpt, scans};
 use crate::bank::named::{index_hash, reference_hash};
 use crate::base::types::ShardId;
-use crate::ledger::cost::Cost;
+use crate::ledger::cost::QueryCost;
 use crate::ledger::{
     Account, Balances, Entry, List, ListCursor, Page, Query, Reading, Scope, Selection, Stamp, Subject,
     Unread,
 };
-use crate::shard::{Excerpt, Task};
-use crate::two_phase::message::{Refusal, Response, Told};
+use crate::shard::{ExcerptRequest, JournalReadTask};
+use crate::two_phase::message::{QueryRoundAnswer, ServerRefusal, ShardResponse};
 use crate::wal::Disk;
 
 /// The maximum number of bytes after the last sorted run that a reader indexes by itself. An index
@@ -37,24 +37,29 @@ const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
 const BREAKS_PER_FILE: u64 = 64;
 
 /// A query, with the view of the journal in which it is answered.
-type Question<D> = (Task, Arc<View<<D as Disk>::File>>);
-type Excerpts<D> = Receiver<(Excerpt, Arc<View<<D as Disk>::File>>)>;
+type QueuedTask<D> = (JournalReadTask, Arc<JournalView<<D as Disk>::File>>);
+type Excerpts<D> = Receiver<(ExcerptRequest, Arc<JournalView<<D as Disk>::File>>)>;
 
 /// An in-memory index of the events after the last sorted run. It is built when a query needs it,
 /// so a bank without readers pays nothing for it.
 #[derive(Default)]
-struct Recent {
+struct RecentIndex {
     start: u64,
     end: u64,
     /// Copied on write: a sum keeps its version while the queries in its breaks extend the index.
-    records: Arc<Vec<Record>>,
+    records: Arc<Vec<IndexRecord>>,
 }
 
-impl Recent {
+impl RecentIndex {
     /// Extends the index to cover the events from `start` to `end`. It may cover later ones too.
-    fn cover<D: Disk>(&mut self, start: u64, end: u64, source: &mut Source<'_, D>) -> Result<(), Doubt> {
+    fn cover<D: Disk>(
+        &mut self,
+        start: u64,
+        end: u64,
+        source: &mut EventSource<'_, D>,
+    ) -> Result<(), ReadFailure> {
         if !(self.start..=self.end).contains(&start) {
-            *self = Recent { start, end: start, records: Arc::default() };
+            *self = RecentIndex { start, end: start, records: Arc::default() };
         } else if start > self.start {
             self.start = start;
             Arc::make_mut(&mut self.records).retain(|record| record.position() >= start);
@@ -71,8 +76,8 @@ impl Recent {
                     list_event(self.end, &event, records);
                     self.end += event.bytes.len() as u64;
                 }
-                Err(doubt) => {
-                    read = Err(doubt);
+                Err(failure) => {
+                    read = Err(failure);
                     break;
                 }
             }
@@ -87,57 +92,57 @@ impl Recent {
 }
 
 /// Answers a server's queries from its journal, one after the other.
-pub struct Reader<D: Disk> {
+pub struct JournalReader<D: Disk> {
     disk: D,
     shard: ShardId,
-    tasks: Receiver<Question<D>>,
+    tasks: Receiver<QueuedTask<D>>,
     excerpts: Excerpts<D>,
-    news: Sender<News<D::File>>,
-    jobs: Sender<Job>,
-    recent: Recent,
+    updates: Sender<JournalOutput<D::File>>,
+    jobs: Sender<KeeperJob>,
+    recent: RecentIndex,
     /// The number of bytes that a sum reads between two breaks.
     break_bytes: u64,
-    pub(super) handover: Option<Handover<D::File>>,
+    pub(super) forwarder: Option<ColdForwarder<D::File>>,
     /// The queries that cheaper ones have overtaken, oldest first.
-    postponed: VecDeque<Question<D>>,
+    postponed: VecDeque<QueuedTask<D>>,
     /// The results of the last sums that took a break, each with its query and its stamp.
     sums: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
 }
 
-impl<D: Disk + Clone> Reader<D> {
+impl<D: Disk + Clone> JournalReader<D> {
     pub(super) fn new(
         disk: D,
         shard: ShardId,
-        tasks: Receiver<Question<D>>,
+        tasks: Receiver<QueuedTask<D>>,
         excerpts: Excerpts<D>,
-        news: Sender<News<D::File>>,
-        jobs: Sender<Job>,
+        updates: Sender<JournalOutput<D::File>>,
+        jobs: Sender<KeeperJob>,
         file_bytes: u64,
-    ) -> Reader<D> {
-        Reader {
+    ) -> JournalReader<D> {
+        JournalReader {
             disk,
             shard,
             tasks,
             excerpts,
-            news,
+            updates,
             jobs,
-            recent: Recent::default(),
+            recent: RecentIndex::default(),
             break_bytes: file_bytes / BREAKS_PER_FILE,
-            handover: None,
+            forwarder: None,
             postponed: VecDeque::new(),
             sums: VecDeque::new(),
         }
     }
 
     /// Creates another reader of the same journal, with its own queues.
-    pub(super) fn sibling(&self, tasks: Receiver<Question<D>>, excerpts: Excerpts<D>) -> Reader<D> {
+    pub(super) fn sibling(&self, tasks: Receiver<QueuedTask<D>>, excerpts: Excerpts<D>) -> JournalReader<D> {
         let file_bytes = self.break_bytes * BREAKS_PER_FILE;
-        Reader::new(
+        JournalReader::new(
             self.disk.clone(),
             self.shard,
             tasks,
             excerpts,
-            self.news.clone(),
+            self.updates.clone(),
             self.jobs.clone(),
             file_bytes,
         )
@@ -153,7 +158,7 @@ impl<D: Disk + Clone> Reader<D> {
         self.work_and_wake(&|| {})
     }
 
-    /// Like [`Reader::work`], and calls `wake` after each answer.
+    /// Like [`JournalReader::work`], and calls `wake` after each answer.
     pub(crate) fn work_and_wake(&mut self, wake: &dyn Fn()) -> bool {
         if !self.has_work() {
             let mut either = Select::new();
@@ -162,29 +167,31 @@ impl<D: Disk + Clone> Reader<D> {
             either.ready();
         }
         self.send_excerpt(wake);
-        if let Some(question) = self.postponed.pop_front() {
-            return self.serve(&question, wake);
+        if let Some(queued) = self.postponed.pop_front() {
+            return self.serve(&queued, wake);
         }
         match self.tasks.try_recv() {
-            Ok(question) => self.serve(&question, wake),
+            Ok(queued) => self.serve(&queued, wake),
             Err(error) => error.is_empty(),
         }
     }
 
     /// Answers a query, after answering all cheaper ones. Returns `false` if the server has
     /// stopped.
-    fn serve(&mut self, (task, view): &Question<D>, wake: &dyn Fn()) -> bool {
-        let answer = self.kept_sum(task).or_else(|| {
+    fn serve(&mut self, (task, view): &QueuedTask<D>, wake: &dyn Fn()) -> bool {
+        let answer = self.cached_sum(task).or_else(|| {
             self.take_break(task.query.cost(), wake);
             self.answer(task, view, wake)
         });
-        answer.is_none_or(|answer| self.tell(task, answer, wake))
+        answer.is_none_or(|answer| self.send_answer(task, answer, wake))
     }
 
     /// Sends `answer` to the event loop. Returns `false` if the server has stopped.
-    fn tell(&self, task: &Task, answer: Result<Reading, Unread>, wake: &dyn Fn()) -> bool {
-        let told = Box::new(answer.map(Told::Reading));
-        let sent = self.news.send(News::Answer(task.client, Response::Books { request: task.request, told }));
+    fn send_answer(&self, task: &JournalReadTask, answer: Result<Reading, Unread>, wake: &dyn Fn()) -> bool {
+        let told = Box::new(answer.map(QueryRoundAnswer::Reading));
+        let sent = self
+            .updates
+            .send(JournalOutput::Answer(task.client, ShardResponse::Books { request: task.request, told }));
         wake();
         sent.is_ok()
     }
@@ -194,51 +201,51 @@ impl<D: Disk + Clone> Reader<D> {
     fn send_excerpt(&self, wake: &dyn Fn()) {
         let Ok((wanted, view)) = self.excerpts.try_recv() else { return };
         let read = excerpt::read(&self.disk, &view, &wanted);
-        if let (Err(doubt), Some(cold)) = (&read, &self.handover)
-            && cold.excerpt(&self.disk, &view, *doubt, &wanted).is_some()
+        if let (Err(failure), Some(cold)) = (&read, &self.forwarder)
+            && cold.forward_excerpt(&self.disk, &view, *failure, &wanted).is_some()
         {
             // If the queue is full, the child asks again.
             return;
         }
-        let response = read.unwrap_or_else(|doubt| {
-            let _ = self.jobs.send(Job::Check(doubt));
-            Response::Refused { request: wanted.request, why: Refusal::Busy }
+        let response = read.unwrap_or_else(|failure| {
+            let _ = self.jobs.send(KeeperJob::Check(failure));
+            ShardResponse::Refused { request: wanted.request, why: ServerRefusal::Busy }
         });
-        let _ = self.news.send(News::Answer(wanted.client, response));
+        let _ = self.updates.send(JournalOutput::Answer(wanted.client, response));
         wake();
     }
 
-    fn kept_sum(&self, task: &Task) -> Option<Result<Reading, Unread>> {
+    fn cached_sum(&self, task: &JournalReadTask) -> Option<Result<Reading, Unread>> {
         let (.., answer) = self.sums.iter().find(|(query, at, _)| *at == task.at && *query == task.query)?;
         Some(answer.clone())
     }
 
     /// Answers the waiting queries that are cheaper than `cost`.
-    fn take_break(&mut self, cost: Cost, wake: &dyn Fn()) {
-        if cost == Cost::Page {
+    fn take_break(&mut self, cost: QueryCost, wake: &dyn Fn()) {
+        if cost == QueryCost::Page {
             return;
         }
         self.send_excerpt(wake);
         for _ in 0..self.tasks.len() {
-            let Ok(question) = self.tasks.try_recv() else { break };
-            let (task, _) = &question;
-            if task.query.cost() == Cost::Page || self.kept_sum(task).is_some() {
-                self.serve(&question, wake);
+            let Ok(queued) = self.tasks.try_recv() else { break };
+            let (task, _) = &queued;
+            if task.query.cost() == QueryCost::Page || self.cached_sum(task).is_some() {
+                self.serve(&queued, wake);
             } else if self.count_postponed(task.query.cost()) < MAX_QUEUED_TASKS {
-                self.postponed.push_back(question);
+                self.postponed.push_back(queued);
             } else {
-                self.tell(task, Err(Unread::Busy(self.shard)), wake);
+                self.send_answer(task, Err(Unread::Busy(self.shard)), wake);
             }
         }
         let (cheaper, others) =
             std::mem::take(&mut self.postponed).into_iter().partition(|(task, _)| task.query.cost() < cost);
         self.postponed = others;
-        for question in cheaper {
-            self.serve(&question, wake);
+        for queued in cheaper {
+            self.serve(&queued, wake);
         }
     }
 
-    fn count_postponed(&self, cost: Cost) -> usize {
+    fn count_postponed(&self, cost: QueryCost) -> usize {
         self.postponed.iter().filter(|(task, _)| task.query.cost() == cost).count()
     }
 
@@ -246,8 +253,8 @@ impl<D: Disk + Clone> Reader<D> {
     /// answer.
     fn answer(
         &mut self,
-        task: &Task,
-        view: &View<D::File>,
+        task: &JournalReadTask,
+        view: &JournalView<D::File>,
         wake: &dyn Fn(),
     ) -> Option<Result<Reading, Unread>> {
         if let Some(selection) = task.query.selection()
@@ -258,13 +265,13 @@ impl<D: Disk + Clone> Reader<D> {
         }
         let disk = self.disk.clone();
         let indexed = view.progress.indexed;
-        let mut source = Source::new(&disk, view, &task.tail);
+        let mut source = EventSource::new(&disk, view, &task.tail);
         if task.head.saturating_sub(indexed) > MAX_UNINDEXED_BYTES {
             return Some(Err(Unread::Incomplete(self.shard)));
         }
         let covered = self.recent.cover(indexed, task.head, &mut source);
         let recent = Arc::clone(&self.recent.records);
-        let mut journal = Ordered::new(source, view, &recent, task.head);
+        let mut journal = OrderedReader::new(source, view, &recent, task.head);
         let shard = self.shard;
         let mut since_break = 0;
         let mut is_long = false;
@@ -283,14 +290,14 @@ impl<D: Disk + Clone> Reader<D> {
                 Err(Unread::TooManyCurrencies)
             }
             Ok(reading) => Ok(reading),
-            Err(doubt) => {
+            Err(failure) => {
                 if let Some(is_queued) =
-                    self.handover.as_ref().and_then(|cold| cold.task(&disk, view, doubt, task))
+                    self.forwarder.as_ref().and_then(|cold| cold.forward_task(&disk, view, failure, task))
                 {
                     return if is_queued { None } else { Some(Err(Unread::Busy(self.shard))) };
                 }
                 // The keeper outlives the reader.
-                let _ = self.jobs.send(Job::Check(doubt));
+                let _ = self.jobs.send(KeeperJob::Check(failure));
                 return Some(Err(Unread::Incomplete(self.shard)));
             }
         };
@@ -303,17 +310,17 @@ impl<D: Disk + Clone> Reader<D> {
 }
 
 fn read<D: Disk>(
-    journal: &mut Ordered<'_, D>,
-    task: &Task,
+    journal: &mut OrderedReader<'_, D>,
+    task: &JournalReadTask,
     shard: ShardId,
     progress: &mut dyn FnMut(u64),
-) -> Result<Reading, Doubt> {
+) -> Result<Reading, ReadFailure> {
     let at = task.at;
-    let own = task.positions.first().copied().flatten();
+    let first_position = task.positions.first().copied().flatten();
     let owned = Ownership::of(task, shard);
-    Ok(match (&*task.query, own) {
+    Ok(match (&*task.query, first_position) {
         (Query::Statement { account, selection }, Some(position)) => {
-            Reading::Page(journal.page(Track::Account(position, account.as_bytes()), *selection, at)?)
+            Reading::Page(journal.page(EventFilter::Account(position, account.as_bytes()), *selection, at)?)
         }
         (Query::Lookup { account, key }, Some(position)) => {
             Reading::Page(look_up(journal, position, account, key, at)?)
@@ -323,7 +330,7 @@ fn read<D: Disk>(
             Reading::Page(Page { entries: Vec::new(), settled: Stamp::ZERO, is_cut: false })
         }
         (Query::Stream { selection, .. }, _) => {
-            let mut page = journal.page(Track::All, owned.narrow(*selection), at)?;
+            let mut page = journal.page(EventFilter::All, owned.narrow(*selection), at)?;
             if task.checks_cursor {
                 page.entries.splice(..0, missed_restore(journal, selection.from.nanos(), at)?);
             }
@@ -333,7 +340,7 @@ fn read<D: Disk>(
             let start = journal.start_of(at.nanos())?;
             let balance = |(position, name): (&Option<u32>, &Account)| {
                 position.map_or(Ok(0), |position| {
-                    journal.balance_since(owned.counts_since(name), position, at, start)
+                    journal.balance_since(owned.balance_start_time(name), position, at, start)
                 })
             };
             Reading::Balances(Balances {
@@ -355,13 +362,13 @@ fn read<D: Disk>(
 }
 
 fn search<D: Disk>(
-    journal: &mut Ordered<'_, D>,
-    task: &Task,
+    journal: &mut OrderedReader<'_, D>,
+    task: &JournalReadTask,
     shard: ShardId,
     subject: &Subject,
     scope: &Scope,
     progress: &mut dyn FnMut(u64),
-) -> Result<Reading, Doubt> {
+) -> Result<Reading, ReadFailure> {
     Ok(match subject {
         Subject::Accounts { cursor, count } => {
             let first = cursor.next.item.unwrap_or(0).try_into().unwrap_or(u32::MAX);
@@ -381,7 +388,7 @@ fn search<D: Disk>(
         Subject::Reference { text, selection } => {
             let hash = reference_hash(text.as_bytes()).unwrap_or_default();
             Reading::Page(journal.page(
-                Track::Reference { hash, text: text.as_bytes(), scope },
+                EventFilter::Reference { hash, text: text.as_bytes(), scope },
                 Ownership::of(task, shard).narrow(*selection),
                 task.at,
             )?)
@@ -389,7 +396,7 @@ fn search<D: Disk>(
         Subject::HeldTexts(keys) => Reading::Page(held_texts(journal, keys, task.at)?),
         // The coordinator applies the user's scope, once it has the transfers of all shards.
         Subject::Entry(stamp) | Subject::Original(stamp) => {
-            let page = journal.page(Track::All, Selection::ALL.from(*stamp).to(*stamp), task.at)?;
+            let page = journal.page(EventFilter::All, Selection::ALL.from(*stamp).to(*stamp), task.at)?;
             let needs_all = matches!(subject, Subject::Original(_)) && !page.entries.is_empty();
             let partial_hash = if needs_all { journal.hash_if_partial(*stamp)? } else { None };
             match partial_hash {
@@ -404,25 +411,25 @@ fn search<D: Disk>(
 /// journal has that time (J5). A child shard also searches the events copied from its parent,
 /// because a restore applies only if all shards report it.
 fn missed_restore<D: Disk>(
-    journal: &mut Ordered<'_, D>,
+    journal: &mut OrderedReader<'_, D>,
     cursor: u64,
     at: Stamp,
-) -> Result<Option<Entry>, Doubt> {
+) -> Result<Option<Entry>, ReadFailure> {
     let Some(position) = journal.previous(Topic::Restore, journal.head)? else { return Ok(None) };
-    let restore = journal.source.event(position)?.to_entry(None).ok_or(Doubt::Event(position))?;
+    let restore = journal.source.event(position)?.to_entry(None).ok_or(ReadFailure::Event(position))?;
     let same_time = Selection::ALL.from(Stamp::new(cursor, ShardId(0))).to(Stamp::last_of(cursor)).count(1);
     let is_missed =
-        restore.stamp.nanos() < cursor && journal.page(Track::All, same_time, at)?.entries.is_empty();
+        restore.stamp.nanos() < cursor && journal.page(EventFilter::All, same_time, at)?.entries.is_empty();
     Ok(is_missed.then_some(restore))
 }
 
 /// Returns the `HOLD` entries under `keys` that have a reference, each reduced to its key and its
 /// texts.
 fn held_texts<D: Disk>(
-    journal: &mut Ordered<'_, D>,
+    journal: &mut OrderedReader<'_, D>,
     keys: &[(Account, String)],
     at: Stamp,
-) -> Result<Page, Doubt> {
+) -> Result<Page, ReadFailure> {
     let mut entries = Vec::new();
     for (account, key) in keys {
         let hold = journal.hold(account.as_bytes(), key.as_bytes())?;
@@ -438,12 +445,12 @@ fn held_texts<D: Disk>(
 /// Returns the statement lines of `account` that have the idempotency key `key`. `account_position`
 /// is the index of the account in the shard.
 fn look_up<D: Disk>(
-    journal: &mut Ordered<'_, D>,
+    journal: &mut OrderedReader<'_, D>,
     account_position: u32,
     account: &Account,
     key: &str,
     at: Stamp,
-) -> Result<Page, Doubt> {
+) -> Result<Page, ReadFailure> {
     let name = account.as_bytes();
     let key = key.as_bytes();
     let mut entries = Vec::new();
@@ -455,7 +462,11 @@ fn look_up<D: Disk>(
         if has_key && stamp <= at {
             entries.extend(
                 journal
-                    .page(Track::Account(account_position, name), Selection::ALL.from(stamp).to(stamp), at)?
+                    .page(
+                        EventFilter::Account(account_position, name),
+                        Selection::ALL.from(stamp).to(stamp),
+                        at,
+                    )?
                     .entries,
             );
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::copies::{Extent, JournalCopy, overlay};
 use super::files;
 use super::stored::Inventory;
-use crate::bank::named::Event;
+use crate::bank::named::JournalEvent;
 use crate::base::types::Value;
 use crate::shard::Shard;
 use crate::wal::SharedDisk;
@@ -41,13 +41,13 @@ impl RecentEvents {
     }
 
     /// Whether the reading stopped before its limit, at missing or damaged events.
-    pub(crate) fn follow_gap(&self) -> bool {
-        self.start > 0 && self.bytes.len() + Event::MAX_BYTES < Extent::MAX_BYTES as usize
+    pub(crate) fn starts_after_gap(&self) -> bool {
+        self.start > 0 && self.bytes.len() + JournalEvent::MAX_BYTES < Extent::MAX_BYTES as usize
     }
 
     /// Returns the events, each with its position.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Event<'_>)> {
-        Event::all(&self.bytes.0).scan(self.start, |next, event| {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, JournalEvent<'_>)> {
+        JournalEvent::all(&self.bytes.0).scan(self.start, |next, event| {
             let position = *next;
             *next += event.bytes.len() as u64;
             Some((position, event))
@@ -57,7 +57,7 @@ impl RecentEvents {
 
 /// Returns the offset of the event with which `bytes` end, if that event is complete and intact.
 fn start_of_last(bytes: &[u8]) -> Option<usize> {
-    let trailer = &bytes[bytes.len().checked_sub(Event::TRAILER_BYTES)?..];
-    let start = bytes.len().checked_sub(Event::length(trailer)?)?;
-    Event::frame(&bytes[start..]).map(|_| start)
+    let trailer = &bytes[bytes.len().checked_sub(JournalEvent::TRAILER_BYTES)?..];
+    let start = bytes.len().checked_sub(JournalEvent::length(trailer)?)?;
+    JournalEvent::frame(&bytes[start..]).map(|_| start)
 }

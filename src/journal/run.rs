@@ -24,8 +24,8 @@ use crate::wal::{Disk, DiskFile};
 
 pub(super) const PREFIX: &str = "index-";
 const PAGE_RECORDS: usize = 256;
-const CHECKSUM: usize = size_of::<u32>();
-const PAGE_BYTES: usize = PAGE_RECORDS * size_of::<Record>() + CHECKSUM;
+const CHECKSUM_BYTES: usize = size_of::<u32>();
+const PAGE_BYTES: usize = PAGE_RECORDS * size_of::<IndexRecord>() + CHECKSUM_BYTES;
 const KEYS_PER_LINE: u64 = 32;
 /// Pages are written in portions of this size.
 const WRITE_BYTES: usize = 256 * 1024;
@@ -52,16 +52,16 @@ pub(super) enum Topic {
 
 /// A topic and the position of an event. Records sort by topic, and then by position.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Record(u128);
+pub(super) struct IndexRecord(u128);
 
-impl Record {
+impl IndexRecord {
     const POSITION_BITS: u32 = 62;
-    const KIND_SHIFT: u32 = Record::POSITION_BITS + u64::BITS;
-    pub(super) const MAX_POSITION: u64 = (1 << Record::POSITION_BITS) - 1;
+    const KIND_SHIFT: u32 = IndexRecord::POSITION_BITS + u64::BITS;
+    pub(super) const MAX_POSITION: u64 = (1 << IndexRecord::POSITION_BITS) - 1;
     /// A sentinel that sorts after every real record.
-    pub(super) const END: Record = Record(u128::MAX);
+    pub(super) const END: IndexRecord = IndexRecord(u128::MAX);
 
-    pub(super) fn new(topic: Topic, position: u64) -> Record {
+    pub(super) fn new(topic: Topic, position: u64) -> IndexRecord {
         let (kind, subject): (u128, u64) = match topic {
             Topic::Key(hash) => (0, hash),
             Topic::Account(account) => (1, account.into()),
@@ -71,23 +71,25 @@ impl Record {
             Topic::Time(time) => (2, time),
             Topic::Reference(hash) => (3, hash),
         };
-        Record(
-            kind << Record::KIND_SHIFT | u128::from(subject) << Record::POSITION_BITS | u128::from(position),
+        IndexRecord(
+            kind << IndexRecord::KIND_SHIFT
+                | u128::from(subject) << IndexRecord::POSITION_BITS
+                | u128::from(position),
         )
     }
 
     pub(super) fn position(self) -> u64 {
-        self.0 as u64 & Record::MAX_POSITION
+        self.0 as u64 & IndexRecord::MAX_POSITION
     }
 
     /// Returns the position, if the record has `topic`.
     pub(super) fn position_under(self, topic: Topic) -> Option<u64> {
-        (self == Record::new(topic, self.position())).then(|| self.position())
+        (self == IndexRecord::new(topic, self.position())).then(|| self.position())
     }
 
     /// Returns the hash of the key, if the topic is a key.
     pub(super) fn key(self) -> Option<u64> {
-        (self.0 >> Record::KIND_SHIFT == 0).then_some((self.0 >> Record::POSITION_BITS) as u64)
+        (self.0 >> IndexRecord::KIND_SHIFT == 0).then_some((self.0 >> IndexRecord::POSITION_BITS) as u64)
     }
 }
 
@@ -96,15 +98,15 @@ impl Record {
 /// This is a bucket sort: the records are first distributed into piles by their topics. A pile then
 /// has a few keys, or the records of a few accounts, which are already in order if there is only
 /// one account.
-pub(super) fn sort(records: &mut Vec<Record>) {
+pub(super) fn sort(records: &mut Vec<IndexRecord>) {
     let bits = (records.len() / 4).max(2).ilog2();
-    let account = |record: &Record| {
-        let subject = (record.0 >> Record::POSITION_BITS).checked_sub(1 << u64::BITS)?;
+    let account = |record: &IndexRecord| {
+        let subject = (record.0 >> IndexRecord::POSITION_BITS).checked_sub(1 << u64::BITS)?;
         u32::try_from(subject).ok()
     };
     let last = records.iter().filter_map(account).max().unwrap_or(0);
     let shift = (u32::BITS - last.leading_zeros()).saturating_sub(bits);
-    let pile = |record: &Record| match (record.key(), account(record)) {
+    let pile = |record: &IndexRecord| match (record.key(), account(record)) {
         (Some(hash), _) => (hash >> (u64::BITS - bits)) as usize,
         (_, Some(account)) => (1 << bits) + (account >> shift) as usize,
         _ => 2 << bits,
@@ -120,7 +122,7 @@ pub(super) fn sort(records: &mut Vec<Record>) {
         *end = total;
         total += count;
     }
-    let mut sorted = vec![Record(0); records.len()];
+    let mut sorted = vec![IndexRecord(0); records.len()];
     for record in records.iter() {
         let end = &mut ends[pile(record)];
         sorted[*end as usize] = *record;
@@ -139,16 +141,19 @@ pub(super) fn sort(records: &mut Vec<Record>) {
 struct FilterLine([u64; 8]);
 
 /// The bits that a key sets in a Bloom filter, computed once for the filters of all runs.
-pub(super) struct Probe {
+pub(super) struct FilterProbe {
     pub hash: u64,
     /// The key's bit in each word of its cache line.
     bits: [u64; 8],
 }
 
-impl Probe {
-    pub(super) fn new(hash: u64) -> Probe {
+impl FilterProbe {
+    pub(super) fn new(hash: u64) -> FilterProbe {
         let mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        Probe { hash, bits: std::array::from_fn(|word| (1_u64 << (mixed >> (16 + 6 * word) & 63)).to_le()) }
+        FilterProbe {
+            hash,
+            bits: std::array::from_fn(|word| (1_u64 << (mixed >> (16 + 6 * word) & 63)).to_le()),
+        }
     }
 
     fn line(&self, filter: &[FilterLine]) -> usize {
@@ -158,7 +163,7 @@ impl Probe {
 
 /// Describes the contents of a run.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Summary {
+pub(super) struct RunSummary {
     /// The run covers the journal from `start` to `end`.
     pub start: Anchor,
     pub end: Anchor,
@@ -169,7 +174,7 @@ pub(super) struct Summary {
     pub keys: u64,
 }
 
-impl Summary {
+impl RunSummary {
     pub(super) fn file_name(&self) -> String {
         format!("{PREFIX}{:016x}-{:016x}", self.start.position, self.end.position)
     }
@@ -179,7 +184,7 @@ impl Summary {
     }
 
     fn pages_bytes(&self) -> u64 {
-        self.records * size_of::<Record>() as u64 + self.pages() * CHECKSUM as u64
+        self.records * size_of::<IndexRecord>() as u64 + self.pages() * CHECKSUM_BYTES as u64
     }
 
     fn new_filter(&self) -> Vec<FilterLine> {
@@ -188,95 +193,104 @@ impl Summary {
 
     /// Computes the checksum of a page. It covers the run's range and the page number, so a page
     /// from another run or another offset fails the check.
-    fn checksum(&self, page: usize, bytes: &[u8]) -> [u8; CHECKSUM] {
-        let place = [self.start.position, self.end.position, page as u64].map(u64::to_le);
-        crc32c::crc32c_append(crc32c::crc32c(place.as_bytes()), bytes).to_le_bytes()
+    fn checksum(&self, page: usize, bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
+        let location = [self.start.position, self.end.position, page as u64].map(u64::to_le);
+        crc32c::crc32c_append(crc32c::crc32c(location.as_bytes()), bytes).to_le_bytes()
     }
 }
 
-fn decode(bytes: &[u8]) -> Vec<Record> {
-    bytes.as_chunks().0.iter().map(|record| Record(u128::from_le_bytes(*record))).collect()
+fn decode(bytes: &[u8]) -> Vec<IndexRecord> {
+    bytes.as_chunks().0.iter().map(|record| IndexRecord(u128::from_le_bytes(*record))).collect()
 }
 
 /// A finished sorted run.
-pub(super) struct Run<F> {
-    pub summary: Summary,
+pub(super) struct SortedRun<F> {
+    pub summary: RunSummary,
     file: F,
     /// The first record of each page.
-    firsts: Vec<Record>,
+    firsts: Vec<IndexRecord>,
     filter: Vec<FilterLine>,
 }
 
 /// Identifies a run, by its range of the journal, that has a page which cannot be read or fails its
 /// checksum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct BadRun {
+pub(super) struct DamagedRun {
     pub start: u64,
     pub end: u64,
 }
 
 /// The records on either side of a searched record.
 pub(super) struct Neighbours {
-    pub below: Option<Record>,
-    pub at_or_above: Option<Record>,
+    pub below: Option<IndexRecord>,
+    pub at_or_above: Option<IndexRecord>,
 }
 
 /// The recently read pages, by the start of their run and their page number. Consecutive accounts
 /// need the same few pages of each run.
 #[derive(Default)]
-pub(super) struct PageCache(BTreeMap<(u64, usize), Vec<Record>>);
+pub(super) struct PageCache(BTreeMap<(u64, usize), Vec<IndexRecord>>);
 
 impl PageCache {
     const MAX_PAGES: usize = 256;
 }
 
-impl<F: DiskFile> Run<F> {
+impl<F: DiskFile> SortedRun<F> {
     /// Reads everything but the pages. Returns `None` if the read or the checksum fails.
-    pub(super) fn load(file: F) -> Option<Run<F>> {
+    pub(super) fn load(file: F) -> Option<SortedRun<F>> {
         let length = file.len().ok()?;
-        let summary_bytes = codec::encoded_len(&Summary::default());
-        let mut end = vec![0; summary_bytes + CHECKSUM];
+        let summary_bytes = codec::encoded_len(&RunSummary::default());
+        let mut end = vec![0; summary_bytes + CHECKSUM_BYTES];
         let end_at = length.checked_sub(end.len() as u64)?;
         file.read_at(&mut end, end_at).ok()?;
-        let summary: Summary = codec::decode(&end[..summary_bytes]).ok()?;
-        if summary.records > length / size_of::<Record>() as u64 || summary.keys > summary.records {
+        let summary: RunSummary = codec::decode(&end[..summary_bytes]).ok()?;
+        if summary.records > length / size_of::<IndexRecord>() as u64 || summary.keys > summary.records {
             return None;
         }
-        let mut firsts = vec![0; summary.pages() as usize * size_of::<Record>()];
+        let mut firsts = vec![0; summary.pages() as usize * size_of::<IndexRecord>()];
         let mut filter = summary.new_filter();
         file.read_at(&mut firsts, summary.pages_bytes()).ok()?;
         file.read_at(filter.as_mut_bytes(), summary.pages_bytes() + firsts.len() as u64).ok()?;
         let checksum =
             [&firsts, filter.as_bytes(), &end[..summary_bytes]].into_iter().fold(0, crc32c::crc32c_append);
-        end.ends_with(&checksum.to_le_bytes()).then(|| Run { summary, file, firsts: decode(&firsts), filter })
+        end.ends_with(&checksum.to_le_bytes()).then(|| SortedRun {
+            summary,
+            file,
+            firsts: decode(&firsts),
+            filter,
+        })
     }
 
     /// Whether the run may contain `key`. `false` means that it certainly does not.
-    pub(super) fn may_have(&self, key: &Probe) -> bool {
+    pub(super) fn may_have(&self, key: &FilterProbe) -> bool {
         let words = self.filter[key.line(&self.filter)].0.iter();
         words.zip(key.bits).fold(0, |missing, (word, bit)| missing | bit & !word) == 0
     }
 
     /// Prefetches the cache line that [`SortedRun::may_have`] will need.
-    pub(super) fn prefetch(&self, key: &Probe) {
+    pub(super) fn prefetch(&self, key: &FilterProbe) {
         prefetch(&self.filter[key.line(&self.filter)]);
     }
 
     /// Reads the records of a page. A page after the last one is empty.
-    pub(super) fn page(&self, page: usize) -> Result<Vec<Record>, BadRun> {
+    pub(super) fn page(&self, page: usize) -> Result<Vec<IndexRecord>, DamagedRun> {
         let offset = (page * PAGE_BYTES) as u64;
         let mut bytes = vec![0; PAGE_BYTES.min(self.summary.pages_bytes().saturating_sub(offset) as usize)];
-        let Some(length) = bytes.len().checked_sub(CHECKSUM) else { return Ok(Vec::new()) };
+        let Some(length) = bytes.len().checked_sub(CHECKSUM_BYTES) else { return Ok(Vec::new()) };
         match self.file.read_at(&mut bytes, offset) {
             Ok(()) if bytes.ends_with(&self.summary.checksum(page, &bytes[..length])) => {
                 Ok(decode(&bytes[..length]))
             }
-            _ => Err(BadRun { start: self.summary.start.position, end: self.summary.end.position }),
+            _ => Err(DamagedRun { start: self.summary.start.position, end: self.summary.end.position }),
         }
     }
 
     /// Returns the last record below `record`, and the first record at or above it.
-    pub(super) fn around(&self, record: Record, cache: &mut PageCache) -> Result<Neighbours, BadRun> {
+    pub(super) fn around(
+        &self,
+        record: IndexRecord,
+        cache: &mut PageCache,
+    ) -> Result<Neighbours, DamagedRun> {
         let later = self.firsts.partition_point(|first| *first < record);
         let Some(page) = later.checked_sub(1) else {
             return Ok(Neighbours { below: None, at_or_above: self.firsts.first().copied() });
@@ -294,14 +308,14 @@ impl<F: DiskFile> Run<F> {
 }
 
 /// Like [`SortedRun::around`], for sorted records in memory.
-pub(super) fn around(records: &[Record], record: Record) -> Neighbours {
+pub(super) fn around(records: &[IndexRecord], record: IndexRecord) -> Neighbours {
     let (below, rest) = records.split_at(records.partition_point(|other| *other < record));
     Neighbours { below: below.last().copied(), at_or_above: rest.first().copied() }
 }
 
 /// Writes a run. The file gets its final name when it is finished and synced.
-pub(super) struct Writer<F> {
-    run: Run<F>,
+pub(super) struct RunWriter<F> {
+    run: SortedRun<F>,
     /// The bytes that are not written yet. They follow the `written` bytes in the file.
     buffer: Vec<u8>,
     written: u64,
@@ -309,21 +323,21 @@ pub(super) struct Writer<F> {
     count: usize,
 }
 
-impl<F: DiskFile> Writer<F> {
-    pub(super) fn create(disk: &impl Disk<File = F>, summary: Summary) -> io::Result<Writer<F>> {
+impl<F: DiskFile> RunWriter<F> {
+    pub(super) fn create(disk: &impl Disk<File = F>, summary: RunSummary) -> io::Result<RunWriter<F>> {
         let file = files::create(disk, &files::unfinished(&summary.file_name()))?;
         let firsts = Vec::with_capacity(summary.pages() as usize);
-        let run = Run { summary, file, firsts, filter: summary.new_filter() };
-        Ok(Writer { run, buffer: Vec::new(), written: 0, count: 0 })
+        let run = SortedRun { summary, file, firsts, filter: summary.new_filter() };
+        Ok(RunWriter { run, buffer: Vec::new(), written: 0, count: 0 })
     }
 
     /// Appends a record. The caller pushes exactly the number of records in the summary, in order.
     #[inline]
-    pub(super) fn push(&mut self, record: Record) -> io::Result<()> {
+    pub(super) fn push(&mut self, record: IndexRecord) -> io::Result<()> {
         if self.count.is_multiple_of(PAGE_RECORDS) {
             self.run.firsts.push(record);
         }
-        if let Some(key) = record.key().map(Probe::new) {
+        if let Some(key) = record.key().map(FilterProbe::new) {
             let line = key.line(&self.run.filter);
             for (word, bit) in self.run.filter[line].0.iter_mut().zip(key.bits) {
                 *word |= bit;
@@ -339,7 +353,7 @@ impl<F: DiskFile> Writer<F> {
 
     fn end_page(&mut self) -> io::Result<()> {
         let page = self.run.firsts.len() - 1;
-        let start = self.buffer.len() - (self.count - page * PAGE_RECORDS) * size_of::<Record>();
+        let start = self.buffer.len() - (self.count - page * PAGE_RECORDS) * size_of::<IndexRecord>();
         let checksum = self.run.summary.checksum(page, &self.buffer[start..]);
         self.buffer.extend_from_slice(&checksum);
         if self.buffer.len() >= WRITE_BYTES {
@@ -352,8 +366,8 @@ impl<F: DiskFile> Writer<F> {
         Ok(())
     }
 
-    pub(super) fn finish(self, disk: &impl Disk<File = F>) -> io::Result<Run<F>> {
-        let Writer { mut run, buffer, mut written, count } = self;
+    pub(super) fn finish(self, disk: &impl Disk<File = F>) -> io::Result<SortedRun<F>> {
+        let RunWriter { mut run, buffer, mut written, count } = self;
         assert_eq!(count as u64, run.summary.records, "J3: a run has every record of its range");
         let firsts: Vec<u8> = run.firsts.iter().flat_map(|first| first.0.to_le_bytes()).collect();
         let mut summary = Vec::new();
@@ -385,7 +399,7 @@ mod tests {
                 let (number, account) = (number >> shift, (number >> shift.max(32)) as u32);
                 [Topic::Key(number), Topic::Account(account), Topic::Terms(account), Topic::Late, Topic::Time(number)][kind]
             };
-            let mut records: Vec<Record> = topics.into_iter().zip(0..).map(|(one, at)| Record::new(topic(one), at)).collect();
+            let mut records: Vec<IndexRecord> = topics.into_iter().zip(0..).map(|(one, at)| IndexRecord::new(topic(one), at)).collect();
             let mut expected = records.clone();
             expected.sort_unstable();
             sort(&mut records);

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::order::Ordered;
+use super::order::OrderedReader;
 use super::ownership::Ownership;
 use super::run::Topic;
-use super::view::Doubt;
+use super::view::ReadFailure;
 use crate::base::types::ShardId;
 use crate::ledger::{
     Account, Bookmark, Books, Limit, List, ListedAccount, Page, Scope, Stamp, State, Totals,
 };
-use crate::shard::Task;
+use crate::shard::JournalReadTask;
 use crate::wal::Disk;
 
 /// Finding one past balance through the index takes about as long as reading this many bytes.
@@ -24,12 +24,12 @@ const BYTES_PER_ROW: u64 = 32;
 /// events, it looks up each past balance instead. Stored running totals would prove nothing about
 /// the balances. `progress` is called with the work done, in bytes read.
 pub(super) fn add_up<D: Disk>(
-    journal: &mut Ordered<'_, D>,
-    task: &Task,
+    journal: &mut OrderedReader<'_, D>,
+    task: &JournalReadTask,
     shard: ShardId,
     progress: &mut dyn FnMut(u64),
     selects: impl Fn(&Account) -> bool,
-) -> Result<Books, Doubt> {
+) -> Result<Books, ReadFailure> {
     let owned = Ownership::of(task, shard);
     let at = task.at;
     let start = journal.start_of(task.at.nanos())?;
@@ -51,7 +51,7 @@ pub(super) fn add_up<D: Disk>(
     let max_lookups = ((journal.head - start) / BYTES_PER_BALANCE) as usize;
     if selected().nth(max_lookups).is_none() {
         for (row, account) in selected() {
-            add(account, journal.balance_since(owned.counts_since(&row.name), account, at, start)?);
+            add(account, journal.balance_since(owned.balance_start_time(&row.name), account, at, start)?);
             progress(BYTES_PER_BALANCE);
         }
     } else {
@@ -80,13 +80,13 @@ pub(super) fn add_up<D: Disk>(
 /// Lists at most `count` accounts from the position `first` on, as they were at the stamp of the
 /// query.
 pub(super) fn accounts<D: Disk>(
-    journal: &mut Ordered<'_, D>,
-    task: &Task,
+    journal: &mut OrderedReader<'_, D>,
+    task: &JournalReadTask,
     shard: ShardId,
     first: u32,
     count: usize,
     selects: impl Fn(&Account) -> bool,
-) -> Result<List, Doubt> {
+) -> Result<List, ReadFailure> {
     let owned = Ownership::of(task, shard);
     let at = task.at;
     let start = journal.start_of(task.at.nanos())?;
@@ -109,11 +109,11 @@ pub(super) fn accounts<D: Disk>(
 /// An event that sets them has the shard's time as its stamp, so only the event at `start` can have
 /// the stamp `at`.
 fn terms<D: Disk>(
-    journal: &mut Ordered<'_, D>,
+    journal: &mut OrderedReader<'_, D>,
     account: u32,
     at: Stamp,
     start: u64,
-) -> Result<(Limit, State), Doubt> {
+) -> Result<(Limit, State), ReadFailure> {
     let mut end = journal.head.min(start + 1);
     while let Some(position) = journal.previous(Topic::Terms(account), end)? {
         let event = journal.source.event(position)?;
@@ -124,19 +124,19 @@ fn terms<D: Disk>(
         }
         end = position;
     }
-    Err(Doubt::Event(start))
+    Err(ReadFailure::Event(start))
 }
 
 /// Lists at most `count` open reservations from the key hash `first` on, as many as fit into one
 /// message.
 pub(super) fn holds<D: Disk>(
-    journal: &mut Ordered<'_, D>,
-    task: &Task,
+    journal: &mut OrderedReader<'_, D>,
+    task: &JournalReadTask,
     shard: ShardId,
     first: u128,
     count: usize,
     scope: &Scope,
-) -> Result<List, Doubt> {
+) -> Result<List, ReadFailure> {
     let selects = |owner, payer| {
         task.positions.iter().all(|asked| *asked == Some(payer)) && scope.covers(&task.rows.get(owner).name)
     };
@@ -148,9 +148,9 @@ pub(super) fn holds<D: Disk>(
             break;
         }
         // Only the event has the stamp.
-        let mut entry = journal.hold(hold.account, hold.key)?.ok_or(Doubt::Event(task.head))?;
+        let mut entry = journal.hold(hold.account, hold.key)?.ok_or(ReadFailure::Event(task.head))?;
         // R5: a recovery may have extended the reservation.
-        entry.until = task.holds.end_of(key);
+        entry.until = task.holds.deadline_of(key);
         bytes += entry.bytes();
         list.holds.push(entry);
     }

@@ -5,9 +5,9 @@
 //! each turn of the event loop reads only a few of them, so a flood of old keys cannot stall it.
 
 use super::cold::events::EventCache;
-use super::run::{PageCache, Probe, Record, Topic};
-use super::view::{Doubt, Source, View};
-use crate::bank::command::{self, Command, Finding, LedgerEntry};
+use super::run::{FilterProbe, IndexRecord, PageCache, Topic};
+use super::view::{EventSource, JournalView, ReadFailure};
+use crate::bank::command::{self, Command, KeyFinding, LedgerEntry};
 use crate::bank::named::index_hashes;
 use crate::base::config::{Buckets, Placement};
 use crate::base::types::Value;
@@ -21,35 +21,35 @@ const READS_PER_TURN: usize = 64;
 const BATCH: usize = 16;
 
 struct Searcher<'a, D: Disk> {
-    view: &'a View<D::File>,
-    source: Source<'a, D>,
+    view: &'a JournalView<D::File>,
+    source: EventSource<'a, D>,
     disk: &'a D,
     cold_events: Option<&'a mut EventCache>,
     /// The buckets whose keys are searched. `None` searches all keys.
     buckets: Option<Buckets>,
     reads_left: usize,
-    doubts: &'a mut Vec<Doubt>,
+    read_failures: &'a mut Vec<ReadFailure>,
 }
 
 /// Continues the searches of the waiting requests. Returns whether all of them are finished.
 pub(super) fn search_keys<D: Disk>(
     disk: &D,
-    view: &View<D::File>,
+    view: &JournalView<D::File>,
     cold_events: Option<&mut EventCache>,
     shard: &mut Shard,
-    doubts: &mut Vec<Doubt>,
+    read_failures: &mut Vec<ReadFailure>,
 ) -> bool {
     let own = shard.bank().ledger().map().buckets(shard.shard());
     let mut searcher = Searcher {
         view,
-        source: Source::new(disk, view, &[]),
+        source: EventSource::new(disk, view, &[]),
         disk,
         cold_events,
         // G1: a child shard without buckets searches all keys, because it may get its buckets
         // between the search and the slot.
         buckets: Some(own).filter(|own| (1..Placement::BUCKETS).contains(&own.len())),
         reads_left: READS_PER_TURN,
-        doubts,
+        read_failures,
     };
     shard.key_searches().all(|(blocks, search)| searcher.search(blocks, search))
 }
@@ -58,7 +58,7 @@ impl<D: Disk> Searcher<'_, D> {
     /// Continues the search for the keys in `blocks`. Returns whether it is finished.
     fn search(&mut self, blocks: &Value, search: &mut KeySearch) -> bool {
         let reach = self.view.progress.indexed;
-        search.reach = Some(search.reach.map_or(reach, |earlier| earlier.min(reach)));
+        search.indexed_to = Some(search.indexed_to.map_or(reach, |earlier| earlier.min(reach)));
         let ledger = |block| if let Ok(Command::Ledger(block)) = block { Some(block) } else { None };
         let mut entries = command::blocks(&blocks.0)
             .filter_map(ledger)
@@ -75,7 +75,7 @@ impl<D: Disk> Searcher<'_, D> {
             batch.extend(next.filter(|(_, entry)| self.owns_key(entry)).take(BATCH));
             let runs = &self.view.runs;
             index_hashes(batch.iter().map(|(_, entry)| entry), |hash| {
-                let key = probes.push_mut(Probe::new(hash));
+                let key = probes.push_mut(FilterProbe::new(hash));
                 for run in runs {
                     run.prefetch(key);
                 }
@@ -85,9 +85,9 @@ impl<D: Disk> Searcher<'_, D> {
                 if runs.iter().any(|run| run.may_have(key)) {
                     let Some(left) = self.reads_left.checked_sub(1) else { return false };
                     self.reads_left = left;
-                    let found = self.find(entry, key).unwrap_or_else(|doubt| {
-                        self.doubts.push(doubt);
-                        Some(Finding::uncertain())
+                    let found = self.find(entry, key).unwrap_or_else(|failure| {
+                        self.read_failures.push(failure);
+                        Some(KeyFinding::uncertain())
                     });
                     search.findings.extend(found.map(|finding| (search.done, finding)));
                 }
@@ -107,13 +107,17 @@ impl<D: Disk> Searcher<'_, D> {
 
     /// Examines the events with the hash of `key`, latest first. An event matches only if it has
     /// the key itself, not just its hash.
-    fn find(&mut self, request: &LedgerEntry<'_>, key: &Probe) -> Result<Option<Finding>, Doubt> {
+    fn find(
+        &mut self,
+        request: &LedgerEntry<'_>,
+        key: &FilterProbe,
+    ) -> Result<Option<KeyFinding>, ReadFailure> {
         let topic = Topic::Key(key.hash);
         let mut cache = PageCache::default();
         for run in self.view.runs.iter().rev().filter(|run| run.may_have(key)) {
-            let mut end = Record::MAX_POSITION;
+            let mut end = IndexRecord::MAX_POSITION;
             while let Some(position) = run
-                .around(Record::new(topic, end), &mut cache)?
+                .around(IndexRecord::new(topic, end), &mut cache)?
                 .below
                 .and_then(|last| last.position_under(topic))
             {
@@ -126,14 +130,20 @@ impl<D: Disk> Searcher<'_, D> {
         Ok(None)
     }
 
-    fn examine(&mut self, request: &LedgerEntry<'_>, position: u64) -> Result<Option<Finding>, Doubt> {
-        let doubt = match self.source.event(position) {
-            Ok(event) => return Ok(Finding::of(request, &event)),
-            Err(doubt) => doubt,
+    fn examine(
+        &mut self,
+        request: &LedgerEntry<'_>,
+        position: u64,
+    ) -> Result<Option<KeyFinding>, ReadFailure> {
+        let failure = match self.source.event(position) {
+            Ok(event) => return Ok(KeyFinding::of(request, &event)),
+            Err(failure) => failure,
         };
-        let cache = self.cold_events.as_mut().ok_or(doubt)?;
-        let file = self.view.cold_file(self.disk, position).ok_or(doubt)?;
+        let cache = self.cold_events.as_mut().ok_or(failure)?;
+        let file = self.view.cold_file(self.disk, position).ok_or(failure)?;
         // J9: the event loop does not wait for the cold directory.
-        Ok(cache.get(file, position).map_or(Some(Finding::uncertain()), |event| Finding::of(request, &event)))
+        Ok(cache
+            .get(file, position)
+            .map_or(Some(KeyFinding::uncertain()), |event| KeyFinding::of(request, &event)))
     }
 }

@@ -6,8 +6,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::cold::location;
-use super::files::{self, HEADER_BYTES, Header, PREFIX, REJECTED};
-use super::run::{self, Run};
+use super::files::{self, HEADER_BYTES, JournalFileHeader, PREFIX, REJECTED};
+use super::run::{self, SortedRun};
 use crate::bank::named::Anchor;
 use crate::wal::{Disk, DiskFile};
 
@@ -65,7 +65,7 @@ impl Inventory {
             let header = if header.start.is_some() && length > HEADER_BYTES {
                 header
             } else {
-                Header::of(&file, position)
+                JournalFileHeader::of(&file, position)
             };
             let sealed = header.end.map_or(u64::MAX, |end| end.position - position);
             let bytes = header
@@ -81,18 +81,18 @@ impl Inventory {
 
 /// The result of verifying each file of a journal and of its index, without the state.
 #[derive(Default, Debug)]
-pub(crate) struct Survey {
+pub(crate) struct JournalSurvey {
     pub inventory: Inventory,
     pub index_files: u64,
     /// One message for each fault. It begins with the name of a file.
     pub faults: Vec<String>,
 }
 
-impl Survey {
+impl JournalSurvey {
     /// Verifies the files on `disk`. The last hash, and the end of an unsealed file, cannot be
     /// verified without the state.
-    pub(crate) fn of(disk: &impl Disk) -> io::Result<Survey> {
-        let mut survey = Survey { inventory: Inventory::of(disk)?, ..Survey::default() };
+    pub(crate) fn of(disk: &impl Disk) -> io::Result<JournalSurvey> {
+        let mut survey = JournalSurvey { inventory: Inventory::of(disk)?, ..JournalSurvey::default() };
         let mut before = Anchor::default();
         let mut unavailable = Vec::new();
         for file in &survey.inventory.files {
@@ -139,7 +139,7 @@ impl Survey {
         }
         for name in disk.list()?.iter().filter(|name| name.starts_with(run::PREFIX) && !name.contains('.')) {
             let Some(file) = files::open(disk, name)? else { continue };
-            let is_intact = Run::load(file).is_some_and(|run| is_intact(&run));
+            let is_intact = SortedRun::load(file).is_some_and(|run| is_intact(&run));
             // A running server truncates the runs that it has merged and removed.
             if !is_intact && disk.list()?.contains(name) {
                 survey.faults.push(format!("{name}: damaged; the server builds its index again"));
@@ -150,7 +150,7 @@ impl Survey {
     }
 }
 
-fn is_intact<F: DiskFile>(run: &Run<F>) -> bool {
+fn is_intact<F: DiskFile>(run: &SortedRun<F>) -> bool {
     let mut page = 0;
     loop {
         match run.page(page) {

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use super::cold::{Proof, Volume};
-use super::files::{HEADER_BYTES, Header, Span};
-use super::run::{BadRun, Run};
-use crate::bank::named::Event;
-use crate::shard::{Piece, Progress};
+use super::cold::{ReadCheck, Volume};
+use super::files::{FileSpan, HEADER_BYTES, JournalFileHeader};
+use super::run::{DamagedRun, SortedRun};
+use crate::bank::named::JournalEvent;
+use crate::shard::{EventChunk, JournalProgress};
 use crate::wal::{Disk, DiskFile};
 
 /// The size of a read for a single event.
@@ -16,17 +16,17 @@ pub(super) const SMALL_READ: u64 = 1024;
 const LARGE_READ: u64 = 64 * 1024;
 
 /// An immutable list of the files and index runs that the keeper has made available.
-pub(super) struct View<F> {
-    pub sealed: Arc<Vec<Span>>,
-    pub active: Option<Span>,
-    pub runs: Vec<Arc<Run<F>>>,
-    pub progress: Progress,
+pub(super) struct JournalView<F> {
+    pub sealed: Arc<Vec<FileSpan>>,
+    pub active: Option<FileSpan>,
+    pub runs: Vec<Arc<SortedRun<F>>>,
+    pub progress: JournalProgress,
     /// The cold directory. It is set only in the views of the reader that may wait for it.
     pub cold: Option<Arc<Volume>>,
 }
 
-impl<F> View<F> {
-    pub(super) fn is_same(&self, other: &View<F>) -> bool {
+impl<F> JournalView<F> {
+    pub(super) fn is_same(&self, other: &JournalView<F>) -> bool {
         (self.progress, self.active) == (other.progress, other.active)
             && self.sealed == other.sealed
             && self.runs.iter().map(Arc::as_ptr).eq(other.runs.iter().map(Arc::as_ptr))
@@ -34,11 +34,11 @@ impl<F> View<F> {
 
     /// Returns the file in the cold directory that contains `position`. It reads the stub from
     /// `disk`, because the file may have moved after this view was taken.
-    pub(super) fn cold_file(&self, disk: &impl Disk, position: u64) -> Option<Span> {
-        Header::read(disk, self.span_at(position)?.start.position).ok()?.cold_file()
+    pub(super) fn cold_file(&self, disk: &impl Disk, position: u64) -> Option<FileSpan> {
+        JournalFileHeader::read(disk, self.span_at(position)?.start.position).ok()?.cold_file()
     }
 
-    fn span_at(&self, position: u64) -> Option<Span> {
+    fn span_at(&self, position: u64) -> Option<FileSpan> {
         let sealed = self.sealed.get(self.sealed.partition_point(|span| span.end.position <= position));
         sealed
             .copied()
@@ -49,23 +49,23 @@ impl<F> View<F> {
 
 /// Something that a reader could not read. The keeper checks it, and repairs it if it is damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Doubt {
+pub(super) enum ReadFailure {
     /// The event at this position.
     Event(u64),
-    Run(BadRun),
+    Run(DamagedRun),
 }
 
-impl From<BadRun> for Doubt {
-    fn from(bad: BadRun) -> Doubt {
-        Doubt::Run(bad)
+impl From<DamagedRun> for ReadFailure {
+    fn from(bad: DamagedRun) -> ReadFailure {
+        ReadFailure::Run(bad)
     }
 }
 
 /// Reads events from the files of a view, and the newest ones from memory.
-pub(super) struct Source<'a, D: Disk> {
+pub(super) struct EventSource<'a, D: Disk> {
     disk: &'a D,
-    view: &'a View<D::File>,
-    tail: &'a [Piece],
+    view: &'a JournalView<D::File>,
+    tail: &'a [EventChunk],
     /// The open file, with the journal position at which it begins.
     file: Option<(u64, D::File)>,
     /// The bytes that were read last. They begin at the journal position `window_at`.
@@ -73,28 +73,34 @@ pub(super) struct Source<'a, D: Disk> {
     window_at: u64,
 }
 
-impl<'a, D: Disk> Source<'a, D> {
-    pub(super) fn new(disk: &'a D, view: &'a View<D::File>, tail: &'a [Piece]) -> Source<'a, D> {
-        Source { disk, view, tail, file: None, window: Vec::new(), window_at: 0 }
+impl<'a, D: Disk> EventSource<'a, D> {
+    pub(super) fn new(
+        disk: &'a D,
+        view: &'a JournalView<D::File>,
+        tail: &'a [EventChunk],
+    ) -> EventSource<'a, D> {
+        EventSource { disk, view, tail, file: None, window: Vec::new(), window_at: 0 }
     }
 
     /// Returns the event that begins at `position`, if its checksum is valid.
-    pub(super) fn event(&mut self, position: u64) -> Result<Event<'_>, Doubt> {
-        let length = self.bytes(position, size_of::<u32>()).and_then(Event::length);
+    pub(super) fn event(&mut self, position: u64) -> Result<JournalEvent<'_>, ReadFailure> {
+        let length = self.bytes(position, size_of::<u32>()).and_then(JournalEvent::length);
         length
             .and_then(|length| self.bytes(position, length))
-            .and_then(Event::decode)
-            .ok_or(Doubt::Event(position))
+            .and_then(JournalEvent::decode)
+            .ok_or(ReadFailure::Event(position))
     }
 
     /// Returns the position of the event that ends at `end`.
-    pub(super) fn before(&mut self, end: u64) -> Result<u64, Doubt> {
-        let trailer = end.saturating_sub(Event::TRAILER_BYTES as u64);
-        let length =
-            self.bytes(trailer, size_of::<u32>()).and_then(Event::length).ok_or(Doubt::Event(trailer))?;
+    pub(super) fn before(&mut self, end: u64) -> Result<u64, ReadFailure> {
+        let trailer = end.saturating_sub(JournalEvent::TRAILER_BYTES as u64);
+        let length = self
+            .bytes(trailer, size_of::<u32>())
+            .and_then(JournalEvent::length)
+            .ok_or(ReadFailure::Event(trailer))?;
         // A damaged length may lead to an intact earlier event.
         let start = end.saturating_sub(length as u64);
-        if self.event(start)?.bytes.len() == length { Ok(start) } else { Err(Doubt::Event(trailer)) }
+        if self.event(start)?.bytes.len() == length { Ok(start) } else { Err(ReadFailure::Event(trailer)) }
     }
 
     fn bytes(&mut self, position: u64, length: usize) -> Option<&[u8]> {
@@ -132,10 +138,10 @@ impl<'a, D: Disk> Source<'a, D> {
         self.window_at = from.max(start);
         self.window.resize((to.min(span.end.position) - self.window_at) as usize, 0);
         if let Some(volume) = &self.view.cold
-            && let Some(cold) = Header::of(&*file, start).cold_file()
+            && let Some(cold) = JournalFileHeader::of(&*file, start).cold_file()
         {
             let length = self.window.len();
-            let read = volume.read(cold, self.window_at - start, length as u64, Proof::Seal);
+            let read = volume.read(cold, self.window_at - start, length as u64, ReadCheck::Seal);
             self.window = read.ok().filter(|bytes| bytes.len() == length).unwrap_or_default();
             return (!self.window.is_empty()).then_some(());
         }

@@ -9,7 +9,7 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::base::config::{BucketMap, Placement};
 use crate::base::hash::crc32c;
 use crate::base::types::{ShardId, named_enum};
-use crate::ledger::invalid::shown;
+use crate::ledger::invalid::excerpt;
 use crate::ledger::{Invalid, Limit, Stamp};
 
 /// The name, without its currency, of the accounts through which money enters and leaves the bank.
@@ -68,16 +68,16 @@ impl Account {
         let Some((start, pattern)) = pattern.split_once('*') else { return pattern == self.as_str() };
         let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
         let between = self.0.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
-        let behind =
+        let match_middle =
             |rest| middle.split('*').try_fold(rest, |rest: &str, part| Some(rest.split_once(part)?.1));
-        between.and_then(behind).is_some()
+        between.and_then(match_middle).is_some()
     }
 
     /// Parses a name that may not be UTF-8.
     #[inline(always)]
     pub(crate) fn from_bytes(name: &[u8]) -> Result<Account, Invalid> {
         match str::from_utf8(name) {
-            Ok(text) if is_usual(name) => Ok(Account(text.into())),
+            Ok(text) if is_ascii_name(name) => Ok(Account(text.into())),
             _ => Account::check(name).map(|name| Account(name.into())),
         }
     }
@@ -85,7 +85,7 @@ impl Account {
     /// Whether `name` is a valid name of an account.
     #[inline]
     pub(crate) fn is_name(name: &[u8]) -> bool {
-        is_usual(name) || Account::check(name).is_ok()
+        is_ascii_name(name) || Account::check(name).is_ok()
     }
 
     /// Validates a name, and returns it as text.
@@ -95,7 +95,7 @@ impl Account {
         }
         let is_printable = |text: &&str| !text.chars().any(char::is_control) && !text.starts_with('/');
         let text =
-            str::from_utf8(name).ok().filter(is_printable).ok_or_else(|| Invalid::Name(shown(name)))?;
+            str::from_utf8(name).ok().filter(is_printable).ok_or_else(|| Invalid::Name(excerpt(name)))?;
         match currency_of(name) {
             currency if currency.is_empty() || currency.len() == name.len() => {
                 Err(Invalid::NoCurrency(text.trim_end_matches('/').into()))
@@ -109,7 +109,7 @@ impl Account {
 /// Whether this is a valid name in ASCII. Nearly all names are, and this test is much faster than
 /// [`Account::check`].
 #[inline]
-fn is_usual(name: &[u8]) -> bool {
+fn is_ascii_name(name: &[u8]) -> bool {
     let is_printable = |bytes: &[u8]| bytes.iter().fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
     let currency = currency_of(name);
     // Eight bytes are checked at once. The last chunk may overlap the one before it.
@@ -291,7 +291,7 @@ mod tests {
         #[test]
         fn the_short_test_takes_exactly_the_valid_names_in_ascii(name in "[a/ ~]{0,20}[\t\x7f\u{e9}]?[a/]{0,9}[A1a]{0,4}") {
             let is_valid = name.is_ascii() && Account::check(name.as_bytes()).is_ok();
-            proptest::prop_assert_eq!(is_usual(name.as_bytes()), is_valid);
+            proptest::prop_assert_eq!(is_ascii_name(name.as_bytes()), is_valid);
         }
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::digits;
 use crate::ledger::Invalid;
-use crate::ledger::invalid::shown;
+use crate::ledger::invalid::excerpt;
 
 /// Money in whole minor units of its currency, such as cents.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ impl FromStr for Amount {
 
     fn from_str(text: &str) -> Result<Amount, Invalid> {
         let amount = digits(text).map(Amount).filter(|amount| *amount <= Amount::MAX);
-        amount.ok_or_else(|| Invalid::Amount(shown(text.as_bytes())))
+        amount.ok_or_else(|| Invalid::Amount(excerpt(text.as_bytes())))
     }
 }
 
@@ -71,7 +71,7 @@ impl FromStr for Limit {
         if text.eq_ignore_ascii_case("none") {
             return Ok(Limit::NONE);
         }
-        text.parse().map(Limit::of).map_err(|_| Invalid::Limit(shown(text.as_bytes())))
+        text.parse().map(Limit::of).map_err(|_| Invalid::Limit(excerpt(text.as_bytes())))
     }
 }
 

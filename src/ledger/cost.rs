@@ -5,7 +5,7 @@ use crate::ledger::{Query, Subject};
 
 /// The amount of a shard's data that a query may have to read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Cost {
+pub(crate) enum QueryCost {
     /// One page of events, which the index finds.
     Page,
     /// The names of all accounts or reservations, and the history of a few.
@@ -15,13 +15,13 @@ pub(crate) enum Cost {
 }
 
 impl Query {
-    pub(crate) fn cost(&self) -> Cost {
+    pub(crate) fn cost(&self) -> QueryCost {
         match self {
-            Query::Books | Query::Search(Subject::Books(_) | Subject::Sum(_), _) => Cost::Sum,
+            Query::Books | Query::Search(Subject::Books(_) | Subject::Sum(_), _) => QueryCost::Sum,
             Query::Accounts { .. } | Query::Search(Subject::Accounts { .. } | Subject::Holds { .. }, _) => {
-                Cost::List
+                QueryCost::List
             }
-            _ => Cost::Page,
+            _ => QueryCost::Page,
         }
     }
 }

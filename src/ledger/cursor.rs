@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::hash::crc32c::crc32c;
 use crate::base::types::ShardId;
-use crate::ledger::invalid::shown;
+use crate::ledger::invalid::excerpt;
 use crate::ledger::{Account, Filter, Invalid, Stamp};
 
 /// The position at which a list continues.
@@ -175,6 +175,6 @@ fn optional<T: FromStr>(field: &str) -> Option<Option<T>> {
 fn no_cursor(text: &str, request: &str) -> Invalid {
     Invalid::Syntax(format!(
         "'{}' is no cursor of {request}; pass that of the last reply unchanged, or none for the first page",
-        shown(text.as_bytes())
+        excerpt(text.as_bytes())
     ))
 }

@@ -37,7 +37,7 @@ impl Cause {
     /// Says what is wrong with the account, and what to do.
     pub(crate) fn explain(self, account: &Account) -> String {
         let (fault, remedy) = match self {
-            Cause::Cancelled => ("has ruled this KEY out", "a new request needs another KEY"),
+            Cause::Cancelled => ("has cancelled this KEY", "a new request needs another KEY"),
             Cause::KeyReused => (
                 "has used this KEY for another request",
                 "while a reservation is open, VOID ends it and POST pays up to its amount to its receiver; otherwise \
@@ -71,12 +71,12 @@ impl Mention {
     pub const OWNER: Mention = Mention(0);
 
     /// The sender of the transfer with this index, counted from 0.
-    pub fn sender(place: u16) -> Mention {
-        Mention(2 * place + 1)
+    pub fn sender(index: u16) -> Mention {
+        Mention(2 * index + 1)
     }
 
-    pub fn receiver(place: u16) -> Mention {
-        Mention(2 * place + 2)
+    pub fn receiver(index: u16) -> Mention {
+        Mention(2 * index + 2)
     }
 }
 

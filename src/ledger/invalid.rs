@@ -83,7 +83,7 @@ impl Invalid {
 
 /// Returns the beginning of a user's text, for an error message. Control characters appear as
 /// escapes.
-pub(super) fn shown(text: &[u8]) -> String {
+pub(super) fn excerpt(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(&text[..text.len().min(Account::MAX_BYTES)]);
     text.chars()
         .map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() })

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use crate::base::types::{ShardId, digits};
-use crate::ledger::invalid::shown;
+use crate::ledger::invalid::excerpt;
 use crate::ledger::{Date, Invalid, Stamp};
 
 const MILLISECOND: i128 = 1_000_000;
@@ -68,14 +68,14 @@ impl Moment {
     /// Converts an id of a Redis stream. Most ids lie between two stamps, and so cover none.
     fn id(millis: u64, sequence: u64) -> Moment {
         let whole = Moment::span(i128::from(millis) * MILLISECOND, MILLISECOND);
-        let behind = |end: Stamp| Moment { start: end.next(), end };
+        let just_after = |end: Stamp| Moment { start: end.next(), end };
         match i128::from(sequence / 100_000) - MILLISECOND {
-            ..0 => behind(whole.start.previous()),
-            MILLISECOND.. => behind(whole.end),
+            ..0 => just_after(whole.start.previous()),
+            MILLISECOND.. => just_after(whole.end),
             nanos => {
                 let last = Moment::span(i128::from(millis) * MILLISECOND + nanos, 1).end;
                 let stamp = u16::try_from(sequence % 100_000).map(|n| Stamp::new(last.nanos(), ShardId(n)));
-                stamp.map_or(behind(last), |stamp| Moment { start: stamp, end: stamp })
+                stamp.map_or(just_after(last), |stamp| Moment { start: stamp, end: stamp })
             }
         }
     }
@@ -126,7 +126,7 @@ impl FromStr for Moment {
             Some(time) => Moment::parse(time).map(excluding),
             None => Moment::parse(text),
         };
-        moment.map_err(|remedy| Invalid::Time { text: shown(text.as_bytes()), remedy })
+        moment.map_err(|remedy| Invalid::Time { text: excerpt(text.as_bytes()), remedy })
     }
 }
 

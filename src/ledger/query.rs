@@ -381,7 +381,7 @@ pub enum Unread {
         "the leader of shard {0} is still fetching or indexing a part of its journal, or cannot read its cold directory; ask again later"
     )]
     Incomplete(ShardId),
-    #[error("shard {0} has too many questions about its journal; ask again later")]
+    #[error("shard {0} has too many queries on its journal; ask again later")]
     Busy(ShardId),
 }
 

@@ -47,7 +47,7 @@ pub struct Read {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "a reply has at most {MAX_ENTRIES} entries and {} MB, and this one would have more; ask with COUNT {fitting} or \
-     less and continue behind the last stamp, or use `bank export`",
+     less and continue after the last stamp, or use `bank export`",
     MAX_BYTES / 1_000_000
 )]
 pub(crate) struct TooLong {
@@ -125,7 +125,7 @@ impl Read {
     }
 
     /// Whether this is `XREAD`.
-    pub(crate) fn follows(&self) -> bool {
+    pub(crate) fn is_xread(&self) -> bool {
         self.block.is_some()
     }
 
@@ -136,7 +136,7 @@ impl Read {
 
     /// Returns the next query, given the time that the request has `waited` so far. With
     /// [`Duration::MAX`], the query does not wait.
-    pub(crate) fn question(&mut self, waited: Duration) -> Query {
+    pub(crate) fn next_query(&mut self, waited: Duration) -> Query {
         let block = self.block.filter(|_| self.entries == 0 && self.count_from_now.is_none());
         if let Query::Stream { wait_ms, .. } = &mut self.query {
             let left = block.unwrap_or_default().saturating_sub(waited).as_micros().div_ceil(1000);
@@ -148,7 +148,7 @@ impl Read {
     /// Adds one shard's part of a list. Returns the page once it is full and the next item is
     /// known. So only the last page is short, and only the last page has no cursor.
     pub(crate) fn collect(&mut self, List { at, accounts, holds, next }: List) -> Option<Listed> {
-        let is_whole = |left: usize| next.is_none_or(|next| left == 0 && next.item.is_some());
+        let is_complete = |left: usize| next.is_none_or(|next| left == 0 && next.item.is_some());
         match &mut self.query {
             Query::Search(Subject::Accounts { cursor, count }, _) => {
                 *count = count.saturating_sub(accounts.len());
@@ -156,14 +156,14 @@ impl Read {
                 // J8: the first answer fixes the stamp at which all pages are read.
                 cursor.filter.at = Some(at);
                 self.list.accounts.extend(accounts);
-                is_whole(*count)
+                is_complete(*count)
                     .then(|| Listed::Accounts(take(&mut self.list.accounts), next.map(|_| cursor.clone())))
             }
             Query::Search(Subject::Holds { cursor, count }, _) => {
                 *count = count.saturating_sub(holds.len());
                 cursor.next = next.unwrap_or_default();
                 self.list.holds.extend(holds);
-                is_whole(*count)
+                is_complete(*count)
                     .then(|| Listed::Holds(take(&mut self.list.holds), next.map(|_| cursor.clone())))
             }
             other => unreachable!("a list is no answer to {other:?}"),
@@ -215,7 +215,7 @@ mod tests {
         let entry = |n| Entry { memo: "m".repeat(memo_bytes), ..Entry::new(stamp(n), EntryKind::Open) };
         let mut read = Read::new(stream(Selection::ALL.count(count), 0));
         loop {
-            let Query::Stream { selection, .. } = read.question(Duration::ZERO) else { panic!("{read:?}") };
+            let Query::Stream { selection, .. } = read.next_query(Duration::ZERO) else { panic!("{read:?}") };
             let first = selection.from.nanos() as usize + 1;
             let wanted = (first..=journal).take(selection.count);
             let entries = wanted.clone().take(70).map(entry).collect();
@@ -242,13 +242,13 @@ mod tests {
         let empty = |nanos| Page { entries: Vec::new(), settled: stamp(nanos), is_cut: false };
         let behind = |nanos, wait_ms| stream(Selection::ALL.after(stamp(nanos)).count(5), wait_ms);
         let mut read = Read::following(None, 5, Duration::from_millis(1500));
-        for (waited, question, settled, goes_on) in [
+        for (waited, next_query, settled, goes_on) in [
             (0, stream(Selection::ALL.count(0), 0), 10, true),
             (1, behind(10, 1000), 20, true),
             (1200, behind(20, 300), 15, true),
             (1500, behind(20, 0), 30, false),
         ] {
-            assert_eq!(read.question(Duration::from_millis(waited)), question);
+            assert_eq!(read.next_query(Duration::from_millis(waited)), next_query);
             assert_eq!(read.advance(&empty(settled)), Ok(goes_on));
         }
     }
@@ -256,13 +256,13 @@ mod tests {
     #[test]
     fn an_endless_wait_ends_with_the_first_entries_or_on_demand() {
         let mut read = Read::following(Some(stamp(1)), 5, Duration::MAX);
-        assert_eq!(read.question(Duration::MAX), stream(Selection::ALL.from(stamp(1)).count(5), 0));
-        assert!(matches!(read.question(Duration::from_secs(1 << 40)), Query::Stream { wait_ms: 1000, .. }));
+        assert_eq!(read.next_query(Duration::MAX), stream(Selection::ALL.from(stamp(1)).count(5), 0));
+        assert!(matches!(read.next_query(Duration::from_secs(1 << 40)), Query::Stream { wait_ms: 1000, .. }));
         let page =
             Page { entries: vec![Entry::new(stamp(3), EntryKind::Open)], settled: stamp(9), is_cut: true };
         assert_eq!(read.advance(&page), Ok(true));
         assert_eq!(
-            read.question(Duration::ZERO),
+            read.next_query(Duration::ZERO),
             stream(Selection::ALL.after(stamp(3)).to(stamp(9)).count(4), 0)
         );
         assert_eq!(read.advance(&Page { entries: Vec::new(), is_cut: false, ..page }), Ok(false));

@@ -133,7 +133,7 @@ pub(super) fn misuses_key(request: &Request) -> bool {
 
 /// Whether `key` is that of the reversal of `original`. Below level 6, a shard stored only its own
 /// transfers. Unless the original `is_complete`, only the stem is compared.
-pub(crate) fn is_key_of(key: &str, original: &Entry, is_whole: bool) -> bool {
-    let compared = ..if is_whole { STEM_BYTES + HASH_CHARS } else { STEM_BYTES };
+pub(crate) fn is_key_of(key: &str, original: &Entry, is_complete: bool) -> bool {
+    let compared = ..if is_complete { STEM_BYTES + HASH_CHARS } else { STEM_BYTES };
     undo(original).and_then(|request| request.key).is_some_and(|own| own.get(compared) == key.get(compared))
 }

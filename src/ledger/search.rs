@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ledger::account::is_currency;
-use crate::ledger::invalid::shown;
+use crate::ledger::invalid::excerpt;
 use crate::ledger::{
     Account, AccountCursor, Bookmark, Entry, HoldCursor, Invalid, ListedAccount, Query, Request, Scope,
     Selection, Stamp,
@@ -34,7 +34,7 @@ impl Filter {
         match self.currency.as_ref().map(String::as_bytes) {
             Some(wrong) if !is_currency(wrong) => Err(Invalid::Syntax(format!(
                 "'{}' is no currency; write it in capitals, as in EUR",
-                shown(wrong)
+                excerpt(wrong)
             ))),
             _ => Ok(()),
         }

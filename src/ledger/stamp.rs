@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::types::{ShardId, digits};
 use crate::ledger::Invalid;
-use crate::ledger::invalid::shown;
+use crate::ledger::invalid::excerpt;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
@@ -107,7 +107,7 @@ impl FromStr for Stamp {
             let nanos = digits::<u64>(millis)?.checked_mul(NANOS_PER_MILLI)?.checked_add(digits(nanos)?)?;
             Some(Stamp { nanos, shard: ShardId(digits(shard)?) })
         };
-        parse().ok_or_else(|| Invalid::Stamp(shown(text.as_bytes())))
+        parse().ok_or_else(|| Invalid::Stamp(excerpt(text.as_bytes())))
     }
 }
 
@@ -154,7 +154,7 @@ impl FromStr for Date {
             _ => None,
         };
         let date = date.and_then(|((year, month), day)| Date::new(year, month, day));
-        date.ok_or_else(|| Invalid::Date(shown(text.as_bytes())))
+        date.ok_or_else(|| Invalid::Date(excerpt(text.as_bytes())))
     }
 }
 

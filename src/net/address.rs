@@ -118,8 +118,8 @@ impl Address {
     ///
     /// The name is unknown, or no name server answers.
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
-        let named = |e: io::Error| io::Error::new(e.kind(), format!("{self}: {e}"));
-        let found: Vec<SocketAddr> = self.text.to_socket_addrs().map_err(named)?.collect();
+        let with_address = |e: io::Error| io::Error::new(e.kind(), format!("{self}: {e}"));
+        let found: Vec<SocketAddr> = self.text.to_socket_addrs().map_err(with_address)?.collect();
         if found.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("{self}: has no address")));
         }
@@ -132,7 +132,7 @@ impl Address {
     /// # Errors
     ///
     /// See [`Address::resolve`], and the errors of `attempt`.
-    pub fn first<T>(&self, attempt: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
+    pub fn try_each<T>(&self, attempt: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
         let mut last = Err(io::ErrorKind::NotFound.into());
         for found in self.resolve()? {
             last = attempt(found);
@@ -175,16 +175,16 @@ impl Address {
 /// Looks up names without blocking the caller.
 pub(crate) struct Resolver {
     /// The addresses that are being looked up, each with its result once there is one.
-    asked: Arc<Mutex<HashMap<String, Option<Found>>>>,
+    lookups: Arc<Mutex<HashMap<String, Option<LookupResult>>>>,
     waker: Arc<Waker>,
 }
 
-type Found = io::Result<Vec<SocketAddr>>;
+type LookupResult = io::Result<Vec<SocketAddr>>;
 
 impl Resolver {
     /// Creates a resolver that wakes `waker` whenever a lookup ends.
     pub(crate) fn new(waker: Arc<Waker>) -> Resolver {
-        Resolver { asked: Arc::default(), waker }
+        Resolver { lookups: Arc::default(), waker }
     }
 
     pub(crate) fn waker(&self) -> Arc<Waker> {
@@ -198,20 +198,20 @@ impl Resolver {
     /// # Errors
     ///
     /// See [`Address::resolve`]. It also fails if no thread can be started.
-    pub(crate) fn resolve(&self, address: &Address) -> Option<Found> {
+    pub(crate) fn resolve(&self, address: &Address) -> Option<LookupResult> {
         if let Ok(literal) = address.text.parse() {
             return Some(Ok(vec![literal]));
         }
-        let mut asked = self.asked.lock();
-        if let Some(answer) = asked.get_mut(&address.text) {
+        let mut lookups = self.lookups.lock();
+        if let Some(answer) = lookups.get_mut(&address.text) {
             let answer = answer.take();
             if answer.is_some() {
-                asked.remove(&address.text);
+                lookups.remove(&address.text);
             }
             return answer;
         }
-        asked.insert(address.text.clone(), None);
-        drop(asked);
+        lookups.insert(address.text.clone(), None);
+        drop(lookups);
         match self.look_up(address) {
             Ok(()) => None,
             Err(e) => Some(Err(e)),
@@ -219,17 +219,17 @@ impl Resolver {
     }
 
     fn look_up(&self, address: &Address) -> io::Result<()> {
-        let asked = self.asked.clone();
+        let lookups = self.lookups.clone();
         let waker = self.waker.clone();
         let name = address.clone();
         let thread = std::thread::Builder::new().name("names".into()).spawn(move || {
             let found = name.resolve();
-            asked.lock().insert(name.text, Some(found));
+            lookups.lock().insert(name.text, Some(found));
             // Waking fails only if the event loop is gone, and nobody waits then.
             let _ = waker.wake();
         });
         if let Err(e) = thread {
-            self.asked.lock().remove(&address.text);
+            self.lookups.lock().remove(&address.text);
             return Err(e);
         }
         Ok(())
@@ -277,9 +277,9 @@ mod tests {
         {
             let name: Address = name.parse().expect("an address");
             // This entry simulates a lookup in progress, however long it takes.
-            resolver.asked.lock().insert(name.text.clone(), None);
+            resolver.lookups.lock().insert(name.text.clone(), None);
             assert!(resolver.resolve(&name).is_none());
-            assert_eq!(resolver.asked.lock().remove(&name.text).map(|answer| answer.is_none()), Some(true));
+            assert_eq!(resolver.lookups.lock().remove(&name.text).map(|answer| answer.is_none()), Some(true));
             assert!(resolver.resolve(&name).is_none());
             let mut events = Events::with_capacity(4);
             while events.is_empty() {

@@ -8,48 +8,50 @@ use rustls::{ClientConnection, StreamOwned};
 
 use super::Address;
 use crate::base::types::NodeId;
-use crate::net::security::certificate::Subject;
+use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::explain;
 use crate::net::security::session::subject;
 
-pub enum Line {
+pub enum BlockingConnection {
     Plain(TcpStream),
     Encrypted(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
-impl Line {
+impl BlockingConnection {
     /// Connects to a server. If `address` has TLS settings, the server must prove its name with its
     /// certificate.
     ///
     /// # Errors
     ///
     /// Nobody answers, or one end refuses the other.
-    pub fn open(address: &Address, server: NodeId, patience: Duration) -> io::Result<Line> {
+    pub fn open(address: &Address, server: NodeId, timeout: Duration) -> io::Result<BlockingConnection> {
         let connect = |found: SocketAddr| {
-            let stream = TcpStream::connect_timeout(&found, patience)?;
+            let stream = TcpStream::connect_timeout(&found, timeout)?;
             stream.set_nodelay(true)?;
             Ok(stream)
         };
-        let stream = address.first(connect)?;
-        let Some(security) = address.security() else { return Ok(Line::Plain(stream)) };
+        let stream = address.try_each(connect)?;
+        let Some(security) = address.security() else { return Ok(BlockingConnection::Plain(stream)) };
         let mut tls = security.dial(server).map_err(io::Error::other)?;
-        stream.set_read_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
         match tls.complete_io(&mut &stream) {
             Ok(_) => {
-                subject(tls.peer_certificates(), Some(&Subject::Server(server)))
+                subject(tls.peer_certificates(), Some(&CertificateSubject::Server(server)))
                     .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))?;
-                Ok(Line::Encrypted(Box::new(StreamOwned::new(tls, stream))))
+                Ok(BlockingConnection::Encrypted(Box::new(StreamOwned::new(tls, stream))))
             }
             // The server does not use TLS yet, so connect again without it.
-            Err(e) if !security.is_required() && is_about_tls(&e) => address.first(connect).map(Line::Plain),
+            Err(e) if !security.is_required() && is_about_tls(&e) => {
+                address.try_each(connect).map(BlockingConnection::Plain)
+            }
             Err(e) => Err(explained(e)),
         }
     }
 
-    pub fn set_read_timeout(&self, patience: Duration) -> io::Result<()> {
+    pub fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         match self {
-            Line::Plain(stream) => stream.set_read_timeout(Some(patience)),
-            Line::Encrypted(stream) => stream.sock.set_read_timeout(Some(patience)),
+            BlockingConnection::Plain(stream) => stream.set_read_timeout(Some(timeout)),
+            BlockingConnection::Encrypted(stream) => stream.sock.set_read_timeout(Some(timeout)),
         }
     }
 }
@@ -68,27 +70,27 @@ fn explained(error: io::Error) -> io::Error {
     }
 }
 
-impl Read for Line {
+impl Read for BlockingConnection {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
-            Line::Plain(stream) => stream.read(buffer),
-            Line::Encrypted(stream) => stream.read(buffer).map_err(explained),
+            BlockingConnection::Plain(stream) => stream.read(buffer),
+            BlockingConnection::Encrypted(stream) => stream.read(buffer).map_err(explained),
         }
     }
 }
 
-impl Write for Line {
+impl Write for BlockingConnection {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Line::Plain(stream) => stream.write(bytes),
-            Line::Encrypted(stream) => stream.write(bytes).map_err(explained),
+            BlockingConnection::Plain(stream) => stream.write(bytes),
+            BlockingConnection::Encrypted(stream) => stream.write(bytes).map_err(explained),
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
         match self {
-            Line::Plain(stream) => stream.flush(),
-            Line::Encrypted(stream) => stream.flush(),
+            BlockingConnection::Plain(stream) => stream.flush(),
+            BlockingConnection::Encrypted(stream) => stream.flush(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mio::net::TcpStream;
 
 use crate::net::security::Security;
-use crate::net::security::session::Session;
+use crate::net::security::session::TlsSession;
 
 /// The first byte of a TLS connection. Neither frames nor RESP begin with it.
 const TLS_HANDSHAKE: u8 = 22;
@@ -15,7 +15,7 @@ pub(super) enum Channel {
     Plain,
     /// An accepted connection whose first byte will show whether the other end speaks TLS.
     Undecided(Arc<Security>),
-    Encrypted(Box<Session>),
+    Encrypted(Box<TlsSession>),
 }
 
 impl Channel {
@@ -25,7 +25,7 @@ impl Channel {
         &mut self,
         mut socket: &TcpStream,
         space: &mut [u8],
-        is_thorough: bool,
+        distrusts_short_reads: bool,
     ) -> io::Result<(usize, bool)> {
         if let Channel::Undecided(security) = self {
             let mut first = [0];
@@ -35,16 +35,16 @@ impl Channel {
             *self = match first {
                 [TLS_HANDSHAKE] => {
                     let tls = security.accept().map_err(io::Error::other)?;
-                    Channel::Encrypted(Box::new(Session::new(tls, None)))
+                    Channel::Encrypted(Box::new(TlsSession::new(tls, None)))
                 }
                 _ => Channel::Plain,
             };
         }
         match self {
-            Channel::Encrypted(session) => session.read(&mut socket, space, is_thorough),
+            Channel::Encrypted(session) => session.read(&mut socket, space, distrusts_short_reads),
             _ => {
                 let count = socket.read(space)?;
-                Ok((count, count == space.len() || is_thorough))
+                Ok((count, count == space.len() || distrusts_short_reads))
             }
         }
     }
@@ -70,16 +70,16 @@ impl Channel {
     }
 
     /// Makes the next read try the socket again, because new bytes may have arrived.
-    pub(crate) fn look_again(&mut self) {
+    pub(crate) fn expect_input(&mut self) {
         if let Channel::Encrypted(session) = self {
-            session.look_again();
+            session.expect_input();
         }
     }
 
     /// Shuts down the sending direction. Call this once everything has been sent.
     pub(crate) fn end(&mut self, socket: &TcpStream) -> io::Result<()> {
         if let Channel::Encrypted(session) = self {
-            session.say_farewell();
+            session.queue_close_notify();
             // If the socket is full, the other end misses only the TLS `close_notify`.
             match self.flush(socket) {
                 Err(e) if e.kind() != ErrorKind::WouldBlock => return Err(e),
@@ -89,7 +89,7 @@ impl Channel {
         socket.shutdown(std::net::Shutdown::Write)
     }
 
-    pub(crate) fn session(&self) -> Option<&Session> {
+    pub(crate) fn session(&self) -> Option<&TlsSession> {
         match self {
             Channel::Encrypted(session) => Some(session),
             _ => None,

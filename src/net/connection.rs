@@ -33,18 +33,18 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use rustix::net::sockopt;
 
-use super::Slack;
+use super::ShrinkPolicy;
 use super::channel::Channel;
 use super::frame::{self, Frame, FrameError, FrameReader};
 use crate::base::os;
 use crate::base::types::NodeId;
 use crate::net::security::Security;
-use crate::net::security::certificate::{Certificate, Subject};
-use crate::net::security::session::Session;
+use crate::net::security::certificate::{Certificate, CertificateSubject};
+use crate::net::security::session::TlsSession;
 
 /// Limits on the memory that one connection can use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
+pub struct BufferLimits {
     /// Largest frame accepted from the peer, in bytes of kind and payload.
     pub frame_bytes: usize,
     /// A send buffer with at least this many bytes accepts no more frames. It accepts the frame
@@ -71,8 +71,8 @@ pub struct Connection {
     channel: Channel,
     connecting: bool,
     /// Whether an event has reported that bytes may remain after a short read.
-    thorough: bool,
-    limits: Limits,
+    distrusts_short_reads: bool,
+    limits: BufferLimits,
     received: FrameReader,
     /// A limit on the size of the receive buffer, lower than the one that `limits` implies.
     input_limit: Option<usize>,
@@ -80,7 +80,7 @@ pub struct Connection {
     /// `written`.
     outgoing: Vec<u8>,
     written: usize,
-    slack: Slack,
+    shrink_policy: ShrinkPolicy,
     bytes_in: u64,
     bytes_out: u64,
 }
@@ -93,19 +93,22 @@ impl Connection {
     /// Starts to connect. The connection can be registered and accepts frames at once. After the
     /// event that reports the outcome, `fill`, `flush` or [`finish_connect`](Self::finish_connect)
     /// returns it.
-    pub fn connect(addr: SocketAddr, limits: Limits) -> io::Result<Connection> {
+    pub fn connect(addr: SocketAddr, limits: BufferLimits) -> io::Result<Connection> {
         Connection::new(TcpStream::connect(addr)?, limits, Channel::Plain, true)
     }
 
     /// Like [`Connection::connect`], with encryption. The other end must prove that it is `server`.
     pub(crate) fn connect_encrypted(
         addr: SocketAddr,
-        limits: Limits,
+        limits: BufferLimits,
         security: &Security,
         server: NodeId,
     ) -> io::Result<Connection> {
         let tls = security.dial(server).map_err(io::Error::other)?;
-        let channel = Channel::Encrypted(Box::new(Session::new(tls.into(), Some(Subject::Server(server)))));
+        let channel = Channel::Encrypted(Box::new(TlsSession::new(
+            tls.into(),
+            Some(CertificateSubject::Server(server)),
+        )));
         Connection::new(TcpStream::connect(addr)?, limits, channel, true)
     }
 
@@ -113,14 +116,19 @@ impl Connection {
     /// encrypt the connection; see [`is_encrypted`](Self::is_encrypted).
     pub fn accepted(
         stream: TcpStream,
-        limits: Limits,
+        limits: BufferLimits,
         security: Option<&Arc<Security>>,
     ) -> io::Result<Connection> {
         let channel = security.map_or(Channel::Plain, |security| Channel::Undecided(security.clone()));
         Connection::new(stream, limits, channel, false)
     }
 
-    fn new(stream: TcpStream, limits: Limits, channel: Channel, connecting: bool) -> io::Result<Connection> {
+    fn new(
+        stream: TcpStream,
+        limits: BufferLimits,
+        channel: Channel,
+        connecting: bool,
+    ) -> io::Result<Connection> {
         // The event loop already combines a turn's messages into one write. Nagle's algorithm would
         // only delay them.
         stream.set_nodelay(true)?;
@@ -128,13 +136,13 @@ impl Connection {
             stream,
             channel,
             connecting,
-            thorough: false,
+            distrusts_short_reads: false,
             limits,
             received: FrameReader::new(),
             input_limit: None,
             outgoing: Vec::new(),
             written: 0,
-            slack: Slack::default(),
+            shrink_policy: ShrinkPolicy::default(),
             bytes_in: 0,
             bytes_out: 0,
         })
@@ -151,28 +159,28 @@ impl Connection {
     ///
     /// The system ends the connection if the peer has not acknowledged or accepted data for about
     /// `timeout`. On an idle connection, it sends keepalive probes.
-    pub(crate) fn give_up_after(&self, patience: Duration) -> io::Result<()> {
+    pub(crate) fn set_delivery_timeout(&self, timeout: Duration) -> io::Result<()> {
         let socket = self.stream.as_fd();
-        os::set_delivery_timeout(socket, patience)?;
-        sockopt::set_tcp_keepidle(socket, (patience / 2).max(Duration::from_secs(1)))?;
-        sockopt::set_tcp_keepintvl(socket, (patience / 4).max(Duration::from_secs(1)))?;
+        os::set_delivery_timeout(socket, timeout)?;
+        sockopt::set_tcp_keepidle(socket, (timeout / 2).max(Duration::from_secs(1)))?;
+        sockopt::set_tcp_keepintvl(socket, (timeout / 4).max(Duration::from_secs(1)))?;
         Ok(sockopt::set_socket_keepalive(socket, true)?)
     }
 
     /// Makes the system discard undelivered data when the connection closes, instead of sending it
     /// again. Late data would seem to come from a new connection.
-    pub(crate) fn forget_undelivered(&self) -> io::Result<()> {
+    pub(crate) fn discard_undelivered_on_close(&self) -> io::Result<()> {
         Ok(sockopt::set_socket_linger(self.stream.as_fd(), Some(Duration::ZERO))?)
     }
 
     /// Returns how long the peer has been silent, if the system had to retransmit and has no answer
     /// yet.
-    pub(crate) fn unanswered(&self) -> Option<Duration> {
+    pub(crate) fn unacknowledged_for(&self) -> Option<Duration> {
         os::unanswered_for(self.stream.as_fd())
     }
 
     /// Replaces the limits once the peer is known.
-    pub(crate) fn set_limits(&mut self, limits: Limits) {
+    pub(crate) fn set_limits(&mut self, limits: BufferLimits) {
         self.limits = limits;
     }
 
@@ -206,7 +214,7 @@ impl Connection {
                 if self.stream.local_addr()? == peer {
                     return Err(io::Error::new(
                         ErrorKind::ConnectionRefused,
-                        "nobody listens there (the socket met itself)",
+                        "nobody listens there (the socket connected to itself)",
                     ));
                 }
                 self.connecting = false;
@@ -219,8 +227,8 @@ impl Connection {
 
     /// Records a poll event of this connection. If it reports the end of the stream, an error or
     /// urgent data, later reads do not stop at a short read.
-    pub fn announce(&mut self, event: &Event) {
-        self.thorough |= event.is_read_closed() || event.is_error() || event.is_priority();
+    pub fn record_event(&mut self, event: &Event) {
+        self.distrusts_short_reads |= event.is_read_closed() || event.is_error() || event.is_priority();
     }
 
     /// Reads the bytes that have arrived, up to the budget. An error concerns this connection only:
@@ -234,7 +242,7 @@ impl Connection {
         if !self.finish_connect()? {
             return Ok(ReadStatus::Drained);
         }
-        self.channel.look_again();
+        self.channel.expect_input();
         while budget > 0 {
             let space = match self.input_limit {
                 Some(bytes) => self.received.space_within(bytes),
@@ -244,7 +252,7 @@ impl Connection {
                 return Ok(ReadStatus::More);
             }
             let length = space.len().min(budget);
-            match self.channel.read(&self.stream, &mut space[..length], self.thorough) {
+            match self.channel.read(&self.stream, &mut space[..length], self.distrusts_short_reads) {
                 Ok((0, _)) => return Ok(ReadStatus::Eof),
                 Ok((count, has_more)) => {
                     self.received.filled(count);
@@ -343,8 +351,8 @@ impl Connection {
             let capacity = self.outgoing.capacity();
             self.outgoing.clear();
             self.written = 0;
-            if self.slack.is_excessive(used, 0, capacity) {
-                self.outgoing.shrink_to(Slack::KEEP_BYTES);
+            if self.shrink_policy.should_shrink(used, 0, capacity) {
+                self.outgoing.shrink_to(ShrinkPolicy::KEEP_BYTES);
             }
         }
         Ok(true)
@@ -364,9 +372,9 @@ impl Connection {
     /// `discarded` reaches `max_bytes`. Closing at once would reset a connection on which bytes
     /// still arrive, and a reset discards the data in flight. Returns whether to call again after
     /// the next event.
-    pub(crate) fn discard(&self, discarded: &mut usize, most: usize) -> io::Result<bool> {
+    pub(crate) fn discard(&self, discarded: &mut usize, max_bytes: usize) -> io::Result<bool> {
         let mut buffer = [0; 16 * 1024];
-        while *discarded < most {
+        while *discarded < max_bytes {
             match (&self.stream).read(&mut buffer) {
                 Ok(0) => return Ok(false),
                 Ok(count) => *discarded += count,
@@ -385,7 +393,7 @@ impl Connection {
     }
 
     /// Whether the TLS handshake is still in progress.
-    pub(crate) fn is_shaking_hands(&self) -> bool {
+    pub(crate) fn is_handshaking(&self) -> bool {
         self.channel.session().is_some_and(|session| !session.is_established())
     }
 
@@ -406,7 +414,7 @@ impl Connection {
 
     /// Memory that both buffers occupy.
     pub fn buffer_bytes(&self) -> usize {
-        let encrypted = self.channel.session().map_or(0, Session::buffer_bytes);
+        let encrypted = self.channel.session().map_or(0, TlsSession::buffer_bytes);
         self.received.capacity() + self.outgoing.capacity() + encrypted
     }
 
@@ -466,7 +474,7 @@ mod tests {
             socket.set_nonblocking(true).expect("set");
             TcpStream::from_raw_fd(socket.into_raw_fd())
         };
-        let limits = Limits { frame_bytes: 100, send_bytes: 100 };
+        let limits = BufferLimits { frame_bytes: 100, send_bytes: 100 };
         let mut connection = Connection::new(stream, limits, Channel::Plain, true).expect("a connection");
         let error = connection.fill().expect_err("it met itself");
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused);

@@ -8,7 +8,7 @@ use crate::base::config::{Placement, Roster, Timeouts, Topology};
 use crate::base::types::NodeId;
 use crate::net::Address;
 use crate::net::security::Security;
-use crate::net::security::certificate::Subject;
+use crate::net::security::certificate::CertificateSubject;
 
 /// The configuration of this end. Every hello (the first message of a connection) carries it, apart
 /// from the addresses.
@@ -109,7 +109,7 @@ impl Context {
     }
 
     /// Presents the certificate of the server or user `me` on later connections.
-    pub fn act_as(&mut self, me: Subject) {
+    pub fn act_as(&mut self, me: CertificateSubject) {
         if let Some(security) = self.security() {
             let security = Arc::new(security.acting_as(me));
             self.secure(&security);

@@ -17,7 +17,7 @@
 
 use thiserror::Error;
 
-use super::Slack;
+use super::ShrinkPolicy;
 use crate::base::hash::crc32c;
 
 /// Size of the length and the checksum, which precede the kind.
@@ -79,7 +79,7 @@ pub struct FrameReader {
     bytes: Vec<u8>,
     start: usize,
     end: usize,
-    slack: Slack,
+    shrink_policy: ShrinkPolicy,
 }
 
 impl FrameReader {
@@ -95,12 +95,12 @@ impl FrameReader {
     }
 
     /// Like [`space`](Self::space), in a buffer that grows to at most `max_bytes`.
-    pub(crate) fn space_within(&mut self, most: usize) -> &mut [u8] {
+    pub(crate) fn space_within(&mut self, max_bytes: usize) -> &mut [u8] {
         if self.end == self.bytes.len() {
             if self.start > 0 {
                 self.move_to_front();
             } else {
-                let wanted = (2 * self.bytes.len()).max(READ_BYTES).min(most);
+                let wanted = (2 * self.bytes.len()).max(READ_BYTES).min(max_bytes);
                 if wanted > self.bytes.len() {
                     // Unlike `resize`, this is fast even in builds without optimisation.
                     let mut larger = vec![0; wanted];
@@ -123,8 +123,8 @@ impl FrameReader {
     /// at most `limit` bytes.
     pub fn next_frame(&mut self, limit: usize) -> Result<Option<Frame<'_>>, FrameError> {
         let arrived = &self.bytes[self.start..self.end];
-        let Some(len) = whole_frame(arrived, limit)? else {
-            self.settle();
+        let Some(len) = complete_frame_len(arrived, limit)? else {
+            self.compact();
             return Ok(None);
         };
         let body = self.start + HEADER_BYTES;
@@ -141,7 +141,7 @@ impl FrameReader {
     pub(crate) fn consume(&mut self, count: usize) {
         self.start = self.start.saturating_add(count).min(self.end);
         if self.start == self.end {
-            self.settle();
+            self.compact();
         }
     }
 
@@ -159,10 +159,10 @@ impl FrameReader {
 
     /// Moves the remaining bytes to the front after all complete frames were taken, and frees
     /// excess memory.
-    fn settle(&mut self) {
+    fn compact(&mut self) {
         let left = self.pending().len();
-        if self.slack.is_excessive(self.end, left, self.bytes.len()) {
-            let mut smaller = vec![0; left.max(Slack::KEEP_BYTES)];
+        if self.shrink_policy.should_shrink(self.end, left, self.bytes.len()) {
+            let mut smaller = vec![0; left.max(ShrinkPolicy::KEEP_BYTES)];
             smaller[..left].copy_from_slice(&self.bytes[self.start..self.end]);
             self.bytes = smaller;
             self.start = 0;
@@ -182,7 +182,7 @@ impl FrameReader {
 }
 
 /// Returns the length of the first frame once it is complete and its checksum is verified.
-fn whole_frame(arrived: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
+fn complete_frame_len(arrived: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
     let Some((&length, rest)) = arrived.split_first_chunk::<4>() else { return Ok(None) };
     let len = u32::from_le_bytes(length) as usize;
     if len == 0 {

@@ -31,7 +31,7 @@ pub fn listen(addr: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
 
 /// Result of one attempt to accept.
 #[derive(Debug)]
-pub enum Accepted {
+pub enum AcceptOutcome {
     /// A new connection. Continue to accept.
     Stream(TcpStream, SocketAddr),
     /// One connection was lost before it was accepted. Continue to accept.
@@ -43,15 +43,15 @@ pub enum Accepted {
 }
 
 /// Accepts one connection, and classifies errors by the caller's next step.
-pub fn accept(listener: &TcpListener) -> Accepted {
+pub fn accept(listener: &TcpListener) -> AcceptOutcome {
     loop {
         match listener.accept() {
-            Ok((stream, peer)) => return Accepted::Stream(stream, peer),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Accepted::Drained,
+            Ok((stream, peer)) => return AcceptOutcome::Stream(stream, peer),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return AcceptOutcome::Drained,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) if is_about_one_connection(&error) => return Accepted::Lost(error),
+            Err(error) if is_about_one_connection(&error) => return AcceptOutcome::Lost(error),
             // An unknown error may persist, and continuing could spin forever.
-            Err(error) => return Accepted::Pause(error),
+            Err(error) => return AcceptOutcome::Pause(error),
         }
     }
 }
@@ -97,10 +97,10 @@ impl SpareFd {
         self.0 = None;
         let turned_away = loop {
             match accept(listener) {
-                Accepted::Stream(_, peer) => break Ok(Some(peer)),
-                Accepted::Lost(_) => {}
-                Accepted::Drained => break Ok(None),
-                Accepted::Pause(error) => break Err(error),
+                AcceptOutcome::Stream(_, peer) => break Ok(Some(peer)),
+                AcceptOutcome::Lost(_) => {}
+                AcceptOutcome::Drained => break Ok(None),
+                AcceptOutcome::Pause(error) => break Err(error),
             }
         };
         // A failure here leaves the reserve empty until the next call, and the result above still

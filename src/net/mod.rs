@@ -38,21 +38,21 @@ pub(crate) mod wire;
 
 pub use address::Address;
 pub(crate) use address::Resolver;
-pub(crate) use blocking_connection::Line;
-pub(crate) use connection::{Connection, Limits, ReadStatus};
+pub(crate) use blocking_connection::BlockingConnection;
+pub(crate) use connection::{BufferLimits, Connection, ReadStatus};
 pub(crate) use frame::{Frame, FrameReader, encode};
-pub(crate) use listen::{Accepted, SpareFd, accept, listen};
+pub(crate) use listen::{AcceptOutcome, SpareFd, accept, listen};
 
 /// Decides when a buffer frees memory: at once if it is far too large, otherwise after a period in
 /// which it stayed nearly empty. Freeing after every large frame would make a busy connection
 /// allocate and zero memory for each frame.
 #[derive(Debug, Default)]
-struct Slack {
+struct ShrinkPolicy {
     /// The number of consecutive uses that filled less than a quarter of the buffer.
     quiet: u8,
 }
 
-impl Slack {
+impl ShrinkPolicy {
     /// Size below which a buffer never shrinks.
     const KEEP_BYTES: usize = 64 * 1024;
     /// Size above which a buffer frees unused memory at once.
@@ -63,7 +63,7 @@ impl Slack {
     /// Returns whether the buffer should shrink to `KEEP_BYTES`, or to `left` if that is more. The
     /// owner calls this each time it has emptied the buffer as far as possible. The buffer has held
     /// at most `used` bytes since the last call, and holds `left` bytes now.
-    fn is_excessive(&mut self, used: usize, left: usize, capacity: usize) -> bool {
+    fn should_shrink(&mut self, used: usize, left: usize, capacity: usize) -> bool {
         self.quiet = if used < capacity / 4 { self.quiet.saturating_add(1) } else { 0 };
         let excessive = capacity > Self::KEEP_BYTES
             && left < capacity / 4

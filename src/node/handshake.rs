@@ -8,7 +8,7 @@ use crate::base::codec::{Hello, Mismatch, Opener};
 use crate::base::types::{NodeId, Time};
 use crate::net::admin::connection::ALLOW_ADMIN;
 use crate::net::connections::login::{Login, LoginError};
-use crate::net::connections::{Audience, Context, Role};
+use crate::net::connections::{Audience, ConnectionRole, Context};
 
 /// A second server with the name of a peer is refused until that peer has been silent for this
 /// long.
@@ -37,38 +37,38 @@ pub(crate) enum Rejection {
 pub(crate) struct Handshake {
     me: NodeId,
     /// Whether operators may send admin commands over the wire.
-    admin: bool,
-    heard: BTreeMap<NodeId, Heard>,
+    allows_admin: bool,
+    peers: BTreeMap<NodeId, PeerRecord>,
 }
 
 /// The last process that connected under a peer's name.
-struct Heard {
+struct PeerRecord {
     /// The incarnation of the peer's disk: a random number that changes when the disk is formatted.
     disk: u128,
     /// The random id of the process, and the token of its connection. `None` once that connection
     /// has closed, so that a restarted process does not have to wait.
-    from: Option<(u64, usize)>,
-    at: Time,
+    connection: Option<(u64, usize)>,
+    last_seen: Time,
 }
 
 impl Handshake {
-    pub(crate) fn new(me: NodeId, admin: bool) -> Handshake {
-        Handshake { me, admin, heard: BTreeMap::new() }
+    pub(crate) fn new(me: NodeId, allows_admin: bool) -> Handshake {
+        Handshake { me, allows_admin, peers: BTreeMap::new() }
     }
 
     /// Records that an admitted peer sent a message.
-    pub(crate) fn heard_from(&mut self, peer: NodeId, now: Time) {
-        if let Some(record) = self.heard.get_mut(&peer) {
-            record.at = now;
+    pub(crate) fn record_message(&mut self, peer: NodeId, now: Time) {
+        if let Some(record) = self.peers.get_mut(&peer) {
+            record.last_seen = now;
         }
     }
 
     /// Records that the connection `token` of an admitted peer has closed.
     pub(crate) fn peer_closed(&mut self, peer: NodeId, token: usize) {
-        if let Some(record) = self.heard.get_mut(&peer)
-            && record.from.is_some_and(|(_, open_token)| open_token == token)
+        if let Some(record) = self.peers.get_mut(&peer)
+            && record.connection.is_some_and(|(_, open_token)| open_token == token)
         {
-            record.from = None;
+            record.connection = None;
         }
     }
 
@@ -82,7 +82,7 @@ impl Handshake {
         audience: Option<Audience>,
         login: &Login,
         hello: &Hello,
-    ) -> Result<Role, Rejection> {
+    ) -> Result<ConnectionRole, Rejection> {
         hello.check(&context.hello(self.me, hello.opener))?;
         match (hello.opener, audience) {
             (Opener::Peer { .. }, Some(Audience::Clients)) => {
@@ -96,20 +96,22 @@ impl Handshake {
             }
             (Opener::Peer { server, incarnation: disk, process }, _) => {
                 // A peer is refused while another server of the same name is connected.
-                let recent = self.heard.get(&server).filter(|record| now.since(record.at) < TWIN_TIMEOUT);
+                let recent =
+                    self.peers.get(&server).filter(|record| now.since(record.last_seen) < TWIN_TIMEOUT);
                 if let Some(record) = recent
-                    && (record.disk != disk || record.from.is_some_and(|(other, _)| other != process))
+                    && (record.disk != disk || record.connection.is_some_and(|(other, _)| other != process))
                 {
                     return Err(Rejection::Twin { server, is_copy: record.disk == disk });
                 }
-                self.heard.insert(server, Heard { disk, from: Some((process, token)), at: now });
-                Ok(Role::Peer(server))
+                self.peers
+                    .insert(server, PeerRecord { disk, connection: Some((process, token)), last_seen: now });
+                Ok(ConnectionRole::Peer(server))
             }
-            (Opener::Admin, _) if !self.admin => Err(Rejection::NoAdminCommands),
+            (Opener::Admin, _) if !self.allows_admin => Err(Rejection::NoAdminCommands),
             _ if *login == Login::Missing => Err(Rejection::NoCertificate),
-            (Opener::Admin, _) => Ok(Role::Admin),
-            (Opener::Client, _) if login.is_operator() => Ok(Role::Client),
-            (Opener::Client, _) => Ok(Role::Caller),
+            (Opener::Admin, _) => Ok(ConnectionRole::Admin),
+            (Opener::Client, _) if login.is_operator() => Ok(ConnectionRole::Client),
+            (Opener::Client, _) => Ok(ConnectionRole::Caller),
         }
     }
 }
@@ -133,7 +135,7 @@ mod tests {
         token: usize,
         disk: u128,
         process: u64,
-    ) -> Result<Role, String> {
+    ) -> Result<ConnectionRole, String> {
         let topology = Topology::default();
         let timeouts = Timeouts::default();
         let context = Context { cluster_id: 7, topology, timeouts, addresses: BTreeMap::new() };
@@ -147,9 +149,10 @@ mod tests {
     #[test]
     fn of_two_servers_of_one_name_one_is_heard() {
         let mut handshake = Handshake::new(S1, false);
-        let admitted = Ok(Role::Peer(S2));
+        let admitted = Ok(ConnectionRole::Peer(S2));
         assert_eq!(greet(&mut handshake, ms(0), 10, 5, 1), admitted);
-        let refused = |answer: Result<Role, String>, part: &str| answer.is_err_and(|why| why.ends_with(part));
+        let refused =
+            |answer: Result<ConnectionRole, String>, part: &str| answer.is_err_and(|why| why.ends_with(part));
         assert!(refused(
             greet(&mut handshake, ms(1), 11, 6, 2),
             "another S2 runs, with another data directory"
@@ -157,7 +160,7 @@ mod tests {
         let copy = "another S2 runs, with a copy of this data directory";
         assert!(refused(greet(&mut handshake, ms(1), 11, 5, 2), copy));
         // The copy stays refused while the first process sends messages.
-        handshake.heard_from(S2, ms(1_500));
+        handshake.record_message(S2, ms(1_500));
         assert!(refused(greet(&mut handshake, ms(3_499), 12, 5, 2), copy));
         // The first process may reconnect before its old connection closes.
         assert_eq!(greet(&mut handshake, ms(1_600), 13, 5, 1), admitted);

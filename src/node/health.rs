@@ -12,20 +12,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bank::named::SplitStatus;
 use crate::base::config::{Cut, Rules, Topology};
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::findings::{Finding, Kind, Severity};
-use crate::net::admin::growth::counted_clusters;
-use crate::net::admin::status::{LedgerStatus, Role, Status};
+use crate::net::admin::findings::{Finding, FindingKind, Severity};
+use crate::net::admin::growth::joined_clusters;
+use crate::net::admin::status::{LedgerStatus, ServerRole, Status};
 use crate::node::http::{Unready, readiness};
 
 /// The maximum number of lines that a verdict has for one kind of finding.
-const LINES_OF_A_KIND: usize = 3;
+const MAX_LINES_PER_KIND: usize = 3;
 
 /// The status of each server that answered. All other servers are down.
-pub(crate) type Answers<'a> = BTreeMap<NodeId, &'a Status>;
+pub(crate) type StatusByServer<'a> = BTreeMap<NodeId, &'a Status>;
 
 /// The health of one cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterHealth {
     pub shard: ShardId,
     pub leader: Option<NodeId>,
     /// The number of decided slots that the slowest server has not applied.
@@ -41,7 +41,7 @@ pub(crate) struct Cluster {
     pub split: Option<SplitStatus>,
     /// Whether the cluster has joined the bank, so that the bank depends on it. An added cluster
     /// joins shortly before its cut (G2).
-    pub is_counted: bool,
+    pub has_joined: bool,
     /// Whether any server has the cut that gives this cluster its buckets.
     has_been_given_buckets: bool,
     /// Servers that do not answer or have stopped.
@@ -49,7 +49,7 @@ pub(crate) struct Cluster {
     /// Servers that were disconnected by an operator, or by the server list of a set in a set file.
     pub disconnected: Vec<NodeId>,
     /// The connected servers that are not ready, each with the reason.
-    troubles: Vec<(NodeId, Unready)>,
+    unready: Vec<(NodeId, Unready)>,
     /// The findings of the connected servers, except those about absent servers, and the findings
     /// from a comparison of their states.
     pub findings: Vec<(NodeId, Finding)>,
@@ -58,8 +58,8 @@ pub(crate) struct Cluster {
     pub level: u32,
 }
 
-impl Cluster {
-    pub(crate) fn new(shard: ShardId, topology: &Topology, answers: &Answers<'_>) -> Cluster {
+impl ClusterHealth {
+    pub(crate) fn new(shard: ShardId, topology: &Topology, answers: &StatusByServer<'_>) -> ClusterHealth {
         let mut down = Vec::new();
         let mut disconnected = Vec::new();
         let mut connected = Vec::new();
@@ -71,42 +71,42 @@ impl Cluster {
             }
         }
         let mut leader = None;
-        let mut troubles = Vec::new();
+        let mut unready = Vec::new();
         let mut findings = Vec::new();
         let is_up = |server| answers.get(&server).is_some_and(|s| s.stopped.is_none() && !s.failed);
         for status in &connected {
             match readiness(status, status.uptime) {
-                Ok(_) if status.role == Role::Leader => leader = Some(status.server),
+                Ok(_) if status.role == ServerRole::Leader => leader = Some(status.server),
                 Ok(_) => {}
                 Err(why) => {
-                    if status.role == Role::Leader && Kind::is_repair(&why.kind) {
+                    if status.role == ServerRole::Leader && FindingKind::is_repair(&why.kind) {
                         leader = Some(status.server);
                     }
-                    troubles.push((status.server, why));
+                    unready.push((status.server, why));
                 }
             }
             let reported = status.findings.iter().filter(|finding| finding.about.is_none_or(is_up));
-            let all = reported.cloned().chain(difference(status, &connected));
+            let all = reported.cloned().chain(digest_mismatch(status, &connected));
             findings.extend(all.map(|finding| (status.server, finding)));
         }
         let cuts = known_cuts(topology, answers);
         // Check this only if there is a leader. Without one, all servers may still have to apply
         // the cut.
-        if let Some(cut) = cuts.iter().find(|cut| leader.is_some() && lacks_side(shard, cut, &connected)) {
-            findings.extend(connected.iter().map(|status| (status.server, one_sided(shard, cut))));
+        if let Some(cut) = cuts.iter().find(|cut| leader.is_some() && misses_cut(shard, cut, &connected)) {
+            findings.extend(connected.iter().map(|status| (status.server, missing_cut_finding(shard, cut))));
         }
         let highest = |of: fn(&Status) -> u64| connected.iter().copied().map(of).max().unwrap_or(0);
         let slowest = connected.iter().map(|status| status.applied.0).min().unwrap_or(0);
         let newest =
             connected.iter().filter(|status| status.ledger.is_some()).max_by_key(|status| status.applied);
-        let is_counted =
-            shard.0 <= topology.clusters || shard.0 <= counted_clusters(answers.values().copied());
-        let stops_a_copy = [Kind::CopyFailed, Kind::DiskFull, Kind::ColdUnavailable];
-        findings.retain(|(_, finding)| is_counted || stops_a_copy.iter().any(|kind| finding.is(*kind)));
-        Cluster {
+        let has_joined =
+            shard.0 <= topology.clusters || shard.0 <= joined_clusters(answers.values().copied());
+        let stops_a_copy = [FindingKind::CopyFailed, FindingKind::DiskFull, FindingKind::ColdUnavailable];
+        findings.retain(|(_, finding)| has_joined || stops_a_copy.iter().any(|kind| finding.is(*kind)));
+        ClusterHealth {
             ledger: newest.and_then(|status| status.ledger),
             split: newest.and_then(|status| Some(status.growth.as_ref()?.split.clone())),
-            is_counted,
+            has_joined,
             has_been_given_buckets: cuts.iter().any(|cut| cut.child == shard),
             shard,
             leader,
@@ -115,7 +115,7 @@ impl Cluster {
             later_accounts: topology.placement().later_accounts(shard, highest(|status| status.accounts)),
             down,
             disconnected,
-            troubles,
+            unready,
             findings,
             has_majority: connected.len() >= topology.roster().majority(),
             level: connected.iter().map(|status| status.level).max().unwrap_or(0),
@@ -128,8 +128,8 @@ impl Cluster {
     }
 
     /// Whether the cluster has joined the bank and does not work.
-    pub(crate) fn is_out(&self) -> bool {
-        self.is_counted && !self.works()
+    pub(crate) fn has_outage(&self) -> bool {
+        self.has_joined && !self.works()
     }
 
     /// Whether the cluster has yet to copy its parent's journal up to the cut, so that no shard
@@ -141,11 +141,11 @@ impl Cluster {
 
     /// Whether the cluster serves its account names, no server reports a fault, and, if the cluster
     /// has joined the bank, all of its servers are ready.
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn is_healthy(&self) -> bool {
         let has_fault = self.findings.iter().any(|(_, finding)| finding.severity == Severity::Fault);
         !has_fault
             && !self.awaits_buckets()
-            && (!self.is_counted || self.works() && self.absent().is_empty() && self.troubles.is_empty())
+            && (!self.has_joined || self.works() && self.absent().is_empty() && self.unready.is_empty())
     }
 
     /// The servers that are down or disconnected.
@@ -158,7 +158,7 @@ impl Cluster {
     /// Describes in one line which servers are absent or not ready. Returns `None` if there are
     /// none, or if the cluster has not joined the bank yet.
     pub(crate) fn complaint(&self) -> Option<String> {
-        if self.is_counted { self.unreadiness() } else { None }
+        if self.has_joined { self.unreadiness() } else { None }
     }
 
     /// Like [`ClusterHealth::complaint`], but also for a cluster that has not joined the bank yet.
@@ -166,11 +166,11 @@ impl Cluster {
         let name = format!("C{}", self.shard.0);
         let absent = self.absent();
         if !self.has_majority {
-            return Some(format!("{name} has no majority: {}", are(&absent, "down")));
+            return Some(format!("{name} has no majority: {}", servers_are(&absent, "down")));
         }
-        let troubles = self.troubles.iter().map(|(server, why)| format!("{server}: {why}"));
-        let absent = (!absent.is_empty()).then(|| are(&absent, "down"));
-        let all: Vec<String> = absent.into_iter().chain(troubles).collect();
+        let unready = self.unready.iter().map(|(server, why)| format!("{server}: {why}"));
+        let absent = (!absent.is_empty()).then(|| servers_are(&absent, "down"));
+        let all: Vec<String> = absent.into_iter().chain(unready).collect();
         if self.leader.is_none() {
             let why = if all.is_empty() { String::new() } else { format!(" ({})", all.join("; ")) };
             return Some(format!("{name} has no leader{why}"));
@@ -189,12 +189,12 @@ impl Cluster {
 
 /// Returns the cuts in the states of all servers that own account names and do not report
 /// themselves as stale.
-fn known_cuts(topology: &Topology, answers: &Answers<'_>) -> BTreeSet<Cut> {
+fn known_cuts(topology: &Topology, answers: &StatusByServer<'_>) -> BTreeSet<Cut> {
     let mut cuts = BTreeSet::new();
     for (server, status) in answers {
         let Some(growth) = &status.growth else { continue };
         let owns_names = !growth.split.map.buckets(topology.roster().shard_of(*server)).is_empty();
-        if owns_names && !status.findings.iter().any(Finding::is_from_the_past) {
+        if owns_names && !status.findings.iter().any(Finding::is_about_stale_data) {
             cuts.extend(growth.split.map.cuts());
         }
     }
@@ -203,14 +203,14 @@ fn known_cuts(topology: &Topology, answers: &Answers<'_>) -> BTreeSet<Cut> {
 
 /// Whether `shard` took part in `cut`, although none of its `servers` has that cut or is going to
 /// copy it (G12).
-fn lacks_side(shard: ShardId, cut: &Cut, servers: &[&Status]) -> bool {
+fn misses_cut(shard: ShardId, cut: &Cut, servers: &[&Status]) -> bool {
     let mut states = servers.iter().filter_map(|status| Some(&status.growth.as_ref()?.split)).peekable();
-    let has_side =
+    let has_cut =
         |own: &SplitStatus| own.map.cuts().contains(cut) || shard == cut.child && own.copy.is_some();
-    [cut.parent, cut.child].contains(&shard) && states.peek().is_some() && !states.any(has_side)
+    [cut.parent, cut.child].contains(&shard) && states.peek().is_some() && !states.any(has_cut)
 }
 
-fn one_sided(shard: ShardId, cut: &Cut) -> Finding {
+fn missing_cut_finding(shard: ShardId, cut: &Cut) -> Finding {
     let owners = if shard == cut.child { "no owner" } else { "two owners" };
     let text = format!(
         "C{} gave half of its names to C{}, but C{} lacks that split, so these names have {owners}; its \
@@ -218,17 +218,17 @@ fn one_sided(shard: ShardId, cut: &Cut) -> Finding {
          and use `bank recover`",
         cut.parent.0, cut.child.0, shard.0
     );
-    Finding::new(Kind::ShardFromThePast, text)
+    Finding::new(FindingKind::ShardFromThePast, text)
 }
 
 /// Returns a finding if another server of the cluster has a different digest than `status` after
 /// the same slot (P4).
-fn difference(status: &Status, cluster: &[&Status]) -> Option<Finding> {
+fn digest_mismatch(status: &Status, cluster: &[&Status]) -> Option<Finding> {
     let differs = |other: &&Status| other.applied == status.applied && other.digest != status.digest;
     cluster.iter().any(differs).then(|| {
         let remedy = "replace the disk of the server that disagrees with the majority (`bank node --rejoin`)";
         Finding::new(
-            Kind::StatesDiffer,
+            FindingKind::StatesDiffer,
             format!("the digests after slot {} differ; {remedy}", status.applied),
         )
     })
@@ -236,11 +236,11 @@ fn difference(status: &Status, cluster: &[&Status]) -> Option<Finding> {
 
 /// Returns the findings of `clusters` as lines of a verdict, faults first. Servers with the same
 /// finding share a line. Findings that [`ClusterHealth::complaint`] already shows are omitted.
-pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
+pub(crate) fn finding_lines(clusters: &[ClusterHealth]) -> Vec<(Severity, String)> {
     let mut kinds: BTreeMap<(Severity, &str), BTreeMap<&str, Vec<NodeId>>> = BTreeMap::new();
     for cluster in clusters {
         for (server, finding) in &cluster.findings {
-            if !cluster.troubles.iter().any(|(at, why)| at == server && why.text == finding.text) {
+            if !cluster.unready.iter().any(|(at, why)| at == server && why.text == finding.text) {
                 let texts = kinds.entry((finding.severity, &finding.kind)).or_default();
                 texts.entry(&finding.text).or_default().push(*server);
             }
@@ -253,10 +253,10 @@ pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
             Severity::Warning => "Warning",
             Severity::Note => "Note",
         };
-        let shown = texts.iter().take(LINES_OF_A_KIND);
+        let shown = texts.iter().take(MAX_LINES_PER_KIND);
         lines
             .extend(shown.map(|(text, servers)| (severity, format!("{label} at {}: {text}", list(servers)))));
-        if let more @ 1.. = texts.len().saturating_sub(LINES_OF_A_KIND) {
+        if let more @ 1.. = texts.len().saturating_sub(MAX_LINES_PER_KIND) {
             lines.push((severity, format!("`bank status --json` lists {more} more of the kind \"{kind}\"")));
         }
     }
@@ -264,17 +264,17 @@ pub(crate) fn finding_lines(clusters: &[Cluster]) -> Vec<(Severity, String)> {
 }
 
 /// Returns one line for each added cluster that has no accounts yet.
-pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String> {
+pub(crate) fn growth_lines(clusters: &[ClusterHealth]) -> impl Iterator<Item = String> {
     clusters.iter().filter_map(|cluster| {
         let child = cluster.shard.0;
-        if !cluster.is_counted
+        if !cluster.has_joined
             && let Some(what) = cluster.unreadiness()
         {
             return Some(format!("{what}; the bank does not depend on C{child} yet"));
         }
-        let earlier_work = || clusters.iter().take_while(|other| other.shard < cluster.shard).all(Cluster::works);
+        let do_earlier_clusters_work = || clusters.iter().take_while(|other| other.shard < cluster.shard).all(ClusterHealth::works);
         let is_added = clusters[0].split.as_ref().is_some_and(|first| child > first.map.founders());
-        if is_added && cluster.is_out() && !cluster.has_been_given_buckets && earlier_work() {
+        if is_added && cluster.has_outage() && !cluster.has_been_given_buckets && do_earlier_clusters_work() {
             return Some(format!(
                 "C{child} has no accounts yet; if its directories are lost, start all of its servers on empty \
                  ones with `bank node --format`, and repeat `bank split`; if they then report stale \
@@ -285,7 +285,7 @@ pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String>
         let Some(copy) = own.copy else {
             // A child that has lost its directories gets no line: it reports a fault, and no split
             // would help it.
-            let urgency = if cluster.is_counted { ", and sessions may not expire until then" } else { "" };
+            let urgency = if cluster.has_joined { ", and sessions may not expire until then" } else { "" };
             let advice = || format!("C{child} has no accounts yet; `bank split` gives it some{urgency}");
             return (!cluster.has_been_given_buckets).then(advice);
         };
@@ -295,8 +295,8 @@ pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String>
         let percent = (100 * own.position).checked_div(total).map_or(100, |percent| percent.min(100));
         let next = match parent.and_then(|parent| parent.map.cut_for(cluster.shard)) {
             Some(_) => "the cut is made, and its accounts wait for the rest",
-            None if cluster.is_counted && own.clusters < child => {
-                "only some clusters count it, so sessions may not expire until `bank split` goes on"
+            None if cluster.has_joined && own.clusters < child => {
+                "only some clusters know that it has joined, so sessions may not expire until `bank split` continues"
             }
             None => "`bank split` makes the cut",
         };
@@ -307,15 +307,15 @@ pub(crate) fn growth_lines(clusters: &[Cluster]) -> impl Iterator<Item = String>
 }
 
 /// Returns the line that says that all clusters that have joined the bank are healthy.
-pub(crate) fn all_work(clusters: &[Cluster]) -> String {
-    match clusters.iter().filter(|cluster| cluster.is_counted).count() {
+pub(crate) fn healthy_line(clusters: &[ClusterHealth]) -> String {
+    match clusters.iter().filter(|cluster| cluster.has_joined).count() {
         1 => "The cluster works, and all of its servers are up".to_string(),
         count => format!("All {count} clusters work, and all of their servers are up"),
     }
 }
 
-/// Formats a phrase such as `S5 and S6 are down`.
-pub(crate) fn are(servers: &[NodeId], what: &str) -> String {
+/// Formats a phrase such as `S5 and S6 servers_are down`.
+pub(crate) fn servers_are(servers: &[NodeId], what: &str) -> String {
     format!("{} {} {what}", list(servers), if servers.len() > 1 { "are" } else { "is" })
 }
 

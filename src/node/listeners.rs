@@ -9,14 +9,14 @@ use mio::{Interest, Registry, Token};
 use rustix::net::{Shutdown, shutdown};
 
 use crate::base::types::{NodeId, Time};
-use crate::net::connections::{Audience, Conns, Item};
-use crate::net::{Accepted, SpareFd, accept};
+use crate::net::connections::{Audience, Conns, ReceivedItem};
+use crate::net::{AcceptOutcome, SpareFd, accept};
 
 /// The time to wait before accepting again after the process has run out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The maximum number of connections that one listener accepts in one turn.
-const ACCEPTED_IN_A_TURN: usize = 64;
+const MAX_ACCEPTS_PER_TURN: usize = 64;
 
 struct Listener {
     token: Token,
@@ -31,7 +31,7 @@ pub(crate) struct Listeners {
     all: Vec<Listener>,
     spare: SpareFd,
     /// Whether the process is out of file descriptors, and a warning has been logged.
-    is_short: bool,
+    is_out_of_fds: bool,
 }
 
 impl Listeners {
@@ -51,7 +51,7 @@ impl Listeners {
             registry.register(&mut socket, token, Interest::READABLE)?;
             all.push(Listener { token, socket, audience, accept_at: Some(now) });
         }
-        Ok(Listeners { all, spare: SpareFd::reserve()?, is_short: false })
+        Ok(Listeners { all, spare: SpareFd::reserve()?, is_out_of_fds: false })
     }
 
     /// Stops listening. The system refuses connections that were not accepted yet.
@@ -73,16 +73,22 @@ impl Listeners {
     }
 
     /// Accepts waiting connections and hands them to `conns`.
-    pub(crate) fn accept(&mut self, me: NodeId, now: Time, conns: &mut Conns, received: &mut Vec<Item>) {
+    pub(crate) fn accept(
+        &mut self,
+        me: NodeId,
+        now: Time,
+        conns: &mut Conns,
+        received: &mut Vec<ReceivedItem>,
+    ) {
         for listener in self.all.iter_mut().filter(|listener| listener.accept_at.is_some_and(|at| at <= now))
         {
             match listener.accept(now, conns, received) {
                 Ok(next) => listener.accept_at = next,
                 Err(e) => {
-                    if !std::mem::replace(&mut self.is_short, true) {
+                    if !std::mem::replace(&mut self.is_out_of_fds, true) {
                         log::warn!("{me} is out of file descriptors and refuses new connections: {e}");
                     }
-                    for _ in 0..ACCEPTED_IN_A_TURN {
+                    for _ in 0..MAX_ACCEPTS_PER_TURN {
                         match self.spare.turn_away(&listener.socket) {
                             Ok(Some(_)) => {}
                             Ok(None) => break,
@@ -92,11 +98,11 @@ impl Listeners {
                             }
                         }
                     }
-                    listener.accept_at = Some(now + ACCEPT_PAUSE);
+                    listener.accept_at = Some(now + ACCEPT_BACKOFF);
                 }
             }
         }
-        self.is_short &= self.all.iter().any(|listener| listener.accept_at.is_some());
+        self.is_out_of_fds &= self.all.iter().any(|listener| listener.accept_at.is_some());
     }
 }
 
@@ -115,15 +121,20 @@ impl Listener {
     /// # Errors
     ///
     /// Fails if the process is out of file descriptors.
-    fn accept(&self, now: Time, conns: &mut Conns, received: &mut Vec<Item>) -> io::Result<Option<Time>> {
-        for _ in 0..ACCEPTED_IN_A_TURN {
+    fn accept(
+        &self,
+        now: Time,
+        conns: &mut Conns,
+        received: &mut Vec<ReceivedItem>,
+    ) -> io::Result<Option<Time>> {
+        for _ in 0..MAX_ACCEPTS_PER_TURN {
             match accept(&self.socket) {
-                Accepted::Stream(stream, remote) => {
+                AcceptOutcome::Stream(stream, remote) => {
                     conns.accepted(now, stream, remote, self.audience, received)
                 }
-                Accepted::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
-                Accepted::Drained => return Ok(None),
-                Accepted::Pause(e) => return Err(e),
+                AcceptOutcome::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
+                AcceptOutcome::Drained => return Ok(None),
+                AcceptOutcome::Pause(e) => return Err(e),
             }
         }
         Ok(Some(now))

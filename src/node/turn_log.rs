@@ -16,29 +16,31 @@ use crate::base::types::{NodeId, Slot, Time, TxnId};
 use crate::gateway::failure::ErrorCounts;
 use crate::net::admin::activity::{Sample, Samples, Tally};
 use crate::net::admin::failures::Failures;
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::growth::GrowthStatus;
-use crate::net::admin::status::{ClockDifferences, JournalStatus, Role, Status, VolumeStatus, Won, awaits};
+use crate::net::admin::status::{
+    ClockDifferences, JournalStatus, ServerRole, Status, VolumeStatus, Won, awaited_servers_message,
+};
 use crate::paxos::{self, Standing};
 use crate::shard::{self, Notice, Shard, drive};
 use crate::wal::{Disk, Wal};
 
 /// The maximum number of distinct disk faults that a server reports.
-const REPORTED_FAULTS: usize = 1000;
+const MAX_REPORTED_FAULTS: usize = 1000;
 /// The interval between two checks of the transactions in doubt.
-const DOUBTS_EVERY: Duration = Duration::from_secs(1);
+const IN_DOUBT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A fault of the disk, with its description.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Damage {
+pub(crate) enum ReportedDamage {
     /// Damage in a file of the journal, which the server fetches again from a peer.
     Journal(String),
     Other(String),
 }
 
-impl Damage {
+impl ReportedDamage {
     fn text(&self) -> &str {
-        let (Damage::Journal(text) | Damage::Other(text)) = self;
+        let (ReportedDamage::Journal(text) | ReportedDamage::Other(text)) = self;
         text
     }
 }
@@ -51,14 +53,14 @@ pub(crate) struct TurnLog {
     pub messages_out: u64,
     /// For each decided slot that this server proposed: the number of its transactions, and the
     /// time from proposing it to applying it.
-    pub led: Vec<(u64, Duration)>,
+    pub led_slots: Vec<(u64, Duration)>,
     /// The duration of each commit (write and sync) of the write-ahead log.
     pub commits: Vec<Duration>,
-    pub damage: Vec<Damage>,
+    pub damage: Vec<ReportedDamage>,
     /// A description of the data loss that stops the cluster (W2), if there is one.
     pub lost: Option<String>,
     /// Whether a snapshot from another server has replaced the state since the last inspection.
-    pub has_jumped: bool,
+    pub has_installed_snapshot: bool,
     pub wal_bytes: u64,
     /// The elections that this server has won since the last publication.
     pub won: Vec<Won>,
@@ -89,7 +91,7 @@ impl TurnLog {
             }
             shard::Event::SnapshotInstalled { .. } => {
                 self.counts.snapshots_installed += 1;
-                self.has_jumped = true;
+                self.has_installed_snapshot = true;
             }
             shard::Event::Journal(Notice::Fetched { .. }) => self.has_fetched = true,
             shard::Event::DigestsDiffer { .. } => self.counts.digest_mismatches += 1,
@@ -108,7 +110,7 @@ impl TurnLog {
         for took in self.commits.drain(..) {
             metrics.record_sync(took);
         }
-        for (transactions, latency) in self.led.drain(..) {
+        for (transactions, latency) in self.led_slots.drain(..) {
             metrics.record_led(transactions, now.since(Time::default()), latency);
         }
     }
@@ -119,7 +121,7 @@ pub(crate) struct LoopState {
     /// The uptime at the end of the turn.
     pub uptime: Duration,
     /// Whether an operator has disconnected the server.
-    pub failed: bool,
+    pub is_disconnected: bool,
     /// Whether the server is about to stop.
     pub leaving: bool,
     /// The bytes of all frames received, and of all frames sent.
@@ -135,24 +137,24 @@ pub(crate) struct LoopState {
 /// type takes the set at one point in time, and tracks it until all of its transactions are
 /// decided.
 #[derive(Default)]
-struct Doubts {
-    followed: Vec<TxnId>,
+struct InDoubtTimer {
+    tracked: Vec<TxnId>,
     since: Time,
-    looked: Time,
+    last_check: Time,
 }
 
-impl Doubts {
+impl InDoubtTimer {
     /// Returns a lower bound of the time for which the oldest transaction has been in doubt.
     fn age(&mut self, now: Time, locks: &LockTable) -> Duration {
-        if now.since(self.looked) >= DOUBTS_EVERY {
-            self.looked = now;
-            self.followed.retain(|id| locks.get(id).is_some());
-            if self.followed.is_empty() {
-                self.followed = locks.iter().map(|(id, _)| id).collect();
+        if now.since(self.last_check) >= IN_DOUBT_CHECK_INTERVAL {
+            self.last_check = now;
+            self.tracked.retain(|id| locks.get(id).is_some());
+            if self.tracked.is_empty() {
+                self.tracked = locks.iter().map(|(id, _)| id).collect();
                 self.since = now;
             }
         }
-        self.looked.since(self.since)
+        self.last_check.since(self.since)
     }
 }
 
@@ -165,12 +167,12 @@ pub(crate) struct StatusPublisher {
     known_decided: Slot,
     /// Every disk fault that has been reported since the start. Faults of the journal are removed
     /// once they are repaired, so that they are reported again if they recur.
-    damage: BTreeSet<Damage>,
+    damage: BTreeSet<ReportedDamage>,
     samples: Samples,
     failures: Failures,
-    doubts: Doubts,
+    in_doubt: InDoubtTimer,
     /// The role that the name of the thread shows.
-    role_in_name: Option<Role>,
+    role_in_name: Option<ServerRole>,
 }
 
 impl StatusPublisher {
@@ -204,15 +206,16 @@ impl StatusPublisher {
     /// Publishes the findings and clock differences, which are too expensive to compute in every
     /// turn.
     pub(crate) fn publish_inspection(&mut self, findings: Vec<Finding>, clocks: ClockDifferences) {
-        let repair = |all: &[Finding]| all.iter().find(|finding| Kind::is_repair(&finding.kind)).cloned();
-        let present = repair(&findings);
+        let repair =
+            |all: &[Finding]| all.iter().find(|finding| FindingKind::is_repair(&finding.kind)).cloned();
+        let current = repair(&findings);
         let mut status = self.status.lock();
         let server = status.server;
         let earlier = repair(&status.findings);
         status.findings = findings;
         status.ledger.get_or_insert_default().clocks = clocks;
         drop(status);
-        match (earlier, present) {
+        match (earlier, current) {
             (None, Some(finding)) => log::warn!("{server} is not ready: {}", finding.text),
             (Some(_), None) => log::info!("{server}: its journal and its index are complete again"),
             _ => {}
@@ -243,20 +246,21 @@ impl StatusPublisher {
     /// the log finds the same faults again.
     fn report_damage(&mut self, server: NodeId) {
         let damage = &mut self.turn.damage;
-        damage.extend(self.turn.lost.take().map(Damage::Other));
-        damage.retain(|what| self.damage.len() < REPORTED_FAULTS && self.damage.insert(what.clone()));
+        damage.extend(self.turn.lost.take().map(ReportedDamage::Other));
+        damage.retain(|what| self.damage.len() < MAX_REPORTED_FAULTS && self.damage.insert(what.clone()));
         for what in damage.iter() {
             log::error!("{server}: {}", what.text());
         }
         if std::mem::take(&mut self.turn.has_fetched) {
-            self.damage.retain(|what| !matches!(what, Damage::Journal(_)));
+            self.damage.retain(|what| !matches!(what, ReportedDamage::Journal(_)));
         }
     }
 
     /// Names the thread `S1 leader`, `S1 follower`, or else `S1`, so that each sample of a profiler
     /// carries the role that the server had at that moment.
-    fn show_role_in_thread_name(&mut self, server: NodeId, role: Role, failed: bool) {
-        let shown = (!failed && matches!(role, Role::Leader | Role::Follower)).then_some(role);
+    fn show_role_in_thread_name(&mut self, server: NodeId, role: ServerRole, is_disconnected: bool) {
+        let shown =
+            (!is_disconnected && matches!(role, ServerRole::Leader | ServerRole::Follower)).then_some(role);
         if shown == self.role_in_name {
             return;
         }
@@ -277,7 +281,7 @@ impl StatusPublisher {
         let bank = shard.bank();
         let standing = replica.standing(now);
         let role = role(standing, replica.votes());
-        self.show_role_in_thread_name(shard.id(), role, state.failed);
+        self.show_role_in_thread_name(shard.id(), role, state.is_disconnected);
         let leader = match standing {
             Standing::Leading => Some(shard.id()),
             Standing::Following(leader) => Some(leader),
@@ -290,7 +294,7 @@ impl StatusPublisher {
         let (queued, queued_bytes) = shard.queue();
         let log_bytes = wal.segments_bytes();
         let syncs = wal.disk().syncs();
-        let in_doubt_for = self.doubts.age(now, bank.locks());
+        let in_doubt_for = self.in_doubt.age(now, bank.locks());
 
         let mut status = self.status.lock();
         status.uptime = state.uptime;
@@ -298,10 +302,10 @@ impl StatusPublisher {
         status.leader = leader;
         status.led_until = led_until;
         if status.awaited != awaited && !awaited.is_empty() {
-            log::warn!("{}: {}", shard.id(), awaits(&awaited));
+            log::warn!("{}: {}", shard.id(), awaited_servers_message(&awaited));
         }
         status.awaited = awaited;
-        status.failed = state.failed;
+        status.failed = state.is_disconnected;
         status.leaving = state.leaving;
         status.repairing = replica.lacks_votes();
         status.disputed = shard.is_silent();
@@ -344,12 +348,12 @@ fn sample(status: &Status, half_commits: u64, failures: Failures) -> Sample {
     Sample::of(status, Some(Tally { half_commits, failures, syncs: status.metrics.sync_durations }))
 }
 
-fn role(standing: Standing, votes: bool) -> Role {
+fn role(standing: Standing, votes: bool) -> ServerRole {
     match standing {
-        _ if !votes => Role::Learner,
-        Standing::Leading => Role::Leader,
-        Standing::Following(_) => Role::Follower,
-        Standing::Searching => Role::Searching,
-        Standing::NoQuorum => Role::NoQuorum,
+        _ if !votes => ServerRole::Learner,
+        Standing::Leading => ServerRole::Leader,
+        Standing::Following(_) => ServerRole::Follower,
+        Standing::Searching => ServerRole::Searching,
+        Standing::NoQuorum => ServerRole::NoQuorum,
     }
 }

@@ -52,10 +52,10 @@ pub struct AddArgs {
 pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let path = &args.config;
     let context = configuration::load(path)?.context;
-    check_name(args, &context)?;
+    check_cluster_number(args, &context)?;
     let servers: Vec<NodeId> = context.roster().servers_of(args.cluster).collect();
     let old = fs::read_to_string(path).or_usage(cannot_be("read", path))?;
-    let text = with_entries(&old, &entries(args, &context)?).ok_or_else(|| {
+    let text = with_server_lines(&old, &server_lines(args, &context)?).ok_or_else(|| {
         CommandError::usage("[servers] needs one line for each server, as `bank init` writes it")
             .about(path.display())
     })?;
@@ -63,7 +63,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let data = args.data_dir.as_deref().or(path.parent()).unwrap_or(Path::new(""));
     let mut dirs = servers.iter().map(|server| server_dir(data, *server));
     if let Some(dir) = dirs.find(|dir| dir.exists()) {
-        let what = "is there already; use the configuration that lists it, or remove it if its cluster never counted";
+        let what = "is there already; use the configuration that lists it, or remove it if its cluster never joined the bank";
         return Err(CommandError::usage(what).about(dir.display()));
     }
     if context.security().is_some() {
@@ -90,7 +90,7 @@ pub fn add(args: &AddArgs) -> Result<String, CommandError> {
 
 /// Checks that the new cluster has the next free number, and that the bank can have another
 /// cluster.
-fn check_name(args: &AddArgs, context: &Context) -> Result<(), CommandError> {
+fn check_cluster_number(args: &AddArgs, context: &Context) -> Result<(), CommandError> {
     let next = context.roster().clusters() + 1;
     let why = match args.cluster.0 {
         _ if next > Topology::MAX_CLUSTERS => {
@@ -107,7 +107,7 @@ fn check_name(args: &AddArgs, context: &Context) -> Result<(), CommandError> {
 
 /// Returns the new servers' lines for `[servers]`. Each server gets the lowest ports that the
 /// configuration does not use on its host.
-fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
+fn server_lines(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
     let first = &context.addresses[&NodeId(1)];
     let size = context.roster().cluster_size();
     if args.hosts.is_empty() && !is_local(first.peer.host()) {
@@ -121,7 +121,7 @@ fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
             count(size as u64, "server")
         )));
     }
-    let mut plan = args.base_port.map_or_else(|| PortPlan::like(first), PortPlan::above);
+    let mut plan = args.base_port.map_or_else(|| PortPlan::starting_at(first), PortPlan::from_base_port);
     for server in context.addresses.values() {
         plan.avoid(server);
     }
@@ -136,7 +136,7 @@ fn entries(args: &AddArgs, context: &Context) -> Result<String, CommandError> {
 
 /// Inserts `lines` after the last server of the configuration `text`, and keeps everything else.
 /// Returns `None` if the lines would end up outside `[servers]`.
-fn with_entries(text: &str, lines: &str) -> Option<String> {
+fn with_server_lines(text: &str, lines: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Listed {
         servers: BTreeMap<String, Spanned<toml::Value>>,

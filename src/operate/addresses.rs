@@ -22,13 +22,13 @@ fn machine(host: &str) -> String {
 
 impl PortPlan {
     /// Creates a plan whose lowest ports are those of `first`.
-    pub(super) fn like(first: &Endpoints) -> PortPlan {
+    pub(super) fn starting_at(first: &Endpoints) -> PortPlan {
         let lowest = first.all().map(|address| address.port().into()).collect();
         PortPlan { lowest, taken: BTreeSet::new() }
     }
 
     /// Creates a plan whose lowest ports are those of `bank init --base-port`.
-    pub(super) fn above(base: u16) -> PortPlan {
+    pub(super) fn from_base_port(base: u16) -> PortPlan {
         PortPlan { lowest: [1, 101, 201].map(|above| u32::from(base) + above).into(), taken: BTreeSet::new() }
     }
 
@@ -40,15 +40,16 @@ impl PortPlan {
     /// Chooses ports for `server`, and returns its line for `[servers]`. `hosts` are its hosts for
     /// peers, for clients and for the admin pages, in that order.
     pub(super) fn line(&mut self, server: NodeId, hosts: &[&str]) -> String {
-        let mut places: Vec<(&str, u32)> = hosts.iter().copied().zip(self.lowest.iter().copied()).collect();
-        while places.iter().any(|(host, port)| self.taken.contains(&(machine(host), *port))) {
-            for (_, port) in &mut places {
+        let mut addresses: Vec<(&str, u32)> =
+            hosts.iter().copied().zip(self.lowest.iter().copied()).collect();
+        while addresses.iter().any(|(host, port)| self.taken.contains(&(machine(host), *port))) {
+            for (_, port) in &mut addresses {
                 *port += 1;
             }
         }
-        self.taken.extend(places.iter().map(|(host, port)| (machine(host), *port)));
+        self.taken.extend(addresses.iter().map(|(host, port)| (machine(host), *port)));
         let field = |(name, (host, port))| format!("{name} = {:?}", format!("{host}:{port}"));
-        let fields: Vec<String> = ["peer", "client", "admin"].into_iter().zip(places).map(field).collect();
+        let fields: Vec<String> = ["peer", "client", "admin"].into_iter().zip(addresses).map(field).collect();
         format!("{server} = {{ {} }}", fields.join(", "))
     }
 }

@@ -16,7 +16,7 @@ pub const VARIABLE: &str = "BANK_CONFIG";
 pub const DEFAULT: &str = "cluster.toml";
 
 /// The maximum number of addresses in an error message.
-const SHOWN: usize = 3;
+const MAX_ADDRESSES_SHOWN: usize = 3;
 
 /// Returns the path of the configuration file. `path` is either that file or the bank's directory.
 pub fn locate(path: PathBuf) -> PathBuf {
@@ -64,8 +64,9 @@ pub fn load(path: &Path) -> Result<ClusterConfig, CommandError> {
 
 /// Returns the advice for a user whose bank does not answer at all.
 pub(crate) fn advise_start(context: &Context, config: &Path) -> String {
-    let shown = joined(context.addresses.values().take(SHOWN).map(|endpoints| &endpoints.client));
-    let more = if context.addresses.len() > SHOWN { ", …" } else { "" };
+    let shown =
+        joined(context.addresses.values().take(MAX_ADDRESSES_SHOWN).map(|endpoints| &endpoints.client));
+    let more = if context.addresses.len() > MAX_ADDRESSES_SHOWN { ", …" } else { "" };
     let command = match config == Path::new(DEFAULT) {
         true => "bank up".to_string(),
         false => format!("bank up {}", argument(config)),

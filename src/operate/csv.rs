@@ -116,15 +116,15 @@ impl Cell {
 }
 
 #[derive(Default, Debug)]
-pub(crate) struct Row {
+pub(crate) struct CsvRow {
     /// The line on which the row begins, counted from 1.
     pub line: usize,
     pub cells: Vec<Cell>,
     /// Whether a line break follows.
-    pub is_ended: bool,
+    pub has_line_break: bool,
 }
 
-impl Row {
+impl CsvRow {
     /// Splits `line` into this row's cells, reusing their memory. This is the fast path: it returns
     /// `None` if a quote is not at the very start or end of a cell, or if there are too many cells.
     fn split_simple(&mut self, mut line: &str, separator: u8) -> Option<()> {
@@ -167,9 +167,9 @@ pub(crate) enum RowError {
     #[error("line {0}: a quote is never closed; close it, and write a quote within quotes twice")]
     OpenQuote(usize),
     #[error(
-        "line {0}: a cell goes on behind its closing quote; put it all in quotes, and write a quote within quotes twice"
+        "line {0}: a cell continues after its closing quote; put it all in quotes, and write a quote within quotes twice"
     )]
-    BehindQuote(usize),
+    TextAfterQuote(usize),
     #[error("line {0}: the row does not end within {MAX_ROW_BYTES} bytes; shorten it, or close its quotes")]
     TooLong(usize),
     #[error(
@@ -182,7 +182,7 @@ pub(crate) enum RowError {
 
 /// Reads the rows of a UTF-8 text with any kind of line endings. White space around a cell is
 /// dropped, unless it is inside the cell's quotes.
-pub(crate) struct Rows<R> {
+pub(crate) struct RowReader<R> {
     input: R,
     separator: u8,
     /// The line number of the next byte.
@@ -195,9 +195,9 @@ pub(crate) struct Rows<R> {
     earlier_bytes: usize,
 }
 
-impl<R: BufRead> Rows<R> {
-    pub(crate) fn new(input: R, separator: u8) -> Rows<R> {
-        Rows { input, separator, line: 1, row_line: 1, row_bytes: 0, earlier_bytes: 0 }
+impl<R: BufRead> RowReader<R> {
+    pub(crate) fn new(input: R, separator: u8) -> RowReader<R> {
+        RowReader { input, separator, line: 1, row_line: 1, row_bytes: 0, earlier_bytes: 0 }
     }
 
     /// The number of bytes that [`RowReader::read`] has consumed so far.
@@ -264,13 +264,13 @@ impl<R: BufRead> Rows<R> {
         match (quoted, String::from_utf8_lossy(&bare).trim_matches(is_blank)) {
             (None, bare) => Ok((Cell::unmarked(bare), end)),
             (Some(quoted), "") => Ok((Cell::unmarked(&String::from_utf8_lossy(&quoted)), end)),
-            (Some(_), _) => Err(RowError::BehindQuote(self.row_line)),
+            (Some(_), _) => Err(RowError::TextAfterQuote(self.row_line)),
         }
     }
 
     /// Reads the next row into `row`, like [`RowReader::read`] but without allocating for most
     /// rows. Returns `false` at the end of the input.
-    pub(crate) fn read_into(&mut self, row: &mut Row) -> Result<bool, RowError> {
+    pub(crate) fn read_into(&mut self, row: &mut CsvRow) -> Result<bool, RowError> {
         let buffer = self.input.fill_buf()?;
         if let Some(end) = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'))
             && end + 1 < buffer.len().min(MAX_ROW_BYTES)
@@ -280,7 +280,7 @@ impl<R: BufRead> Rows<R> {
             let length = end + if buffer[end..].starts_with(b"\r\n") { 2 } else { 1 };
             self.input.consume(length);
             row.line = self.line;
-            row.is_ended = true;
+            row.has_line_break = true;
             self.line += 1;
             return Ok(true);
         }
@@ -294,7 +294,7 @@ impl<R: BufRead> Rows<R> {
     /// # Errors
     ///
     /// The row is malformed. The next call continues after the error.
-    pub(crate) fn read(&mut self) -> Result<Option<Row>, RowError> {
+    pub(crate) fn read(&mut self) -> Result<Option<CsvRow>, RowError> {
         if self.peek()?.is_none() {
             return Ok(None);
         }
@@ -316,7 +316,7 @@ impl<R: BufRead> Rows<R> {
                 if is_too_wide {
                     return Err(RowError::TooWide(self.row_line));
                 }
-                return Ok(Some(Row { line: self.row_line, cells, is_ended: end.is_some() }));
+                return Ok(Some(CsvRow { line: self.row_line, cells, has_line_break: end.is_some() }));
             }
         }
     }
@@ -329,16 +329,16 @@ mod tests {
 
     use super::*;
 
-    fn read(file: &str) -> Result<Vec<Row>, RowError> {
-        let mut rows = Rows::new(file.as_bytes(), b',');
+    fn read(file: &str) -> Result<Vec<CsvRow>, RowError> {
+        let mut rows = RowReader::new(file.as_bytes(), b',');
         std::iter::from_fn(|| rows.read().transpose()).collect()
     }
 
     #[test]
     fn a_row_keeps_a_limited_number_of_cells() {
         let padded = format!("a,b{}\nc\n", ",".repeat(5 * MAX_CELLS));
-        let mut rows = Rows::new(padded.as_bytes(), b',');
-        let mut row = Row::default();
+        let mut rows = RowReader::new(padded.as_bytes(), b',');
+        let mut row = CsvRow::default();
         for (cells, first) in [(MAX_CELLS, "a"), (1, "c")] {
             assert!(rows.read_into(&mut row).expect("a row"));
             assert_eq!((row.cells.len(), row.cells[0].text.as_str()), (cells, first));
@@ -346,7 +346,7 @@ mod tests {
         assert!(matches!(read(&format!("\n{}x\n", ",".repeat(MAX_CELLS))), Err(RowError::TooWide(2))));
     }
 
-    fn texts(row: &Row) -> Vec<String> {
+    fn texts(row: &CsvRow) -> Vec<String> {
         row.cells.iter().map(|cell| cell.text.clone()).collect()
     }
 
@@ -368,9 +368,9 @@ mod tests {
 
         #[test]
         fn both_ways_of_reading_agree(file in "([a,,'=; é\"\r\n]|,\"a,\"|\r\n){0,40}", capacity in 1..60usize) {
-            let mut slow = Rows::new(file.as_bytes(), b',');
-            let mut fast = Rows::new(io::BufReader::with_capacity(capacity, file.as_bytes()), b',');
-            let mut row = Row::default();
+            let mut slow = RowReader::new(file.as_bytes(), b',');
+            let mut fast = RowReader::new(io::BufReader::with_capacity(capacity, file.as_bytes()), b',');
+            let mut row = CsvRow::default();
             for _ in 0..=file.len() {
                 let read = fast.read_into(&mut row).map(|has_row| has_row.then_some(&row));
                 prop_assert_eq!(format!("{read:?}"), format!("{:?}", slow.read()));
@@ -406,7 +406,7 @@ mod tests {
         let expected = [(1, "a\r\nb|5\" nails"), (3, ""), (4, "'s-Gravenhage| c"), (5, "7")];
         assert_eq!(found, expected.map(|(line, text)| (line, text.to_string())));
         assert!(matches!(read("a\n\"b\nc"), Err(RowError::OpenQuote(2))));
-        assert!(matches!(read("a\n\"b\nc,\"d\""), Err(RowError::BehindQuote(2))));
+        assert!(matches!(read("a\n\"b\nc,\"d\""), Err(RowError::TextAfterQuote(2))));
         assert!(matches!(read(&"a".repeat(MAX_ROW_BYTES + 1)), Err(RowError::TooLong(1))));
     }
 }

@@ -8,18 +8,22 @@ use crate::runner::cluster::is_server_dir;
 use crate::shard::Shard;
 use crate::shard::drive::{self, ServerConfig};
 use crate::shard::witness::Memory;
-use crate::wal::{Expected, FileDisk, Identity, Overlay, StorageError, Wal, holds_log, read_identity};
+use crate::wal::{
+    DirectoryIdentity, ExpectedIdentity, FileDisk, Overlay, StorageError, Wal, holds_log, read_identity,
+};
 
 /// Returns `dir` if it is a server's data directory, and otherwise the data directories in it,
 /// sorted so that S2 comes before S10.
 pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
-    if holds_log(&FileDisk::look(dir)).unwrap_or(false) {
+    if holds_log(&FileDisk::open_read_only(dir)).unwrap_or(false) {
         return Ok(vec![dir.to_path_buf()]);
     }
     let entries = std::fs::read_dir(dir).or_usage(cannot_be("read", dir))?;
     // An unreadable directory with a server's name is included, so that the fault gets reported.
-    let is_one = |dir: &Path| holds_log(&FileDisk::look(dir)).unwrap_or_else(|_| is_server_dir(dir));
-    let mut dirs: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|p| is_one(p)).collect();
+    let is_data_dir =
+        |dir: &Path| holds_log(&FileDisk::open_read_only(dir)).unwrap_or_else(|_| is_server_dir(dir));
+    let mut dirs: Vec<PathBuf> =
+        entries.flatten().map(|entry| entry.path()).filter(|p| is_data_dir(p)).collect();
     dirs.sort_by_key(|dir| (dir.as_os_str().len(), dir.clone()));
     if dirs.is_empty() {
         let what = "neither a server's data directory nor one that holds some";
@@ -29,16 +33,17 @@ pub(crate) fn servers(dir: &Path) -> Result<Vec<PathBuf>, CommandError> {
 }
 
 /// Returns the state with which a server would start from `dir`. Nothing is written.
-pub(crate) fn look_at_server(dir: &Path) -> Result<Shard, StorageError> {
-    look_at_directory(dir).map(|(shard, _)| shard)
+pub(crate) fn read_shard(dir: &Path) -> Result<Shard, StorageError> {
+    read_shard_and_memory(dir).map(|(shard, _)| shard)
 }
 
 /// Like [`read_shard`], but also returns the server's memory as a witness: its record of how far
 /// other servers have got.
-pub(crate) fn look_at_directory(dir: &Path) -> Result<(Shard, Memory), StorageError> {
-    let disk = Overlay::new(FileDisk::look(dir));
-    let (Identity { cluster_id, topology, server, .. }, _) = read_identity(&disk)?;
-    let (mut wal, recovered) = Wal::open(disk, Expected { cluster_id: Some(cluster_id), topology, server })?;
+pub(crate) fn read_shard_and_memory(dir: &Path) -> Result<(Shard, Memory), StorageError> {
+    let disk = Overlay::new(FileDisk::open_read_only(dir));
+    let (DirectoryIdentity { cluster_id, topology, server, .. }, _) = read_identity(&disk)?;
+    let (mut wal, recovered) =
+        Wal::open(disk, ExpectedIdentity { cluster_id: Some(cluster_id), topology, server })?;
     let (reincarnation, bytes) = wal.memory();
     let memory = Memory::decode(reincarnation, bytes);
     let shard = drive::restore(ServerConfig::new(server, topology), Time::default(), 0, &mut wal, recovered)?;

@@ -9,10 +9,10 @@ use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{self, AskError};
 use crate::net::connections::Context;
-use crate::node::health::are;
+use crate::node::health::servers_are;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll;
 
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const POLLS_PER_REQUEST: u32 = 25;
 /// The uptime below which a server is considered newly started. A cluster raises its level soon
 /// after its last server has started, so if all servers have run for longer, waiting does not help.
-const NEW_RULES: Duration = Duration::from_secs(10);
+const NEWLY_STARTED: Duration = Duration::from_secs(10);
 
 /// The maximum number of accounts that one command adds. A mistyped number could otherwise use up
 /// the servers' memory permanently.
@@ -40,16 +40,16 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
     let config = configuration::load(path)?;
     configuration::check_clusters(&config.context, path)?;
     let context = &poll::counted(&config.context);
-    let before = check_rules(context, path)?;
+    let before = wait_for_level(context, path)?;
     if accounts < before {
-        let what = format!("--accounts {accounts}: the bank has {before}, and accounts stay for good");
+        let what = format!("--accounts {accounts}: the bank has {before}, and accounts cannot be removed");
         return Err(CommandError::usage(what));
     }
     let most = Topology::MAX_ACCOUNTS.min(before + MAX_NEW_ACCOUNTS);
     if accounts > most {
         return Err(CommandError::usage(format!(
             "--accounts {accounts}: at most {most} now; each server of a cluster keeps 8 bytes for each of its \
-             accounts in memory, and accounts stay for good"
+             accounts in memory, and accounts cannot be removed"
         )));
     }
     if accounts > before {
@@ -69,13 +69,13 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
 
 /// Waits until every shard is at a level that allows more accounts. Returns the current number of
 /// accounts.
-fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
+fn wait_for_level(context: &Context, path: &Path) -> Result<u64, CommandError> {
     let begun = Instant::now();
     loop {
         let statuses = poll::ask_all(context);
         let mut max_accounts = context.topology.accounts;
-        let mut older = None;
-        let mut is_new = false;
+        let mut outdated = None;
+        let mut is_newly_started = false;
         for shard in context.roster().shards() {
             let mut level = None;
             let mut down = Vec::new();
@@ -84,20 +84,20 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
                     Ok(status) => {
                         level = level.max(Some(status.level));
                         max_accounts = max_accounts.max(status.accounts);
-                        is_new |= status.uptime < NEW_RULES;
+                        is_newly_started |= status.uptime < NEWLY_STARTED;
                     }
                     Err(e @ AskError::Refused(_)) => return Err(CommandError::usage(e)),
                     Err(AskError::Unreachable(_)) => down.push(server),
                 }
             }
             let level = level.ok_or_else(|| CommandError::failure(advise_start(context, path)))?;
-            if older.is_none() && !Feature::Growth.is_in(level) {
-                older = Some((shard, down));
+            if outdated.is_none() && !Feature::Growth.is_in(level) {
+                outdated = Some((shard, down));
             }
         }
-        match older {
+        match outdated {
             None => return Ok(max_accounts),
-            Some(_) if is_new && begun.elapsed() < GROW_TIMEOUT => {
+            Some(_) if is_newly_started && begun.elapsed() < GROW_TIMEOUT => {
                 _ = crossbeam::channel::after(POLL_INTERVAL).recv()
             }
             Some((shard, down)) => return Err(CommandError::failure(advise_new_rules(shard, &down))),
@@ -110,7 +110,7 @@ fn check_rules(context: &Context, path: &Path) -> Result<u64, CommandError> {
 fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
     let remedy = match down {
         [] => "upgrade all of its servers first".to_string(),
-        down => format!("all of its servers must be up first, but {}", are(down, "down")),
+        down => format!("all of its servers must be up first, but {}", servers_are(down, "down")),
     };
     format!("C{cluster} still follows the rules of an older release, which has no new accounts; {remedy}")
 }
@@ -128,26 +128,26 @@ pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<()
             // The server logs each request to add accounts, so most rounds only query the current
             // number.
             for round in 0.. {
-                let wish = if round % POLLS_PER_REQUEST == 0 { accounts } else { 0 };
-                if send.send(ask(&context, server, wish)).is_err() {
+                let at_least = if round % POLLS_PER_REQUEST == 0 { accounts } else { 0 };
+                if send.send(request_accounts(&context, server, at_least)).is_err() {
                     break;
                 }
                 let _ = crossbeam::channel::after(POLL_INTERVAL).recv();
             }
         });
     }
-    let mut since = Instant::now();
+    let mut last_progress = Instant::now();
     let mut most = 0;
     let mut why = "no server answers".to_string();
-    while let Ok(answer) = answers.recv_deadline(since + GROW_TIMEOUT)
-        && since.elapsed() < GROW_TIMEOUT
+    while let Ok(answer) = answers.recv_deadline(last_progress + GROW_TIMEOUT)
+        && last_progress.elapsed() < GROW_TIMEOUT
     {
         match answer {
             Ok(known) if known >= accounts => return Ok(()),
             Ok(known) if known > most => {
-                since = Instant::now();
+                last_progress = Instant::now();
                 most = known;
-                why = format!("it has heard of {known} accounts");
+                why = format!("it reports {known} accounts");
             }
             Ok(_) => {}
             Err(AskError::Refused(why)) => return Err(CommandError::usage(why)),
@@ -155,17 +155,17 @@ pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<()
         }
     }
     Err(CommandError::failure(format!(
-        "C{} adds no accounts: {why}; it needs a leader, and space on its disks; repeat the command later",
+        "C{} has not added the accounts: {why}; it needs a leader, and space on its disks; repeat the command later",
         shard.0
     )))
 }
 
 /// Queries the number of accounts. If `server` is the leader and has fewer than `at_least`, it also
 /// adds some.
-fn ask(context: &Context, server: NodeId, at_least: u64) -> Result<u64, AskError> {
+fn request_accounts(context: &Context, server: NodeId, at_least: u64) -> Result<u64, AskError> {
     match connection::ask(context, server, &AdminCommand::Accounts { at_least })? {
-        Report::Accounts(accounts) => Ok(accounts),
-        Report::Failed(why) => Err(AskError::Refused(why)),
-        _ => Err(AskError::Refused(format!("{server} answered another question"))),
+        AdminReport::Accounts(accounts) => Ok(accounts),
+        AdminReport::Failed(why) => Err(AskError::Refused(why)),
+        _ => Err(AskError::Refused(format!("{server} sent an unexpected answer"))),
     }
 }

@@ -14,7 +14,7 @@ use crate::net::security::Tls;
 use crate::operate::access::create_certificates;
 use crate::operate::configuration;
 use crate::runner::cluster::{format_log, server_dir};
-use crate::wal::{FileDisk, Identity};
+use crate::wal::{DirectoryIdentity, FileDisk};
 
 /// Arguments of `bank init`.
 pub struct InitArgs {
@@ -41,14 +41,14 @@ pub struct InitArgs {
 pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     args.topology.validate().map_err(CommandError::usage)?;
     let cluster_id = rand::random();
-    let text = example(args, cluster_id)?;
+    let text = config_text(args, cluster_id)?;
     let path = args.dir.join(configuration::DEFAULT);
     let shown = path.display();
     // Validate the configuration before anything is created.
     config_file::check(&path, &text).map_err(CommandError::usage)?;
     fs::create_dir_all(&args.dir).or_usage(cannot_be("created", &args.dir))?;
-    let there = |server: &NodeId| server_dir(&args.dir, *server).exists();
-    if let Some(server) = args.topology.roster().servers().find(there) {
+    let has_directory = |server: &NodeId| server_dir(&args.dir, *server).exists();
+    if let Some(server) = args.topology.roster().servers().find(has_directory) {
         return Err(CommandError::usage("is there already").about(server_dir(&args.dir, server).display()));
     }
     let mut file = File::create_new(&path).or_usage(cannot_be("created", &path))?;
@@ -86,8 +86,13 @@ pub(super) fn format_founders(
     let format = |server| {
         let dir = server_dir(data, server);
         let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
-        let identity =
-            Identity { cluster_id, topology, server, incarnation: rand::random(), origin: Origin::Founder };
+        let identity = DirectoryIdentity {
+            cluster_id,
+            topology,
+            server,
+            incarnation: rand::random(),
+            origin: Origin::Founder,
+        };
         format_log(disk, identity).or_usage(dir.display())
     };
     in_parallel("formatting", servers, format).map(drop)
@@ -101,7 +106,7 @@ pub(crate) fn port_stride(topology: &Topology) -> u32 {
 }
 
 /// Returns the text of a new configuration file.
-pub(crate) fn example(args: &InitArgs, cluster_id: u128) -> Result<String, CommandError> {
+pub(crate) fn config_text(args: &InitArgs, cluster_id: u128) -> Result<String, CommandError> {
     let Topology { clusters, servers_per_cluster, accounts, initial_balance } = args.topology;
     let stride = port_stride(&args.topology);
     let last = u32::from(args.base_port) + 3 * stride;
@@ -133,9 +138,10 @@ pub(crate) fn example(args: &InitArgs, cluster_id: u128) -> Result<String, Comma
     let mut on_host: BTreeMap<&str, u32> = BTreeMap::new();
     for server in args.topology.roster().servers() {
         let one_each = args.hosts.len() == args.topology.roster().server_count();
-        let turn = if one_each { server.index() } else { server.index() % usize::from(servers_per_cluster) };
-        let place = turn % args.hosts.len().max(1);
-        let host = args.hosts.get(place).map_or("127.0.0.1", String::as_str);
+        let server_index =
+            if one_each { server.index() } else { server.index() % usize::from(servers_per_cluster) };
+        let host_index = server_index % args.hosts.len().max(1);
+        let host = args.hosts.get(host_index).map_or("127.0.0.1", String::as_str);
         // Ports are numbered per host, so servers that each have their own host all use the same
         // ports.
         let number = on_host.entry(host).and_modify(|n| *n += 1).or_insert(1);

@@ -16,10 +16,10 @@ impl Replica {
         self.heard.retain(|peer, _| !absent.contains(peer));
         if self.servers.len() - absent.len() < self.majority() {
             self.step_down(now, "an operator reports that a majority is down", out);
-            return self.election.miss_majority(now);
+            return self.election.give_up_on_majority(now);
         }
         if self.promised.leader().is_some_and(|leader| absent.contains(&leader)) {
-            self.election.miss_leader();
+            self.election.stop_waiting_for_leader();
         }
         match self.role {
             Role::Leader(_) => _ = self.begin_round(out),

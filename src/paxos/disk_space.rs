@@ -29,7 +29,7 @@ use crate::paxos::output::{Event, Output};
 use crate::paxos::replica::{Replica, Role};
 
 /// How long to wait before asking a full disk for space again.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a log on a full disk.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -78,11 +78,11 @@ impl Replica {
             (Some(bytes), Some(disk)) => {
                 disk.bytes = bytes;
                 if disk.ask_at <= now {
-                    disk.ask_at = now + ASK_AGAIN;
+                    disk.ask_at = now + RETRY_INTERVAL;
                 }
             }
             (Some(bytes), disk) => {
-                *disk = Some(FullDisk { bytes, ask_at: now + ASK_AGAIN });
+                *disk = Some(FullDisk { bytes, ask_at: now + RETRY_INTERVAL });
                 out.events.push(Event::SpaceShort { room: bytes });
             }
         }
@@ -123,13 +123,13 @@ impl Replica {
     }
 
     /// The part of the reserve that is for promises only.
-    fn floor(&self) -> u64 {
+    fn promise_reserve(&self) -> u64 {
         self.limits.reserve_bytes / 4
     }
 
     /// The space for acceptances, learned values and bookkeeping records.
     pub(super) fn space_to_accept(&self, out: &Output) -> u64 {
-        self.left(out).saturating_sub(self.floor())
+        self.left(out).saturating_sub(self.promise_reserve())
     }
 
     /// The space for the list of committed transactions, which gets only what other records leave
@@ -190,7 +190,7 @@ impl Replica {
     /// The number of other servers that answer and would accept new work.
     fn others_with_space(&self, now: Time) -> usize {
         // Followers report the space for acceptances, which excludes the part for promises.
-        let needed = self.limits.reserve_bytes - self.floor();
+        let needed = self.limits.reserve_bytes - self.promise_reserve();
         self.spaces_of_others(now).filter(|space| *space > needed).count()
     }
 

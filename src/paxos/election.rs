@@ -58,8 +58,8 @@ impl Election {
     }
 
     /// Sets the deadline to between one and two times `delay` from now.
-    pub(crate) fn wait(&mut self, now: Time, pause: Duration) {
-        self.deadline = now + pause + self.jitter(pause);
+    pub(crate) fn wait(&mut self, now: Time, delay: Duration) {
+        self.deadline = now + delay + self.jitter(delay);
     }
 
     pub(crate) fn postpone(&mut self, by: Duration) {
@@ -71,14 +71,14 @@ impl Election {
     }
 
     /// Returns a pseudo-random duration up to `max`, derived from the driver's last random number.
-    fn jitter(&mut self, most: Duration) -> Duration {
-        if most.is_zero() {
+    fn jitter(&mut self, max: Duration) -> Duration {
+        if max.is_zero() {
             // `random` stays unchanged, so that equal histories lead to equal states in the model
             // checker, where no time passes.
-            return most;
+            return max;
         }
         self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-        most.mul_f64((self.random >> 40) as f64 / (1u64 << 24) as f64)
+        max.mul_f64((self.random >> 40) as f64 / (1u64 << 24) as f64)
     }
 
     /// Notes a message from the leader of the promised ballot.
@@ -93,14 +93,14 @@ impl Election {
     }
 
     /// Stops waiting for a leader, or for a server that was about to lead.
-    pub(crate) fn miss_leader(&mut self) {
+    pub(crate) fn stop_waiting_for_leader(&mut self) {
         self.leader = None;
         self.yields_until = None;
     }
 
     /// Treats the search for a leader as timed out. The server still asks the others, at once.
-    pub(crate) fn miss_majority(&mut self, now: Time) {
-        self.miss_leader();
+    pub(crate) fn give_up_on_majority(&mut self, now: Time) {
+        self.stop_waiting_for_leader();
         self.is_hopeless = true;
         self.deadline = now;
     }
@@ -172,7 +172,7 @@ impl Replica {
     /// election timer restarts now.
     pub(crate) fn resume(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "the server was disconnected", out);
-        self.election.miss_leader();
+        self.election.stop_waiting_for_leader();
         self.election.end_search();
         self.reset_deadline(now);
     }
@@ -223,8 +223,8 @@ impl Replica {
         // A repeated pre-vote changes nothing anywhere, so it need not wait for a whole timeout. A
         // hopeless one does wait, or it would race with the server that clients contact first when
         // the majority returns.
-        let pause = if self.election.is_hopeless { timeout } else { self.timeouts.heartbeat() * 2 };
-        self.election.wait(now, pause);
+        let delay = if self.election.is_hopeless { timeout } else { self.timeouts.heartbeat() * 2 };
+        self.election.wait(now, delay);
         out.events.push(Event::PreVoteBegun);
         let ask =
             PreVote { attempt: self.election.attempt(), has_space: self.has_space(), voter: self.votes() };
@@ -334,25 +334,25 @@ impl Replica {
             return;
         }
         // W3: promises of replaced or provisional disks may be invalid.
-        let counting = self.counted_promises(out);
-        if counting.len() < majority || !counting.contains_key(&me) {
+        let valid = self.valid_promises(out);
+        if valid.len() < majority || !valid.contains_key(&me) {
             // A decided value may replace the vote that makes a promise invalid.
             self.ask_all(out);
         }
-        if counting.len() < majority {
+        if valid.len() < majority {
             return self.found_bank(now, out);
         }
-        if !counting.contains_key(&me) {
+        if !valid.contains_key(&me) {
             return;
         }
-        let (votes, doubtful) = choose(&counting, decided, majority);
+        let (votes, doubtful) = choose(&valid, decided, majority);
         if let Some(doubtful) = doubtful {
             if !self.learn_chosen(now, &votes, doubtful, out) {
                 self.ask_all(out);
             }
             return;
         }
-        self.lead(now, &counting, votes, out);
+        self.lead(now, &valid, votes, out);
     }
 
     pub(super) fn on_entries(&mut self, now: Time, from: NodeId, m: Entries, out: &mut Output) {

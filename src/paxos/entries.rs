@@ -2,7 +2,7 @@
 
 use crate::base::types::{Ballot, NodeId, Record, Slot, Time, Value};
 use crate::paxos::message::*;
-use crate::paxos::output::{Event, Output, Purpose, ReadLog};
+use crate::paxos::output::{Event, Output, ReadLog, ReadPurpose};
 use crate::paxos::replica::{Replica, Role};
 
 impl Replica {
@@ -10,16 +10,16 @@ impl Replica {
     pub(crate) fn log_read(
         &mut self,
         now: Time,
-        purpose: Purpose,
+        purpose: ReadPurpose,
         first: Slot,
         entries: Vec<(Ballot, Value)>,
         out: &mut Output,
     ) {
         match purpose {
-            Purpose::Salvage => self.salvage(now, first, entries, out),
-            Purpose::Fetch(to) if entries.is_empty() => out.gone.push(to),
-            Purpose::Fetch(to) => out.now.push((to, Message::Entries(Entries { first, entries }))),
-            Purpose::CatchUp(to) => {
+            ReadPurpose::Salvage => self.salvage(now, first, entries, out),
+            ReadPurpose::Fetch(to) if entries.is_empty() => out.gone.push(to),
+            ReadPurpose::Fetch(to) => out.now.push((to, Message::Entries(Entries { first, entries }))),
+            ReadPurpose::CatchUp(to) => {
                 let Role::Leader(leader) = &mut self.role else { return };
                 let Some(progress) = leader.progress.get_mut(&to) else { return };
                 progress.reading = false;
@@ -27,7 +27,7 @@ impl Replica {
                     return;
                 }
                 if entries.is_empty() {
-                    progress.gone = true;
+                    progress.needs_snapshot = true;
                     return out.gone.push(to);
                 }
                 self.send_values(to, entries, out);
@@ -38,23 +38,23 @@ impl Replica {
 
     /// W2: a [`ReadLog`] found a decided value damaged on disk. The server that needed it gets a
     /// snapshot instead, and this server asks the others for the value.
-    pub(crate) fn log_unreadable(&mut self, now: Time, purpose: Purpose, slot: Slot, out: &mut Output) {
-        let pause = self.timeouts.heartbeat();
+    pub(crate) fn log_unreadable(&mut self, now: Time, purpose: ReadPurpose, slot: Slot, out: &mut Output) {
+        let interval = self.timeouts.heartbeat();
         match purpose {
             // If the disk still cannot return it, the value comes from other servers, like any lost
             // one.
-            Purpose::Salvage => return self.salvage_again(now + pause),
-            Purpose::Fetch(to) => out.gone.push(to),
-            Purpose::CatchUp(to) => {
+            ReadPurpose::Salvage => return self.salvage_again(now + interval),
+            ReadPurpose::Fetch(to) => out.gone.push(to),
+            ReadPurpose::CatchUp(to) => {
                 let Role::Leader(leader) = &mut self.role else { return };
                 let Some(progress) = leader.progress.get_mut(&to) else { return };
                 progress.reading = false;
-                progress.gone = true;
+                progress.needs_snapshot = true;
                 out.gone.push(to);
             }
         }
         // The others may be unable to read it, too, and would ask this server in turn.
-        if self.unreadable.is_some_and(|(_, asked)| now.since(asked) < pause) {
+        if self.unreadable.is_some_and(|(_, asked)| now.since(asked) < interval) {
             return;
         }
         self.unreadable = Some((slot, now));
@@ -80,14 +80,14 @@ impl Replica {
         if m.from > self.known() {
             out.events.push(Event::Ignored { from, what: "a fetch of undecided slots" });
         } else if m.from <= self.log.floor() || m.from > self.decided {
-            out.reads.push(self.read_log(Purpose::Fetch(from), m.from));
+            out.reads.push(self.read_log(ReadPurpose::Fetch(from), m.from));
         } else {
             let entries = self.log.slice(m.from, self.decided, self.limits.catch_up_bytes);
             out.now.push((from, Message::Entries(Entries { first: m.from, entries })));
         }
     }
 
-    pub(super) fn read_log(&self, purpose: Purpose, from: Slot) -> ReadLog {
+    pub(super) fn read_log(&self, purpose: ReadPurpose, from: Slot) -> ReadLog {
         ReadLog { purpose, from, to: self.known(), max_bytes: self.limits.catch_up_bytes }
     }
 }

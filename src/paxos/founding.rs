@@ -54,8 +54,8 @@ impl Replica {
 
     /// Whether this server has a provisional disk and knows of no bank.
     pub(super) fn may_found(&self) -> bool {
-        let ignorant = self.known() < FIRST && self.membership.outdated < FIRST;
-        self.membership.is_provisional() && ignorant && !self.votes()
+        let knows_no_bank = self.known() < FIRST && self.membership.outdated < FIRST;
+        self.membership.is_provisional() && knows_no_bank && !self.votes()
     }
 
     /// Returns the servers that keep a new bank from starting, because they have been silent for an
@@ -102,9 +102,10 @@ impl Replica {
         else {
             return;
         };
-        let named = disks.iter().any(|(server, known)| *server == from && known.incarnation == m.incarnation);
+        let listed =
+            disks.iter().any(|(server, known)| *server == from && known.incarnation == m.incarnation);
         let progress = self.leading().progress_of(from);
-        if named {
+        if listed {
             progress.acked = Some(Slot::ZERO);
             progress.sent = Slot::ZERO;
         } else {
@@ -135,19 +136,20 @@ impl Replica {
     }
 
     /// Returns the promises that are valid in this candidate's phase 1.
-    pub(super) fn counted_promises(&self, out: &mut Output) -> BTreeMap<NodeId, Promise> {
+    pub(super) fn valid_promises(&self, out: &mut Output) -> BTreeMap<NodeId, Promise> {
         let Role::Candidate { promises, .. } = &self.role else { return BTreeMap::new() };
         let votes = highest_votes(self.decided, promises.values());
         // A disk may have been replaced since it promised. The decision to replace it is then among
         // the votes. A vote to readmit it proves nothing, because that may never be decided.
-        let named: Vec<_> = votes.values().flat_map(|(_, value)| self.membership.rejoins_in(value)).collect();
+        let listed: Vec<_> =
+            votes.values().flat_map(|(_, value)| self.membership.rejoins_in(value)).collect();
         let is_replaced = |server: NodeId, disk: Incarnation| {
             let names_another = |(of, known): &(NodeId, Rejoined)| *of == server && known.incarnation != disk;
-            !self.membership.counts(server, disk) || named.iter().any(names_another)
+            !self.membership.is_valid_disk(server, disk) || listed.iter().any(names_another)
         };
         let founding = votes.get(&FIRST).is_some_and(|(_, value)| self.founders(value).is_some());
         let all = promises.len() == self.servers.len();
-        let mut counting = BTreeMap::new();
+        let mut valid = BTreeMap::new();
         for (server, promise) in promises {
             let bound = match founding {
                 true => all || promise.cast().any(|(slot, ..)| slot == FIRST),
@@ -156,19 +158,19 @@ impl Replica {
             if is_replaced(*server, promise.incarnation) {
                 out.events.push(Event::Ignored { from: *server, what: LOST_DISK_PROMISED });
             } else if bound {
-                counting.insert(*server, promise.clone());
+                valid.insert(*server, promise.clone());
             }
         }
-        counting
+        valid
     }
 
     /// Founds the bank if every server has promised and none knows of an existing one. The caller
     /// has checked that the voting disks are no majority.
     pub(super) fn found_bank(&mut self, now: Time, out: &mut Output) {
         let Role::Candidate { promises, .. } = &self.role else { return };
-        let ignorant = promises.values().all(|promise| promise.known() < FIRST)
+        let knows_no_bank = promises.values().all(|promise| promise.known() < FIRST)
             && choose(promises, Slot::ZERO, self.majority()) == (BTreeMap::new(), None);
-        if promises.len() < self.servers.len() || !ignorant {
+        if promises.len() < self.servers.len() || !knows_no_bank {
             return;
         }
         let promises = promises.clone();

@@ -24,10 +24,10 @@ pub(crate) struct Progress {
     /// The last slot that was sent.
     pub sent: Slot,
     /// The decided slot in the last message to this server.
-    pub told: Slot,
+    pub sent_decided: Slot,
     /// The deadline for sending new decisions and proposals to this server. `None` if it has all of
     /// them.
-    pub tell_due: Option<Time>,
+    pub notify_due: Option<Time>,
     /// The last [race](Leader::race) whose proposals it accepted, and how long that took.
     pub raced: (Slot, Duration),
     /// The heartbeat round in which `sent` last grew. If the echo of a later round still reports an
@@ -41,7 +41,7 @@ pub(crate) struct Progress {
     pub reading: bool,
     /// Whether the entries that it needs have been deleted. Nothing is sent until it reports its
     /// position.
-    pub gone: bool,
+    pub needs_snapshot: bool,
     /// If its disk is full, how many bytes of records it would still accept.
     pub space: Option<u64>,
     /// Whether it has another disk than the one that the founding entry names (W3).
@@ -57,14 +57,14 @@ impl Progress {
         Progress {
             acked,
             sent: acked.unwrap_or(Slot::ZERO),
-            told: Slot::ZERO,
-            tell_due: None,
+            sent_decided: Slot::ZERO,
+            notify_due: None,
             raced: Default::default(),
             sent_in_round: 0,
             echoed: 0,
             heard: now,
             reading: false,
-            gone: false,
+            needs_snapshot: false,
             space: None,
             replaced: false,
             forgotten_votes: None,
@@ -96,13 +96,13 @@ impl Leader {
     /// Whether a proposal may reach `follower` up to `delay` later than the others. This holds if
     /// enough followers to form a majority with the leader were faster than it in the last race,
     /// and none of them took longer than `delay`. Before the first race no follower can wait.
-    pub(crate) fn can_wait(&self, follower: NodeId, me: NodeId, majority: usize, later: Duration) -> bool {
+    pub(crate) fn can_wait(&self, follower: NodeId, me: NodeId, majority: usize, delay: Duration) -> bool {
         let rank = |id: NodeId| {
             let (race, took) = self.progress[&id].raced;
             (Reverse(race), took, id)
         };
         let (race, _) = self.race;
-        let quick = |p: &Progress| race > Slot::ZERO && p.raced.0 == race && p.raced.1 <= later;
+        let quick = |p: &Progress| race > Slot::ZERO && p.raced.0 == race && p.raced.1 <= delay;
         let others = self.progress.iter().filter(|(id, _)| **id != me);
         others.filter(|(id, p)| quick(p) && rank(**id) < rank(follower)).count() + 1 >= majority
     }

@@ -94,7 +94,7 @@ impl Membership {
     }
 
     /// Whether promises and votes from this incarnation of `server` are valid.
-    pub(crate) fn counts(&self, server: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_valid_disk(&self, server: NodeId, incarnation: Incarnation) -> bool {
         self.rejoined.get(&server).is_none_or(|known| known.incarnation == incarnation)
     }
 
@@ -155,7 +155,7 @@ impl Replica {
 
     /// W4: gives up any role in the cluster, because this server's log may be a stale copy.
     pub(crate) fn withdraw(&mut self, now: Time, out: &mut Output) {
-        self.step_down(now, "its directory is from the past", out);
+        self.step_down(now, "its directory is a stale copy", out);
         self.election.forget_leader();
     }
 

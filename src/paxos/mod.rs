@@ -78,6 +78,6 @@ mod tests;
 pub(crate) use membership::{Membership, RejoinCodec};
 pub use message::Message;
 pub use output::{Event, Output};
-pub(crate) use output::{Purpose, ReadLog, Standing};
+pub(crate) use output::{ReadLog, ReadPurpose, Standing};
 pub(crate) use repair::choose;
 pub use replica::{DurableState, Replica};

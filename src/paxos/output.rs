@@ -23,7 +23,7 @@ pub struct Output {
 /// Asks for decided entries that are no longer in memory.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ReadLog {
-    pub purpose: Purpose,
+    pub purpose: ReadPurpose,
     pub from: Slot,
     /// The last slot to read.
     pub to: Slot,
@@ -31,7 +31,7 @@ pub struct ReadLog {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Purpose {
+pub enum ReadPurpose {
     /// A follower lags behind the entries in the leader's memory.
     CatchUp(NodeId),
     /// A candidate or learner asked for entries that it lacks.

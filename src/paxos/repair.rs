@@ -45,7 +45,7 @@ use std::time::Duration;
 
 use crate::base::types::{Ballot, Loss, NodeId, Record, Slot, Time, Value, Vote};
 use crate::paxos::message::{Fetch, ForgottenVotes, Learner, Message, Prepare, Promise};
-use crate::paxos::output::{Event, Output, Purpose, ReadLog};
+use crate::paxos::output::{Event, Output, ReadLog, ReadPurpose};
 use crate::paxos::replica::{Replica, Role};
 
 /// The damage that is left to repair.
@@ -65,7 +65,7 @@ pub(super) struct Repair {
 }
 
 /// The interval between two reads of this server's own log.
-const SALVAGE_PAUSE: Duration = Duration::from_micros(100);
+const SALVAGE_INTERVAL: Duration = Duration::from_micros(100);
 /// The most slots for which one message lists lost values.
 const MAX_LISTED_SLOTS: u64 = 1 << 16;
 
@@ -249,7 +249,7 @@ impl Replica {
                 let from = *asked;
                 let to = loss.known;
                 let max_bytes = self.limits.catch_up_bytes;
-                out.reads.push(ReadLog { purpose: Purpose::Salvage, from, to, max_bytes });
+                out.reads.push(ReadLog { purpose: ReadPurpose::Salvage, from, to, max_bytes });
             }
             return;
         }
@@ -312,7 +312,7 @@ impl Replica {
             self.caught_up(now, out);
         }
         if let Some(repair) = &mut self.repair {
-            repair.due = Some(now + SALVAGE_PAUSE);
+            repair.due = Some(now + SALVAGE_INTERVAL);
         }
     }
 

@@ -40,7 +40,7 @@ pub(super) enum Role {
 /// Why a healthy leader steps down and campaigns again.
 pub(crate) const STEP_DOWN_FOR_FORGOTTEN_VOTES: &str = "a server has forgotten votes of this ballot";
 pub(crate) const STEP_DOWN_FOR_SPACE: &str = "its log has no space, and those of a majority have";
-pub(crate) const STEP_DOWN_FOR_NO_QUORUM: &str = "a majority was not heard for an election time-out";
+pub(crate) const STEP_DOWN_FOR_NO_QUORUM: &str = "a majority was not heard for an election timeout";
 
 /// The state of a replica on its disk.
 #[derive(Clone, Default, Debug)]
@@ -206,7 +206,7 @@ impl Replica {
     /// When [`Replica::timer`] should be called next.
     pub fn next_deadline(&self) -> Time {
         let role = match &self.role {
-            Role::Leader(leader) => self.tell_due(leader).fold(leader.heartbeat_due, Time::min),
+            Role::Leader(leader) => self.notify_deadlines(leader).fold(leader.heartbeat_due, Time::min),
             _ => self.election.deadline(),
         };
         let salvage_due = self.repair.as_ref().and_then(|repair| repair.due);
@@ -226,7 +226,9 @@ impl Replica {
         if from != self.me && answers && !in_vain {
             self.heard.insert(from, now);
         }
-        if let Some(incarnation) = message.vouched_by().filter(|disk| !self.membership.counts(from, *disk)) {
+        if let Some(incarnation) =
+            message.vouched_by().filter(|disk| !self.membership.is_valid_disk(from, *disk))
+        {
             out.events.push(Event::Ignored { from, what: LOST_DISK_VOUCHED });
             if from != self.me {
                 let outdated = Outdated { incarnation, decided: self.decided };
@@ -555,13 +557,13 @@ impl Replica {
             // Nobody accepts a slot that this ballot never proposed. The sender has therefore
             // installed a snapshot whose last slots were decided in a later ballot, of which
             // neither server has heard yet.
-            return self.step_down(now, "another server stands beyond all that it proposed", out);
+            return self.step_down(now, "another server is ahead of all that it proposed", out);
         }
         let leader = self.leading();
         let (race, begun) = leader.race;
         let progress = leader.progress_of(from);
         progress.heard = now;
-        progress.gone = false;
+        progress.needs_snapshot = false;
         progress.acked = progress.acked.max(Some(position));
         if position >= race && progress.raced.0 < race {
             progress.raced = (race, now.since(begun));

@@ -20,12 +20,12 @@ use crate::base::types::{Ballot, NodeId, Slot, Time, Value};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::leader::Leader;
 use crate::paxos::message::{Accept, Heartbeat, Message};
-use crate::paxos::output::{Output, Purpose};
+use crate::paxos::output::{Output, ReadPurpose};
 use crate::paxos::replica::{Replica, Role};
 
 /// The longest delay before a follower is sent a decision, or a proposal that other followers have
 /// received.
-const TELL_DELAY: Duration = Duration::from_millis(1);
+const NOTIFY_DELAY: Duration = Duration::from_millis(1);
 
 impl Replica {
     /// Starts a heartbeat round and returns its number. Once [`Replica::confirmed_round`] reaches
@@ -46,7 +46,7 @@ impl Replica {
         let leader = self.leading();
         let round = leader.round;
         let phase1_end = leader.phase1_end;
-        leader.progress_of(to).told = decided;
+        leader.progress_of(to).sent_decided = decided;
         out.now.push((to, Message::Heartbeat(Heartbeat { ballot, round, decided, phase1_end })));
     }
 
@@ -61,37 +61,37 @@ impl Replica {
             leader.race_due = false;
         }
         for peer in self.peers() {
-            self.tell(now, peer, out);
+            self.notify(now, peer, out);
         }
     }
 
-    fn tell(&mut self, now: Time, to: NodeId, out: &mut Output) {
+    fn notify(&mut self, now: Time, to: NodeId, out: &mut Output) {
         let me = self.me;
         let majority = self.majority();
         let decided = self.decided;
         let last = self.log.last();
-        let much = self.limits.window_slots / 2;
+        let half_window = self.limits.window_slots / 2;
         let leader = self.leading();
         let progress = leader.progress_of(to);
-        let due = progress.tell_due.take_if(|due| *due <= now).is_some();
-        let catches_up = progress.acked.is_some_and(|acked| acked.0 + much < last.0);
-        if due || catches_up || !leader.can_wait(to, me, majority, TELL_DELAY) {
+        let due = progress.notify_due.take_if(|due| *due <= now).is_some();
+        let catches_up = progress.acked.is_some_and(|acked| acked.0 + half_window < last.0);
+        if due || catches_up || !leader.can_wait(to, me, majority, NOTIFY_DELAY) {
             self.send_entries(to, out);
         }
-        if due && self.leading().progress_of(to).told < decided {
+        if due && self.leading().progress_of(to).sent_decided < decided {
             self.send_heartbeat(to, out);
         }
         let progress = self.leading().progress_of(to);
-        let lacks = progress.told < decided || progress.sent < last;
-        progress.tell_due = lacks.then(|| progress.tell_due.unwrap_or(now + TELL_DELAY));
+        let lacks = progress.sent_decided < decided || progress.sent < last;
+        progress.notify_due = lacks.then(|| progress.notify_due.unwrap_or(now + NOTIFY_DELAY));
     }
 
     /// Returns the deadlines for sending followers the proposals and decisions that they lack and
     /// can receive.
-    pub(super) fn tell_due(&self, leader: &Leader) -> impl Iterator<Item = Time> {
+    pub(super) fn notify_deadlines(&self, leader: &Leader) -> impl Iterator<Item = Time> {
         leader.progress.iter().filter_map(|(id, progress)| {
-            let lacks = progress.told < self.decided || self.next_entries(*id).is_some();
-            progress.tell_due.filter(|_| lacks)
+            let lacks = progress.sent_decided < self.decided || self.next_entries(*id).is_some();
+            progress.notify_due.filter(|_| lacks)
         })
     }
 
@@ -101,7 +101,7 @@ impl Replica {
         let Role::Leader(leader) = &self.role else { return None };
         let progress = &leader.progress[&to];
         let end = self.log.last().min(Slot(progress.acked?.0 + self.limits.window_slots));
-        if progress.reading || progress.gone || progress.sent >= end {
+        if progress.reading || progress.needs_snapshot || progress.sent >= end {
             return None;
         }
         let first = progress.sent.next();
@@ -117,7 +117,7 @@ impl Replica {
         while let Some((first, end)) = self.next_entries(to) {
             if first <= self.log.floor() {
                 self.leading().progress_of(to).reading = true;
-                out.reads.push(self.read_log(Purpose::CatchUp(to), first));
+                out.reads.push(self.read_log(ReadPurpose::CatchUp(to), first));
                 return;
             }
             let space = self.leading().progress_of(to).space.unwrap_or(u64::MAX);
@@ -137,7 +137,7 @@ impl Replica {
         let first = progress.sent.next();
         progress.sent = Slot(progress.sent.0 + entries.len() as u64);
         progress.sent_in_round = round;
-        progress.told = decided;
+        progress.sent_decided = decided;
         let values = entries.into_iter().map(|(_, value)| value).collect();
         out.now.push((to, Message::Accept(Accept { ballot, decided, first, values })));
     }

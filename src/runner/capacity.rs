@@ -7,23 +7,23 @@ use std::thread::available_parallelism;
 use rustix::fs::statvfs;
 use rustix::process::{Resource, Rlimit, getrlimit, getuid, setrlimit};
 
-use crate::base::config::limits::{CONNECTIONS_LEAST, SEGMENT_BYTES, WITNESS_REACH};
+use crate::base::config::limits::{MIN_CONNECTIONS, SEGMENT_BYTES, WITNESS_REACH};
 use crate::base::config::{Timeouts, Topology};
 use crate::base::exit::CommandError;
 use crate::base::os;
 
 /// The file descriptors that each server reserves for its disk, peers, HTTP pages and operators.
 /// The index of a terabyte of journal has up to 42 open files.
-const KEPT: u64 = 112;
+const RESERVED_DESCRIPTORS: u64 = 112;
 /// The further descriptors that it reserves per server of the bank, because its gateway and its
 /// recoverer may connect to all servers.
-const KEPT_FOR_EACH: u64 = 2;
+const RESERVED_PER_SERVER: u64 = 2;
 
 /// The minimum number of file descriptors of a running server with one client, apart from two per
 /// peer.
-const OPEN_AT_ONCE: u64 = 14;
+const MIN_SERVER_DESCRIPTORS: u64 = 14;
 /// The file descriptors that the rest of the process needs.
-const OPEN_BESIDES: u64 = 16;
+const PROCESS_DESCRIPTORS: u64 = 16;
 
 /// The number of threads per server: its event loop, and the keeper and reader threads of its
 /// journal.
@@ -33,7 +33,7 @@ const THREADS: u64 = 3;
 const MEMORY: u64 = 3 << 20;
 /// The further bytes that a server needs per server of the bank, for that server's address and
 /// connection state.
-const MEMORY_FOR_EACH: u64 = 1400;
+const MEMORY_PER_OTHER_SERVER: u64 = 1400;
 
 /// A process with more servers than this does not use huge pages.
 const SERVERS_WITH_HUGE_PAGES: usize = 16;
@@ -52,21 +52,23 @@ fn descriptors() -> u64 {
 
 /// Returns how many of the `wanted` client connections each server can have, if this process runs
 /// `servers` servers. Logs a warning if there are not enough file descriptors for all.
-pub(crate) fn affordable(wanted: u32, servers: usize, topology: &Topology) -> u32 {
+pub(crate) fn affordable_connections(wanted: u32, servers: usize, topology: &Topology) -> u32 {
     let limit = descriptors();
-    let kept = KEPT + KEPT_FOR_EACH * topology.roster().server_count() as u64 + remote_witnesses(topology);
-    let fitting = fitting(wanted, limit / servers.max(1) as u64, kept);
+    let reserved = RESERVED_DESCRIPTORS
+        + RESERVED_PER_SERVER * topology.roster().server_count() as u64
+        + remote_witnesses(topology);
+    let fitting = fitting(wanted, limit / servers.max(1) as u64, reserved);
     if fitting < wanted {
         log::warn!(
             "a server takes {fitting} connections of clients at most, not {wanted}: this process may have {limit} \
-             descriptors, for {servers} servers, and each keeps {kept} for its disk, peers and pages; raise `ulimit -Hn`"
+             descriptors, for {servers} servers, and each keeps {reserved} for its disk, peers and pages; raise `ulimit -Hn`"
         );
     }
     fitting
 }
 
-fn fitting(wanted: u32, descriptors: u64, kept: u64) -> u32 {
-    let left = descriptors.saturating_sub(kept).clamp(u64::from(CONNECTIONS_LEAST), u64::from(u32::MAX));
+fn fitting(wanted: u32, descriptors: u64, reserved: u64) -> u32 {
+    let left = descriptors.saturating_sub(reserved).clamp(u64::from(MIN_CONNECTIONS), u64::from(u32::MAX));
     wanted.min(left as u32)
 }
 
@@ -90,7 +92,7 @@ pub(crate) fn check_descriptors(topology: &Topology) -> Result<(), CommandError>
 
 fn needed_descriptors(topology: &Topology) -> u64 {
     let peers = u64::from(topology.servers_per_cluster) - 1;
-    OPEN_BESIDES + topology.roster().server_count() as u64 * (OPEN_AT_ONCE + 2 * peers)
+    PROCESS_DESCRIPTORS + topology.roster().server_count() as u64 * (MIN_SERVER_DESCRIPTORS + 2 * peers)
 }
 
 /// The number of servers in other clusters that are witnesses of one server, which means that they
@@ -150,7 +152,7 @@ pub(crate) fn check_memory(topology: &Topology) -> Result<(), CommandError> {
 
 /// Turns huge pages off in a process with many servers. The allocator gives each thread its own
 /// pages, so huge pages would nearly triple the memory of idle servers.
-pub(crate) fn spare_memory(topology: &Topology) {
+pub(crate) fn limit_huge_pages(topology: &Topology) {
     if topology.roster().server_count() > SERVERS_WITH_HUGE_PAGES {
         os::disable_huge_pages();
     }
@@ -158,7 +160,7 @@ pub(crate) fn spare_memory(topology: &Topology) {
 
 fn needed_memory(topology: &Topology) -> u64 {
     let servers = topology.roster().server_count() as u64;
-    servers * (MEMORY + servers * MEMORY_FOR_EACH)
+    servers * (MEMORY + servers * MEMORY_PER_OTHER_SERVER)
 }
 
 /// Parses the available memory in bytes from the text of `/proc/meminfo`.
@@ -172,13 +174,13 @@ fn available(text: &str) -> Option<u64> {
 /// # Errors
 ///
 /// There is too little. The error says how much is needed.
-pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), CommandError> {
+pub(crate) fn check_space(path: &Path, topology: &Topology) -> Result<(), CommandError> {
     let servers = topology.roster().server_count() as u64;
     let needed = servers * SEGMENT_BYTES;
     // The directory may not exist yet, so this queries its nearest existing ancestor. If that fails
     // too, the first failing write reveals the problem.
     let there = |dir: &Path| statvfs(if dir == Path::new("") { Path::new(".") } else { dir }).ok();
-    let Some(system) = place.ancestors().find_map(there) else { return Ok(()) };
+    let Some(system) = path.ancestors().find_map(there) else { return Ok(()) };
     let free = system.f_bavail.saturating_mul(system.f_frsize);
     if needed <= free {
         return Ok(());
@@ -186,7 +188,7 @@ pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), Comma
     let needed = needed >> 20;
     let free = free >> 20;
     let what = format!("{servers} servers need {needed} MiB for their logs, and {free} MiB are free");
-    Err(CommandError::usage(what).about(place.display()))
+    Err(CommandError::usage(what).about(path.display()))
 }
 
 /// Returns the timeouts for servers that share this machine. With very many servers, heartbeats
@@ -194,10 +196,10 @@ pub(crate) fn check_space(place: &Path, topology: &Topology) -> Result<(), Comma
 /// the number of servers.
 pub(crate) fn shared_timeouts(topology: &Topology) -> Timeouts {
     let cores = available_parallelism().map_or(1, usize::from);
-    stretched(topology.roster().server_count().div_ceil(SERVERS_ON_A_CORE * cores) as u64)
+    scaled_timeouts(topology.roster().server_count().div_ceil(SERVERS_ON_A_CORE * cores) as u64)
 }
 
-fn stretched(times: u64) -> Timeouts {
+fn scaled_timeouts(times: u64) -> Timeouts {
     let usual = Timeouts::default();
     Timeouts {
         heartbeat_interval_ms: usual.heartbeat_interval_ms * times,
@@ -218,12 +220,12 @@ mod tests {
         assert_eq!(fitting(4096, 1 << 20, 82), 4096);
         assert_eq!(fitting(4096, 4178, 82), 4096);
         assert_eq!(fitting(4096, 1024, 82), 942);
-        assert_eq!(fitting(4096, 50, 82), CONNECTIONS_LEAST, "some have to come in");
+        assert_eq!(fitting(4096, 50, 82), MIN_CONNECTIONS, "some have to come in");
     }
 
     #[test]
     fn many_servers_get_no_huge_pages() {
-        spare_memory(&Topology { clusters: 6, ..Topology::default() });
+        limit_huge_pages(&Topology { clusters: 6, ..Topology::default() });
         assert_eq!(rustix::thread::transparent_huge_pages_are_disabled(), Ok(true));
     }
 
@@ -241,7 +243,7 @@ mod tests {
         let said = check_space(Path::new("/proc/none"), &bank(100)).expect_err("too little space");
         assert_eq!(said.message, "/proc/none: 300 servers need 1200 MiB for their logs, and 0 MiB are free");
         for times in [1, 5, 45] {
-            assert_eq!(stretched(times).validate(), Ok(()), "{times}");
+            assert_eq!(scaled_timeouts(times).validate(), Ok(()), "{times}");
         }
     }
 }

@@ -31,7 +31,7 @@ impl Runner {
             if leader.server == contact {
                 return Ok(takeover);
             }
-            let obstacle = if !leader.speaks(WireFeature::HandOver) {
+            let obstacle = if !leader.supports(WireFeature::HandOver) {
                 "it runs an earlier release, which cannot hand over on request"
             } else if attempts == ATTEMPTS {
                 "the contact server was not able to take over in time"

@@ -91,8 +91,8 @@ impl Runner {
             return Ok(None);
         }
         let death = Instant::now();
-        self.coordinator += 1;
-        self.client = start_client(self.servers.fleet.as_ref(), self.coordinator)?;
+        self.coordinator_number += 1;
+        self.client = start_client(self.servers.fleet.as_ref(), self.coordinator_number)?;
         self.choose_first(run.set);
         // The new coordinator has to find out which clusters have no majority, or their transfers
         // would end as unknown.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::Servers;
+use super::RunServers;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
 use crate::runner::report::Failover;
@@ -18,7 +18,7 @@ pub(super) struct Stopwatch {
 impl Stopwatch {
     /// Starts timing. Call it just before the servers in `changes` come up (`true`) or go down
     /// (`false`).
-    pub(crate) fn start(changes: &[(NodeId, bool)], servers: &mut Servers) -> Result<Self, CommandError> {
+    pub(crate) fn start(changes: &[(NodeId, bool)], servers: &mut RunServers) -> Result<Self, CommandError> {
         let topology = *servers.topology();
         let shards: BTreeSet<ShardId> = changes.iter().map(|(s, _)| topology.roster().shard_of(*s)).collect();
         let mut vacancies = Vec::new();
@@ -38,7 +38,7 @@ impl Stopwatch {
     /// Returns the failovers of the clusters that have a leader now. A failover is timed until its
     /// leader won the election, not until now, because the runner may have waited longer for other
     /// clusters.
-    pub(crate) fn stop(self, servers: &mut Servers) -> Result<Vec<Failover>, CommandError> {
+    pub(crate) fn stop(self, servers: &mut RunServers) -> Result<Vec<Failover>, CommandError> {
         let mut failovers = Vec::new();
         for (shard, from) in self.vacancies {
             if let Some(leader) = servers.leader(shard)?

@@ -12,9 +12,9 @@ use serde_json::{Map, Value, json};
 
 use crate::base::metrics::Latencies;
 use crate::base::types::{NodeId, Transfer};
-use crate::runner::report::{Balances, Performance, Resolved, RowOutcome, RowReport, Scope, SetReport};
-use crate::runner::reshard::{Move, Plan};
-use crate::runner::set_file::{Action, Command, Keyed};
+use crate::runner::report::{Performance, Resolved, RowOutcome, RowReport, Scope, ServerBalances, SetReport};
+use crate::runner::reshard::{Move, ReshardPlan};
+use crate::runner::set_file::{Action, RowKey, SetCommand};
 
 /// Serializes a report row by row. A single tree of values for a long set would take far more
 /// memory than the bank.
@@ -22,9 +22,9 @@ use crate::runner::set_file::{Action, Command, Keyed};
 /// # Panics
 ///
 /// The outcome of a row does not match its command, which is a bug in the runner.
-pub struct Json<'a>(pub &'a SetReport);
+pub struct SetJson<'a>(pub &'a SetReport);
 
-impl Serialize for Json<'_> {
+impl Serialize for SetJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let report = self.0;
         let mut object = serializer.serialize_map(None)?;
@@ -58,14 +58,14 @@ impl<T> Serialize for Each<'_, T> {
 pub(crate) fn row(row: &RowReport) -> Value {
     use RowOutcome::{Aborted, Balance, Committed, Done, Refused, Unknown};
     let what = match (row.command, row.outcome) {
-        (Command::Transfer(one), Committed | Unknown | Aborted(_) | Refused(_)) => {
+        (SetCommand::Transfer(one), Committed | Unknown | Aborted(_) | Refused(_)) => {
             transfers(row.transaction.as_deref().unwrap_or(&[one]), row.scope)
         }
-        (Command::Balance(account), Balance(_) | Aborted(_)) => {
+        (SetCommand::Balance(account), Balance(_) | Aborted(_)) => {
             json!({"kind": "balance", "account": account.0})
         }
-        (Command::Fail(server), Done) => json!({"kind": "fail", "server": server.to_string()}),
-        (Command::Recover(server), Done) => json!({"kind": "recover", "server": server.to_string()}),
+        (SetCommand::Fail(server), Done) => json!({"kind": "fail", "server": server.to_string()}),
+        (SetCommand::Recover(server), Done) => json!({"kind": "recover", "server": server.to_string()}),
         (command, outcome) => panic!("row {}: {command:?} cannot end as {outcome:?}", row.n),
     };
     let key = row.keyed.as_ref().map_or(Value::Null, key);
@@ -105,7 +105,7 @@ fn transfers(transfers: &[Transfer], scope: Option<Scope>) -> Value {
 }
 
 /// Returns the fields for the idempotency key of a row. A reservation also overrides `kind`.
-fn key(Keyed { key, action }: &Keyed) -> Value {
+fn key(RowKey { key, action }: &RowKey) -> Value {
     match action {
         Action::Pay => json!({"key": key}),
         Action::Hold { seconds } => json!({"kind": "hold", "ttl_s": seconds, "key": key}),
@@ -125,7 +125,7 @@ fn outcome(outcome: RowOutcome) -> Value {
     }
 }
 
-fn modified(accounts: &Balances) -> Value {
+fn modified(accounts: &ServerBalances) -> Value {
     let on_servers = |on: &BTreeMap<NodeId, _>| {
         Value::from_iter(on.iter().map(|(server, held)| (server.to_string(), *held)))
     };
@@ -152,7 +152,7 @@ fn performance(performance: &Performance) -> Value {
     object
 }
 
-fn reshard(plan: &Plan) -> Value {
+fn reshard(plan: &ReshardPlan) -> Value {
     let one = |m: &Move| json!({"account": m.account.0, "from": m.from.to_string(), "to": m.to.to_string()});
     let moves: Value = plan.moves.iter().map(one).collect();
     json!({"moves": moves, "cross_before": plan.cross_before, "cross_after": plan.cross_after})

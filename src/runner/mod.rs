@@ -37,33 +37,33 @@ use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::print::progress::row_bar;
 use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer};
 use crate::gateway::failure::Failure;
-use crate::net::admin::command::{AdminCommand, Report};
-use crate::runner::cluster::{Changed, Fleet};
-use crate::runner::coordinator_thread::{Command as CoordinatorCommand, CoordinatorThread, News};
+use crate::net::admin::command::{AdminCommand, AdminReport};
+use crate::runner::cluster::{ChangeResult, Fleet};
+use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate};
 use crate::runner::report::{
-    Change, Performance, Resolved, RowOutcome, RowReport, Scope, ServerState, SetReport,
+    Performance, Resolved, RowOutcome, RowReport, Scope, ServerChange, ServerState, SetReport,
 };
-use crate::runner::reshard::Plan;
-use crate::runner::set_file::{Command, Keyed, Letters, Row, Set, SetFile, accounts_of, cluster_of};
+use crate::runner::reshard::ReshardPlan;
+use crate::runner::set_file::{Letters, RowKey, Set, SetCommand, SetFile, SetRow, accounts_of, cluster_of};
 use crate::runner::trace::Recorder;
-use crate::runner::trace::story::Subject;
+use crate::runner::trace::story::RowSubject;
 use crate::runner::tracing::Tracing;
-use crate::two_phase::{Op, Outcome, Reach, Retries};
+use crate::two_phase::{Op, Outcome, Retries, ShardReach};
 
 use coordinator_failure::Orphan;
 use failover::Stopwatch;
-use requests::Unsure;
-use rows::{add, for_coordinator, outcome_of};
-pub(crate) use servers::Servers;
+use requests::UnknownRequests;
+use rows::{add_measurements, for_coordinator, outcome_of};
+pub(crate) use servers::RunServers;
 
 /// Longer than any barrier takes unless something is broken.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of transfers that the prompt lists for an account.
-const HISTORY: u32 = 20;
+const MAX_HISTORY: u32 = 20;
 
 /// The options for running the rows of a set.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Options {
+pub struct RunOptions {
     /// The maximum number of concurrent rows, at least 1.
     pub in_flight: usize,
     /// Start rows at once, even if they share an account with earlier rows that are still in
@@ -80,11 +80,11 @@ pub struct Options {
 pub type Factory = Box<dyn Fn() -> Result<Box<dyn Fleet>, CommandError>>;
 
 /// A transfer that was reported as unknown, and whose outcome may still arrive.
-struct Open {
+struct UnknownTransfer {
     set: u64,
     n: usize,
     transfers: Arc<[Transfer]>,
-    keyed: Option<Keyed>,
+    keyed: Option<RowKey>,
 }
 
 /// A set in progress.
@@ -101,15 +101,15 @@ struct SetRun<'a> {
 
 impl<'a> SetRun<'a> {
     /// The rows that have not begun.
-    fn rest(&self) -> &'a [Row] {
+    fn rest(&self) -> &'a [SetRow] {
         &self.set.rows[self.results.len()..]
     }
 
     /// Counts the upcoming rows that may run concurrently: those before the next failure or
     /// recovery of a server or of the coordinator.
     fn count_concurrent(&self) -> usize {
-        let is_concurrent = |row: &&Row| {
-            matches!(row.command, Command::Transfer(_) | Command::Balance(_))
+        let is_concurrent = |row: &&SetRow| {
+            matches!(row.command, SetCommand::Transfer(_) | SetCommand::Balance(_))
                 && !self.file.coordinator_failures.contains(&row.line)
         };
         self.rest().iter().take_while(is_concurrent).count()
@@ -118,58 +118,58 @@ impl<'a> SetRun<'a> {
 
 /// Runs sets; see the [module documentation](self).
 pub struct Runner {
-    pub servers: Servers,
+    pub servers: RunServers,
     /// The accounts that tables print as letters.
     pub letters: Letters,
     factory: Factory,
     client: CoordinatorThread,
     /// The number of the current coordinator, from 1. It increases with each simulated coordinator
     /// failure.
-    coordinator: u32,
+    coordinator_number: u32,
     /// The transaction of a coordinator that has died, while the shards hold its locks.
     orphan: Option<Orphan>,
     /// The servers that the coordinator contacts first in the current set.
     first_choices: Vec<NodeId>,
-    options: Options,
+    options: RunOptions,
     interrupt: Receiver<()>,
     next_tag: u64,
     sets_run: usize,
     /// Whether servers have been started since the last barrier that confirmed them.
-    fresh: bool,
+    needs_catch_up: bool,
     /// The transfers of sets whose outcome is unknown, by their tags.
-    open: BTreeMap<u64, Open>,
+    unknown_transfers: BTreeMap<u64, UnknownTransfer>,
     resolved: Vec<Resolved>,
-    unsure: Unsure,
+    unknown_requests: UnknownRequests,
     whole: Performance,
     tracing: Option<Tracing>,
     /// The subject that the trace page shows for each row of the current set.
-    subjects: Vec<Subject>,
+    subjects: Vec<RowSubject>,
 }
 
 impl Runner {
     pub fn new(
         factory: Factory,
-        options: Options,
+        options: RunOptions,
         interrupt: Option<Receiver<()>>,
     ) -> Result<Runner, CommandError> {
         let fleet = factory()?;
         let client = start_client(fleet.as_ref(), 1)?;
         Ok(Runner {
-            servers: Servers::new(fleet),
+            servers: RunServers::new(fleet),
             letters: Letters::default(),
             factory,
             client,
-            coordinator: 1,
+            coordinator_number: 1,
             orphan: None,
             first_choices: Vec::new(),
             options,
             interrupt: interrupt.unwrap_or_else(never),
             next_tag: 0,
             sets_run: 0,
-            fresh: true,
-            open: BTreeMap::new(),
+            needs_catch_up: true,
+            unknown_transfers: BTreeMap::new(),
             resolved: Vec::new(),
-            unsure: Unsure::default(),
+            unknown_requests: UnknownRequests::default(),
             whole: Performance::default(),
             tracing: None,
             subjects: Vec::new(),
@@ -203,7 +203,7 @@ impl Runner {
 
     /// Whether the outcome of a transaction is still unknown.
     pub(crate) fn has_unknown(&self) -> bool {
-        !self.open.is_empty() || self.unsure.has_open()
+        !self.unknown_transfers.is_empty() || self.unknown_requests.has_open()
     }
 
     /// Runs `set`. `file` supplies the extras of its rows, such as keys and coordinator failures.
@@ -259,7 +259,7 @@ impl Runner {
     ) -> Result<SetReport, CommandError> {
         let earlier_failovers = self.whole.failovers.len();
         let stopwatch = Stopwatch::start(&self.servers.changes(&set.live), &mut self.servers)?;
-        self.fresh |= self.servers.bring_up(&set.live)?;
+        self.needs_catch_up |= self.servers.bring_up(&set.live)?;
         self.choose_first(set);
         self.catch_up()?;
         self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
@@ -270,7 +270,7 @@ impl Runner {
         let mut run = SetRun { file, set, keeps_locks, results, performance: Performance::default(), bar };
         while let Some(row) = run.rest().first() {
             match row.command {
-                Command::Fail(_) | Command::Recover(_) => self.change_servers(&mut run)?,
+                SetCommand::Fail(_) | SetCommand::Recover(_) => self.change_servers(&mut run)?,
                 _ if file.coordinator_failures.contains(&row.line) => self.fail_coordinator(&mut run)?,
                 _ => _ = self.run_rows(run.count_concurrent(), &mut run)?,
             }
@@ -308,9 +308,9 @@ impl Runner {
     }
 
     /// Proposes accounts to move to other shards, based on the transfers of a set.
-    pub(crate) fn plan(&mut self, report: &SetReport) -> Plan {
+    pub(crate) fn plan(&mut self, report: &SetReport) -> ReshardPlan {
         let accounts = self.servers.count_accounts();
-        Plan::of(report, self.topology(), accounts)
+        ReshardPlan::of(report, self.topology(), accounts)
     }
 
     /// Executes the next row, which fails or recovers a server.
@@ -325,16 +325,16 @@ impl Runner {
                 // cluster is determined again.
                 let cluster =
                     cluster_of(run.set, run.results.len(), |account| self.servers.shard_of(account));
-                command = Command::Fail(self.fail_leader(cluster)?);
+                command = SetCommand::Fail(self.fail_leader(cluster)?);
             }
-            Command::Fail(server) => _ = self.change(server, Change::Fail)?,
-            Command::Recover(server) if !self.servers.fleet.is_excluded(server) => {
-                _ = self.change(server, Change::Recover)?
+            SetCommand::Fail(server) => _ = self.change(server, ServerChange::Fail)?,
+            SetCommand::Recover(server) if !self.servers.fleet.is_excluded(server) => {
+                _ = self.change(server, ServerChange::Recover)?
             }
             _ => {}
         }
-        self.subjects.push(Subject::Between(begun, self.time()));
-        let pending = self.pending_row(run.results.len() + 1, &Row { command, ..row }, run.file);
+        self.subjects.push(RowSubject::Between(begun, self.time()));
+        let pending = self.pending_row(run.results.len() + 1, &SetRow { command, ..row }, run.file);
         run.results.push(RowReport { outcome: RowOutcome::Done, ..pending });
         run.bar.inc(1);
         Ok(())
@@ -345,7 +345,7 @@ impl Runner {
         self.servers.fleet.recorder().map_or(Time::default(), Recorder::now)
     }
 
-    fn pending_row(&self, n: usize, &Row { line, command }: &Row, file: &SetFile) -> RowReport {
+    fn pending_row(&self, n: usize, &SetRow { line, command }: &SetRow, file: &SetFile) -> RowReport {
         let transaction = file.transactions.get(&line).cloned();
         let keyed = file.keyed.get(&line).cloned();
         let mut row = RowReport {
@@ -382,14 +382,14 @@ impl Runner {
         let first_tag = self.next_tag;
         self.next_tag += rows.len() as u64;
         if self.tracing.is_some() {
-            self.subjects.extend((first_tag..self.next_tag).map(|tag| Subject::Operation { tag }));
+            self.subjects.extend((first_tag..self.next_tag).map(|tag| RowSubject::Operation { tag }));
         }
         let given = rows.iter().zip(first_tag..).map(|(row, tag)| for_coordinator(row, tag)).collect();
-        let Options { in_flight, race, .. } = self.options;
+        let RunOptions { in_flight, race, .. } = self.options;
         self.client.send(CoordinatorCommand::Rows { rows: given, in_flight, race });
         loop {
-            match self.news()? {
-                News::Row { tag, outcome, latency, retries } => {
+            match self.next_update()? {
+                CoordinatorUpdate::RowAnswered { tag, outcome, latency, retries } => {
                     let row = &mut rows[(tag - first_tag) as usize];
                     row.latency = latency;
                     row.retries = retries;
@@ -397,40 +397,43 @@ impl Runner {
                     match (row.outcome, row.transfers()) {
                         (RowOutcome::Unknown, Some(transfers)) => {
                             let keyed = row.keyed.clone();
-                            self.open.insert(tag, Open { set, n: row.n, transfers, keyed });
+                            self.unknown_transfers
+                                .insert(tag, UnknownTransfer { set, n: row.n, transfers, keyed });
                         }
                         (RowOutcome::Committed, Some(transfers)) => {
                             if let Some(keyed) = &row.keyed {
-                                self.resolve_repeated(&transfers, keyed);
+                                self.resolve_duplicates(&transfers, keyed);
                             }
                         }
                         _ => {}
                     }
                     run.bar.inc(1);
                 }
-                News::RowsDone(measurements) => {
-                    add(&mut run.performance, &measurements);
+                CoordinatorUpdate::RowsDone(measurements) => {
+                    add_measurements(&mut run.performance, &measurements);
                     return Ok(measurements.has_died);
                 }
-                News::Op(_) | News::TurnedAway(_) => {}
-                News::Resolved { tag, outcome } => self.resolve(tag, outcome),
+                CoordinatorUpdate::Op(_) | CoordinatorUpdate::TurnedAway(_) => {}
+                CoordinatorUpdate::Resolved { tag, outcome } => self.resolve(tag, outcome),
             }
         }
     }
 
     /// Resolves as committed the unknown rows that have the same idempotency key and transfers as a
     /// row that has just committed.
-    fn resolve_repeated(&mut self, transfers: &[Transfer], keyed: &Keyed) {
-        let is_same = |open: &Open| *open.transfers == *transfers && open.keyed.as_ref() == Some(keyed);
-        let same: Vec<u64> = self.open.iter().filter(|(_, o)| is_same(o)).map(|(tag, _)| *tag).collect();
+    fn resolve_duplicates(&mut self, transfers: &[Transfer], keyed: &RowKey) {
+        let is_same =
+            |open: &UnknownTransfer| *open.transfers == *transfers && open.keyed.as_ref() == Some(keyed);
+        let same: Vec<u64> =
+            self.unknown_transfers.iter().filter(|(_, o)| is_same(o)).map(|(tag, _)| *tag).collect();
         for tag in same {
             self.resolve(tag, Outcome::Committed);
         }
     }
 
     fn resolve(&mut self, tag: u64, outcome: Outcome) {
-        let Some(open) = self.open.remove(&tag) else {
-            self.unsure.resolve(tag, &outcome);
+        let Some(open) = self.unknown_transfers.remove(&tag) else {
+            self.unknown_requests.resolve(tag, &outcome);
             return;
         };
         let outcome = match outcome {
@@ -448,10 +451,10 @@ impl Runner {
         self.resolved.push(Resolved { set: open.set, n: open.n, transfers: open.transfers, scope, outcome });
     }
 
-    fn news(&self) -> Result<News, CommandError> {
+    fn next_update(&self) -> Result<CoordinatorUpdate, CommandError> {
         select! {
-            recv(self.client.news) -> update => match update {
-                Ok(News::TurnedAway(why)) => Err(CommandError::failure(why)),
+            recv(self.client.updates) -> update => match update {
+                Ok(CoordinatorUpdate::TurnedAway(why)) => Err(CommandError::failure(why)),
                 Ok(update) => Ok(update),
                 Err(_) => Err(CommandError::failure("the coordinator has stopped; see the log above")),
             },
@@ -465,10 +468,12 @@ impl Runner {
     fn op(&mut self, op: Op) -> Result<Outcome, CommandError> {
         self.client.send(CoordinatorCommand::Op(op));
         loop {
-            match self.news()? {
-                News::Op(outcome) => return Ok(outcome),
-                News::Resolved { tag, outcome } => self.resolve(tag, outcome),
-                News::Row { .. } | News::RowsDone(_) | News::TurnedAway(_) => {}
+            match self.next_update()? {
+                CoordinatorUpdate::Op(outcome) => return Ok(outcome),
+                CoordinatorUpdate::Resolved { tag, outcome } => self.resolve(tag, outcome),
+                CoordinatorUpdate::RowAnswered { .. }
+                | CoordinatorUpdate::RowsDone(_)
+                | CoordinatorUpdate::TurnedAway(_) => {}
             }
         }
     }
@@ -476,7 +481,7 @@ impl Runner {
     /// Returns an account's most recent transfers. The inner error is the reason why the servers
     /// did not provide them.
     pub fn history(&mut self, account: AccountId) -> Result<Result<Statement, String>, CommandError> {
-        Ok(match self.op(Op::Statement(account, HISTORY))? {
+        Ok(match self.op(Op::Statement(account, MAX_HISTORY))? {
             Outcome::Statement(statement) => Ok(statement),
             Outcome::Aborted(reason) => Err(reason.to_string()),
             _ => Err(Failure::Unsupported.to_string()),
@@ -486,9 +491,9 @@ impl Runner {
     /// Waits until servers that were just started have applied everything that their cluster has
     /// decided. Until then, they would show stale data.
     pub(crate) fn catch_up(&mut self) -> Result<(), CommandError> {
-        if self.fresh {
+        if self.needs_catch_up {
             self.barrier(true)?;
-            self.fresh = false;
+            self.needs_catch_up = false;
         }
         Ok(())
     }
@@ -504,14 +509,14 @@ impl Runner {
         }
         self.op(Op::Settle)?;
         for (shard, reach) in self.servers.roster().shards().zip(self.reaches()?) {
-            let Reach::Leader { decided, .. } = reach else { continue };
+            let ShardReach::Leader { decided, .. } = reach else { continue };
             for server in self.topology().roster().servers_of(shard) {
                 if self.servers.fleet.state(server) == ServerState::Live
-                    && let Some(Report::Behind { applied }) =
+                    && let Some(AdminReport::Behind { applied }) =
                         self.servers.ask(server, AdminCommand::AwaitApplied(decided))?
                 {
                     log::warn!(
-                        "{server} has no space for its log: it stands at slot {applied} of {decided}, and what it \
+                        "{server} has no space for its log: it is at slot {applied} of {decided}, and what it \
                          shows is old"
                     );
                 }
@@ -521,10 +526,10 @@ impl Runner {
     }
 
     /// Returns the state of each shard: its leader, or that it has no majority.
-    fn reaches(&mut self) -> Result<Vec<Reach>, CommandError> {
+    fn reaches(&mut self) -> Result<Vec<ShardReach>, CommandError> {
         match self.op(Op::Confirm { anew: false })? {
             Outcome::Confirmed(reaches) => Ok(reaches),
-            _ => Err(CommandError::failure("the coordinator answered another question")),
+            _ => Err(CommandError::failure("the coordinator sent an unexpected answer")),
         }
     }
 
@@ -532,22 +537,22 @@ impl Runner {
         self.servers.collect_elections();
         // Unknown outcomes stay unknown, because the servers that knew them are gone. Dropping the
         // keys stops later rows from resolving them.
-        for open in self.open.values_mut() {
+        for open in self.unknown_transfers.values_mut() {
             open.keyed = None;
         }
         let fleet = (self.factory)()?;
-        let client = start_client(fleet.as_ref(), self.coordinator)?;
+        let client = start_client(fleet.as_ref(), self.coordinator_number)?;
         self.servers.fleet = fleet;
         self.client = client;
-        self.fresh = true;
+        self.needs_catch_up = true;
         Ok(())
     }
 
     /// Fails the leader of a cluster, and returns that server. A cluster without a majority has no
     /// leader; then this returns a server that is already down.
     pub fn fail_leader(&mut self, cluster: ShardId) -> Result<NodeId, CommandError> {
-        if let Some(&Reach::Leader { server, .. }) = self.reaches()?.get(cluster.index()) {
-            return self.change(server, Change::Fail).map(|_| server);
+        if let Some(&ShardReach::Leader { server, .. }) = self.reaches()?.get(cluster.index()) {
+            return self.change(server, ServerChange::Fail).map(|_| server);
         }
         let mut servers = self.topology().roster().servers_of(cluster);
         let down = servers.find(|server| self.servers.fleet.state(*server) != ServerState::Live);
@@ -555,7 +560,7 @@ impl Runner {
     }
 
     /// Changes one server like [`Fleet::change`], and waits for its cluster.
-    pub fn change(&mut self, server: NodeId, change: Change) -> Changed {
+    pub fn change(&mut self, server: NodeId, change: ServerChange) -> ChangeResult {
         self.change_all(&[server], change)?.remove(0)
     }
 
@@ -564,9 +569,9 @@ impl Runner {
     pub(crate) fn change_all(
         &mut self,
         servers: &[NodeId],
-        change: Change,
-    ) -> Result<Vec<Changed>, CommandError> {
-        let is_up = !matches!(change, Change::Fail | Change::Crash);
+        change: ServerChange,
+    ) -> Result<Vec<ChangeResult>, CommandError> {
+        let is_up = !matches!(change, ServerChange::Fail | ServerChange::Crash);
         // The elections are collected first, because a server that crashes loses its record of
         // them.
         self.servers.collect_elections();

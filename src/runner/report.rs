@@ -10,15 +10,15 @@ pub use crate::base::config::Scope;
 use crate::base::metrics::{Latencies, ServerMetrics, per_second};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
 use crate::ledger::NamedTransfer;
-pub use crate::net::admin::status::Role;
-use crate::runner::set_file::{Command, Keyed, Letters};
+pub use crate::net::admin::status::ServerRole;
+use crate::runner::set_file::{Letters, RowKey, SetCommand};
 use crate::shard::history::committed_log::PhaseEntry;
 use crate::two_phase::Retries;
 use crate::wal::Ballots;
 
 /// The balances of accounts on each server of their clusters. A balance is `None` if its server has
 /// crashed.
-pub(crate) type Balances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
+pub(crate) type ServerBalances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
 
 /// The results of one set.
 #[derive(Clone, PartialEq, Debug)]
@@ -34,10 +34,10 @@ pub struct SetReport {
     /// Transfers, usually of earlier sets, whose unknown outcome became known during this set.
     pub resolved: Vec<Resolved>,
     /// The balances of all accounts in the set's transfers.
-    pub modified: Balances,
+    pub modified: ServerBalances,
     pub performance: Performance,
     /// The proposal of accounts to move to other shards, if the set file asks for one.
-    pub reshard: Option<crate::runner::reshard::Plan>,
+    pub reshard: Option<crate::runner::reshard::ReshardPlan>,
     pub letters: Letters,
 }
 
@@ -55,11 +55,11 @@ pub struct Takeover {
 pub struct RowReport {
     /// The position in the set, from 1.
     pub n: usize,
-    pub command: Command,
+    pub command: SetCommand,
     /// All transfers of a row that has several. `command` holds the first of them.
     pub transaction: Option<Arc<[Transfer]>>,
     /// The idempotency key of the row, and the action that the row performs under it.
-    pub keyed: Option<Keyed>,
+    pub keyed: Option<RowKey>,
     /// Whether the row crosses shards. It is set only for transfers between existing accounts.
     pub scope: Option<Scope>,
     pub outcome: RowOutcome,
@@ -75,7 +75,7 @@ pub struct RowReport {
 pub enum RowOutcome {
     Committed,
     Aborted(Reason),
-    Refused(Refusal),
+    Refused(RowRefusal),
     /// No server has reported the outcome so far.
     Unknown,
     Balance(u64),
@@ -85,7 +85,7 @@ pub enum RowOutcome {
 /// The reasons why a row has no effect, besides the abort reasons that shards give for single
 /// transfers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Refusal {
+pub enum RowRefusal {
     /// Nothing was reserved under the key.
     NotReserved,
     /// A shard has reached its limit of remembered idempotency keys.
@@ -138,7 +138,7 @@ pub struct Performance {
     /// The state of the servers at the end.
     pub servers: Vec<ServerRow>,
     /// The work of each server while the transactions ran.
-    pub work: BTreeMap<NodeId, Work>,
+    pub work: BTreeMap<NodeId, ServerWork>,
     /// The failovers. Their time is not part of `span`.
     pub failovers: Vec<Failover>,
     pub coordinator_failures: Vec<CoordinatorFailure>,
@@ -146,7 +146,7 @@ pub struct Performance {
 
 /// The work of one server in some period.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Work {
+pub struct ServerWork {
     /// The committed transactions that the server applied, as a leader or as a follower.
     pub commits: u64,
     pub syncs: u64,
@@ -191,7 +191,7 @@ pub struct ServerRow {
     pub server: NodeId,
     pub shard: ShardId,
     pub up: ServerState,
-    pub role: Role,
+    pub role: ServerRole,
     pub ballot: Ballot,
     pub decided: Slot,
     pub applied: Slot,
@@ -211,7 +211,7 @@ pub enum ServerState {
 
 /// A change of a server's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Change {
+pub enum ServerChange {
     /// Disconnect the server.
     Fail,
     /// Reconnect the server, or start it if it is a thread that has crashed.
@@ -226,7 +226,7 @@ pub enum Change {
 
 /// An election: a server finished phase 1 and proposed the open slots again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Election {
+pub struct ElectionReport {
     pub shard: ShardId,
     pub server: NodeId,
     pub ballot: Ballot,
@@ -247,7 +247,7 @@ pub struct LogLine {
 
 /// The committed transactions of one server, in log order.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Log {
+pub struct CommittedLog {
     pub lines: Vec<LogLine>,
     /// Ranges of slots, with both ends included, that the log no longer covers.
     pub gaps: Vec<(Slot, Slot)>,
@@ -259,7 +259,7 @@ pub struct Log {
     /// The ballot of each slot. Empty if the server's release does not report ballots.
     pub ballots: Ballots,
     /// The payments between named accounts in the server's journal, from `journal_start` on.
-    pub payments: Vec<Payment>,
+    pub payments: Vec<JournalPayment>,
     pub journal_start: u64,
     /// Whether the events before `journal_start` are missing or damaged.
     pub has_journal_gap: bool,
@@ -269,7 +269,7 @@ pub struct Log {
 
 /// A committed transaction between named accounts.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Payment {
+pub struct JournalPayment {
     /// The position of its event in the journal.
     pub position: u64,
     pub key: String,
@@ -284,9 +284,9 @@ impl RowOutcome {
         match self {
             RowOutcome::Committed => "committed",
             RowOutcome::Aborted(reason) => reason.name(),
-            RowOutcome::Refused(Refusal::NotReserved) => "not-reserved",
-            RowOutcome::Refused(Refusal::KeysFull) => "keys-full",
-            RowOutcome::Refused(Refusal::OlderRules) => "older-rules",
+            RowOutcome::Refused(RowRefusal::NotReserved) => "not-reserved",
+            RowOutcome::Refused(RowRefusal::KeysFull) => "keys-full",
+            RowOutcome::Refused(RowRefusal::OlderRules) => "older-rules",
             RowOutcome::Unknown => "unknown",
             RowOutcome::Balance(_) => "balance",
             RowOutcome::Done => "done",
@@ -296,28 +296,28 @@ impl RowOutcome {
 
 impl RowReport {
     /// The latency without the backoff between attempts.
-    pub fn work(&self) -> Option<Duration> {
+    pub fn latency_without_backoff(&self) -> Option<Duration> {
         self.latency.map(|latency| latency.saturating_sub(self.retries.paused()))
     }
 
     /// The transfers of this row, if it moves money.
     pub fn transfers(&self) -> Option<Arc<[Transfer]>> {
-        let Command::Transfer(transfer) = self.command else { return None };
+        let SetCommand::Transfer(transfer) = self.command else { return None };
         Some(self.transaction.clone().unwrap_or_else(|| Arc::from([transfer])))
     }
 }
 
-impl Work {
+impl ServerWork {
     /// The work of a server since its start.
-    pub fn of(metrics: &ServerMetrics) -> Work {
-        Work { commits: metrics.counts.committed, syncs: metrics.syncs }
+    pub fn of(metrics: &ServerMetrics) -> ServerWork {
+        ServerWork { commits: metrics.counts.committed, syncs: metrics.syncs }
     }
 
     /// Returns the part of this work that was done after the snapshot `before`. A server that was
     /// restarted meanwhile counts from zero.
-    pub(crate) fn since(self, before: Work) -> Work {
+    pub(crate) fn since(self, before: ServerWork) -> ServerWork {
         match (self.commits.checked_sub(before.commits), self.syncs.checked_sub(before.syncs)) {
-            (Some(commits), Some(syncs)) => Work { commits, syncs },
+            (Some(commits), Some(syncs)) => ServerWork { commits, syncs },
             _ => self,
         }
     }
@@ -340,9 +340,9 @@ impl SetReport {
 impl Performance {
     /// Counts one finished row if it is a transfer, and records its latency for its scope.
     pub fn count(&mut self, row: &RowReport) {
-        if let Command::Transfer(_) = row.command {
+        if let SetCommand::Transfer(_) = row.command {
             self.count_outcome(row.scope, row.outcome);
-            if let (Some(tally), Some(latency)) = (self.tally(row.scope), row.work()) {
+            if let (Some(tally), Some(latency)) = (self.tally(row.scope), row.latency_without_backoff()) {
                 tally.latency.record(latency);
             }
             if row.retries.count > 0 {
@@ -403,7 +403,7 @@ impl Performance {
         self.servers.clone_from(&later.servers);
         for (server, work) in &later.work {
             let sum = self.work.entry(*server).or_default();
-            *sum = Work { commits: sum.commits + work.commits, syncs: sum.syncs + work.syncs };
+            *sum = ServerWork { commits: sum.commits + work.commits, syncs: sum.syncs + work.syncs };
         }
         self.failovers.extend(&later.failovers);
         self.coordinator_failures.extend_from_slice(&later.coordinator_failures);

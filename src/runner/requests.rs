@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use super::Runner;
 
 use crate::base::exit::CommandError;
-use crate::runner::coordinator_thread::{Command as CoordinatorCommand, News, Row};
+use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorUpdate, TaggedOp};
 use crate::two_phase::{Op, Outcome};
 
 /// The operations whose first answer was that their outcome is unknown.
 #[derive(Default)]
-pub(super) struct Unsure {
+pub(super) struct UnknownRequests {
     /// The operations that still have no outcome, by their tags.
     open: BTreeMap<u64, Op>,
     /// The operations whose outcome has arrived but has not been reported yet.
     late: Vec<(Op, Outcome)>,
 }
 
-impl Unsure {
+impl UnknownRequests {
     pub(super) fn has_open(&self) -> bool {
         !self.open.is_empty()
     }
@@ -40,21 +40,23 @@ impl Runner {
         // late outcome from the answer to a later operation.
         let tag = self.next_tag;
         self.next_tag += 1;
-        let rows = vec![Row { tag, op: op.clone() }];
+        let rows = vec![TaggedOp { tag, op: op.clone() }];
         self.client.send(CoordinatorCommand::Rows { rows, in_flight: 1, race: false });
         let mut first = Outcome::Unknown;
         loop {
-            match self.news()? {
-                News::Row { outcome: Outcome::Unknown, .. } => _ = self.unsure.open.insert(tag, op.clone()),
-                News::Row { outcome, .. } => first = outcome,
-                News::RowsDone(_) => break,
-                News::Resolved { tag, outcome } => self.resolve(tag, outcome),
-                News::Op(_) | News::TurnedAway(_) => {}
+            match self.next_update()? {
+                CoordinatorUpdate::RowAnswered { outcome: Outcome::Unknown, .. } => {
+                    _ = self.unknown_requests.open.insert(tag, op.clone())
+                }
+                CoordinatorUpdate::RowAnswered { outcome, .. } => first = outcome,
+                CoordinatorUpdate::RowsDone(_) => break,
+                CoordinatorUpdate::Resolved { tag, outcome } => self.resolve(tag, outcome),
+                CoordinatorUpdate::Op(_) | CoordinatorUpdate::TurnedAway(_) => {}
             }
         }
         if matches!(first, Outcome::Committed | Outcome::Stamped(_)) {
             // Earlier attempts of the same request have this outcome, too.
-            self.unsure.open.retain(|_, earlier| earlier != op);
+            self.unknown_requests.open.retain(|_, earlier| earlier != op);
         }
         self.barrier(false)?;
         Ok(first)
@@ -62,6 +64,6 @@ impl Runner {
 
     /// The outcomes of [requests](Runner::request) that have become known since the last call.
     pub(crate) fn take_late_outcomes(&mut self) -> Vec<(Op, Outcome)> {
-        std::mem::take(&mut self.unsure.late)
+        std::mem::take(&mut self.unknown_requests.late)
     }
 }

@@ -14,7 +14,7 @@ use crate::base::config::Topology;
 use crate::base::print::layout::{WIDTH, cluster, count, fold, stack};
 use crate::base::types::{AccountId, ShardId};
 use crate::runner::report::{RowOutcome, RowReport, SetReport};
-use crate::runner::set_file::{Action, Command, Keyed};
+use crate::runner::set_file::{Action, RowKey, SetCommand};
 
 /// The maximum number of rounds through all accounts. The third round nearly always changes
 /// nothing.
@@ -22,11 +22,11 @@ const ROUNDS: usize = 32;
 /// The number of a shard's accounts that are considered for a move in the opposite direction.
 const CANDIDATES: usize = 1000;
 
-const BASIS: &str = "This counts only the last set, or the transfer typed after it.";
+const BASIS: &str = "This considers only the last set, or the transfer typed after it.";
 
 /// The accounts to move, and the effect of moving them.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Plan {
+pub struct ReshardPlan {
     /// The moves, ordered by account.
     pub moves: Vec<Move>,
     /// The fraction of committed transfers that cross shards now; `cross_after` is the fraction
@@ -42,21 +42,21 @@ pub struct Move {
     pub to: ShardId,
 }
 
-impl Plan {
+impl ReshardPlan {
     /// Makes a plan from the committed transfers of a set. `accounts` is the bank's current number
     /// of accounts.
-    pub fn of(report: &SetReport, topology: &Topology, accounts: u64) -> Plan {
+    pub fn of(report: &SetReport, topology: &Topology, accounts: u64) -> ReshardPlan {
         let committed = report.results.iter().filter(|row| row.outcome == RowOutcome::Committed);
         // Rows with the same idempotency key move money only once, and `hold` and `void` move none.
         let mut keys = BTreeSet::new();
         let moves = committed.filter(|row| match (&row.keyed, row.command) {
-            (Some(Keyed { action: Action::Hold { .. } | Action::Void, .. }), _) => false,
-            (Some(keyed), Command::Transfer(transfer)) => keys.insert((transfer.from, &keyed.key)),
+            (Some(RowKey { action: Action::Hold { .. } | Action::Void, .. }), _) => false,
+            (Some(keyed), SetCommand::Transfer(transfer)) => keys.insert((transfer.from, &keyed.key)),
             _ => true,
         });
         let transfers = moves.filter_map(RowReport::transfers);
         let transfers = transfers.flat_map(|all| all.iter().map(|t| (t.from, t.to)).collect::<Vec<_>>());
-        Plan::new(topology, accounts, transfers)
+        ReshardPlan::new(topology, accounts, transfers)
     }
 
     /// Makes a plan from the sender and receiver of each transfer. Both accounts must exist, and
@@ -65,15 +65,15 @@ impl Plan {
         topology: &Topology,
         accounts: u64,
         transfers: impl Iterator<Item = (AccountId, AccountId)>,
-    ) -> Plan {
-        let mut trade = Trade::new(topology, accounts, transfers);
+    ) -> ReshardPlan {
+        let mut trade = TradeGraph::new(topology, accounts, transfers);
         let cross_before = trade.cross();
         let mut rounds = 0;
         while rounds < ROUNDS && trade.improve() {
             rounds += 1;
         }
         log::debug!("a division into shards was found after {rounds} rounds");
-        Plan { cross_before, cross_after: trade.cross(), moves: trade.moves() }
+        ReshardPlan { cross_before, cross_after: trade.cross(), moves: trade.moves() }
     }
 
     /// Formats the plan for people.
@@ -107,7 +107,7 @@ impl Plan {
 }
 
 /// The graph of transfers between accounts, and a partition of the accounts into shards.
-struct Trade<'a> {
+struct TradeGraph<'a> {
     topology: &'a Topology,
     /// For each account with a transfer, its partners and the number of transfers with each.
     partners: BTreeMap<AccountId, BTreeMap<AccountId, u64>>,
@@ -119,12 +119,12 @@ struct Trade<'a> {
     initial_extremes: (u64, u64),
 }
 
-impl Trade<'_> {
+impl TradeGraph<'_> {
     fn new(
         topology: &Topology,
         accounts: u64,
         transfers: impl Iterator<Item = (AccountId, AccountId)>,
-    ) -> Trade<'_> {
+    ) -> TradeGraph<'_> {
         let mut partners = BTreeMap::<AccountId, BTreeMap<AccountId, u64>>::new();
         for (from, to) in transfers {
             for (one, other) in [(from, to), (to, from)] {
@@ -137,19 +137,19 @@ impl Trade<'_> {
         };
         let sizes: Vec<u64> = topology.roster().shards().map(size).collect();
         let initial_extremes = extremes(&sizes);
-        Trade { topology, partners, moved: BTreeMap::new(), sizes, initial_extremes }
+        TradeGraph { topology, partners, moved: BTreeMap::new(), sizes, initial_extremes }
     }
 
     fn home(&self, account: AccountId) -> ShardId {
         self.topology.placement().home_of(account).expect("a committed transfer has existing accounts")
     }
 
-    fn place(&self, account: AccountId) -> ShardId {
+    fn shard_of(&self, account: AccountId) -> ShardId {
         self.moved.get(&account).copied().unwrap_or_else(|| self.home(account))
     }
 
     fn put(&mut self, account: AccountId, to: ShardId) {
-        let from = self.place(account);
+        let from = self.shard_of(account);
         self.sizes[from.index()] -= 1;
         self.sizes[to.index()] += 1;
         if to == self.home(account) {
@@ -163,7 +163,7 @@ impl Trade<'_> {
     fn ties(&self, account: AccountId) -> BTreeMap<ShardId, i64> {
         let mut ties = BTreeMap::new();
         for (partner, transfers) in self.partners.get(&account).into_iter().flatten() {
-            *ties.entry(self.place(*partner)).or_default() += *transfers as i64;
+            *ties.entry(self.shard_of(*partner)).or_default() += *transfers as i64;
         }
         ties
     }
@@ -173,7 +173,7 @@ impl Trade<'_> {
     fn gain(&self, account: AccountId, to: ShardId) -> i64 {
         let ties = self.ties(account);
         let with = |shard| ties.get(&shard).copied().unwrap_or(0);
-        with(to) - with(self.place(account))
+        with(to) - with(self.shard_of(account))
     }
 
     /// Returns the gain of the best move of `account` and its target shard, if any move has a gain.
@@ -182,7 +182,7 @@ impl Trade<'_> {
         let ties = self.ties(account);
         let best = ties.iter().max_by_key(|(shard, transfers)| (**transfers, Reverse(**shard)));
         let (to, transfers) = best?;
-        let gain = transfers - ties.get(&self.place(account)).unwrap_or(&0);
+        let gain = transfers - ties.get(&self.shard_of(account)).unwrap_or(&0);
         (gain > 0).then_some((gain, *to))
     }
 
@@ -197,7 +197,7 @@ impl Trade<'_> {
         for (_, account) in accounts {
             // The best move is computed again, because other accounts have moved since the sort.
             let Some((gain, to)) = self.best_move(account) else { continue };
-            let from = self.place(account);
+            let from = self.shard_of(account);
             self.put(account, to);
             if !self.is_balanced() && !self.exchange(account, from, to, gain) {
                 self.put(account, from);
@@ -209,13 +209,13 @@ impl Trade<'_> {
     /// After `account` has moved with the given `gain`, moves another account the opposite way if
     /// both moves together help. Returns whether it did.
     fn exchange(&mut self, account: AccountId, from: ShardId, to: ShardId, gain: i64) -> bool {
-        let traders = self.partners.keys().copied().filter(|other| self.place(*other) == to);
+        let traders = self.partners.keys().copied().filter(|other| self.shard_of(*other) == to);
         let idle = self.topology.placement().first_accounts(to).rev().map(AccountId);
-        let idle = idle.filter(|other| !self.partners.contains_key(other) && self.place(*other) == to);
+        let idle = idle.filter(|other| !self.partners.contains_key(other) && self.shard_of(*other) == to);
         let candidates = traders.take(CANDIDATES).chain(idle.take(1)).filter(|other| *other != account);
         let best = candidates.map(|other| (self.gain(other, from), Reverse(other))).max();
         match best {
-            Some((loss, Reverse(other))) if gain + loss > 0 => {
+            Some((other_gain, Reverse(other))) if gain + other_gain > 0 => {
                 self.put(other, from);
                 true
             }
@@ -238,7 +238,7 @@ impl Trade<'_> {
         for (account, partners) in &self.partners {
             for (partner, transfers) in partners {
                 all += transfers;
-                cross += if self.place(*account) == self.place(*partner) { 0 } else { *transfers };
+                cross += if self.shard_of(*account) == self.shard_of(*partner) { 0 } else { *transfers };
             }
         }
         if all == 0 { 0.0 } else { cross as f64 / all as f64 }
@@ -266,8 +266,8 @@ mod tests {
         Topology { clusters, accounts, ..Topology::default() }
     }
 
-    fn plan(topology: &Topology, transfers: &[(u64, u64)]) -> Plan {
-        Plan::new(
+    fn plan(topology: &Topology, transfers: &[(u64, u64)]) -> ReshardPlan {
+        ReshardPlan::new(
             topology,
             topology.accounts,
             transfers.iter().map(|(from, to)| (AccountId(*from), AccountId(*to))),
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!((plan.cross_before, plan.cross_after), (0.4, 0.2));
         assert_eq!(
             plan.text(),
-            "This counts only the last set, or the transfer typed after it.\n\
+            "This considers only the last set, or the transfer typed after it.\n\
              After 1 move, 20 % of the committed transfers cross shards, not 40 %:\n(2001, D3, D1)\n\
              (2001, D3, D1) would move account 2001 from shard D3, on cluster C3, to shard\n\
              D1, on cluster C1. This is a proposal: no account has moved."
@@ -357,7 +357,7 @@ mod tests {
                 (0..10).flat_map(move |a| (0..a).map(move |b| (group * 10 + a, group * 10 + b)))
             });
             let trades = trades.map(|(a, b)| (account(a), account(b))).filter(|(a, b)| a != b);
-            let plan = Plan::new(&topology, topology.accounts, trades);
+            let plan = ReshardPlan::new(&topology, topology.accounts, trades);
             prop_assert!(plan.cross_after <= 0.1, "{} instead of {}", plan.cross_after, plan.cross_before);
         }
     }

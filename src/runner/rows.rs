@@ -1,19 +1,19 @@
 //! Translates between the rows of a report and those of the coordinator thread.
 
 use crate::bank::command::{Intent, Ttl};
-use crate::runner::coordinator_thread::{Row, Segment};
-use crate::runner::report::{Performance, Refusal, RowOutcome, RowReport};
-use crate::runner::set_file::{Action, Command, Keyed};
+use crate::runner::coordinator_thread::{BatchMeasurements, TaggedOp};
+use crate::runner::report::{Performance, RowOutcome, RowRefusal, RowReport};
+use crate::runner::set_file::{Action, RowKey, SetCommand};
 use crate::two_phase::{Detail, Op, Outcome};
 
 /// Converts a transfer or a read into a row for the coordinator thread.
-pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> Row {
-    Row { tag, op: op_of(row) }
+pub(super) fn for_coordinator(row: &RowReport, tag: u64) -> TaggedOp {
+    TaggedOp { tag, op: op_of(row) }
 }
 
 /// Returns the operation that a row requests.
 fn op_of(row: &RowReport) -> Op {
-    if let (Some(Keyed { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
+    if let (Some(RowKey { key, action }), Some(transfers)) = (&row.keyed, row.transfers()) {
         let intent = match action {
             Action::Pay => Intent::Pay,
             Action::Hold { seconds } => Intent::Hold(Ttl(seconds * 1000)),
@@ -29,9 +29,11 @@ fn op_of(row: &RowReport) -> Op {
     }
     match (&row.transaction, row.command) {
         (Some(transfers), _) => Op::Transaction { id: None, transfers: transfers[..].into() },
-        (None, Command::Balance(account)) => Op::Read(account, Detail::Balance),
-        (None, Command::Transfer(transfer)) => Op::Transfer(transfer),
-        (None, Command::Fail(_) | Command::Recover(_)) => unreachable!("the runner changes servers itself"),
+        (None, SetCommand::Balance(account)) => Op::Read(account, Detail::Balance),
+        (None, SetCommand::Transfer(transfer)) => Op::Transfer(transfer),
+        (None, SetCommand::Fail(_) | SetCommand::Recover(_)) => {
+            unreachable!("the runner changes servers itself")
+        }
     }
 }
 
@@ -40,15 +42,15 @@ pub(super) fn outcome_of(outcome: &Outcome) -> RowOutcome {
         Outcome::Committed => RowOutcome::Committed,
         Outcome::Aborted(reason) => RowOutcome::Aborted(reason),
         Outcome::Balance(balance) => RowOutcome::Balance(balance),
-        Outcome::NotReserved => RowOutcome::Refused(Refusal::NotReserved),
-        Outcome::KeysFull => RowOutcome::Refused(Refusal::KeysFull),
-        Outcome::Unsupported => RowOutcome::Refused(Refusal::OlderRules),
+        Outcome::NotReserved => RowOutcome::Refused(RowRefusal::NotReserved),
+        Outcome::KeysFull => RowOutcome::Refused(RowRefusal::KeysFull),
+        Outcome::Unsupported => RowOutcome::Refused(RowRefusal::OlderRules),
         _ => RowOutcome::Unknown,
     }
 }
 
 /// Adds the measurements of some rows to those of their set.
-pub(super) fn add(performance: &mut Performance, measurements: &Segment) {
+pub(super) fn add_measurements(performance: &mut Performance, measurements: &BatchMeasurements) {
     performance.span += measurements.span;
     performance.paused += measurements.paused;
     performance.latency.merge(&measurements.latency);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bank::Committed;
-use crate::bank::named::Event;
+use crate::bank::named::JournalEvent;
 use crate::base::codec::WireFeature;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Roster, Topology};
@@ -13,33 +13,34 @@ use crate::base::print::layout::{Tone, fold};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot};
 use crate::ledger::bucket_of;
 use crate::net::admin::activity::Sample;
-use crate::net::admin::command::{AdminCommand, LogDetail, Report, ServerLog};
+use crate::net::admin::command::{AdminCommand, AdminReport, CommittedLogReport, LogDetail};
 use crate::net::admin::held_locks::HeldLocks;
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
 use crate::operate::health::poll::settled;
-use crate::operate::health::{Health, reconnect};
+use crate::operate::health::{BankHealth, reconnect};
 use crate::runner::cluster::{Fleet, unexpected};
 use crate::runner::report::{
-    Balances, Change, Election, Log, LogLine, Payment, Performance, Role, Scope, ServerRow, ServerState, Work,
+    CommittedLog, ElectionReport, JournalPayment, LogLine, Performance, Scope, ServerBalances, ServerChange,
+    ServerRole, ServerRow, ServerState, ServerWork,
 };
 use crate::runner::set_file::Set;
 use crate::shard::history::committed_log::{Listing, SlotState};
 use crate::wal::StoredRecord;
 
 /// The servers of a run, and the elections that they have reported.
-pub struct Servers {
+pub struct RunServers {
     pub(super) fleet: Box<dyn Fleet>,
     topology: Topology,
     /// The largest number of accounts that the servers have reported.
     accounts: u64,
-    elections: BTreeMap<(u64, NodeId), Election>,
+    elections: BTreeMap<(u64, NodeId), ElectionReport>,
 }
 
-impl Servers {
-    pub(super) fn new(fleet: Box<dyn Fleet>) -> Servers {
+impl RunServers {
+    pub(super) fn new(fleet: Box<dyn Fleet>) -> RunServers {
         let topology = fleet.context().topology;
-        Servers { topology, accounts: topology.accounts, fleet, elections: BTreeMap::new() }
+        RunServers { topology, accounts: topology.accounts, fleet, elections: BTreeMap::new() }
     }
 
     pub fn topology(&self) -> &Topology {
@@ -68,7 +69,11 @@ impl Servers {
 
     /// Sends a command to a server. Returns `None` if the server has crashed or turns out to be
     /// down, which does not end the run.
-    pub fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Option<Report>, CommandError> {
+    pub fn ask(
+        &mut self,
+        server: NodeId,
+        command: AdminCommand,
+    ) -> Result<Option<AdminReport>, CommandError> {
         match self.state(server) {
             ServerState::Crashed => Ok(None),
             _ => self.fleet.ask_unless_down(server, command),
@@ -87,7 +92,7 @@ impl Servers {
     pub(super) fn bring_up(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
         let changes = self.changes(live);
         for (server, up) in &changes {
-            self.fleet.change(*server, if *up { Change::Recover } else { Change::Fail })?;
+            self.fleet.change(*server, if *up { ServerChange::Recover } else { ServerChange::Fail })?;
         }
         Ok(!changes.is_empty())
     }
@@ -104,7 +109,7 @@ impl Servers {
     }
 
     /// Returns a warning if servers will stay disconnected after this program exits.
-    pub(crate) fn farewell(&self) -> Option<String> {
+    pub(crate) fn exit_warning(&self) -> Option<String> {
         let failed = self.with_state(ServerState::Failed);
         let stay = !failed.is_empty() && !self.are_threads();
         stay.then(|| Tone::Unsure.paint(fold(&reconnect(&failed))))
@@ -134,7 +139,7 @@ impl Servers {
             let has_to_ask = status.accounts == 0 && Feature::Growth.is_in(status.level);
             let mut accounts = status.accounts;
             if has_to_ask
-                && let Ok(Some(Report::Accounts(reported))) =
+                && let Ok(Some(AdminReport::Accounts(reported))) =
                     self.ask(status.server, AdminCommand::Accounts { at_least: 0 })
             {
                 accounts = reported;
@@ -154,7 +159,7 @@ impl Servers {
     }
 
     /// Queries the current health of the clusters.
-    pub(crate) fn health(&mut self) -> Health {
+    pub(crate) fn health(&mut self) -> BankHealth {
         let look = || {
             let mut statuses = self.statuses();
             let accounts = self.count_in(&statuses);
@@ -162,7 +167,7 @@ impl Servers {
                 status.accounts = accounts;
             }
             let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref()?)));
-            ((), Health::new(self.topology, self.roster(), &answers.collect()))
+            ((), BankHealth::new(self.topology, self.roster(), &answers.collect()))
         };
         settled(look).1
     }
@@ -172,24 +177,25 @@ impl Servers {
         let servers = self.roster().servers();
         let status = |server| match self.ask(server, AdminCommand::Status).inspect_err(|e| log::warn!("{e}"))
         {
-            Ok(Some(Report::Status(status))) => (server, Some(*status)),
+            Ok(Some(AdminReport::Status(status))) => (server, Some(*status)),
             _ => (server, None),
         };
         servers.map(status).collect()
     }
 
     /// Updates the number of accounts, and returns the work of each server since its start.
-    pub(crate) fn count_before_set(&mut self) -> BTreeMap<NodeId, Work> {
+    pub(crate) fn count_before_set(&mut self) -> BTreeMap<NodeId, ServerWork> {
         let statuses = self.statuses();
         self.count_in(&statuses);
-        let work = |status: Option<Status>| status.map_or_else(Work::default, |s| Work::of(&s.metrics));
+        let work =
+            |status: Option<Status>| status.map_or_else(ServerWork::default, |s| ServerWork::of(&s.metrics));
         statuses.into_iter().map(|(server, status)| (server, work(status))).collect()
     }
 
     /// Fills in the state of the servers, and their work since `before`.
-    pub(crate) fn measure(&mut self, before: &BTreeMap<NodeId, Work>, performance: &mut Performance) {
+    pub(crate) fn measure(&mut self, before: &BTreeMap<NodeId, ServerWork>, performance: &mut Performance) {
         performance.servers = self.server_rows();
-        let work = |row: &ServerRow| (row.server, Work::of(&row.metrics).since(before[&row.server]));
+        let work = |row: &ServerRow| (row.server, ServerWork::of(&row.metrics).since(before[&row.server]));
         performance.work = performance.servers.iter().map(work).collect();
         performance.syncs = performance.work.values().map(|work| work.syncs).sum();
     }
@@ -202,7 +208,7 @@ impl Servers {
         let mut halves = |status: Status| {
             let last =
                 match self.fleet.ask(status.server, AdminCommand::Activity { after: Some(status.uptime) }) {
-                    Ok(Report::Activity(activity)) => activity.samples.last().copied(),
+                    Ok(AdminReport::Activity(activity)) => activity.samples.last().copied(),
                     _ => None,
                 };
             last.unwrap_or_else(|| Sample::of(&status, None)).half_commits()
@@ -237,20 +243,20 @@ impl Servers {
     pub fn balances(
         &mut self,
         accounts: impl IntoIterator<Item = AccountId>,
-    ) -> Result<Balances, CommandError> {
+    ) -> Result<ServerBalances, CommandError> {
         let mut by_shard: BTreeMap<ShardId, Vec<AccountId>> = BTreeMap::new();
         for account in accounts {
             if let Some(shard) = self.shard_of(account) {
                 by_shard.entry(shard).or_default().push(account);
             }
         }
-        let mut table = Balances::new();
+        let mut table = ServerBalances::new();
         for (shard, accounts) in by_shard {
             for server in self.topology.roster().servers_of(shard) {
                 let held = match self.ask(server, AdminCommand::Balances(accounts.clone()))? {
                     None => vec![None; accounts.len()],
-                    Some(Report::Balances(held)) if held.len() == accounts.len() => held,
-                    Some(Report::Failed(why)) => {
+                    Some(AdminReport::Balances(held)) if held.len() == accounts.len() => held,
+                    Some(AdminReport::Failed(why)) => {
                         log::warn!("{why}");
                         vec![None; accounts.len()]
                     }
@@ -265,7 +271,7 @@ impl Servers {
     }
 
     /// Fetches the committed transactions of one server, in log order.
-    pub fn log(&mut self, server: NodeId) -> Result<Log, CommandError> {
+    pub fn log(&mut self, server: NodeId) -> Result<CommittedLog, CommandError> {
         self.log_with(server, false, u64::MAX)
     }
 
@@ -275,42 +281,42 @@ impl Servers {
         server: NodeId,
         with_phases: bool,
         journal_end: u64,
-    ) -> Result<Log, CommandError> {
+    ) -> Result<CommittedLog, CommandError> {
         let report = self.fleet.ask(server, AdminCommand::Status)?;
         let map = match &report {
-            Report::Status(status) if let Some(growth) = &status.growth => growth.split.map.clone(),
+            AdminReport::Status(status) if let Some(growth) = &status.growth => growth.split.map.clone(),
             _ => self.topology.placement().founding_map(),
         };
         let command = match report {
-            Report::Status(status) if status.speaks(WireFeature::FullLog) => {
+            AdminReport::Status(status) if status.supports(WireFeature::FullLog) => {
                 AdminCommand::Log(LogDetail::Full { with_phases, journal_end })
             }
-            Report::Status(status) if Feature::Transactions.is_in(status.level) => {
+            AdminReport::Status(status) if Feature::Transactions.is_in(status.level) => {
                 AdminCommand::Log(LogDetail::Keys)
             }
             _ => AdminCommand::Log(LogDetail::Transfers),
         };
-        let older = Log { is_of_older_release: true, ..Log::default() };
+        let older = CommittedLog { is_of_older_release: true, ..CommittedLog::default() };
         let (Listing { committed, gaps, .. }, rest) = match self.fleet.ask(server, command)? {
-            Report::Log(log) if log.events.is_none() => {
-                (log.listing, Log { keys: log.keys.unwrap_or_default(), ..older })
+            AdminReport::Log(log) if log.events.is_none() => {
+                (log.listing, CommittedLog { keys: log.keys.unwrap_or_default(), ..older })
             }
-            Report::Log(log) => {
-                let ServerLog { listing, keys, phases, events, ballots } = *log;
+            AdminReport::Log(log) => {
+                let CommittedLogReport { listing, keys, phases, events, ballots } = *log;
                 let keys = keys.unwrap_or_default();
                 let events = events.expect("a log without events was handled above");
                 let payments =
                     events.iter().filter_map(|(position, event)| payment(position, event, &map)).collect();
                 (
                     listing,
-                    Log {
+                    CommittedLog {
                         keys,
                         phases,
                         ballots,
                         payments,
                         journal_start: events.start,
-                        has_journal_gap: events.follow_gap(),
-                        ..Log::default()
+                        has_journal_gap: events.starts_after_gap(),
+                        ..CommittedLog::default()
                     },
                 )
             }
@@ -320,14 +326,14 @@ impl Servers {
             let scope = Scope::of(&l.transfer, &self.topology)?;
             Some(LogLine { slot: l.slot, id: l.id, transfer: l.transfer, scope })
         };
-        Ok(Log { lines: committed.into_iter().filter_map(line).collect(), gaps, ..rest })
+        Ok(CommittedLog { lines: committed.into_iter().filter_map(line).collect(), gaps, ..rest })
     }
 
     /// Fetches one slot of a server's log.
     pub(crate) fn slot(&mut self, server: NodeId, slot: Slot) -> Result<SlotState, CommandError> {
         self.require(server, WireFeature::FullLog, "slots")?;
         match self.fleet.ask(server, AdminCommand::Slot(slot))? {
-            Report::Slot(state) => Ok(state),
+            AdminReport::Slot(state) => Ok(state),
             other => Err(unexpected(server, other)),
         }
     }
@@ -336,7 +342,7 @@ impl Servers {
     pub(crate) fn locks(&mut self, server: NodeId) -> Result<HeldLocks, CommandError> {
         self.require(server, WireFeature::Locks, "locks")?;
         match self.fleet.ask(server, AdminCommand::Locks)? {
-            Report::Locks(locks) => Ok(locks),
+            AdminReport::Locks(locks) => Ok(locks),
             other => Err(unexpected(server, other)),
         }
     }
@@ -345,7 +351,7 @@ impl Servers {
     pub(crate) fn wal(&mut self, server: NodeId) -> Result<Vec<StoredRecord>, CommandError> {
         self.require(server, WireFeature::WalRecords, "records")?;
         match self.fleet.ask(server, AdminCommand::Wal)? {
-            Report::Wal(records) => Ok(records),
+            AdminReport::Wal(records) => Ok(records),
             other => Err(unexpected(server, other)),
         }
     }
@@ -357,7 +363,7 @@ impl Servers {
             return Ok(());
         }
         match self.fleet.ask(server, AdminCommand::Status)? {
-            Report::Status(status) if !status.speaks(feature) => Err(CommandError::failure(format!(
+            AdminReport::Status(status) if !status.supports(feature) => Err(CommandError::failure(format!(
                 "{server} runs an earlier release, which does not show {what}"
             ))),
             _ => Ok(()),
@@ -368,8 +374,8 @@ impl Servers {
     pub(crate) fn leader(&mut self, shard: ShardId) -> Result<Option<Box<Status>>, CommandError> {
         for server in self.topology.roster().servers_of(shard) {
             if self.state(server) == ServerState::Live
-                && let Some(Report::Status(status)) = self.ask(server, AdminCommand::Status)?
-                && status.role == Role::Leader
+                && let Some(AdminReport::Status(status)) = self.ask(server, AdminCommand::Status)?
+                && status.role == ServerRole::Leader
             {
                 return Ok(Some(status));
             }
@@ -383,21 +389,21 @@ impl Servers {
                 let shard = self.topology.roster().shard_of(server);
                 let at = Duration::from_micros(won.at_us);
                 let election =
-                    Election { shard, server, ballot: won.ballot, at, phase1_slots: won.reproposed };
+                    ElectionReport { shard, server, ballot: won.ballot, at, phase1_slots: won.reproposed };
                 self.elections.insert((won.at_us, server), election);
             }
         }
     }
 
     /// Returns all elections so far, oldest first.
-    pub fn views(&mut self) -> Vec<Election> {
+    pub fn views(&mut self) -> Vec<ElectionReport> {
         self.collect_elections();
         self.elections.values().copied().collect()
     }
 }
 
 /// Converts a journal event into a payment, if the event has moved money.
-fn payment(position: u64, event: Event<'_>, map: &BucketMap) -> Option<Payment> {
+fn payment(position: u64, event: JournalEvent<'_>, map: &BucketMap) -> Option<JournalPayment> {
     let entry = event.to_entry(None).filter(|entry| entry.kind.moves_money())?;
     let accounts = entry.transfers.iter().flat_map(|one| [&one.from, &one.to]).chain(&entry.account);
     let shards: BTreeSet<ShardId> = accounts
@@ -405,5 +411,5 @@ fn payment(position: u64, event: Event<'_>, map: &BucketMap) -> Option<Payment> 
         .map(|account| map.home_at(entry.stamp.nanos(), || bucket_of(account.as_bytes())))
         .collect();
     let scope = if shards.len() > 1 { Scope::CrossShard } else { Scope::IntraShard };
-    Some(Payment { position, key: entry.key, transfers: entry.transfers, scope })
+    Some(JournalPayment { position, key: entry.key, transfers: entry.transfers, scope })
 }

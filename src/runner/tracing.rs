@@ -10,19 +10,19 @@ use crate::runner::cluster::Fleet;
 use crate::runner::json;
 use crate::runner::report::SetReport;
 use crate::runner::set_file::{Set, SetFile};
-use crate::runner::trace::page::{self, About};
-use crate::runner::trace::story::Subject;
-use crate::runner::trace::{LIMIT, Recorder};
+use crate::runner::trace::page::{self, PageInfo};
+use crate::runner::trace::story::RowSubject;
+use crate::runner::trace::{MAX_EVENTS, Recorder};
 
 /// The trace page of a run, with all sets so far.
 pub(crate) struct Tracing {
     file: PathBuf,
-    about: About,
+    about: PageInfo,
     /// The comments above the sets of the file, by the line of each set.
     comments: BTreeMap<usize, String>,
     sets: Vec<String>,
     /// The set that is being recorded.
-    current: Option<page::Set>,
+    current: Option<page::TracedSet>,
     /// The number of further events that may be recorded.
     left: usize,
 }
@@ -45,7 +45,7 @@ impl Tracing {
         create(dir)?;
         let topology = fleet.context().topology;
         let timeouts = fleet.context().timeouts;
-        let about = About { title: title.into(), topology, timeouts, is_simulated: false };
+        let about = PageInfo { title: title.into(), topology, timeouts, is_simulated: false };
         let comments = file.sets.iter().map(|set| (set.line, file.comment(set).to_string())).collect();
         Ok(Tracing {
             file: dir.join("index.html"),
@@ -53,7 +53,7 @@ impl Tracing {
             comments,
             sets: Vec::new(),
             current: None,
-            left: LIMIT,
+            left: MAX_EVENTS,
         })
     }
 
@@ -62,13 +62,14 @@ impl Tracing {
     pub(crate) fn begin(&mut self, recorder: &Recorder, set: &Set, down: Vec<NodeId>) {
         if self.current.is_none() {
             let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
-            self.current = Some(page::Set { name: set.number.to_string(), comment, down, rows: Vec::new() });
+            self.current =
+                Some(page::TracedSet { name: set.number.to_string(), comment, down, rows: Vec::new() });
             recorder.begin(self.left);
         }
     }
 
     /// Adds the rows of `report` to the recording. `subjects` has one entry per row.
-    pub(crate) fn add_rows(&mut self, report: &SetReport, subjects: Vec<Subject>) {
+    pub(crate) fn add_rows(&mut self, report: &SetReport, subjects: Vec<RowSubject>) {
         if let Some(set) = &mut self.current {
             set.rows.extend(report.results.iter().map(json::row).zip(subjects));
         }
@@ -78,7 +79,7 @@ impl Tracing {
     pub(crate) fn end(&mut self, recorder: &Recorder) {
         let Some(set) = self.current.take() else { return };
         let record = recorder.end();
-        self.left = if record.is_cut { 0 } else { self.left.saturating_sub(record.events.len()) };
+        self.left = if record.is_truncated { 0 } else { self.left.saturating_sub(record.events.len()) };
         if !set.rows.is_empty() {
             self.sets.push(page::data(&self.about, &record, set));
         }

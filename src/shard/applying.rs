@@ -1,11 +1,11 @@
 //! Applies decided slots to the bank, and answers the requests in them.
 
-use crate::bank::{Effects, command};
+use crate::bank::{SlotEffects, command};
 use crate::base::types::{Slot, Time, Value};
 use crate::shard::hooks::Hooks;
-use crate::shard::proposing::requests::{Batch, Requester};
+use crate::shard::proposing::requests::{ProposedBatch, ResponseTarget};
 use crate::shard::{Event, Output, Shard};
-use crate::two_phase::message::Response;
+use crate::two_phase::message::ShardResponse;
 
 impl Shard {
     /// Applies all decided slots to the bank, and answers the requests in them.
@@ -27,7 +27,7 @@ impl Shard {
                 out.newer_rules = effects.newer_rules.take();
                 return;
             }
-            self.comparison.applied(slot, self.bank.digest());
+            self.digest_comparison.applied(slot, self.bank.digest());
             self.after_slot(before, &effects);
             if slot == Slot(1)
                 && let Some(witness) = self.rollback.witness_mut()
@@ -57,25 +57,25 @@ impl Shard {
 
     /// Returns this shard's contribution to the commits of a slot, for the metrics. The unit is
     /// half a commit, because two shards share a cross-shard transfer; see [`Event::Applied`].
-    fn half_commits(&self, effects: &Effects) -> u64 {
+    fn half_commits(&self, effects: &SlotEffects) -> u64 {
         let shard = self.settings.shard;
-        let of_others =
+        let counted_by_others =
             effects.tally.transactions.iter().filter(|(_, participants)| participants[0] != shard).count();
-        2 * (effects.commits - of_others as u64) - effects.singles_across
+        2 * (effects.commits - counted_by_others as u64) - effects.plain_cross_shard_commits
     }
 
     /// Updates a leader's tracking of transactions in doubt and of idle sessions. `is_own` says
     /// whether this leader proposed the slot.
-    fn note_effects(&mut self, now: Time, is_own: bool, value: &Value, effects: &Effects) {
+    fn note_effects(&mut self, now: Time, is_own: bool, value: &Value, effects: &SlotEffects) {
         // A drain delays transactions, so those that overlap with one are no measure of how long
         // transactions normally take.
         let undisturbed = self.reads.drain().undisturbed_since(now);
         self.recovery_timers.applied(now, effects, undisturbed, &self.settings, &mut self.jitter);
         self.reads.applied(&self.bank, value, effects);
-        let after = self.settings.pace.session_idle;
-        self.session_expiry.used(now, after, &effects.used, is_own, &self.bank);
-        if effects.crowded {
-            self.session_expiry.crowded(now, after);
+        let session_idle = self.settings.shared_timeouts.session_idle;
+        self.session_expiry.used(now, session_idle, &effects.used_sessions, is_own, &self.bank);
+        if effects.is_session_table_full {
+            self.session_expiry.on_capacity_shortage(now, session_idle);
         }
     }
 
@@ -86,29 +86,30 @@ impl Shard {
         now: Time,
         slot: Slot,
         value: &Value,
-        batch: Batch,
-        effects: &mut Effects,
+        batch: ProposedBatch,
+        effects: &mut SlotEffects,
         out: &mut Output,
     ) {
         let mut blocks = command::blocks(&value.0).flatten();
         let mut results = std::mem::take(&mut effects.results).into_iter();
         let mut transactions = 0;
-        for answered in batch.requests {
-            let request = answered.request;
-            let results: Vec<_> = results.by_ref().take(answered.blocks).collect();
+        for batched in batch.requests {
+            let request = batched.request;
+            let results: Vec<_> = results.by_ref().take(batched.blocks).collect();
             transactions += results.iter().map(|result| result.transactions()).sum::<u64>();
             // P4, T8: the request is decided, but its results may be wrong, because other servers
             // report different digests. The key clock gets its result anyway, or it would add the
             // time of its tick a second time.
-            let response = match self.comparison.is_silent() && answered.requester != Requester::Clock {
-                true => Response::Unsure { request },
-                false => Response::Done { request, results },
-            };
-            let blocks = blocks.by_ref().take(answered.blocks);
-            if let Some(response) = self.reads.pass_or_keep(answered.requester, response, blocks) {
-                self.reply(now, answered.requester, response, out);
+            let response =
+                match self.digest_comparison.is_silent() && batched.requester != ResponseTarget::Clock {
+                    true => ShardResponse::Unsure { request },
+                    false => ShardResponse::Done { request, results },
+                };
+            let blocks = blocks.by_ref().take(batched.blocks);
+            if let Some(response) = self.reads.pass_or_withhold(batched.requester, response, blocks) {
+                self.reply(now, batched.requester, response, out);
             }
         }
-        out.events.push(Event::Led { slot, transactions, latency: now.since(batch.proposed) });
+        out.events.push(Event::Led { slot, transactions, latency: now.since(batch.proposed_at) });
     }
 }

@@ -5,15 +5,15 @@
 //! shard splits. The module `named` implements this trait to do that work. Only the reads of named
 //! accounts bypass the trait; they are in `reads`.
 
-use crate::bank::Effects;
-use crate::bank::command::Size;
+use crate::bank::SlotEffects;
+use crate::bank::command::ValueStats;
 use crate::base::config::Limits;
 use crate::base::types::{NodeId, Slot, Time};
 use crate::shard::Output;
-use crate::shard::leadership::Role;
-use crate::shard::proposing::requests::{KeySearch, Requester};
+use crate::shard::leadership::LeaderStatus;
+use crate::shard::proposing::requests::{KeySearch, ResponseTarget};
 use crate::two_phase;
-use crate::two_phase::message::{Refusal, Request};
+use crate::two_phase::message::{ServerRefusal, ShardRequest};
 
 pub(super) trait Hooks {
     /// The part of the bank's state before a slot that [`Hooks::after_slot`] compares with the
@@ -23,7 +23,7 @@ pub(super) trait Hooks {
     fn before_slot(&self) -> Self::Before;
 
     /// Called after the bank has applied a slot.
-    fn after_slot(&mut self, before: Self::Before, effects: &Effects);
+    fn after_slot(&mut self, before: Self::Before, effects: &SlotEffects);
 
     /// Called after a snapshot has replaced the bank. The replaced state was confirmed up to the
     /// slot `confirmed`.
@@ -38,9 +38,9 @@ pub(super) trait Hooks {
     fn serve_without_leader(
         &mut self,
         now: Time,
-        from: Requester,
-        request: &Request,
-    ) -> Option<Result<(), Refusal>>;
+        from: ResponseTarget,
+        request: &ShardRequest,
+    ) -> Option<Result<(), ServerRefusal>>;
 
     /// Consumes an input from another cluster, or returns the input if it is meant for the
     /// recoverer.
@@ -48,10 +48,10 @@ pub(super) trait Hooks {
 
     /// Returns the maximum number of bytes that `input`, from another cluster, can make a server
     /// write.
-    fn remote_demand(input: &two_phase::Input, limits: &Limits) -> u64;
+    fn remote_space_demand(input: &two_phase::Input, limits: &Limits) -> u64;
 
     /// Returns the search for old idempotency keys that a request has to wait for, if any (J3).
-    fn key_search(&self, size: &Size) -> Option<KeySearch>;
+    fn key_search(&self, size: &ValueStats) -> Option<KeySearch>;
 
     /// The wall time for the slots of this turn, if this server leads and knows it (L4).
     fn wall_time(&self) -> Option<u64>;
@@ -64,7 +64,7 @@ pub(super) trait Hooks {
 
     /// Called before a leader closes its batch. Sends reports to the peers, and queues the server's
     /// own blocks.
-    fn before_proposing(&mut self, now: Time, role: Role, out: &mut Output);
+    fn before_proposing(&mut self, now: Time, role: LeaderStatus, out: &mut Output);
 
     /// Called after all slots of a turn have been applied.
     fn after_turn(&mut self, now: Time);

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bank::command::SplitStep;
-use crate::bank::{Image, ImageError, NewerRules};
+use crate::bank::{ImageError, NewerRules, StateImage};
 use crate::base::config::{Rules, Timeouts};
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Ballot, ClientId, NodeId, Reason, Slot, SnapshotInfo, TxnId, Value};
-use crate::paxos::{self, Purpose};
+use crate::paxos::{self, ReadPurpose};
 use crate::shard::witness::Testimony;
 use crate::shard::{Digests, Divergence, Notice, ReadPiece, UnlistedCluster};
 use crate::two_phase;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Input {
@@ -23,19 +23,19 @@ pub enum Input {
     },
     Request {
         client: ClientId,
-        request: Request,
+        request: ShardRequest,
     },
     /// The client's connection is closed, so answers to it would be lost.
     ClientGone(ClientId),
     /// The entries for a [`paxos::ReadLog`], as many of them as the disk holds.
     LogRead {
-        purpose: Purpose,
+        purpose: ReadPurpose,
         first: Slot,
         entries: Vec<(Ballot, Value)>,
     },
     /// The entries for a [`paxos::ReadLog`] cannot be read or are damaged (W2).
     LogUnreadable {
-        purpose: Purpose,
+        purpose: ReadPurpose,
         slot: Slot,
     },
     /// An input for the recoverer: a change in a connection to a server of another cluster, or a
@@ -102,15 +102,15 @@ pub struct Output {
     pub peers: Vec<(NodeId, PeerMessage)>,
     /// Replies that may be sent without waiting for the sync: they concern decided slots, or
     /// promise nothing about the disk.
-    pub replies: Vec<(ClientId, Response)>,
+    pub replies: Vec<(ClientId, ShardResponse)>,
     /// The recoverer's requests to servers of other clusters.
-    pub remote: Vec<(NodeId, Request)>,
+    pub remote: Vec<(NodeId, ShardRequest)>,
     /// The servers of other clusters to which the recoverer needs a connection.
     pub connect: Vec<NodeId>,
     /// The messages of this server's witness, to servers of any cluster (W4).
     pub testimonies: Vec<(NodeId, Testimony)>,
     /// A snapshot to write in the background, and whether it came from another server.
-    pub snapshot: Option<(Image, bool)>,
+    pub snapshot: Option<(StateImage, bool)>,
     /// Pieces of snapshots that the driver reads from disk and passes back.
     pub pieces: Vec<ReadPiece>,
     pub events: Vec<Event>,
@@ -152,7 +152,7 @@ pub enum Event {
     Recovering {
         id: TxnId,
     },
-    Recovery(two_phase::Event),
+    Recovery(two_phase::CoordinatorEvent),
     /// A read waits for the outcome of a transaction that locks its numbered account (T6).
     ReadWaits {
         account: AccountId,

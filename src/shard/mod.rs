@@ -37,60 +37,60 @@ mod status;
 mod tests;
 pub mod witness;
 
-use crate::bank::{Bank, Effects};
+use crate::bank::{Bank, SlotEffects};
 use crate::base::config::{Limits, Roster, Timeouts, Topology, limits};
 use crate::base::types::{Ballot, Incidental, NodeId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::{Message, Replica};
-use crate::shard::digests::Comparison;
+use crate::shard::digests::DigestComparison;
 use crate::shard::jitter::Jitter;
-use crate::shard::leadership::Handover;
+use crate::shard::leadership::LeadershipHandover;
 use crate::shard::leadership::learners::Readmissions;
-use crate::shard::leadership::peer_timeouts::Pace;
+use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 use crate::shard::leadership::rule_upgrade::RuleChanges;
 use crate::shard::leadership::slow_leader::SlowLeaderDetector;
 use crate::shard::named::hooks::propose_split;
 use crate::shard::numbered::growth::propose_growth;
 use crate::shard::numbered::key_clock::KeyClock;
-use crate::shard::proposing::requests::{ProposalQueue, Requester};
+use crate::shard::proposing::requests::{ProposalQueue, ResponseTarget};
 use crate::shard::proposing::space::refuse_for_space;
 use crate::shard::proposing::users::propose_users;
-use crate::shard::reads::Reads;
+use crate::shard::reads::WaitingReads;
 use crate::shard::recovery::session_expiry::SessionExpiry;
 use crate::shard::recovery::timers::RecoveryTimers;
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 use crate::shard::snapshots::transfer::SnapshotTransfer;
 use crate::shard::witness::rollback_detection::RollbackDetector;
-use crate::shard::witness::{Start, Witness};
+use crate::shard::witness::{Witness, WitnessStart};
 use crate::two_phase::{self, Coordinator};
 
-pub(crate) use crate::shard::history::commit_list::{CommitList, Run};
-pub(crate) use crate::shard::named::books::Task;
-pub(crate) use crate::shard::named::journal::{Excerpt, Tail};
-pub use crate::shard::named::journal::{Notice, Piece, Progress};
+pub(crate) use crate::shard::history::commit_list::{CommitBatch, CommitList};
+pub(crate) use crate::shard::named::books::JournalReadTask;
+pub use crate::shard::named::journal::{EventChunk, JournalProgress, Notice};
+pub(crate) use crate::shard::named::journal::{ExcerptRequest, JournalTail};
 pub use crate::shard::numbered::growth::UnlistedCluster;
 pub(crate) use crate::shard::proposing::requests::KeySearch;
 pub(crate) use crate::shard::snapshots::schedule::SnapshotSchedule;
 pub(crate) use crate::shard::snapshots::transfer::ReadPiece;
-pub(crate) use crate::shard::witness::rollback_detection::Rollback;
+pub(crate) use crate::shard::witness::rollback_detection::DetectedRollback;
 pub use digests::{Digests, Divergence};
 use hooks::Hooks;
 pub use io::{Event, Input, NamedMessage, Output, PeerMessage};
-use named::Services;
+use named::NamedServices;
 pub(crate) use named::hooks::STEP_DOWN_FOR_INDEX;
 
 /// The core of one server. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Shard {
-    settings: Settings,
+    settings: CoreSettings,
     jitter: Jitter,
 
     replica: Replica,
     bank: Bank,
     /// Buffers for the effects of one slot, which are reused to save allocations.
-    scratch: Incidental<Effects>,
-    comparison: Comparison,
+    scratch: Incidental<SlotEffects>,
+    digest_comparison: DigestComparison,
     commit_list: CommitList,
-    services: Services,
+    services: NamedServices,
     snapshot_schedule: SnapshotSchedule,
     snapshots: SnapshotTransfer,
     recoverer: Coordinator,
@@ -98,13 +98,13 @@ pub struct Shard {
     rollback: RollbackDetector,
     /// Whether this server is about to stop.
     leaving: bool,
-    handover: Option<Handover>,
+    handover: Option<LeadershipHandover>,
 
     /// The ballot in which this server leads, if it does. The fields below hold the state of that
     /// leadership, which ends with the ballot.
     leading: Option<Ballot>,
     requests: ProposalQueue,
-    reads: Reads,
+    reads: WaitingReads,
     recovery_timers: RecoveryTimers,
     key_clock: KeyClock,
     session_expiry: SessionExpiry,
@@ -113,10 +113,10 @@ pub struct Shard {
 }
 
 /// The parts of a server, other than the bank, that a restart computes by replaying the log.
-pub(crate) struct Replayed {
+pub(crate) struct ReplayedParts {
     pub snapshot_schedule: SnapshotSchedule,
     pub commit_list: CommitList,
-    pub tail: Tail,
+    pub tail: JournalTail,
 }
 
 impl Shard {
@@ -136,22 +136,22 @@ impl Shard {
         let recoverer = Coordinator::recoverer(topology, timeouts, now);
         let servers = topology.roster().servers_of(shard).collect();
         Shard {
-            settings: Settings {
+            settings: CoreSettings {
                 me,
                 shard,
                 topology,
                 roster,
                 limits: Limits::default(),
                 timeouts,
-                pace: Pace::new(&timeouts, &[]),
+                shared_timeouts: SharedTimeouts::new(&timeouts, &[]),
             },
             jitter: Jitter::new(u64::from(me.0)),
             replica,
             scratch: Incidental::default(),
-            comparison: Comparison::new(me, servers, &timeouts, limits::DIGEST_SLOTS),
+            digest_comparison: DigestComparison::new(me, servers, &timeouts, limits::DIGEST_SLOTS),
             commit_list: CommitList::new(bank.applied(), limits::DIGEST_SLOTS),
             snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank),
-            services: Services::default(),
+            services: NamedServices::default(),
             snapshots: SnapshotTransfer::default(),
             bank,
             recoverer,
@@ -161,7 +161,7 @@ impl Shard {
             handover: None,
             leading: None,
             requests: ProposalQueue::default(),
-            reads: Reads::default(),
+            reads: WaitingReads::default(),
             recovery_timers: RecoveryTimers::default(),
             key_clock: KeyClock::default(),
             session_expiry: SessionExpiry::default(),
@@ -176,14 +176,14 @@ impl Shard {
     pub fn with_roster(self, roster: Roster, now: Time) -> Shard {
         let mut recoverer = self.recoverer.with_roster(roster, now);
         recoverer.step(now, two_phase::Input::Connected(self.settings.me), &mut two_phase::Output::default());
-        Shard { settings: Settings { roster, ..self.settings }, recoverer, ..self }
+        Shard { settings: CoreSettings { roster, ..self.settings }, recoverer, ..self }
     }
 
     /// Sets the newest snapshot on disk, and the state that was computed from the log after that
     /// snapshot.
-    pub(crate) fn with_log(mut self, saved: Option<SnapshotInfo>, replayed: Replayed) -> Shard {
-        let Replayed { snapshot_schedule, commit_list, tail } = replayed;
-        self.services = Services::new(tail);
+    pub(crate) fn with_log(mut self, saved: Option<SnapshotInfo>, replayed: ReplayedParts) -> Shard {
+        let ReplayedParts { snapshot_schedule, commit_list, tail } = replayed;
+        self.services = NamedServices::new(tail);
         Shard { snapshots: SnapshotTransfer::new(saved), snapshot_schedule, commit_list, ..self }
     }
 
@@ -191,8 +191,14 @@ impl Shard {
     pub fn with_limits(self, limits: Limits) -> Shard {
         let replica = self.replica.with_limits(limits);
         let recoverer = self.recoverer.with_limits(limits);
-        let comparison = self.comparison.with_every(limits.digest_slots);
-        Shard { settings: Settings { limits, ..self.settings }, replica, recoverer, comparison, ..self }
+        let digest_comparison = self.digest_comparison.with_slot_interval(limits.digest_slots);
+        Shard {
+            settings: CoreSettings { limits, ..self.settings },
+            replica,
+            recoverer,
+            digest_comparison,
+            ..self
+        }
     }
 
     /// Sets the founding level: the highest level of rules that is supported by the release that
@@ -204,8 +210,8 @@ impl Shard {
 
     /// Makes this server a witness. The server takes no part in its cluster until its own witnesses
     /// have answered.
-    pub(crate) fn with_witness(self, start: Start) -> Shard {
-        let Settings { me, topology, roster, timeouts, .. } = self.settings;
+    pub(crate) fn with_witness(self, start: WitnessStart) -> Shard {
+        let CoreSettings { me, topology, roster, timeouts, .. } = self.settings;
         let witness = Witness::new(me, topology, roster, &timeouts, start);
         Shard { rollback: RollbackDetector::new(witness), ..self }
     }
@@ -221,13 +227,13 @@ impl Shard {
     }
 
     fn confirmed_slot(&self) -> Slot {
-        self.comparison.confirmed().map_or(Slot::ZERO, |(slot, _)| slot)
+        self.digest_comparison.confirmed().map_or(Slot::ZERO, |(slot, _)| slot)
     }
 
     /// Records the digest of the state after `slot`, which was applied before this server started.
     /// Must be called before the first step.
     pub(crate) fn remember_digest(&mut self, slot: Slot, digest: u64) {
-        self.comparison.applied(slot, digest);
+        self.digest_comparison.applied(slot, digest);
     }
 
     /// Returns the time at which the next [`Input::Timer`] is due. The driver calls this before
@@ -237,7 +243,7 @@ impl Shard {
             self.recovery_timers.next_deadline(),
             self.reads.next_deadline(),
             self.recoverer.next_deadline(),
-            self.comparison.next_deadline(),
+            self.digest_comparison.next_deadline(),
             self.session_expiry.next_deadline(&self.replica),
             self.key_clock.next_deadline(&self.bank, &self.settings),
             self.services.wall_clocks.next_report(&self.bank, &self.settings),
@@ -247,7 +253,7 @@ impl Shard {
             self.rollback.next_deadline(),
         ];
         let replica =
-            if self.rollback.stands_aside() { Time(u64::MAX) } else { self.replica.next_deadline() };
+            if self.rollback.is_suspended() { Time(u64::MAX) } else { self.replica.next_deadline() };
         deadlines.into_iter().flatten().fold(replica, Time::min)
     }
 
@@ -263,19 +269,19 @@ impl Shard {
 
     /// Handles one input.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
-        let counted = self.bank.counted_clusters();
-        if counted > self.settings.roster.clusters() {
-            out.unlisted = Some(UnlistedCluster(counted));
+        let joined_clusters = self.bank.joined_clusters();
+        if joined_clusters > self.settings.roster.clusters() {
+            out.unlisted = Some(UnlistedCluster(joined_clusters));
             return;
         }
-        let turn_ends = input == Input::TurnEnd;
+        let is_turn_end = input == Input::TurnEnd;
         self.dispatch(now, input, out);
         self.snapshots.offer(out);
-        self.follow_leadership(now, out);
+        self.handle_leadership_change(now, out);
         self.apply_decided(now, out);
-        if turn_ends {
+        if is_turn_end {
             self.after_turn(now);
-            self.comparison.turn_end(now, out);
+            self.digest_comparison.turn_end(now, out);
             self.rollback.testify(now, &self.replica, self.bank.ledger().map(), out);
             self.begin_snapshot(out);
             self.snapshots.free_replaced();
@@ -292,7 +298,7 @@ impl Shard {
         match input {
             Input::Peer { from, message } => self.peer_message(now, from, message, out),
             Input::Request { client, request } => {
-                let response = self.request(now, Requester::Client(client), request, out);
+                let response = self.request(now, ResponseTarget::Client(client), request, out);
                 out.replies.extend(response.map(|response| (client, response)));
             }
             Input::ClientGone(client) => {
@@ -310,18 +316,18 @@ impl Shard {
                 self.rule_changes.reported(server, level);
                 self.compare_digests();
             }
-            Input::Timeouts(others) => self.keep_pace(now, &others),
+            Input::Timeouts(others) => self.adapt_to_peer_timeouts(now, &others),
             Input::Testimony(testimony) => self.on_testimony(now, &testimony, out),
-            Input::WallTime(wall) => self.services.wall_clocks.read_own(now, wall, &self.settings),
+            Input::WallTime(wall) => self.services.wall_clocks.record_own_reading(now, wall, &self.settings),
             Input::Timer { random } => {
                 self.jitter = Jitter::new(random);
                 self.check_own_speed(now, out);
-                if self.replica.next_deadline() <= now && !self.rollback.stands_aside() {
+                if self.replica.next_deadline() <= now && !self.rollback.is_suspended() {
                     self.replica.timer(now, random, &mut out.paxos);
                 }
             }
             Input::FreeSpace(bytes) => {
-                self.commit_list.secure();
+                self.commit_list.note_space_reserved();
                 let free = self.services.journal.0.limit_free_space(bytes, &self.settings.limits);
                 self.replica.set_free_space(now, free, &mut out.paxos);
             }
@@ -336,16 +342,16 @@ impl Shard {
             Input::Leave => {
                 self.leaving = true;
                 if let Some(witness) = self.witness_mut() {
-                    witness.hurry(now);
+                    witness.testify_now(now);
                 }
-                self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
+                self.key_clock.log_current_time(now, &self.bank, &self.settings.limits);
             }
             Input::HandOver(to) => self.begin_handover(now, to),
             Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
             Input::Grow { total } => propose_growth(total, &self.bank, &mut self.requests),
             Input::Split(step) => propose_split(step, &self.bank, self.settings.roster, &mut self.requests),
             Input::Resume => {
-                self.comparison.resume();
+                self.digest_comparison.resume();
                 self.replica.resume(now, &mut out.paxos);
             }
             Input::Absent(peers) => self.replica.note_absent(now, &peers, &mut out.paxos),
@@ -362,8 +368,8 @@ impl Shard {
         match self.rollback.pass_or_defer(from, message) {
             Some(PeerMessage::Paxos(message)) => self.on_paxos_message(now, from, message, out),
             Some(PeerMessage::Digests(digests)) => {
-                self.comparison.hear(from, &digests, out);
-                if self.comparison.awaits_report(digests.slot, self.bank.applied()) {
+                self.digest_comparison.on_report(from, &digests, out);
+                if self.digest_comparison.awaits_report(digests.slot, self.bank.applied()) {
                     self.compare_digests();
                 }
                 self.replica.note_alive(now, from);
@@ -421,12 +427,12 @@ impl Shard {
         self.transfer_leadership(now, out);
         self.reads.begin_round(&mut self.replica, out);
         self.replica.turn_end(now, &mut out.paxos);
-        self.slow_leader.watch(now, self.requests.has_open_slots(), &self.settings.timeouts);
+        self.slow_leader.set_deadline(now, self.requests.has_open_slots(), &self.settings.timeouts);
         if self.is_installing() {
             // Postpone any campaign until the snapshot is written.
             self.replica.catching_up(now);
         }
-        if !out.paxos.records.is_empty() || self.snapshot_schedule.waits() {
+        if !out.paxos.records.is_empty() || self.snapshot_schedule.has_waiting() {
             let confirmed = self.confirmed_slot();
             let space = self.replica.space_for_history(&out.paxos);
             self.commit_list.write(confirmed, space, &mut out.paxos.records);
@@ -434,33 +440,33 @@ impl Shard {
     }
 
     /// Adapts to the timeouts of the servers that are currently connected.
-    fn keep_pace(&mut self, now: Time, others: &[Timeouts]) {
-        let pace = Pace::new(&self.settings.timeouts, others);
-        let before = std::mem::replace(&mut self.settings.pace, pace);
-        if pace == before {
+    fn adapt_to_peer_timeouts(&mut self, now: Time, others: &[Timeouts]) {
+        let shared_timeouts = SharedTimeouts::new(&self.settings.timeouts, others);
+        let before = std::mem::replace(&mut self.settings.shared_timeouts, shared_timeouts);
+        if shared_timeouts == before {
             return;
         }
-        self.replica.set_heartbeat_interval(now, pace.heartbeat);
-        self.comparison.set_pace(pace.heartbeat);
+        self.replica.set_heartbeat_interval(now, shared_timeouts.heartbeat);
+        self.digest_comparison.set_resend_interval(shared_timeouts.heartbeat);
         if let Some(witness) = self.witness_mut() {
-            witness.set_pace(now, pace.heartbeat);
+            witness.set_heartbeat_interval(now, shared_timeouts.heartbeat);
         }
         self.services.wall_clocks.report_at_once();
-        if let Some(session_idle) = pace.session_idle
-            && pace.session_idle < before.session_idle
+        if let Some(session_idle) = shared_timeouts.session_idle
+            && shared_timeouts.session_idle < before.session_idle
         {
             // Clients sent their last keep-alives at the interval that suited the longer timeout.
-            self.session_expiry.count_all_as_used(now, session_idle);
+            self.session_expiry.mark_all_as_used(now, session_idle);
         }
     }
 
     fn on_testimony(&mut self, now: Time, testimony: &witness::Testimony, out: &mut Output) {
-        let counted = self.bank.counted_clusters();
+        let joined_clusters = self.bank.joined_clusters();
         if let Some(witness) = self.witness_mut() {
-            witness.count(counted);
+            witness.set_joined_clusters(joined_clusters);
         }
         self.rollback.on_testimony(now, testimony, &mut self.replica, out);
-        self.step_aside(now, out);
+        self.suspend_if_required(now, out);
     }
 
     /// Suspends or resumes this server's part in its cluster, depending on the answers of its
@@ -469,7 +475,7 @@ impl Shard {
         if self.rollback.was_founded() {
             self.replica.forbid_founding();
         }
-        let Some(deferred) = self.rollback.enter_cluster() else { return self.step_aside(now, out) };
+        let Some(deferred) = self.rollback.enter_cluster() else { return self.suspend_if_required(now, out) };
         self.compare_digests();
         for (from, message) in deferred {
             self.step(now, Input::Peer { from, message }, out);
@@ -479,12 +485,12 @@ impl Shard {
     /// Asks the peers to compare their digests with the digest of this server's current state (P4).
     fn compare_digests(&mut self) {
         if self.may_report_digest() {
-            self.comparison.report(self.bank.applied(), self.bank.digest());
+            self.digest_comparison.report(self.bank.applied(), self.bank.digest());
         }
     }
 
     /// Whether this server's witnesses accept its disk (W4).
     fn may_report_digest(&self) -> bool {
-        self.witness().is_some() && !self.rollback.stands_aside()
+        self.witness().is_some() && !self.rollback.is_suspended()
     }
 }

@@ -3,11 +3,11 @@
 use crate::base::types::{Reason, Time};
 use crate::paxos::Standing;
 use crate::shard::hooks::Hooks;
-use crate::shard::proposing::requests::Requester;
+use crate::shard::proposing::requests::ResponseTarget;
 use crate::shard::reads::drain::{DrainConditions, ReadAccounts};
 use crate::shard::{Event, Output, Shard};
 use crate::two_phase;
-use crate::two_phase::message::{Refusal, Request, Response};
+use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 impl Shard {
     /// Handles a request. Returns the response if it is known at once, and `None` if the request
@@ -15,58 +15,60 @@ impl Shard {
     pub(super) fn request(
         &mut self,
         now: Time,
-        from: Requester,
-        request: Request,
+        from: ResponseTarget,
+        request: ShardRequest,
         out: &mut Output,
-    ) -> Option<Response> {
+    ) -> Option<ShardResponse> {
         let number = request.number();
-        let refuse = |why| Some(Response::Refused { request: number, why });
+        let refuse = |why| Some(ShardResponse::Refused { request: number, why });
         // P4: a server reveals nothing about its state while other servers report different
         // digests. A probe only asks which server leads.
-        if self.comparison.is_silent() && !matches!(request, Request::Probe { .. }) {
-            return refuse(Refusal::Busy);
+        if self.digest_comparison.is_silent() && !matches!(request, ShardRequest::Probe { .. }) {
+            return refuse(ServerRefusal::Busy);
         }
-        if let Request::LocalRead { account, .. } = request {
+        if let ShardRequest::LocalRead { account, .. } = request {
             let balance = self.bank.balance(account).ok_or(Reason::UnknownAccount);
-            return Some(Response::Balance { request: number, balance, reserved: None });
+            return Some(ShardResponse::Balance { request: number, balance, reserved: None });
         }
         if let Some(served) = self.serve_without_leader(now, from, &request) {
             return served.err().and_then(refuse);
         }
-        let campaign = !matches!(request, Request::Probe { campaign: false, .. });
+        let campaign = !matches!(request, ShardRequest::Probe { campaign: false, .. });
         if let Some(why) = self.refusal(now, campaign, out) {
             return refuse(why);
         }
-        let question = match request {
+        let query = match request {
             // G12: this shard may have replaced one whose disks were lost. If it voted NO or closed
             // a session, it could contradict the original disks.
-            Request::Submit { .. } if self.bank.may_replace_lost_shard() => return refuse(Refusal::Busy),
-            Request::Submit { blocks, .. } => {
+            ShardRequest::Submit { .. } if self.bank.may_replace_lost_shard() => {
+                return refuse(ServerRefusal::Busy);
+            }
+            ShardRequest::Submit { blocks, .. } => {
                 let why = self.enqueue(now, from, number, blocks).err()?;
-                if let (Refusal::Malformed(what), Requester::Client(client)) = (&why, from) {
+                if let (ServerRefusal::Malformed(what), ResponseTarget::Client(client)) = (&why, from) {
                     out.events.push(Event::Malformed { client, what: what.clone() });
                 }
                 return refuse(why);
             }
-            read => match self.question_for(now, read) {
-                Ok(question) => question,
+            read => match self.query_for(now, read) {
+                Ok(query) => query,
                 Err(why) => return refuse(why),
             },
         };
         let decided = self.replica.decided();
-        self.reads.accept(now, from, number, question, decided, &self.settings).err().and_then(refuse)
+        self.reads.accept(now, from, number, query, decided, &self.settings).err().and_then(refuse)
     }
 
     /// Returns the reason to refuse all requests, if this server does not lead or is about to step
     /// down. If `campaign` is set and no leader is known, the server may start a campaign first.
-    fn refusal(&mut self, now: Time, campaign: bool, out: &mut Output) -> Option<Refusal> {
+    fn refusal(&mut self, now: Time, campaign: bool, out: &mut Output) -> Option<ServerRefusal> {
         if let Some(why) = self.rollback.refusal(now, &self.replica) {
             return Some(why);
         }
         let mut standing = self.replica.standing(now);
         if self.step_down_reason(now).is_some() {
             let leader = if let Standing::Following(leader) = standing { Some(leader) } else { None };
-            return Some(Refusal::NotLeader(leader));
+            return Some(ServerRefusal::NotLeader(leader));
         }
         if campaign && matches!(standing, Standing::Searching) {
             self.replica.campaign_if_leaderless(now, &mut out.paxos);
@@ -74,21 +76,21 @@ impl Shard {
         }
         match standing {
             Standing::Leading => None,
-            Standing::Following(leader) => Some(Refusal::NotLeader(Some(leader))),
-            Standing::Searching => Some(Refusal::NotLeader(None)),
-            Standing::NoQuorum => Some(Refusal::NoQuorum),
+            Standing::Following(leader) => Some(ServerRefusal::NotLeader(Some(leader))),
+            Standing::Searching => Some(ServerRefusal::NotLeader(None)),
+            Standing::NoQuorum => Some(ServerRefusal::NoQuorum),
         }
     }
 
-    pub(super) fn reply(&mut self, now: Time, to: Requester, response: Response, out: &mut Output) {
+    pub(super) fn reply(&mut self, now: Time, to: ResponseTarget, response: ShardResponse, out: &mut Output) {
         match to {
-            Requester::Client(client) => out.replies.push((client, response)),
-            Requester::Recoverer => {
+            ResponseTarget::Client(client) => out.replies.push((client, response)),
+            ResponseTarget::Recoverer => {
                 let input = two_phase::Input::Response { from: self.settings.me, response };
                 self.recovery_step(now, input, out);
             }
-            Requester::Clock => self.key_clock.answered(now, &response),
-            Requester::Upkeep | Requester::Nobody => {}
+            ResponseTarget::Clock => self.key_clock.on_tick_response(now, &response),
+            ResponseTarget::Upkeep | ResponseTarget::Nobody => {}
         }
     }
 
@@ -98,19 +100,25 @@ impl Shard {
             is_phase1_decided: self.replica.phase1_decided(),
             is_stepping_down: self.step_down_reason(now).is_some(),
             longest_in_doubt: self.recovery_timers.longest_recent(),
-            pace: self.settings.pace,
+            shared_timeouts: self.settings.shared_timeouts,
         };
-        let kept = self.reads.advance_drain(now, accounts, &self.bank, &conditions, &mut self.jitter, out);
-        self.send_kept(now, kept, out);
+        let withheld =
+            self.reads.advance_drain(now, accounts, &self.bank, &conditions, &mut self.jitter, out);
+        self.send_withheld_votes(now, withheld, out);
     }
 
     /// Sends the votes that a drain has withheld.
-    pub(super) fn send_kept(&mut self, now: Time, kept: Vec<(Requester, Response)>, out: &mut Output) {
-        for (requester, response) in kept {
+    pub(super) fn send_withheld_votes(
+        &mut self,
+        now: Time,
+        withheld: Vec<(ResponseTarget, ShardResponse)>,
+        out: &mut Output,
+    ) {
+        for (requester, response) in withheld {
             // P4: other servers may have reported different digests since the results were
             // computed.
-            let response = match self.comparison.is_silent() {
-                true => Response::Unsure { request: response.number() },
+            let response = match self.digest_comparison.is_silent() {
+                true => ShardResponse::Unsure { request: response.number() },
                 false => response,
             };
             self.reply(now, requester, response, out);

@@ -2,10 +2,10 @@
 
 use crate::base::config::{Limits, Roster, Timeouts, Topology};
 use crate::base::types::{NodeId, ShardId};
-use crate::shard::leadership::peer_timeouts::Pace;
+use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Settings {
+pub(crate) struct CoreSettings {
     pub me: NodeId,
     pub shard: ShardId,
     pub topology: Topology,
@@ -16,5 +16,5 @@ pub(crate) struct Settings {
     pub timeouts: Timeouts,
     /// The timeouts, adjusted so that they also suit the connected servers. This is the only field
     /// that changes while a server runs.
-    pub pace: Pace,
+    pub shared_timeouts: SharedTimeouts,
 }

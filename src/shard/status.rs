@@ -6,8 +6,8 @@ use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
 use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
 use crate::shard::numbered::key_limit::keys_in_use;
-use crate::shard::witness::{Condition, Witness};
-use crate::shard::{Rollback, Run, Shard};
+use crate::shard::witness::{RollbackCondition, Witness};
+use crate::shard::{CommitBatch, DetectedRollback, Shard};
 
 impl Shard {
     pub fn id(&self) -> NodeId {
@@ -41,18 +41,18 @@ impl Shard {
     /// The last agreed slot at which a majority had the same digest as this server, and that digest
     /// (P4). An *agreed slot* is one at which the servers compare digests.
     pub fn confirmed_digest(&self) -> Option<(Slot, u64)> {
-        self.comparison.confirmed()
+        self.digest_comparison.confirmed()
     }
 
     /// The parts of the list of committed transactions that are not written to the log yet.
-    pub(crate) fn unwritten_commits(&self) -> impl Iterator<Item = Run> + '_ {
+    pub(crate) fn unwritten_commits(&self) -> impl Iterator<Item = CommitBatch> + '_ {
         self.commit_list.unwritten(self.bank.applied())
     }
 
     /// Whether this server withholds its state from clients, because other servers report different
     /// digests (P4).
     pub(crate) fn is_silent(&self) -> bool {
-        self.comparison.is_silent()
+        self.digest_comparison.is_silent()
     }
 
     /// The number of idempotency keys that count towards [`Shard::key_limit`], including the keys
@@ -68,16 +68,18 @@ impl Shard {
 
     /// Whether this server leads, and its state includes everything that its shard has decided.
     pub(crate) fn leads_up_to_date(&self) -> bool {
-        self.is_established_leader() && !self.rollback.leads_behind(&self.replica) && !self.is_silent()
+        self.is_established_leader()
+            && !self.rollback.leads_with_stale_log(&self.replica)
+            && !self.is_silent()
     }
 
     /// Returns the maximum number of bytes that this server can write in a turn, not counting the
     /// turn's inputs. The reserve covers promises, notes and the server's own recoveries, which are
     /// small.
-    pub(crate) fn demand(&self) -> u64 {
+    pub(crate) fn space_demand(&self) -> u64 {
         let queued: u64 = self.requests.blocks().map(record_bytes).sum();
-        let sessions = self.recoverer.retiring_bytes() + self.session_expiry.demand();
-        let own = sessions + self.commit_list.demand() + self.replica.demand();
+        let sessions = self.recoverer.retiring_bytes() + self.session_expiry.space_demand();
+        let own = sessions + self.commit_list.space_demand() + self.replica.demand();
         self.settings.limits.reserve_bytes + queued + own
     }
 
@@ -101,12 +103,12 @@ impl Shard {
     }
 
     /// The state of this server's disk and shard, according to the witnesses (W4).
-    pub(crate) fn condition(&self) -> Condition {
+    pub(crate) fn condition(&self) -> RollbackCondition {
         self.rollback.condition(&self.replica)
     }
 
     /// The rollback that this server has detected, if any (W4).
-    pub(crate) fn rollback(&self, now: Time) -> Option<Rollback> {
+    pub(crate) fn rollback(&self, now: Time) -> Option<DetectedRollback> {
         self.rollback.detected(now, &self.replica, &self.settings)
     }
 

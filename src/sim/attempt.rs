@@ -10,10 +10,10 @@ use std::sync::Once;
 use serde::{Deserialize, Serialize};
 
 use crate::runner::trace::Recorder;
-use crate::sim::chaos::{self, Summary};
+use crate::sim::chaos::{self, SeedSummary};
 use crate::sim::edge;
 use crate::sim::plan::Plan;
-use crate::sim::world::trace::Trace;
+use crate::sim::world::trace::TraceSink;
 
 /// The number of log lines in a report: the last ones overall, and the last ones of each server.
 const LAST_LINES: usize = 60;
@@ -21,7 +21,7 @@ const SERVER_LINES: usize = 8;
 
 /// A rule that the run of a seed has violated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Violation {
+pub struct SeedViolation {
     pub seed: u64,
     /// The message of the assertion, with the number of the rule.
     pub message: String,
@@ -29,7 +29,7 @@ pub struct Violation {
     pub place: String,
 }
 
-impl Violation {
+impl SeedViolation {
     /// Returns the number of the rule, such as P2, or `None` for a failure without a rule (a
     /// livelock, an overflow).
     pub fn rule(&self) -> Option<&str> {
@@ -43,9 +43,9 @@ impl Violation {
 
     /// Runs the seed again and returns a report: the plan, the last log lines of the world, and the
     /// last log lines of every server.
-    pub fn story(&self) -> String {
+    pub fn report(&self) -> String {
         let lines = Rc::new(RefCell::new(VecDeque::new()));
-        let again = attempt(self.seed, Trace::Recent(lines.clone()));
+        let again = attempt(self.seed, TraceSink::Recent(lines.clone()));
         let mut text = format!("{:?}\n\n", Plan::draw(self.seed));
         if again.as_ref().err() != Some(self) {
             text += &format!("the repeated run ended differently: {again:?}\n");
@@ -73,7 +73,7 @@ impl Violation {
     }
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for SeedViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "seed {}: {} ({})", self.seed, self.message, self.place)
     }
@@ -86,7 +86,7 @@ thread_local! {
 
 /// Installs a hook that stores the panics of simulated runs in [`CAUGHT`] instead of printing them,
 /// because such a panic is the result of its run.
-fn catch_panics_of_runs() {
+fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let usual = take_hook();
@@ -105,18 +105,18 @@ fn catch_panics_of_runs() {
 }
 
 /// Runs a seed to its end. Panics with the number of the violated rule.
-pub fn run(seed: u64, trace: Trace) -> Summary {
+pub fn run(seed: u64, trace: TraceSink) -> SeedSummary {
     run_recorded(seed, trace, None)
 }
 
 /// Like [`run`]. The recorder receives every message of the seed's first bank, but none of the
 /// further banks that [`edge`] simulates.
-fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
+fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> SeedSummary {
     let mut summary = chaos::run_recorded(seed, trace.clone(), recorder);
     if edge::is_due(seed) {
         for other in edge::run(seed, &trace) {
             summary.hash = summary.hash.rotate_left(1) ^ other.hash;
-            summary.judged &= other.judged;
+            summary.is_search_complete &= other.is_search_complete;
             summary.coverage.merge(&other.coverage);
         }
     }
@@ -124,18 +124,22 @@ fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary
 }
 
 /// Runs a seed. A panic during the run is a violation.
-pub fn attempt(seed: u64, trace: Trace) -> Result<Summary, Violation> {
+pub fn attempt(seed: u64, trace: TraceSink) -> Result<SeedSummary, SeedViolation> {
     attempt_recorded(seed, trace, None)
 }
 
 /// Like [`attempt`]. The recorder receives every message, also in a run that ends with a violation.
-pub fn attempt_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Result<Summary, Violation> {
-    catch_panics_of_runs();
+pub fn attempt_recorded(
+    seed: u64,
+    trace: TraceSink,
+    recorder: Option<&Recorder>,
+) -> Result<SeedSummary, SeedViolation> {
+    install_panic_hook();
     CATCHING.set(true);
     let result = catch_unwind(AssertUnwindSafe(|| run_recorded(seed, trace, recorder)));
     CATCHING.set(false);
     result.map_err(|_| {
         let (message, place) = CAUGHT.take().unwrap_or_default();
-        Violation { seed, message, place }
+        SeedViolation { seed, message, place }
     })
 }

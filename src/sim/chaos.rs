@@ -11,7 +11,7 @@ use crate::runner::trace::Recorder;
 use crate::sim::checks::recovery::Disasters;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::faults::power::StopCause;
-use crate::sim::faults::scenarios::Plot;
+use crate::sim::faults::scenarios::Scenario;
 use crate::sim::load::hold_lists::HoldList;
 use crate::sim::load::keys::KeyedOp;
 use crate::sim::load::ledger::LedgerLoad;
@@ -20,32 +20,32 @@ use crate::sim::load::readers::Readers;
 use crate::sim::load::splits::Operator;
 use crate::sim::plan::{FAST_US, FORGETFUL_MS, Plan};
 use crate::sim::serializability::ledger::Transcript;
-use crate::sim::world::network::{Place, Weather};
-use crate::sim::world::trace::Trace;
+use crate::sim::world::network::{Endpoint, Weather};
+use crate::sim::world::trace::TraceSink;
 use crate::sim::world::{Options, World};
 use crate::two_phase::{Detail, Op, Outcome};
 
 /// The virtual time within which the world must become quiescent after it has healed.
-pub(crate) const REST_LIMIT_US: u64 = 60_000_000;
+pub(crate) const QUIESCENCE_LIMIT_US: u64 = 60_000_000;
 /// The maximum number of unanswered operations of one coordinator.
-pub(crate) const OPEN_MAX: usize = 40;
+pub(crate) const MAX_OPEN_OPERATIONS: usize = 40;
 
 /// Statistics of one run.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Summary {
+pub struct SeedSummary {
     pub seed: u64,
     /// A hash of the run's packets, faults and final states. Identical runs have the same hash.
     pub hash: u64,
     pub committed: u64,
     /// The number of submitted operations, such as transfers and reads.
-    pub asked: u64,
+    pub submitted: u64,
     /// The virtual time of the whole run.
     pub virtual_us: u64,
     /// The virtual time from healing to quiescence.
-    pub rest_us: u64,
+    pub quiescence_us: u64,
     /// Whether the search for a serial order of the clients' operations finished within its budget.
     /// If it finished, such an order exists.
-    pub judged: bool,
+    pub is_search_complete: bool,
     pub coverage: Coverage,
 }
 
@@ -60,19 +60,19 @@ pub(crate) struct Clogged {
 }
 
 /// One run in progress: the world, the plan, and the state of the load and of the faults.
-pub(crate) struct Run {
+pub(crate) struct Simulation {
     pub world: World,
     pub plan: Plan,
     /// The transfers submitted so far, as (client, from, to, amount). A client never submits the
     /// same transfer twice.
-    pub(crate) used: BTreeSet<(u32, u64, u64, i64)>,
+    pub(crate) used_transfers: BTreeSet<(u32, u64, u64, i64)>,
     /// Links that keep failing and recovering.
-    pub flapping: Vec<(Place, Place)>,
+    pub flapping: Vec<(Endpoint, Endpoint)>,
     pub clogged: Option<Clogged>,
     /// The targeted sequence of faults that is in progress.
-    pub plot: Option<Plot>,
+    pub scenario: Option<Scenario>,
     /// The transactions with client-chosen ids, the latest last.
-    pub named: Vec<(TxnId, Op)>,
+    pub with_client_ids: Vec<(TxnId, Op)>,
     /// The transactions with idempotency keys, the latest last.
     pub keyed: Vec<KeyedOp>,
     pub ledger: LedgerLoad,
@@ -82,55 +82,55 @@ pub(crate) struct Run {
     pub pipelines: PipelineLoad,
     pub operator: Operator,
     /// Servers that stay down when everything else heals.
-    away: BTreeSet<NodeId>,
+    kept_down: BTreeSet<NodeId>,
 }
 
 /// Executes and checks the run of a seed. The recorder receives every message.
-pub(crate) fn run_recorded(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> Summary {
-    let (run, rest_us) = play(seed, trace, recorder);
-    let judged = run.world.judge();
-    run.summary(seed, rest_us, judged)
+pub(crate) fn run_recorded(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> SeedSummary {
+    let (run, quiescence_us) = simulate(seed, trace, recorder);
+    let is_search_complete = run.world.check_transcripts();
+    run.summary(seed, quiescence_us, is_search_complete)
 }
 
 /// Runs a seed, and returns the decided values of each shard.
 pub fn decided_logs(seed: u64) -> Vec<(ShardId, Vec<Value>)> {
-    let (Run { world, .. }, _) = play(seed, Trace::Off, None);
+    let (Simulation { world, .. }, _) = simulate(seed, TraceSink::Off, None);
     let shards = world.options.roster().shards();
     shards.map(|shard| (shard, world.checker.values(shard).to_vec())).collect()
 }
 
 /// Runs a seed, and returns everything that has happened to its named accounts.
 pub fn ledger_transcript(seed: u64) -> Transcript {
-    play(seed, Trace::Off, None).0.world.ledger_transcript()
+    simulate(seed, TraceSink::Off, None).0.world.ledger_transcript()
 }
 
 /// Executes all phases of a run. Returns the finished simulation and the virtual time from healing
 /// to quiescence, in microseconds.
-fn play(seed: u64, trace: Trace, recorder: Option<&Recorder>) -> (Run, u64) {
-    let mut run = Run::new(Plan::draw(seed), trace, recorder);
+fn simulate(seed: u64, trace: TraceSink, recorder: Option<&Recorder>) -> (Simulation, u64) {
+    let mut run = Simulation::new(Plan::draw(seed), trace, recorder);
     run.world.has_pipelines = run.pipelines.is_on();
-    run.chaos();
+    run.run_with_faults();
     run.world.has_pipelines = false;
     run.heal();
-    let rest_us = run.rest();
+    let quiescence_us = run.await_quiescence();
     run.finish_splits();
     run.world.reads_back = false;
-    run.follow_up();
+    run.check_consecutive_transfers();
     run.check_service();
     run.write_without_founders();
     run.pay_slow_payee();
     run.finish_journals();
-    run.forget();
+    run.check_sessions_expire();
     run.finish_ledger();
     run.world.check_pipelines();
     run.world.check_listings();
     run.world.check_statements();
     run.disasters.check(&mut run.world);
-    (run, rest_us)
+    (run, quiescence_us)
 }
 
-impl Run {
-    pub(crate) fn new(plan: Plan, trace: Trace, recorder: Option<&Recorder>) -> Run {
+impl Simulation {
+    pub(crate) fn new(plan: Plan, trace: TraceSink, recorder: Option<&Recorder>) -> Simulation {
         let seed = plan.options.seed;
         let mut world = World::new(Options { trace, ..plan.options.clone() });
         world.chatter = true;
@@ -143,14 +143,14 @@ impl Run {
         for _ in 0..plan.coordinators {
             world.add_client();
         }
-        let mut run = Run {
+        let mut run = Simulation {
             world,
             plan,
-            used: BTreeSet::new(),
+            used_transfers: BTreeSet::new(),
             flapping: Vec::new(),
             clogged: None,
-            plot: None,
-            named: Vec::new(),
+            scenario: None,
+            with_client_ids: Vec::new(),
             keyed: Vec::new(),
             ledger: LedgerLoad::default(),
             readers: Readers::default(),
@@ -158,7 +158,7 @@ impl Run {
             disasters: Disasters::new(seed),
             pipelines: PipelineLoad::new(seed),
             operator: Operator::default(),
-            away: BTreeSet::new(),
+            kept_down: BTreeSet::new(),
         };
         run.set_wall_clocks();
         run
@@ -192,19 +192,19 @@ impl Run {
         (!all.is_empty()).then(|| all[self.world.rng.below(all.len() as u64) as usize])
     }
 
-    pub(crate) fn any_place(&mut self) -> Place {
+    pub(crate) fn any_endpoint(&mut self) -> Endpoint {
         let id = self.any_server();
         match self.any_client() {
-            Some(client) if self.world.rng.one_in(4) => Place::Client(client),
-            _ => Place::Server(id),
+            Some(client) if self.world.rng.one_in(4) => Endpoint::Client(client),
+            _ => Endpoint::Server(id),
         }
     }
 
     /// Runs the phase with faults: every ten milliseconds, injects faults, repairs some, and
     /// submits operations.
-    fn chaos(&mut self) {
-        if self.plan.swarm.plot > 0 {
-            self.plot_founding();
+    fn run_with_faults(&mut self) {
+        if self.plan.swarm.scenario > 0 {
+            self.begin_founding_scenario();
         }
         while self.world.now.0 < self.plan.chaos_us {
             self.world.run_until(Time(self.world.now.0 + 10_000));
@@ -215,21 +215,21 @@ impl Run {
 
     /// Takes one step: injects and repairs faults, and lets the operator act.
     pub(crate) fn disturb(&mut self) {
-        self.harm();
-        self.relieve();
+        self.inject_faults();
+        self.repair_faults();
         self.grow();
         self.flap();
         self.clog();
-        self.go_on_plotting();
-        self.go_on_splitting();
+        self.advance_scenario();
+        self.continue_splitting();
     }
 
     /// Lets the clients take one step.
     pub(crate) fn work(&mut self) {
-        self.go_on_reading();
-        self.go_on_listing_holds();
-        self.go_on_pipelining();
-        self.disasters.watch(&self.world, self.ledger.submissions);
+        self.continue_reading();
+        self.continue_listing_holds();
+        self.continue_pipelining();
+        self.disasters.take_sample(&self.world, self.ledger.submissions);
         if self.plan.swarm.give_up > 0
             && self.chance(self.plan.swarm.give_up)
             && let Some(client) = self.any_client()
@@ -240,7 +240,7 @@ impl Run {
             if self.chance(self.plan.swarm.submit)
                 && let Some(client) = self.any_client()
             {
-                self.ask(client);
+                self.submit_random(client);
             }
         }
     }
@@ -249,7 +249,7 @@ impl Run {
     /// planned ones. An operator retries in the same way.
     fn grow(&mut self) {
         let Some(last) = self.plan.later.iter().copied().max() else { return };
-        if self.chance(20) && self.world.checker.lacks(last) {
+        if self.chance(20) && self.world.checker.is_growth_pending(last) {
             self.world.grow(last.0);
         }
     }
@@ -279,19 +279,19 @@ impl Run {
     }
 
     /// Lets `client` submit a random operation, unless it has too many unanswered ones.
-    pub(crate) fn ask(&mut self, client: u32) {
-        let open = self.world.clients[&client].asked.values().filter(|a| !a.is_answered()).count();
-        if open >= OPEN_MAX {
+    pub(crate) fn submit_random(&mut self, client: u32) {
+        let open = self.world.clients[&client].submissions.values().filter(|a| !a.is_answered()).count();
+        if open >= MAX_OPEN_OPERATIONS {
             return;
         }
         if self.plan.swarm.ledger > 0 && self.chance(self.plan.swarm.ledger) {
-            return self.ask_ledger(client);
+            return self.submit_to_ledger(client);
         }
         if self.plan.swarm.named > 0 && self.chance(self.plan.swarm.named) {
-            return self.ask_by_name(client);
+            return self.submit_with_client_id(client);
         }
         if self.plan.swarm.keyed > 0 && self.chance(self.plan.swarm.keyed) {
-            return self.ask_by_key(client);
+            return self.submit_with_key(client);
         }
         if self.world.rng.one_in(50) {
             let server = self.any_server();
@@ -344,7 +344,7 @@ impl Run {
             let from = self.any_account();
             let to = self.any_account();
             let amount = (self.plan.unit * (1 + self.world.rng.below(12))) as i64;
-            if from != to && self.used.insert((client, from.0, to.0, amount)) {
+            if from != to && self.used_transfers.insert((client, from.0, to.0, amount)) {
                 return Some(Transfer { from, to, amount });
             }
         }
@@ -364,7 +364,7 @@ impl Run {
             let Some(mut transfer) = self.new_transfer(client) else { break };
             if let Some(payer) = previous_payee
                 && payer != transfer.to
-                && self.used.insert((client, payer.0, transfer.to.0, transfer.amount))
+                && self.used_transfers.insert((client, payer.0, transfer.to.0, transfer.amount))
             {
                 transfer.from = payer;
             }
@@ -390,9 +390,9 @@ impl Run {
         }
         let new = roster.servers().filter(|id| !self.world.is_founded(roster.shard_of(*id)));
         for id in new.collect::<Vec<_>>() {
-            self.complete(id);
+            self.prepare_for_founding(id);
         }
-        let away = self.choose_away();
+        let kept_down = self.choose_kept_down();
         self.mend_network();
         self.steady_network(self.plan.steady_us);
         self.world.thread_lag_us = self.world.thread_lag_us.min(FAST_US);
@@ -401,7 +401,7 @@ impl Run {
             self.world.skew(id, 1_000_000);
             self.world.slow_disk(id, 1);
             self.world.free_disk(id);
-            if away.contains(&id) {
+            if kept_down.contains(&id) {
                 if self.world.servers[&id].is_up() {
                     self.world.fail(id);
                 }
@@ -426,11 +426,11 @@ impl Run {
             self.world.clients.entry(client).and_modify(|c| c.clock.run_at(now, 1_000_000));
             self.world.pause_client(client, false);
         }
-        self.away = away;
+        self.kept_down = kept_down;
     }
 
     /// Chooses the servers that stay down: those that are lost, and sometimes others.
-    fn choose_away(&mut self) -> BTreeSet<NodeId> {
+    fn choose_kept_down(&mut self) -> BTreeSet<NodeId> {
         let roster = self.world.options.roster();
         // If the digests of two servers differ, neither can determine which state is wrong (P4).
         let is_missing = |id: &NodeId| {
@@ -443,7 +443,7 @@ impl Run {
             let server = &self.world.servers[id];
             server.disk_fault.is_none() && !server.lost
         };
-        let mut away: BTreeSet<NodeId> = gone.iter().copied().filter(|id| !waits(id)).collect();
+        let mut kept_down: BTreeSet<NodeId> = gone.iter().copied().filter(|id| !waits(id)).collect();
         if self.world.rng.one_in(2) {
             for shard in roster.shards() {
                 if !self.world.is_founded(shard) {
@@ -453,19 +453,19 @@ impl Run {
                 let spare = roster.spare();
                 for _ in 0..spare {
                     let id = members[self.below(members.len() as u64) as usize];
-                    let missing = |m: &&NodeId| away.contains(*m) || gone.contains(*m);
+                    let missing = |m: &&NodeId| kept_down.contains(*m) || gone.contains(*m);
                     if members.iter().filter(missing).count() < spare {
-                        away.insert(id);
+                        kept_down.insert(id);
                     }
                 }
             }
         }
-        away
+        kept_down
     }
 
     /// Makes a server of a cluster without a founding entry able to start, because that first log
     /// entry needs every server (W3). A lost server gets a new disk.
-    fn complete(&mut self, id: NodeId) {
+    fn prepare_for_founding(&mut self, id: NodeId) {
         self.world.disarm(id);
         // A damaged server on a full disk cannot start, because it has to rewrite its log.
         self.world.free_disk(id);
@@ -484,10 +484,10 @@ impl Run {
 
     /// Runs the healed world for `length_us`, then restarts the servers that have died of a fault
     /// that was armed earlier.
-    pub(crate) fn calm(&mut self, length_us: u64) {
+    pub(crate) fn pass_time(&mut self, length_us: u64) {
         self.world.run_until(Time(self.world.now.0 + length_us));
         for id in self.world.options.roster().servers() {
-            if self.world.servers[&id].running.is_none() && !self.away.contains(&id) {
+            if self.world.servers[&id].running.is_none() && !self.kept_down.contains(&id) {
                 self.world.start(id);
             }
         }
@@ -495,13 +495,13 @@ impl Run {
 
     /// Runs the world until it has no unfinished work, and returns how many microseconds that took.
     /// Meanwhile, the remaining old frames are delivered again.
-    pub(crate) fn rest(&mut self) -> u64 {
+    pub(crate) fn await_quiescence(&mut self) -> u64 {
         let failures =
             |world: &World| world.coverage.count(Seen::WriteFailed) + world.coverage.count(Seen::SyncFailed);
         let healed = self.world.now;
         let failed_before = failures(&self.world);
         loop {
-            self.calm(200_000);
+            self.pass_time(200_000);
             if self.chance(10 * self.plan.swarm.redeliver.min(50)) {
                 self.world.redeliver();
                 continue;
@@ -510,19 +510,19 @@ impl Run {
             // disk failure that was armed before the healing may stop the receiver, which then
             // needs all pieces again.
             let transfers = 1 + failures(&self.world) - failed_before;
-            let limit_us = REST_LIMIT_US + transfers * self.world.max_pieces * 2 * self.plan.steady_us;
+            let limit_us = QUIESCENCE_LIMIT_US + transfers * self.world.max_pieces * 2 * self.plan.steady_us;
             let Some(work) = self.world.unfinished_work() else {
                 self.steady_network(FAST_US);
                 return self.world.now.0 - healed.0;
             };
             let is_in_time = self.world.now.0 <= healed.0 + limit_us;
-            assert!(is_in_time, "not at rest {} s after healing: {work}", limit_us / 1_000_000);
+            assert!(is_in_time, "not quiescent {} s after healing: {work}", limit_us / 1_000_000);
         }
     }
 
     /// Checks that a client's next transfer never meets the lock of its previous one (T3), in a
     /// network that preserves order.
-    fn follow_up(&mut self) {
+    fn check_consecutive_transfers(&mut self) {
         let topology = self.world.options.topology;
         let Some(client) = self.world.clients.keys().next().copied() else { return };
         let owns = |a: &u64| self.world.checker.balance(AccountId(*a)) > 0;
@@ -532,15 +532,15 @@ impl Run {
         };
         let Some(to) = (1..=topology.accounts).find(other).map(AccountId) else { return };
         self.await_calm_network();
-        self.ask_and_wait(client, Op::Confirm { anew: true });
+        self.submit_and_wait(client, Op::Confirm { anew: true });
         for transfer in [Transfer { from, to, amount: 1 }, Transfer { from: to, to: from, amount: 1 }] {
             // A client never submits the same transfer twice, so this check has to be skipped.
             let key = (client, transfer.from.0, transfer.to.0, transfer.amount);
-            if !self.used.insert(key) {
+            if !self.used_transfers.insert(key) {
                 return;
             }
             let crashes = self.world.coverage.count(Seen::Crashed);
-            let outcomes = self.ask_and_wait(client, Op::Transfer(transfer));
+            let outcomes = self.submit_and_wait(client, Op::Transfer(transfer));
             if self.world.coverage.count(Seen::Crashed) > crashes {
                 // A fault that was armed earlier struck after all.
                 return;
@@ -564,16 +564,16 @@ impl Run {
     pub(crate) fn await_calm_network(&mut self) {
         let arrived = self.world.network.last_arrival();
         while self.world.now < arrived {
-            self.calm(500_000);
+            self.pass_time(500_000);
         }
         for _ in 0..8 {
-            self.calm(500_000);
+            self.pass_time(500_000);
         }
     }
 
     /// Submits `op` and waits for its final answer or a timeout. Returns the outcomes received
     /// until then.
-    pub(crate) fn ask_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
+    pub(crate) fn submit_and_wait(&mut self, client: u32, op: Op) -> Vec<Outcome> {
         let mut end = Time(self.world.now.0 + 5_000_000);
         // While some shard has rules without labels, a request with labels first waits for newer
         // rules.
@@ -583,10 +583,10 @@ impl Run {
             end = end + self.world.options.timeouts.read();
         }
         let tag = self.world.submit(client, op);
-        while !self.world.clients[&client].asked[&tag].is_answered() && self.world.now < end {
-            self.calm(1_000);
+        while !self.world.clients[&client].submissions[&tag].is_answered() && self.world.now < end {
+            self.pass_time(1_000);
         }
-        self.world.clients[&client].asked[&tag].outcomes.clone()
+        self.world.clients[&client].submissions[&tag].outcomes.clone()
     }
 
     /// Checks that the remaining servers still commit transfers, and that reads agree with them.
@@ -599,8 +599,8 @@ impl Run {
             self.world.submit(client, Op::Read(account, Detail::Balance));
         }
         self.world.run_until(Time(self.world.now.0 + 2_000_000));
-        let asked = self.world.clients[&client].asked.values();
-        let bad: Vec<String> = asked
+        let submitted = self.world.clients[&client].submissions.values();
+        let bad: Vec<String> = submitted
             .filter(|a| self.world.is_waiting(client, a))
             .map(|a| format!("{:?} {:?}", a.op, a.outcomes))
             .collect();
@@ -608,7 +608,7 @@ impl Run {
     }
 
     /// Checks that shards forget all sessions some time after their last use (T7).
-    fn forget(&mut self) {
+    fn check_sessions_expire(&mut self) {
         if self.world.options.timeouts.session_idle_timeout_ms > FORGETFUL_MS {
             return;
         }
@@ -620,15 +620,15 @@ impl Run {
         {
             return;
         }
-        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
         while self.world.checker.sessions() > 0 {
             assert!(
                 self.world.now < end,
-                "T7: sessions are not forgotten, at rest for {} s: {}",
-                REST_LIMIT_US / 1_000_000,
+                "T7: sessions are not forgotten, quiescent for {} s: {}",
+                QUIESCENCE_LIMIT_US / 1_000_000,
                 self.world.checker.sessions()
             );
-            self.calm(50_000);
+            self.pass_time(50_000);
         }
     }
 
@@ -637,20 +637,20 @@ impl Run {
     pub(crate) fn finish_ledger(&mut self) {
         let roster = self.world.options.roster();
         let reached = |shard| {
-            let present = roster.servers_of(shard).filter(|id| !self.away.contains(id));
+            let present = roster.servers_of(shard).filter(|id| !self.kept_down.contains(id));
             (shard, present.filter_map(|id| self.world.wall_time(id)).min().unwrap_or_default())
         };
         let walls: Vec<(ShardId, u64)> = roster.shards().map(reached).collect();
-        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
         while let Some(work) =
             walls.iter().find_map(|(shard, wall)| self.world.checker.unfinished_in_ledger(*shard, *wall))
         {
-            assert!(self.world.now < end, "at rest for {} s: {work}", REST_LIMIT_US / 1_000_000);
-            self.calm(50_000);
+            assert!(self.world.now < end, "quiescent for {} s: {work}", QUIESCENCE_LIMIT_US / 1_000_000);
+            self.pass_time(50_000);
         }
     }
 
-    pub(crate) fn summary(self, seed: u64, rest_us: u64, judged: bool) -> Summary {
+    pub(crate) fn summary(self, seed: u64, quiescence_us: u64, is_search_complete: bool) -> SeedSummary {
         let World { now, clients, departed, checker, network, mut coverage, mut hash, servers, .. } =
             self.world;
         coverage.merge(&checker.coverage);
@@ -660,15 +660,15 @@ impl Run {
                 &server.running.as_ref().map(|r| (r.shard.bank().digest(), r.shard.replica().promised())),
             );
         }
-        let asked = clients.values().map(|c| c.asked.len()).sum::<usize>() + departed.len();
-        Summary {
+        let submitted = clients.values().map(|c| c.submissions.len()).sum::<usize>() + departed.len();
+        SeedSummary {
             seed,
             hash: hash.value(),
             committed: checker.committed,
-            asked: asked as u64,
+            submitted: submitted as u64,
             virtual_us: now.0,
-            rest_us,
-            judged,
+            quiescence_us,
+            is_search_complete,
             coverage,
         }
     }

@@ -28,12 +28,12 @@ pub mod soak;
 pub mod workload;
 pub(crate) mod world;
 
-pub use attempt::{Violation, attempt, attempt_recorded, run};
-pub use chaos::{Summary, decided_logs, ledger_transcript};
+pub use attempt::{SeedViolation, attempt, attempt_recorded, run};
+pub use chaos::{SeedSummary, decided_logs, ledger_transcript};
 pub use coverage::{Coverage, Seen};
 pub use plan::Plan;
-pub use world::network::{Place, Weather};
-pub use world::outbox::{Outbox, Outgoing, Sent};
+pub use world::network::{Endpoint, Weather};
+pub use world::outbox::{Outbox, Sent, TimedOutput};
 pub use world::server::Harm;
-pub use world::trace::Trace;
+pub use world::trace::TraceSink;
 pub use world::{Options, World, releases};

@@ -15,7 +15,7 @@ use crate::sim::workload::SplitMix64;
 use crate::sim::world::Options;
 use crate::sim::world::network::Weather;
 use crate::sim::world::releases::Releases;
-use crate::sim::world::trace::Trace;
+use crate::sim::world::trace::TraceSink;
 use crate::wal::Retention;
 
 /// The frequency of each fault and of each kind of operation. Unless a field says otherwise, its
@@ -63,7 +63,7 @@ pub struct Swarm {
     /// A server restarts and reads one bit of its log wrongly.
     pub mislead: u64,
     /// A scenario (a targeted sequence of faults) begins, unless another one is in progress.
-    pub plot: u64,
+    pub scenario: u64,
     /// A coordinator dies, and another one replaces it.
     pub death: u64,
     /// A coordinator is suspended.
@@ -148,9 +148,9 @@ impl Plan {
             plan.fill_disks(rng);
         }
         plan.options.retention = snapshots(rng, &mut plan.options.limits);
-        plan.swarm.plot = if rng.one_in(2) { 40 } else { 0 };
+        plan.swarm.scenario = if rng.one_in(2) { 40 } else { 0 };
         plan.swarm.named = if rng.one_in(4) { 100 + rng.below(700) } else { 0 };
-        plan.swarm.leave = on(rng, 20);
+        plan.swarm.leave = zero_or_below(rng, 20);
         if plan.swarm.named > 0 {
             // Client-chosen ids make the state large, and in a slow network each piece of a
             // snapshot takes a round trip.
@@ -170,7 +170,7 @@ impl Plan {
         plan.choose_later_accounts(rng);
         if rng.one_in(2) {
             plan.options.releases = plan.options.releases.with_witnesses();
-            plan.swarm.image = on(rng, 100);
+            plan.swarm.image = zero_or_below(rng, 100);
         }
         if rng.one_in(2) {
             plan.options.releases = plan.options.releases.with_old_level(LEVEL_OF_0_2);
@@ -198,7 +198,7 @@ impl Plan {
     fn shrink_buffers(&mut self, rng: &mut SplitMix64) {
         self.options.limits.unvoted_bytes = 1 + rng.below(2_000) as usize;
         self.buffer_bytes = 100 + rng.below(600) as usize;
-        self.swarm.give_up = on(rng, 10);
+        self.swarm.give_up = zero_or_below(rng, 10);
         self.options.limits.lock_bytes = 1_500 + rng.below(3_000);
     }
 
@@ -234,7 +234,7 @@ impl Plan {
             lines: false,
             provisional: BTreeSet::new(),
             releases: Releases::default(),
-            trace: Trace::Off,
+            trace: TraceSink::Off,
         };
         let reads = 100 + rng.below(600);
         let chaos_us = 2_000_000 + rng.below(6_000_000);
@@ -259,8 +259,8 @@ impl Plan {
 
     /// In some runs, servers die again soon after they start.
     fn add_relapses(&mut self, rng: &mut SplitMix64) {
-        self.swarm.overwrite = on(rng, 20);
-        self.swarm.lag = on(rng, 20);
+        self.swarm.overwrite = zero_or_below(rng, 20);
+        self.swarm.lag = zero_or_below(rng, 20);
         if rng.one_in(4) {
             self.swarm.relapse = 800;
             self.swarm.crash = self.swarm.crash.max(10);
@@ -355,7 +355,7 @@ impl Plan {
         }
         self.thread_lag_us = [100, 3_000, 30_000, 200_000][rng.below(4) as usize];
         self.swarm.queries = if rng.one_in(5) { 0 } else { 50 + rng.below(300) };
-        self.swarm.keeper_stall = on(rng, 20);
+        self.swarm.keeper_stall = zero_or_below(rng, 20);
         self.swarm.journal_damage = if rng.one_in(3) { 0 } else { rng.below(100) };
         // A journal grows long only in a bank that works most of the time.
         if rng.one_in(3) {
@@ -391,11 +391,11 @@ fn weather(rng: &mut SplitMix64) -> Weather {
         min_delay_us: 50,
         // A few networks are so slow that timeouts expire before responses arrive.
         max_delay_us: if rng.one_in(20) { 2_000_000 } else { max_delay_us },
-        loss: on(rng, 300),
-        duplication: on(rng, 200),
+        loss: zero_or_below(rng, 300),
+        duplication: zero_or_below(rng, 200),
         reorder: rng.one_in(2),
-        straggle: on(rng, 30),
-        kept_frames: on(rng, 50),
+        straggle: zero_or_below(rng, 30),
+        kept_frames: zero_or_below(rng, 50),
         bytes: rng.one_in(16),
     }
 }
@@ -403,23 +403,23 @@ fn weather(rng: &mut SplitMix64) -> Weather {
 /// Draws the frequencies of the basic faults. `Plan::draw` adds further faults.
 fn swarm(rng: &mut SplitMix64) -> Swarm {
     Swarm {
-        crash: on(rng, 20),
-        harm: on(rng, 30),
+        crash: zero_or_below(rng, 20),
+        harm: zero_or_below(rng, 30),
         relapse: 100,
-        fail: on(rng, 20),
-        stall: on(rng, 20),
-        partition: on(rng, 15),
-        flap: on(rng, 10),
-        rupture: on(rng, 30),
-        redeliver: on(rng, 60),
-        slow_network: on(rng, 8),
-        slow_disk: on(rng, 8),
-        skew: on(rng, 20),
-        jump: on(rng, 20),
+        fail: zero_or_below(rng, 20),
+        stall: zero_or_below(rng, 20),
+        partition: zero_or_below(rng, 15),
+        flap: zero_or_below(rng, 10),
+        rupture: zero_or_below(rng, 30),
+        redeliver: zero_or_below(rng, 60),
+        slow_network: zero_or_below(rng, 8),
+        slow_disk: zero_or_below(rng, 8),
+        skew: zero_or_below(rng, 20),
+        jump: zero_or_below(rng, 20),
         wipe: if rng.one_in(8) { 5 } else { 0 },
         damage: if rng.one_in(6) { 20 } else { 0 },
-        death: on(rng, 30),
-        pause: on(rng, 10),
+        death: zero_or_below(rng, 30),
+        pause: zero_or_below(rng, 10),
         mend: 1 + rng.below(20),
         submit: 50 + rng.below(900),
         ..Swarm::default()
@@ -498,6 +498,6 @@ fn snapshots(rng: &mut SplitMix64, limits: &mut Limits) -> Retention {
 }
 
 /// Returns 0 with a probability of one half, and otherwise a random number below `most`.
-fn on(rng: &mut SplitMix64, most: u64) -> u64 {
+fn zero_or_below(rng: &mut SplitMix64, most: u64) -> u64 {
     if rng.one_in(2) { rng.below(most) } else { 0 }
 }

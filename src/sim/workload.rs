@@ -44,12 +44,13 @@ impl Default for SetFileOptions {
 /// Returns the text of a set file with `rows` rows, in one of three formats that the seed selects.
 pub fn random_set_file(seed: u64, topology: &Topology, rows: usize, options: &SetFileOptions) -> String {
     let mut rng = SplitMix64::new(seed);
-    let shape = [Shape::Contacts, Shape::Header, Shape::Tabs][rng.below(3) as usize];
+    let file_format =
+        [SetFileFormat::Contacts, SetFileFormat::Header, SetFileFormat::Tabs][rng.below(3) as usize];
     let mut text = String::new();
-    match shape {
-        Shape::Contacts => {}
-        Shape::Header => text.push_str("Set Number,Transactions,Live Nodes\n"),
-        Shape::Tabs => text.push_str("Set Number\tTransactions\tLive Nodes\n"),
+    match file_format {
+        SetFileFormat::Contacts => {}
+        SetFileFormat::Header => text.push_str("Set Number,Transactions,Live Nodes\n"),
+        SetFileFormat::Tabs => text.push_str("Set Number\tTransactions\tLive Nodes\n"),
     }
     let sets = options.sets.max(1);
     for set in 0..sets {
@@ -59,9 +60,9 @@ pub fn random_set_file(seed: u64, topology: &Topology, rows: usize, options: &Se
             topology.roster().servers().map(|s| s.0).filter(|_| is_down(&mut rng, options)).collect();
         let up: Vec<u16> = topology.roster().servers().map(|s| s.0).filter(|s| !down.contains(s)).collect();
         for row in first..last {
-            let command = random_command(&mut rng, topology, options, shape);
-            let lead = row == first;
-            write_row(&mut text, shape, lead, set + 1, &command, &up, topology);
+            let command = random_command(&mut rng, topology, options, file_format);
+            let starts_set = row == first;
+            write_row(&mut text, file_format, starts_set, set + 1, &command, &up, topology);
         }
     }
     text
@@ -70,17 +71,17 @@ pub fn random_set_file(seed: u64, topology: &Topology, rows: usize, options: &Se
 /// The format of a set file: CSV with a column of contact servers, CSV with a header, or
 /// tab-separated with a header.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shape {
+enum SetFileFormat {
     Contacts,
     Header,
     Tabs,
 }
 
-impl Shape {
+impl SetFileFormat {
     fn server(self, number: u16) -> String {
         match self {
-            Shape::Contacts => format!("S{number}"),
-            Shape::Header | Shape::Tabs => format!("n{number}"),
+            SetFileFormat::Contacts => format!("S{number}"),
+            SetFileFormat::Header | SetFileFormat::Tabs => format!("n{number}"),
         }
     }
 
@@ -100,10 +101,10 @@ fn random_command(
     rng: &mut SplitMix64,
     topology: &Topology,
     options: &SetFileOptions,
-    shape: Shape,
+    file_format: SetFileFormat,
 ) -> String {
     if options.failures && rng.one_in(15) {
-        let server = shape.server(rng.below(topology.roster().server_count() as u64) as u16 + 1);
+        let server = file_format.server(rng.below(topology.roster().server_count() as u64) as u16 + 1);
         // Recoveries are more frequent than failures. Otherwise, long sets would end with every
         // server down.
         return if rng.below(5) < 2 { format!("F({server})") } else { format!("R({server})") };
@@ -144,28 +145,28 @@ fn random_account(rng: &mut SplitMix64, topology: &Topology, options: &SetFileOp
 
 fn write_row(
     text: &mut String,
-    shape: Shape,
-    lead: bool,
+    file_format: SetFileFormat,
+    starts_set: bool,
     set: usize,
     command: &str,
     up: &[u16],
     topology: &Topology,
 ) {
-    let list = shape.list(up);
-    let written = match shape {
-        Shape::Tabs => writeln!(text, "{set}\t{command}\t{list}"),
-        Shape::Header if lead => writeln!(text, "{set},\"{command}\",\"{list}\""),
-        Shape::Header => writeln!(text, ",\"{command}\","),
-        Shape::Contacts if lead => {
+    let list = file_format.list(up);
+    let written = match file_format {
+        SetFileFormat::Tabs => writeln!(text, "{set}\t{command}\t{list}"),
+        SetFileFormat::Header if starts_set => writeln!(text, "{set},\"{command}\",\"{list}\""),
+        SetFileFormat::Header => writeln!(text, ",\"{command}\","),
+        SetFileFormat::Contacts if starts_set => {
             let per = topology.roster().cluster_size();
             // The last live server of each cluster, which becomes the leader only if the bank
             // follows the hint.
             let contacts: Vec<u16> = (0..usize::from(topology.clusters))
                 .filter_map(|c| up.iter().copied().rfind(|s| (usize::from(*s) - 1) / per == c))
                 .collect();
-            writeln!(text, "{set},\"{command}\",\"{list}\",\"{}\"", shape.list(&contacts))
+            writeln!(text, "{set},\"{command}\",\"{list}\",\"{}\"", file_format.list(&contacts))
         }
-        Shape::Contacts => writeln!(text, ",\"{command}\",,"),
+        SetFileFormat::Contacts => writeln!(text, ",\"{command}\",,"),
     };
     written.expect("writing to a string cannot fail");
 }

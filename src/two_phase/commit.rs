@@ -8,17 +8,17 @@
 
 use crate::base::types::{NodeId, Reason, Time, TxnId};
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::{Group, Verdict};
-use crate::two_phase::io::{Event, Output};
-use crate::two_phase::links::Links;
+use crate::two_phase::group::{TxnDecision, TxnGroup};
+use crate::two_phase::io::{CoordinatorEvent, Output};
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::TaskKind;
-use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::TxnBlock;
 
 impl Coordinator {
     /// Advances a group as far as its current votes allow.
     pub(super) fn evaluate(&mut self, now: Time, group_id: u64, out: &mut Output) {
         let group = &self.groups[&group_id];
-        if group.home.is_some() {
+        if group.recovery_home.is_some() {
             self.recoveries.evaluate(now, group_id, &mut self.groups, &mut self.links, out);
         } else if group.all_voted() {
             self.decide(now, group_id, out);
@@ -30,25 +30,25 @@ impl Coordinator {
     /// Decides a group whose votes are all known: answers the clients, then sends the outcome to
     /// the participants (T3).
     fn decide(&mut self, now: Time, group_id: u64, out: &mut Output) {
-        let verdicts = self.groups[&group_id].verdicts();
-        let commits = verdicts.iter().all(|verdict| *verdict == Verdict::Commit);
+        let decisions = self.groups[&group_id].decisions();
+        let commits = decisions.iter().all(|decision| *decision == TxnDecision::Commit);
         if !commits {
-            self.retry_failed(now, group_id, &verdicts, out);
+            self.retry_failed(now, group_id, &decisions, out);
         }
         let group = self.groups.get_mut(&group_id).expect("it was just read");
         if commits && !group.contents.has_notes() {
-            group.tell_committed(out);
+            group.answer_all_committed(out);
         } else {
-            self.reads.answer_group(now, group, &verdicts, &mut self.links, out);
+            self.reads.answer_group(now, group, &decisions, &mut self.links, out);
         }
         let group = &self.groups[&group_id];
         let session = group.range.session;
-        let forgotten = !commits && verdicts.contains(&Verdict::Forgotten);
+        let forgotten = !commits && decisions.contains(&TxnDecision::Forgotten);
         if forgotten {
             let id = TxnId { session, seq: group.range.first };
-            out.events.push(Event::Forgotten { id, count: group.range.count });
+            out.events.push(CoordinatorEvent::Forgotten { id, count: group.range.count });
         }
-        if !commits && !group.has_client_id() && verdicts.contains(&Verdict::Abort(Reason::IdReused)) {
+        if !commits && !group.has_client_id() && decisions.contains(&TxnDecision::Abort(Reason::IdReused)) {
             // Another client has a session with the same number.
             self.session.leave(session, false, out);
         }
@@ -56,7 +56,7 @@ impl Coordinator {
         if group.participants.len() == 1 || forgotten {
             self.finish(group_id);
         } else if group.commits.is_none() {
-            let commits = verdicts.iter().map(|verdict| *verdict == Verdict::Commit).collect();
+            let commits = decisions.iter().map(|decision| *decision == TxnDecision::Commit).collect();
             send_outcome(group_id, group, commits, &mut self.links);
             if group.is_confirmed() {
                 self.finish(group_id);
@@ -67,8 +67,8 @@ impl Coordinator {
     /// Records that the shard of link `index` has applied the outcome of a group.
     pub(super) fn on_confirmed(&mut self, index: usize, group_id: u64) {
         let Some(group) = self.groups.get_mut(&group_id) else { return };
-        let part = group.index(self.links[index].shard);
-        group.confirmed[part] = true;
+        let participant_index = group.position_of(self.links[index].shard);
+        group.confirmed[participant_index] = true;
         if group.is_confirmed() {
             self.finish(group_id);
         }
@@ -79,8 +79,8 @@ impl Coordinator {
     pub(super) fn on_contradicted(&mut self, from: NodeId, group_id: u64, out: &mut Output) {
         let Some(group) = self.groups.get(&group_id) else { return };
         let what = format!("it contradicts the outcome of {:?}", group.range);
-        out.events.push(Event::Protocol { from, what });
-        match group.home {
+        out.events.push(CoordinatorEvent::Protocol { from, what });
+        match group.recovery_home {
             Some(_) => self.recoveries.abandon(group_id, &mut self.groups, &mut self.links, out),
             None => self.session.leave(group.range.session, false, out),
         }
@@ -89,7 +89,7 @@ impl Coordinator {
     /// Removes a group whose outcome every participant has confirmed, so that the marks may pass
     /// its sequence numbers (T7).
     pub(super) fn finish(&mut self, group_id: u64) {
-        if self.groups[&group_id].home.is_some() {
+        if self.groups[&group_id].recovery_home.is_some() {
             return self.recoveries.finish(group_id, &mut self.groups);
         }
         let group = self.groups.remove(group_id);
@@ -105,20 +105,20 @@ impl Coordinator {
 /// A shard in which another client's transaction has one of the ids gets no outcome, because an
 /// abort would end that transaction (T2). That shard recovers the group's other transactions itself
 /// (T4). The group then never ends, so that no mark passes them (T7).
-pub(super) fn send_outcome(group_id: u64, group: &mut Group, commits: Vec<bool>, links: &mut Links) {
+pub(super) fn send_outcome(group_id: u64, group: &mut TxnGroup, commits: Vec<bool>, links: &mut ShardLinks) {
     let may_harm = !group.has_client_id() && commits.contains(&false);
     let latest = group.latest_time(&commits);
     group.commits = Some(commits);
     let mut receivers = Vec::new();
-    for (part, votes) in group.votes.iter().enumerate() {
+    for (participant_index, votes) in group.votes.iter().enumerate() {
         let Some(votes) = votes else {
             // A shard whose vote a recovery did not await finishes the transaction itself (T4).
-            group.confirmed[part] = true;
+            group.confirmed[participant_index] = true;
             continue;
         };
-        match votes.iter().filter(|vote| may_harm && Group::is_foreign(**vote)).count() {
-            0 => receivers.push(group.participants[part]),
-            foreign => group.confirmed[part] = foreign == group.range.count as usize,
+        match votes.iter().filter(|vote| may_harm && TxnGroup::is_foreign(**vote)).count() {
+            0 => receivers.push(group.participants[participant_index]),
+            foreign => group.confirmed[participant_index] = foreign == group.range.count as usize,
         }
     }
     if group.is_confirmed() {

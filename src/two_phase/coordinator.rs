@@ -1,23 +1,23 @@
 //! The coordinator's state, and its single entry point, [`Coordinator::step`].
 
 use crate::bank::client_id_window;
-use crate::bank::command::Range;
+use crate::bank::command::TxnRange;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Limits, Placement, Roster, Timeouts, Topology};
 use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
 use crate::two_phase::admission::level_gate;
-use crate::two_phase::admission::queue::{AdmissionQueue, Work};
-use crate::two_phase::admission::readiness::Readiness;
-use crate::two_phase::groups::Groups;
+use crate::two_phase::admission::queue::{AdmissionQueue, ValidOp};
+use crate::two_phase::admission::readiness::TxnReadiness;
+use crate::two_phase::groups::TxnGroups;
 use crate::two_phase::io::{Input, Output, PipelineId};
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
 use crate::two_phase::numbered::account_discovery::KnownAccounts;
 use crate::two_phase::op::Op;
-use crate::two_phase::order::{Held, Pipelines, Place};
-use crate::two_phase::reads::Reads;
+use crate::two_phase::order::{HeldOp, PipelinePosition, Pipelines};
+use crate::two_phase::reads::PendingReads;
 use crate::two_phase::reads::waiters::Waiters;
-use crate::two_phase::recovery::{InDoubt, Recoveries};
+use crate::two_phase::recovery::{InDoubtTxn, Recoveries};
 use crate::two_phase::retry::Retrier;
 use crate::two_phase::sessions::clients::ClientSessions;
 use crate::two_phase::sessions::expiry::{Retirement, Retirements};
@@ -41,8 +41,8 @@ pub struct Coordinator {
     /// Whether the added clusters are being asked for cuts (splits of shards), because the owner of
     /// a bucket cannot be reached and may have given it to a child.
     pub(super) seeks_children: bool,
-    pub(super) links: Links,
-    pub(super) groups: Groups,
+    pub(super) links: ShardLinks,
+    pub(super) groups: TxnGroups,
     pub(super) session: OwnSession,
     pub(super) client_sessions: ClientSessions,
     /// `Incidental` excludes the pipelines from the model checker's comparison of states, because
@@ -51,7 +51,7 @@ pub struct Coordinator {
     pub(super) admission: AdmissionQueue,
     pub(super) accounts: KnownAccounts,
     pub(super) retrier: Retrier,
-    pub(super) reads: Reads,
+    pub(super) reads: PendingReads,
     pub(super) waiters: Waiters,
     pub(super) recoveries: Recoveries,
     pub(super) retirements: Retirements,
@@ -68,15 +68,15 @@ impl Coordinator {
             limits: Limits::default(),
             dormant: false,
             seeks_children: false,
-            links: Links::new(topology.roster(), topology.placement().founding_map(), now),
-            groups: Groups::default(),
+            links: ShardLinks::new(topology.roster(), topology.placement().founding_map(), now),
+            groups: TxnGroups::default(),
             session: OwnSession::new(),
             client_sessions: ClientSessions::default(),
             pipelines: Incidental::default(),
             admission: AdmissionQueue::default(),
             accounts: KnownAccounts::default(),
             retrier: Retrier::default(),
-            reads: Reads::default(),
+            reads: PendingReads::default(),
             waiters: Waiters::default(),
             recoveries: Recoveries::default(),
             retirements: Retirements::default(),
@@ -97,14 +97,14 @@ impl Coordinator {
 
     /// Declares that no numbered accounts are added while this coordinator runs. It can then reject
     /// an unknown account even if the account's shard has no majority.
-    pub(crate) fn alone(self) -> Coordinator {
+    pub(crate) fn with_fixed_accounts(self) -> Coordinator {
         Coordinator { accounts: KnownAccounts::fixed(), ..self }
     }
 
     /// Adds the clusters that were added after the bank was created. Call this before the first
     /// step.
     pub fn with_roster(self, roster: Roster, now: Time) -> Coordinator {
-        let links = Links::new(roster, self.placement.founding_map(), now);
+        let links = ShardLinks::new(roster, self.placement.founding_map(), now);
         Coordinator { links: if self.links.is_lazy() { links.into_lazy() } else { links }, ..self }
     }
 
@@ -124,13 +124,13 @@ impl Coordinator {
     }
 
     /// Adds cuts that the hosting server's shard knows to the bucket map.
-    pub(crate) fn learn(&mut self, cuts: &[Cut]) {
-        self.links.learn(cuts);
+    pub(crate) fn add_cuts(&mut self, cuts: &[Cut]) {
+        self.links.add_cuts(cuts);
     }
 
     /// Returns the tags of the operations that have the ids in `range`, in order, if these belong
     /// to a group in progress.
-    pub(crate) fn tags_of(&self, range: Range) -> Option<&[u64]> {
+    pub(crate) fn tags_of(&self, range: TxnRange) -> Option<&[u64]> {
         self.links.iter().find_map(|link| {
             let mut groups = link.unfinished.range((range.session, 0)..=(range.session, range.first));
             let group = self.groups.get(groups.next_back()?.1)?;
@@ -151,7 +151,7 @@ impl Coordinator {
     }
 
     /// Whether every founding shard other than `except` is known to support `feature`.
-    pub(crate) fn others_have(&self, except: ShardId, feature: Feature) -> bool {
+    pub(crate) fn other_founders_have(&self, except: ShardId, feature: Feature) -> bool {
         self.links.founders().iter().all(|link| link.shard == except || link.level.has(feature))
     }
 
@@ -162,13 +162,13 @@ impl Coordinator {
     }
 
     /// The number of retries that this coordinator has made.
-    pub(crate) fn repetitions(&self) -> u64 {
+    pub(crate) fn retry_count(&self) -> u64 {
         self.retrier.count()
     }
 
     /// Whether at least `count` transactions are waiting in the backoff between two attempts.
-    pub(crate) fn has_pausing(&self, now: Time, count: usize) -> bool {
-        self.retrier.has_pausing(now, count)
+    pub(crate) fn has_backing_off(&self, now: Time, count: usize) -> bool {
+        self.retrier.has_backing_off(now, count)
     }
 
     /// The number of operations that wait in their pipelines.
@@ -177,26 +177,26 @@ impl Coordinator {
     }
 
     /// Whether the operation `tag` has unanswered predecessors in its pipeline.
-    pub(crate) fn is_behind_others(&self, tag: u64) -> bool {
-        self.pipelines.0.is_behind(tag)
+    pub(crate) fn has_unanswered_predecessors(&self, tag: u64) -> bool {
+        self.pipelines.0.has_unanswered_predecessors(tag)
     }
 
     /// Reserves a position in a pipeline for a read of several steps, which the caller submits
     /// after the earlier operations. Later operations do not overtake the read until
     /// [`Coordinator::release`] is called.
-    pub(crate) fn reserve(&mut self, pipeline: PipelineId, op: &Op) -> Place {
+    pub(crate) fn reserve(&mut self, pipeline: PipelineId, op: &Op) -> PipelinePosition {
         self.pipelines.0.reserve(pipeline, op)
     }
 
     /// Stops the pipeline of a reserved position: its operations that have not started are skipped.
-    pub(crate) fn stop_pipeline(&mut self, place: Place) {
-        self.pipelines.0.stop(place);
+    pub(crate) fn stop_pipeline(&mut self, position: PipelinePosition) {
+        self.pipelines.0.stop(position);
     }
 
     /// Releases a reserved position, so that later operations of its pipeline may start.
-    pub(crate) fn release(&mut self, place: Place) {
+    pub(crate) fn release(&mut self, position: PipelinePosition) {
         self.dormant = false;
-        self.pipelines.0.release(place);
+        self.pipelines.0.release(position);
     }
 
     /// The highest sequence number that a client may choose in a session.
@@ -214,7 +214,7 @@ impl Coordinator {
         if self.dormant {
             return None;
         }
-        if self.pipelines.0.has_free() {
+        if self.pipelines.0.has_unblocked() {
             return Some(Time::default());
         }
         let links = self.links.iter().filter_map(|link| link.next_deadline(self.is_idle(link)));
@@ -264,7 +264,7 @@ impl Coordinator {
                 self.client_sessions.touch_again(now, session, &mut self.admission, &mut self.links, out)
             }
             Input::Recover { id, fingerprint, participants, home } => {
-                let txn = InDoubt { id, fingerprint, participants, home };
+                let txn = InDoubtTxn { id, fingerprint, participants, home };
                 self.recoveries.begin(now, txn, self.limits.recoveries, &mut self.groups, &mut self.links);
             }
             Input::Retire { session, live, expired, clusters } => {
@@ -299,13 +299,13 @@ impl Coordinator {
     }
 
     /// Submits the operations in the pipelines whose predecessors are all answered.
-    pub(super) fn start_free(&mut self, now: Time, out: &mut Output) {
-        while let Some((tag, held)) = self.pipelines.0.next_free(out) {
+    pub(super) fn start_unblocked(&mut self, now: Time, out: &mut Output) {
+        while let Some((tag, held)) = self.pipelines.0.next_unblocked(out) {
             match held {
-                Held::Op(op) => self.submit(now, tag, op, out),
-                Held::Txn(mut txn) => {
+                HeldOp::Op(op) => self.submit(now, tag, op, out),
+                HeldOp::Txn(mut txn) => {
                     txn.resume();
-                    self.check_accounts_exist(now, tag, Work::Txn(txn), out);
+                    self.check_accounts_exist(now, tag, ValidOp::Txn(txn), out);
                 }
             }
         }

@@ -6,21 +6,21 @@
 //! A *register* stores a shard's vote on one transaction. A *fence* returns that vote, and writes
 //! NO if there is none yet. Methods identify a transaction by its position `i` in the group.
 
-use crate::bank::command::{self, Range};
-use crate::bank::{Fingerprint, KeyAnswer, Note, Status};
+use crate::bank::command::{self, TxnRange};
+use crate::bank::{Fingerprint, KeyAnswer, TxnStatus, VoteNote};
 use crate::base::config::Topology;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::two_phase::io::{Answer, Output, Retries};
-use crate::two_phase::kinds::{Contents, Txn};
-use crate::two_phase::links::Links;
+use crate::two_phase::io::{OpAnswer, Output, Retries};
+use crate::two_phase::kinds::{AnyTxn, GroupContents};
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::{BlockCount, ShardLink};
 use crate::two_phase::op::Outcome;
 use crate::two_phase::order::Guards;
-use crate::two_phase::transaction::{Address, Block, Votes};
+use crate::two_phase::transaction::{BlockAddress, TxnBlock, Votes};
 
 /// The decision on one transaction of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Verdict {
+pub(crate) enum TxnDecision {
     Commit,
     Abort(Reason),
     /// No shard remembers the transaction, so its outcome is lost permanently (T7).
@@ -28,26 +28,26 @@ pub(crate) enum Verdict {
     /// An abort because of the state of the transaction's idempotency key, or because an account
     /// has moved to another shard.
     Keyed(KeyAnswer),
-    /// An abort whose cause is in the [notes](Note) that came with the votes.
+    /// An abort whose cause is in the [notes](VoteNote) that came with the votes.
     Declined,
 }
 
 /// The kind of answer that the client of a transaction has received so far.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Told {
+pub(crate) enum AnswerState {
     Nothing,
     Unknown,
     Final,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Group {
+pub(crate) struct TxnGroup {
     /// The ids of the transactions.
-    pub range: Range,
+    pub range: TxnRange,
     /// In ascending order. Only a transaction of several transfers may have more than two.
     pub participants: Vec<ShardId>,
     /// The transactions. Empty in a recovery, because fences and outcomes need only the ids.
-    pub contents: Contents,
+    pub contents: GroupContents,
     /// The cached value of [`TxnBlock::bytes`] for `contents`.
     pub contents_bytes: usize,
     /// The fingerprint of the transfers, if the client chose the id. The group then has one
@@ -57,11 +57,11 @@ pub(crate) struct Group {
     pub tags: Vec<u64>,
     /// For each transaction, the kind of answer that its client has received. A transaction that is
     /// retried in another group is `Final` here.
-    pub told: Vec<Told>,
+    pub answer_state: Vec<AnswerState>,
     /// The votes, by participant and then by transaction. `None` until the participant has voted.
-    pub votes: Vec<Option<Vec<Status>>>,
+    pub votes: Vec<Option<Vec<TxnStatus>>>,
     /// The notes that came with the votes, indexed like `votes`. Empty if the group keeps no notes.
-    pub notes: Vec<Vec<Option<Note>>>,
+    pub notes: Vec<Vec<Option<VoteNote>>>,
     /// For each transaction, whether it commits. Set once the votes determine that.
     pub commits: Option<Vec<bool>>,
     /// For each participant, whether it has applied the outcome.
@@ -72,34 +72,39 @@ pub(crate) struct Group {
     pub fencing: bool,
     /// Whether the group is fenced because a participant is out of disk space, and not because it
     /// has no majority.
-    pub full: bool,
+    pub is_storage_full: bool,
     /// In a recovery, the shard that has the transaction in doubt. `None` for all other groups.
-    pub home: Option<ShardId>,
+    pub recovery_home: Option<ShardId>,
     /// The conditions under which the transactions may take effect, if they have any (O2).
     pub guards: Option<Box<Guards>>,
     /// Whether any of the transactions has to keep its order in a pipeline (O1).
     pub is_ordered: bool,
 }
 
-impl Group {
-    pub(crate) fn new(range: Range, participants: Vec<ShardId>, contents: Contents, tags: Vec<u64>) -> Group {
-        let parts = participants.len();
-        Group {
+impl TxnGroup {
+    pub(crate) fn new(
+        range: TxnRange,
+        participants: Vec<ShardId>,
+        contents: GroupContents,
+        tags: Vec<u64>,
+    ) -> TxnGroup {
+        let participant_count = participants.len();
+        TxnGroup {
             range,
-            told: vec![Told::Nothing; tags.len()],
+            answer_state: vec![AnswerState::Nothing; tags.len()],
             contents_bytes: contents.bytes(),
             fingerprint: contents.fingerprint(),
             contents,
             tags,
-            votes: vec![None; parts],
+            votes: vec![None; participant_count],
             notes: Vec::new(),
             commits: None,
-            confirmed: vec![false; parts],
+            confirmed: vec![false; participant_count],
             participants,
             first_sent: None,
             fencing: false,
-            full: false,
-            home: None,
+            is_storage_full: false,
+            recovery_home: None,
             guards: None,
             is_ordered: false,
         }
@@ -115,149 +120,159 @@ impl Group {
         Votes { statuses: &self.votes, notes: &self.notes, i }
     }
 
-    pub(crate) fn txn(&self, i: usize) -> Txn {
+    pub(crate) fn txn(&self, i: usize) -> AnyTxn {
         self.contents.txn(i, &self.participants)
     }
 
     /// Returns the position of `shard` in `participants`.
-    pub(crate) fn index(&self, shard: ShardId) -> usize {
+    pub(crate) fn position_of(&self, shard: ShardId) -> usize {
         self.participants.iter().position(|p| *p == shard).expect("T1: only participants answer for a group")
     }
 
-    pub(crate) fn set_votes(&mut self, part: usize, votes: Vec<Status>, notes: Vec<Option<Note>>) {
-        self.votes[part] = Some(votes);
+    pub(crate) fn set_votes(
+        &mut self,
+        participant_index: usize,
+        votes: Vec<TxnStatus>,
+        notes: Vec<Option<VoteNote>>,
+    ) {
+        self.votes[participant_index] = Some(votes);
         // Any other group gets notes only if another client has used the same ids. Ignore these.
-        if self.home.is_some() || self.contents.has_notes() {
+        if self.recovery_home.is_some() || self.contents.has_notes() {
             self.notes.resize(self.votes.len(), Vec::new());
-            self.notes[part] = notes;
+            self.notes[participant_index] = notes;
         }
     }
 
     /// The vote that every participant gives when a transaction commits, unless the request is a
     /// duplicate.
-    fn yes(&self) -> Status {
-        if self.participants.len() > 1 { Status::Yes } else { Status::Committed }
+    fn commit_vote(&self) -> TxnStatus {
+        if self.participants.len() > 1 { TxnStatus::Yes } else { TxnStatus::Committed }
     }
 
     /// The decisions on all transactions, once all votes are known.
-    pub(crate) fn verdicts(&self) -> Vec<Verdict> {
-        let yes = self.yes();
+    pub(crate) fn decisions(&self) -> Vec<TxnDecision> {
+        let commit_vote = self.commit_vote();
         let count = self.range.count as usize;
         // Fast path: everything commits.
         if self
             .votes
             .iter()
-            .all(|votes| votes.as_ref().is_some_and(|votes| votes.iter().all(|vote| *vote == yes)))
+            .all(|votes| votes.as_ref().is_some_and(|votes| votes.iter().all(|vote| *vote == commit_vote)))
         {
-            return vec![Verdict::Commit; count];
+            return vec![TxnDecision::Commit; count];
         }
-        (0..count).map(|i| self.verdict(i).expect("T2: all votes give a decision")).collect()
+        (0..count).map(|i| self.decision(i).expect("T2: all votes give a decision")).collect()
     }
 
     /// Returns the decision that the current votes determine for transaction `i`: an abort as soon
     /// as one vote is NO, a commit when all are YES (T2), and otherwise `None`.
-    pub(crate) fn verdict(&self, i: usize) -> Option<Verdict> {
+    pub(crate) fn decision(&self, i: usize) -> Option<TxnDecision> {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
-        let across = self.participants.len() > 1;
-        if self.all_voted() && votes().all(|vote| vote == self.yes()) {
-            return Some(Verdict::Commit);
+        let is_cross_shard = self.participants.len() > 1;
+        if self.all_voted() && votes().all(|vote| vote == self.commit_vote()) {
+            return Some(TxnDecision::Commit);
         }
-        let no = |vote| match vote {
+        let abort_reason = |vote| match vote {
             // A NO from a failed guard reaches the client only if a stalled shard prevents the
             // retry.
             _ if self.may_be_put_off(vote) => Some(Reason::NoQuorum),
-            Status::Aborted(reason) => Some(reason),
-            Status::Contended => Some(Reason::LockContention),
+            TxnStatus::Aborted(reason) => Some(reason),
+            TxnStatus::Contended => Some(Reason::LockContention),
             // The register belongs to another transaction with the same id: one of the two is
             // inside a shard, the other across shards. The register will never hold a vote on this
             // transaction (B3).
-            Status::Committed if across => Some(Reason::IdReused),
-            Status::Yes | Status::YesCommitted | Status::YesAborted if !across => Some(Reason::IdReused),
+            TxnStatus::Committed if is_cross_shard => Some(Reason::IdReused),
+            TxnStatus::Yes | TxnStatus::YesCommitted | TxnStatus::YesAborted if !is_cross_shard => {
+                Some(Reason::IdReused)
+            }
             _ => None,
         };
         if let Some(answer) = self.votes_on(i).key_answer() {
-            return Some(Verdict::Keyed(answer));
+            return Some(TxnDecision::Keyed(answer));
         }
         // A missing vote may still bring a reason of higher precedence. The abort itself is
         // certain.
-        let reasons = || votes().filter_map(no);
+        let reasons = || votes().filter_map(abort_reason);
         if reasons().any(|reason| reason == Reason::IdReused) {
-            return Some(Verdict::Abort(Reason::IdReused));
+            return Some(TxnDecision::Abort(Reason::IdReused));
         }
-        if votes().any(|vote| vote == Status::Declined) {
-            return Some(Verdict::Declined);
+        if votes().any(|vote| vote == TxnStatus::Declined) {
+            return Some(TxnDecision::Declined);
         }
         // A closed session is the reason only if there is no other reason.
-        let closed = || votes().any(|vote| vote == Status::Closed).then_some(Reason::NoQuorum);
+        let closed = || votes().any(|vote| vote == TxnStatus::Closed).then_some(Reason::NoQuorum);
         if let Some(reason) = reasons().min().or_else(closed) {
-            let full = self.full && reason == Reason::NoQuorum;
-            return Some(Verdict::Abort(if full { Reason::StorageFull } else { reason }));
+            let is_storage_full = self.is_storage_full && reason == Reason::NoQuorum;
+            return Some(TxnDecision::Abort(if is_storage_full { Reason::StorageFull } else { reason }));
         }
         if !self.all_voted() {
             return None;
         }
         assert!(
-            votes().all(Group::is_vote),
+            votes().all(TxnGroup::is_vote),
             "T2: {:?} are not votes, and were not let in as such",
             self.votes
         );
-        if votes().any(|vote| vote == Status::YesAborted) {
+        if votes().any(|vote| vote == TxnStatus::YesAborted) {
             // Another coordinator has aborted the transaction, so it has seen a NO.
-            return Some(Verdict::Abort(Reason::NoQuorum));
+            return Some(TxnDecision::Abort(Reason::NoQuorum));
         }
-        let forgets = |vote| matches!(vote, Status::Finished | Status::Expired);
-        if !votes().any(forgets) || votes().any(|vote| vote == Status::YesCommitted) {
-            return Some(Verdict::Commit);
+        let has_forgotten = |vote| matches!(vote, TxnStatus::Finished | TxnStatus::Expired);
+        if !votes().any(has_forgotten) || votes().any(|vote| vote == TxnStatus::YesCommitted) {
+            return Some(TxnDecision::Commit);
         }
         // One shard has forgotten the transaction while another one still has it in doubt. This
         // happens only after a NO (T7).
-        let in_doubt = votes().any(|vote| !forgets(vote));
-        Some(if in_doubt { Verdict::Abort(Reason::NoQuorum) } else { Verdict::Forgotten })
+        let in_doubt = votes().any(|vote| !has_forgotten(vote));
+        Some(if in_doubt { TxnDecision::Abort(Reason::NoQuorum) } else { TxnDecision::Forgotten })
     }
 
     /// Returns the answer for the client of transaction `i`.
-    pub(crate) fn outcome(&self, i: usize, verdict: Verdict) -> Outcome {
+    pub(crate) fn outcome(&self, i: usize, decision: TxnDecision) -> Outcome {
         let votes = self.votes_on(i);
-        match verdict {
-            Verdict::Commit => self.contents.success(votes.commit_time()),
-            Verdict::Keyed(KeyAnswer::Done) => self.contents.success(votes.first_time()),
-            Verdict::Abort(_) if self.has_client_id() && self.never_executed(i) => Outcome::Closed,
+        match decision {
+            TxnDecision::Commit => self.contents.success(votes.commit_time()),
+            TxnDecision::Keyed(KeyAnswer::Done) => self.contents.success(votes.first_time()),
+            TxnDecision::Abort(_) if self.has_client_id() && self.never_executed(i) => Outcome::Closed,
             // An earlier attempt may have taken effect under the idempotency key.
-            Verdict::Abort(_) | Verdict::Declined if !self.has_judged_key(i, verdict) => Outcome::Unknown,
-            Verdict::Abort(reason) => Outcome::Aborted(reason),
-            Verdict::Forgotten if self.has_client_id() => Outcome::Forgotten,
-            Verdict::Forgotten => Outcome::Unknown,
-            _ if let Some(outcome) = self.contents.refusal(i, verdict, votes) => outcome,
-            Verdict::Declined => Outcome::Aborted(Reason::NoQuorum),
-            Verdict::Keyed(KeyAnswer::Gone) => Outcome::NotReserved,
-            Verdict::Keyed(KeyAnswer::Taken) => Outcome::Aborted(Reason::IdReused),
-            Verdict::Keyed(KeyAnswer::Pending | KeyAnswer::Late) => Outcome::Unknown,
+            TxnDecision::Abort(_) | TxnDecision::Declined if !self.has_checked_key(i, decision) => {
+                Outcome::Unknown
+            }
+            TxnDecision::Abort(reason) => Outcome::Aborted(reason),
+            TxnDecision::Forgotten if self.has_client_id() => Outcome::Forgotten,
+            TxnDecision::Forgotten => Outcome::Unknown,
+            _ if let Some(outcome) = self.contents.refusal(i, decision, votes) => outcome,
+            TxnDecision::Declined => Outcome::Aborted(Reason::NoQuorum),
+            TxnDecision::Keyed(KeyAnswer::Gone) => Outcome::NotReserved,
+            TxnDecision::Keyed(KeyAnswer::Taken) => Outcome::Aborted(Reason::IdReused),
+            TxnDecision::Keyed(KeyAnswer::Pending | KeyAnswer::Late) => Outcome::Unknown,
             // The account has moved to another shard, and the retries have timed out (G6).
-            Verdict::Keyed(KeyAnswer::Moved) => self.contents.identity(i).unsent(Reason::NoQuorum),
+            TxnDecision::Keyed(KeyAnswer::Moved) => self.contents.identity(i).unsent(Reason::NoQuorum),
         }
     }
 
     /// Whether the shard that owns the idempotency key has checked it for transaction `i`, whose
     /// decision is `refusal`. True if there is no key. A fence does not check keys.
-    fn has_judged_key(&self, i: usize, refusal: Verdict) -> bool {
+    fn has_checked_key(&self, i: usize, refusal: TxnDecision) -> bool {
         let Some(home) = self.contents.identity(i).key_home() else { return true };
-        match self.votes[self.index(home)].as_ref().map(|votes| votes[i]) {
-            None | Some(Status::Closed | Status::Finished | Status::Expired) => false,
-            Some(Status::Aborted(Reason::NoQuorum)) => false,
+        match self.votes[self.position_of(home)].as_ref().map(|votes| votes[i]) {
+            None | Some(TxnStatus::Closed | TxnStatus::Finished | TxnStatus::Expired) => false,
+            Some(TxnStatus::Aborted(Reason::NoQuorum)) => false,
             Some(vote) if self.may_be_put_off(vote) => false,
             // A collision with another client's id says nothing about the key either.
-            Some(_) => refusal != Verdict::Abort(Reason::IdReused),
+            Some(_) => refusal != TxnDecision::Abort(Reason::IdReused),
         }
     }
 
     /// Answers the client of transaction `i`, unless the client already has a final answer, or
     /// would get *unknown* a second time.
-    pub(crate) fn tell(&mut self, i: usize, outcome: Outcome, out: &mut Output) {
+    pub(crate) fn answer_client(&mut self, i: usize, outcome: Outcome, out: &mut Output) {
         let Some(tag) = self.tags.get(i).copied() else { return };
-        let told = if outcome == Outcome::Unknown { Told::Unknown } else { Told::Final };
-        if self.told[i] != Told::Final && self.told[i] != told {
-            self.told[i] = told;
-            out.answers.push(Answer {
+        let answer_state =
+            if outcome == Outcome::Unknown { AnswerState::Unknown } else { AnswerState::Final };
+        if self.answer_state[i] != AnswerState::Final && self.answer_state[i] != answer_state {
+            self.answer_state[i] = answer_state;
+            out.answers.push(OpAnswer {
                 tag,
                 outcome,
                 first_sent: self.first_sent,
@@ -268,47 +283,51 @@ impl Group {
 
     /// Like [`TxnGroup::answer_client`] for all transactions, in a group without notes in which all
     /// have committed. It is much faster.
-    pub(crate) fn tell_committed(&mut self, out: &mut Output) {
-        let answer = |tag: &u64| Answer {
+    pub(crate) fn answer_all_committed(&mut self, out: &mut Output) {
+        let answer = |tag: &u64| OpAnswer {
             tag: *tag,
             outcome: Outcome::Committed,
             first_sent: self.first_sent,
             retries: Retries::default(),
         };
-        if self.told.contains(&Told::Final) {
-            let waiting = self.tags.iter().zip(&self.told).filter(|(_, told)| **told != Told::Final);
+        if self.answer_state.contains(&AnswerState::Final) {
+            let waiting = self
+                .tags
+                .iter()
+                .zip(&self.answer_state)
+                .filter(|(_, answer_state)| **answer_state != AnswerState::Final);
             out.answers.extend(waiting.map(|(tag, _)| answer(tag)));
         } else {
             out.answers.extend(self.tags.iter().map(answer));
         }
-        self.told.fill(Told::Final);
+        self.answer_state.fill(AnswerState::Final);
     }
 
     /// Whether `status` reports the value of a register, or that the register will stay empty
     /// permanently.
-    pub(crate) fn is_vote(status: Status) -> bool {
-        !matches!(status, Status::Busy | Status::Done | Status::Invalid)
+    pub(crate) fn is_vote(status: TxnStatus) -> bool {
+        !matches!(status, TxnStatus::Busy | TxnStatus::Done | TxnStatus::Invalid)
     }
 
     /// Whether `vote`, on a transaction across shards, shows that the id belongs to another
     /// transaction.
-    pub(crate) fn is_foreign(vote: Status) -> bool {
-        matches!(vote, Status::Committed | Status::Aborted(Reason::IdReused))
+    pub(crate) fn is_foreign(vote: TxnStatus) -> bool {
+        matches!(vote, TxnStatus::Committed | TxnStatus::Aborted(Reason::IdReused))
     }
 
     /// Whether transaction `i` is a NO only because its session was closed before any vote on it.
     pub(crate) fn never_executed(&self, i: usize) -> bool {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
-        votes().any(|vote| vote == Status::Closed)
+        votes().any(|vote| vote == TxnStatus::Closed)
             && !votes().any(|vote| {
                 matches!(
                     vote,
-                    Status::Aborted(_)
-                        | Status::Contended
-                        | Status::Finished
-                        | Status::Expired
-                        | Status::Keyed(_)
-                        | Status::Declined
+                    TxnStatus::Aborted(_)
+                        | TxnStatus::Contended
+                        | TxnStatus::Finished
+                        | TxnStatus::Expired
+                        | TxnStatus::Keyed(_)
+                        | TxnStatus::Declined
                 )
             })
     }
@@ -317,16 +336,19 @@ impl Group {
     /// that it needs.
     pub(crate) fn is_contended(&self, i: usize) -> bool {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
-        votes().any(|vote| vote == Status::Contended)
+        votes().any(|vote| vote == TxnStatus::Contended)
             && votes().all(|vote| {
-                matches!(vote, Status::Contended | Status::Closed | Status::Yes | Status::Committed)
+                matches!(
+                    vote,
+                    TxnStatus::Contended | TxnStatus::Closed | TxnStatus::Yes | TxnStatus::Committed
+                )
             })
     }
 
     /// Whether transaction `i` may be submitted again under another id after it has failed: a
     /// coordinator chose its id, and its client has no answer yet.
     pub(crate) fn may_retry(&self, i: usize) -> bool {
-        !self.has_client_id() && !self.fencing && self.told[i] == Told::Nothing
+        !self.has_client_id() && !self.fencing && self.answer_state[i] == AnswerState::Nothing
     }
 
     pub(crate) fn all_voted(&self) -> bool {
@@ -337,7 +359,7 @@ impl Group {
     /// vote on them. Returns the number of blocks.
     pub(crate) fn put_execute(&self, topology: &Topology, link: &ShardLink, out: &mut Vec<u8>) -> BlockCount {
         let guards = self.put_guards(link, out);
-        let address = Address { range: self.range, participants: &self.participants, link, topology };
+        let address = BlockAddress { range: self.range, participants: &self.participants, link, topology };
         BlockCount { guards, own: self.contents.put(&address, out) }
     }
 
@@ -353,10 +375,10 @@ impl Group {
             self.commits.as_ref().expect("T2: an outcome is sent after the votes have determined it");
         if self.notes.iter().any(|notes| !notes.is_empty()) {
             let time = |(i, commits): (usize, &bool)| {
-                commits.then(|| self.votes_on(i).commit_time().unwrap_or(Note::EARLIEST))
+                commits.then(|| self.votes_on(i).commit_time().unwrap_or(VoteNote::EARLIEST))
             };
-            let times: Vec<Option<Note>> = commits.iter().enumerate().map(time).collect();
-            return Note::put_outcome(out, self.range, &times);
+            let times: Vec<Option<VoteNote>> = commits.iter().enumerate().map(time).collect();
+            return VoteNote::put_outcome(out, self.range, &times);
         }
         let commits = command::bits(commits.iter().copied());
         match self.fingerprint {
@@ -376,16 +398,16 @@ impl Group {
 
     /// Returns the reason why the group cannot be executed at present, if there is one. For a group
     /// that was fenced for lack of disk space, there always is.
-    pub(super) fn obstacle(&self, now: Time, links: &Links) -> Option<Reason> {
+    pub(super) fn obstacle(&self, now: Time, links: &ShardLinks) -> Option<Reason> {
         let obstacle = links.obstacle(now, &self.participants);
         let obstacle = obstacle.filter(|why| {
             *why != Reason::StorageFull || !self.contents.uses_reserve() || self.first_sent.is_some()
         });
-        obstacle.or(self.full.then_some(Reason::StorageFull))
+        obstacle.or(self.is_storage_full.then_some(Reason::StorageFull))
     }
 
     /// Whether any participant is known to have no majority.
-    pub(super) fn lacks_quorum(&self, links: &Links) -> bool {
+    pub(super) fn lacks_quorum(&self, links: &ShardLinks) -> bool {
         self.participants.iter().any(|p| links.lacks_quorum(*p))
     }
 
@@ -400,15 +422,16 @@ mod tests {
     use super::*;
     use crate::base::types::Session;
 
-    fn verdict(votes: [Option<Status>; 2]) -> Option<Verdict> {
-        let range = Range { session: Session::new(ShardId(1), 1), first: 1, count: 1 };
-        let mut group = Group::new(range, vec![ShardId(1), ShardId(2)], Contents::plain(vec![]), vec![]);
+    fn decision(votes: [Option<TxnStatus>; 2]) -> Option<TxnDecision> {
+        let range = TxnRange { session: Session::new(ShardId(1), 1), first: 1, count: 1 };
+        let mut group =
+            TxnGroup::new(range, vec![ShardId(1), ShardId(2)], GroupContents::plain(vec![]), vec![]);
         group.votes = votes.map(|vote| vote.map(|status| vec![status])).to_vec();
         assert_eq!(group.all_voted(), votes.iter().all(Option::is_some));
-        let one = group.verdict(0);
+        let one = group.decision(0);
         let other = {
             group.votes.reverse();
-            group.verdict(0)
+            group.decision(0)
         };
         assert_eq!(one, other, "who voted first makes no difference");
         one
@@ -418,37 +441,45 @@ mod tests {
     /// abort, however late the other votes are.
     #[test]
     fn the_votes_are_the_decision() {
-        let no = |reason| Some(Status::Aborted(reason));
-        let abort = |reason| Some(Verdict::Abort(reason));
-        for yes in [Status::Yes, Status::YesCommitted] {
-            assert_eq!(verdict([Some(yes), Some(Status::Yes)]), Some(Verdict::Commit));
-            assert_eq!(verdict([Some(yes), None]), None);
-            assert_eq!(verdict([Some(yes), no(Reason::LockContention)]), abort(Reason::LockContention));
+        let abort_reason = |reason| Some(TxnStatus::Aborted(reason));
+        let abort = |reason| Some(TxnDecision::Abort(reason));
+        for commit_vote in [TxnStatus::Yes, TxnStatus::YesCommitted] {
+            assert_eq!(decision([Some(commit_vote), Some(TxnStatus::Yes)]), Some(TxnDecision::Commit));
+            assert_eq!(decision([Some(commit_vote), None]), None);
+            assert_eq!(
+                decision([Some(commit_vote), abort_reason(Reason::LockContention)]),
+                abort(Reason::LockContention)
+            );
         }
         // An abort that is applied already implies a NO. A transfer inside one shard is another
         // transaction.
-        assert_eq!(verdict([Some(Status::YesAborted), Some(Status::Yes)]), abort(Reason::NoQuorum));
-        for vote in [Some(Status::Yes), None] {
-            assert_eq!(verdict([Some(Status::Committed), vote]), abort(Reason::IdReused));
+        assert_eq!(decision([Some(TxnStatus::YesAborted), Some(TxnStatus::Yes)]), abort(Reason::NoQuorum));
+        for vote in [Some(TxnStatus::Yes), None] {
+            assert_eq!(decision([Some(TxnStatus::Committed), vote]), abort(Reason::IdReused));
         }
-        assert_eq!(verdict([None, None]), None);
-        assert_eq!(verdict([None, no(Reason::LockContention)]), abort(Reason::LockContention));
-        let both = [no(Reason::InsufficientBalance), no(Reason::LockContention)];
-        assert_eq!(verdict(both), abort(Reason::LockContention), "in order of precedence");
+        assert_eq!(decision([None, None]), None);
+        assert_eq!(decision([None, abort_reason(Reason::LockContention)]), abort(Reason::LockContention));
+        let both = [abort_reason(Reason::InsufficientBalance), abort_reason(Reason::LockContention)];
+        assert_eq!(decision(both), abort(Reason::LockContention), "in order of precedence");
         // T7: a transaction that one shard has forgotten while another has it in doubt was a NO.
-        for forgotten in [Status::Finished, Status::Expired] {
-            assert_eq!(verdict([Some(forgotten), Some(Status::Yes)]), abort(Reason::NoQuorum));
-            assert_eq!(verdict([Some(forgotten), no(Reason::UnknownAccount)]), abort(Reason::UnknownAccount));
+        for forgotten in [TxnStatus::Finished, TxnStatus::Expired] {
+            assert_eq!(decision([Some(forgotten), Some(TxnStatus::Yes)]), abort(Reason::NoQuorum));
+            assert_eq!(
+                decision([Some(forgotten), abort_reason(Reason::UnknownAccount)]),
+                abort(Reason::UnknownAccount)
+            );
         }
     }
 
     #[test]
     fn only_what_a_register_holds_is_a_vote() {
-        for status in [Status::Busy, Status::Done, Status::Invalid] {
-            assert!(!Group::is_vote(status), "{status:?}");
+        for status in [TxnStatus::Busy, TxnStatus::Done, TxnStatus::Invalid] {
+            assert!(!TxnGroup::is_vote(status), "{status:?}");
         }
-        for status in [Status::Yes, Status::Committed, Status::Finished, Status::Aborted(Reason::NoQuorum)] {
-            assert!(Group::is_vote(status), "{status:?}");
+        for status in
+            [TxnStatus::Yes, TxnStatus::Committed, TxnStatus::Finished, TxnStatus::Aborted(Reason::NoQuorum)]
+        {
+            assert!(TxnGroup::is_vote(status), "{status:?}");
         }
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::bank::Fingerprint;
-use crate::bank::command::Span;
+use crate::bank::command::SessionSpan;
 use crate::base::types::{Ballot, NodeId, Session, ShardId, Time, TxnId};
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::two_phase::op::{Op, Outcome};
 
 /// Identifies a pipeline: a sequence of operations that take effect in their order. The caller
@@ -50,7 +50,7 @@ pub enum Input {
     },
     Response {
         from: NodeId,
-        response: Response,
+        response: ShardResponse,
     },
     /// A connection to this server is open. Without one, nothing is sent to a server.
     Connected(NodeId),
@@ -87,7 +87,7 @@ pub enum Input {
     Retire {
         session: Session,
         live: Vec<Session>,
-        expired: Option<Span>,
+        expired: Option<SessionSpan>,
         /// The number of clusters that have joined the bank, according to the issuing shard (G2).
         clusters: u16,
     },
@@ -100,7 +100,7 @@ pub enum Input {
 
 /// The answer to a submitted operation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Answer {
+pub struct OpAnswer {
     pub tag: u64,
     pub outcome: Outcome,
     /// When the operation was first sent to a server, `None` if it never was.
@@ -123,7 +123,7 @@ impl Retries {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Event {
+pub enum CoordinatorEvent {
     SessionOpened(Session),
     /// The session's window of sequence numbers cannot advance, so another session replaces it.
     SessionRenewed,
@@ -194,17 +194,17 @@ pub enum Event {
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub struct Output {
-    pub send: Vec<(NodeId, Request)>,
+    pub send: Vec<(NodeId, ShardRequest)>,
     /// Servers to connect to. Each is listed again until the connection is open.
     pub connect: Vec<NodeId>,
-    pub answers: Vec<Answer>,
-    pub events: Vec<Event>,
+    pub answers: Vec<OpAnswer>,
+    pub events: Vec<CoordinatorEvent>,
 }
 
 impl Output {
     /// Takes back a processed list of answers to reuse its allocation, which can be megabytes after
     /// a busy turn.
-    pub(crate) fn reuse(&mut self, mut answers: Vec<Answer>) {
+    pub(crate) fn reuse(&mut self, mut answers: Vec<OpAnswer>) {
         if self.answers.capacity() == 0 {
             answers.clear();
             self.answers = answers;
@@ -213,6 +213,6 @@ impl Output {
 
     /// Answers an operation for which nothing was sent to a server.
     pub(super) fn answer(&mut self, tag: u64, outcome: Outcome) {
-        self.answers.push(Answer { tag, outcome, first_sent: None, retries: Retries::default() });
+        self.answers.push(OpAnswer { tag, outcome, first_sent: None, retries: Retries::default() });
     }
 }

@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::bank::Note;
+use crate::bank::VoteNote;
 use crate::bank::command::Fingerprint;
 use crate::bank::numbered::transaction::check_form;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Timeouts};
 use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
 use crate::ledger::{Account, Request};
-use crate::two_phase::admission::queue::{Stop, Work};
-use crate::two_phase::admission::readiness::{Needs, Readiness, Reserve};
+use crate::two_phase::admission::queue::{NotAdmitted, ValidOp};
+use crate::two_phase::admission::readiness::{LogReserve, Needs, TxnReadiness};
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::Verdict;
+use crate::two_phase::group::TxnDecision;
 use crate::two_phase::io::{Output, PipelineId};
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::named;
 use crate::two_phase::named::block::NamedTxns;
@@ -27,20 +27,22 @@ use crate::two_phase::named::transaction::NamedTxn;
 use crate::two_phase::numbered::blocks::{NumberedTxns, PlainTransfers};
 use crate::two_phase::numbered::transaction::NumberedTxn;
 use crate::two_phase::op::{Found, Op, Outcome};
-use crate::two_phase::order::Held;
-use crate::two_phase::reads::{Question, Read};
-use crate::two_phase::transaction::{Address, Block, Identity, Participants, Retry, Transaction, Votes};
+use crate::two_phase::order::HeldOp;
+use crate::two_phase::reads::{ReadKind, ReadOp};
+use crate::two_phase::transaction::{
+    BlockAddress, Participants, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
+};
 
 /// A valid transaction of either kind of account.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Txn {
+pub(crate) enum AnyTxn {
     Numbered(NumberedTxn),
     Named(NamedTxn),
 }
 
 /// The transactions of a group, which all have the same [`BlockKind`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Contents {
+pub(crate) enum GroupContents {
     Plain(PlainTransfers),
     Numbered(NumberedTxns),
     Named(NamedTxns),
@@ -59,8 +61,8 @@ pub(crate) enum BlockKind {
 macro_rules! any_txn {
     ($txn:expr, $inner:ident => $body:expr) => {
         match $txn {
-            Txn::Numbered($inner) => $body,
-            Txn::Named($inner) => $body,
+            AnyTxn::Numbered($inner) => $body,
+            AnyTxn::Named($inner) => $body,
         }
     };
 }
@@ -69,21 +71,21 @@ macro_rules! any_txn {
 macro_rules! any_block {
     ($contents:expr, $inner:ident => $body:expr) => {
         match $contents {
-            Contents::Plain($inner) => $body,
-            Contents::Numbered($inner) => $body,
-            Contents::Named($inner) => $body,
+            GroupContents::Plain($inner) => $body,
+            GroupContents::Numbered($inner) => $body,
+            GroupContents::Named($inner) => $body,
         }
     };
 }
 
-impl Transaction for Txn {
+impl Transaction for AnyTxn {
     #[inline]
     fn participants(&self) -> &Participants {
         any_txn!(self, kind => kind.participants())
     }
 
     #[inline]
-    fn identity(&self) -> Identity {
+    fn identity(&self) -> RetryIdentity {
         any_txn!(self, kind => kind.identity())
     }
 
@@ -93,7 +95,7 @@ impl Transaction for Txn {
     }
 }
 
-impl Readiness for Txn {
+impl TxnReadiness for AnyTxn {
     #[inline]
     fn needs(&self) -> Option<Needs> {
         any_txn!(self, kind => kind.needs())
@@ -105,7 +107,7 @@ impl Readiness for Txn {
     }
 
     #[inline]
-    fn accepted(&mut self, links: &Links) {
+    fn accepted(&mut self, links: &ShardLinks) {
         any_txn!(self, kind => kind.accepted(links))
     }
 
@@ -119,21 +121,21 @@ impl Readiness for Txn {
         &mut self,
         now: Time,
         since: Time,
-        links: &mut Links,
+        links: &mut ShardLinks,
         timeouts: &Timeouts,
         limits: &Limits,
         out: &mut Output,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), NotAdmitted> {
         any_txn!(self, kind => kind.await_ready(now, since, links, timeouts, limits, out))
     }
 
     #[inline]
-    fn next_question(&self, links: &Links) -> Option<Time> {
-        any_txn!(self, kind => kind.next_question(links))
+    fn next_request_at(&self, links: &ShardLinks) -> Option<Time> {
+        any_txn!(self, kind => kind.next_request_at(links))
     }
 
     #[inline]
-    fn retried(&mut self, reason: Option<Retry>) {
+    fn retried(&mut self, reason: Option<RetryReason>) {
         any_txn!(self, kind => kind.retried(reason))
     }
 
@@ -143,8 +145,8 @@ impl Readiness for Txn {
     }
 
     #[inline]
-    fn reserve(&self) -> Reserve {
-        any_txn!(self, kind => kind.reserve())
+    fn log_reserve(&self) -> LogReserve {
+        any_txn!(self, kind => kind.log_reserve())
     }
 
     #[inline]
@@ -158,24 +160,24 @@ impl Readiness for Txn {
     }
 
     #[inline]
-    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &Links, limits: &Limits) -> bool {
+    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &ShardLinks, limits: &Limits) -> bool {
         any_txn!(self, kind => kind.may_send_ahead(now, has_gate, links, limits))
     }
 
     #[inline]
-    fn send_ahead(&mut self, now: Time, links: &Links, limits: &Limits) {
+    fn send_ahead(&mut self, now: Time, links: &ShardLinks, limits: &Limits) {
         any_txn!(self, kind => kind.send_ahead(now, links, limits))
     }
 }
 
-impl Block for Contents {
+impl TxnBlock for GroupContents {
     #[inline]
-    fn seal(&mut self, participants: &[ShardId], links: &Links) {
+    fn seal(&mut self, participants: &[ShardId], links: &ShardLinks) {
         any_block!(self, kind => kind.seal(participants, links))
     }
 
     #[inline]
-    fn put(&self, address: &Address<'_>, out: &mut Vec<u8>) -> usize {
+    fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
         any_block!(self, kind => kind.put(address, out))
     }
 
@@ -185,7 +187,7 @@ impl Block for Contents {
     }
 
     #[inline]
-    fn identity(&self, i: usize) -> Identity {
+    fn identity(&self, i: usize) -> RetryIdentity {
         any_block!(self, kind => kind.identity(i))
     }
 
@@ -200,28 +202,28 @@ impl Block for Contents {
     }
 
     #[inline]
-    fn success(&self, note: Option<Note>) -> Outcome {
+    fn success(&self, note: Option<VoteNote>) -> Outcome {
         any_block!(self, kind => kind.success(note))
     }
 
     #[inline]
-    fn refusal(&self, i: usize, verdict: Verdict, votes: Votes<'_>) -> Option<Outcome> {
-        any_block!(self, kind => kind.refusal(i, verdict, votes))
+    fn refusal(&self, i: usize, decision: TxnDecision, votes: Votes<'_>) -> Option<Outcome> {
+        any_block!(self, kind => kind.refusal(i, decision, votes))
     }
 
     #[inline]
-    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<Retry> {
+    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<RetryReason> {
         any_block!(self, kind => kind.retry(i, votes))
     }
 }
 
-impl Txn {
+impl AnyTxn {
     pub(crate) fn as_numbered(&self) -> Option<&NumberedTxn> {
-        if let Txn::Numbered(txn) = self { Some(txn) } else { None }
+        if let AnyTxn::Numbered(txn) = self { Some(txn) } else { None }
     }
 
     pub(crate) fn as_named(&self) -> Option<&NamedTxn> {
-        if let Txn::Named(txn) = self { Some(txn) } else { None }
+        if let AnyTxn::Named(txn) = self { Some(txn) } else { None }
     }
 
     /// The transfer, if this transaction is *plain*: a single transfer with neither a client-chosen
@@ -233,9 +235,9 @@ impl Txn {
 
     pub(crate) fn block_kind(&self) -> BlockKind {
         match self {
-            Txn::Numbered(txn) if txn.as_plain().is_some() => BlockKind::Plain,
-            Txn::Numbered(_) => BlockKind::Numbered,
-            Txn::Named(_) => BlockKind::Named,
+            AnyTxn::Numbered(txn) if txn.as_plain().is_some() => BlockKind::Plain,
+            AnyTxn::Numbered(_) => BlockKind::Numbered,
+            AnyTxn::Named(_) => BlockKind::Named,
         }
     }
 
@@ -243,81 +245,81 @@ impl Txn {
     /// reading the key. `None` if the outcome does not say.
     pub(crate) fn is_key_used(&self, read: &Outcome) -> Option<bool> {
         match self {
-            Txn::Numbered(_) => (*read == Outcome::Aborted(Reason::StorageFull)).then_some(false),
-            Txn::Named(txn) => named::reads::is_key_used(txn, read),
+            AnyTxn::Numbered(_) => (*read == Outcome::Aborted(Reason::StorageFull)).then_some(false),
+            AnyTxn::Named(txn) => named::reads::is_key_used(txn, read),
         }
     }
 
     /// Records that the idempotency key is used, so that the transaction continues as a duplicate
     /// of the earlier request.
     pub(crate) fn note_used_key(&mut self) {
-        if let Txn::Named(txn) = self {
+        if let AnyTxn::Named(txn) = self {
             txn.note_used_key();
         }
     }
 }
 
-impl Contents {
-    pub(crate) fn empty(kind: BlockKind) -> Contents {
+impl GroupContents {
+    pub(crate) fn empty(kind: BlockKind) -> GroupContents {
         match kind {
-            BlockKind::Plain => Contents::plain(Vec::new()),
-            BlockKind::Numbered => Contents::Numbered(NumberedTxns(Vec::new())),
-            BlockKind::Named => Contents::Named(NamedTxns::new(Vec::new())),
+            BlockKind::Plain => GroupContents::plain(Vec::new()),
+            BlockKind::Numbered => GroupContents::Numbered(NumberedTxns(Vec::new())),
+            BlockKind::Named => GroupContents::Named(NamedTxns::new(Vec::new())),
         }
     }
 
-    pub(crate) fn plain(transfers: Vec<Transfer>) -> Contents {
-        Contents::Plain(PlainTransfers(transfers))
+    pub(crate) fn plain(transfers: Vec<Transfer>) -> GroupContents {
+        GroupContents::Plain(PlainTransfers(transfers))
     }
 
     /// Collects one or more transactions of the same kind of account.
-    pub(crate) fn of(txns: Vec<Txn>) -> Contents {
+    pub(crate) fn of(txns: Vec<AnyTxn>) -> GroupContents {
         const MIXED: &str = "a group has one kind of account";
         if txns[0].as_named().is_some() {
-            let named = |txn| if let Txn::Named(txn) = txn { txn } else { unreachable!("{MIXED}") };
-            return Contents::Named(NamedTxns::new(txns.into_iter().map(named).collect()));
+            let named = |txn| if let AnyTxn::Named(txn) = txn { txn } else { unreachable!("{MIXED}") };
+            return GroupContents::Named(NamedTxns::new(txns.into_iter().map(named).collect()));
         }
-        let numbered = |txn| if let Txn::Numbered(txn) = txn { txn } else { unreachable!("{MIXED}") };
-        Contents::Numbered(NumberedTxns(txns.into_iter().map(numbered).collect()))
+        let numbered = |txn| if let AnyTxn::Numbered(txn) = txn { txn } else { unreachable!("{MIXED}") };
+        GroupContents::Numbered(NumberedTxns(txns.into_iter().map(numbered).collect()))
     }
 
     /// Appends a transaction of the same [`BlockKind`].
     #[inline]
-    pub(crate) fn push(&mut self, txn: Txn) {
+    pub(crate) fn push(&mut self, txn: AnyTxn) {
         match (self, txn) {
-            (Contents::Plain(block), txn) => block.0.extend(txn.as_plain()),
-            (Contents::Numbered(block), Txn::Numbered(txn)) => block.0.push(txn),
-            (Contents::Named(block), Txn::Named(txn)) => block.txns.push(txn),
+            (GroupContents::Plain(block), txn) => block.0.extend(txn.as_plain()),
+            (GroupContents::Numbered(block), AnyTxn::Numbered(txn)) => block.0.push(txn),
+            (GroupContents::Named(block), AnyTxn::Named(txn)) => block.txns.push(txn),
             _ => unreachable!("a group has one kind of account"),
         }
     }
 
     /// Returns a copy of transaction `i`. `participants` are those of the group.
-    pub(crate) fn txn(&self, i: usize, participants: &[ShardId]) -> Txn {
+    pub(crate) fn txn(&self, i: usize, participants: &[ShardId]) -> AnyTxn {
         match self {
-            Contents::Plain(block) => {
-                Txn::Numbered(NumberedTxn::plain(block.0[i], Participants::of(participants)))
+            GroupContents::Plain(block) => {
+                AnyTxn::Numbered(NumberedTxn::plain(block.0[i], Participants::of(participants)))
             }
-            Contents::Numbered(block) => Txn::Numbered(block.0[i].clone()),
-            Contents::Named(block) => Txn::Named(block.txns[i].clone()),
+            GroupContents::Numbered(block) => AnyTxn::Numbered(block.0[i].clone()),
+            GroupContents::Named(block) => AnyTxn::Named(block.txns[i].clone()),
         }
     }
 
     /// Whether the group may use the space that a full log reserves for urgent transactions.
     pub(crate) fn uses_reserve(&self) -> bool {
-        matches!(self, Contents::Named(block) if block.txns[0].reserve() == Reserve::Claimed)
+        matches!(self, GroupContents::Named(block) if block.txns[0].log_reserve() == LogReserve::Claimed)
     }
 
     /// Whether the votes carry stamps, which a block of guards can raise in all participants.
     pub(crate) fn has_raisable_time(&self) -> bool {
-        matches!(self, Contents::Named(block) if block.is_whole)
+        matches!(self, GroupContents::Named(block) if block.sends_all_transfers)
     }
 
     /// The account of transaction `i`, if that freezes it or changes its limit.
     #[inline]
     pub(crate) fn restricted_account(&self, i: usize) -> Option<&Account> {
-        let Contents::Named(NamedTxns { txns, .. }) = self else { return None };
-        (txns[i].reserve() != Reserve::Never).then(|| txns[i].request.account())
+        let GroupContents::Named(NamedTxns { txns, .. }) = self else { return None };
+        (txns[i].log_reserve() != LogReserve::Never).then(|| txns[i].request.account())
     }
 }
 
@@ -330,20 +332,20 @@ impl Coordinator {
             // B4: the time limit for an attempt with a key starts now, so such a transaction passes
             // admission before it waits in the pipeline.
             op if may_start || op.intent().is_some() => return self.submit(now, tag, op, out),
-            Op::Transfer(transfer) if let Some((from, to)) = self.usual_homes(transfer) => {
-                Ok(Txn::Numbered(NumberedTxn::plain(transfer, Participants::pair(from, to))))
+            Op::Transfer(transfer) if let Some((from, to)) = self.initial_account_shards(transfer) => {
+                Ok(AnyTxn::Numbered(NumberedTxn::plain(transfer, Participants::pair(from, to))))
             }
             Op::Transfer(transfer) => {
-                NumberedTxn::transfer(&self.topology, None, transfer).map(Txn::Numbered)
+                NumberedTxn::transfer(&self.topology, None, transfer).map(AnyTxn::Numbered)
             }
             Op::Transaction { id: None, transfers } => {
-                NumberedTxn::transfers(&self.topology, None, transfers).map(Txn::Numbered)
+                NumberedTxn::transfers(&self.topology, None, transfers).map(AnyTxn::Numbered)
             }
-            Op::Ledger { request, user } => Ok(Txn::Named(NamedTxn::new(self.links.map(), request, user))),
-            op => return self.pipelines.0.hold(tag, Held::Op(op)),
+            Op::Ledger { request, user } => Ok(AnyTxn::Named(NamedTxn::new(self.links.map(), request, user))),
+            op => return self.pipelines.0.hold(tag, HeldOp::Op(op)),
         };
         match txn {
-            Ok(txn) => self.pipelines.0.hold(tag, Held::Txn(txn)),
+            Ok(txn) => self.pipelines.0.hold(tag, HeldOp::Txn(txn)),
             Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
         }
     }
@@ -354,7 +356,7 @@ impl Coordinator {
     #[inline(always)]
     pub(crate) fn submit_transfer(&mut self, now: Time, tag: u64, transfer: Transfer, out: &mut Output) {
         self.dormant = false;
-        match self.usual_homes(transfer) {
+        match self.initial_account_shards(transfer) {
             Some((from, to)) => {
                 if self.links.is_lazy() {
                     self.find_leaders(now, &[from, to]);
@@ -368,7 +370,7 @@ impl Coordinator {
     /// Returns the shards of the payer and the payee, if the transfer is valid and the bank was
     /// created with both accounts.
     #[inline(always)]
-    fn usual_homes(&self, transfer: Transfer) -> Option<(ShardId, ShardId)> {
+    fn initial_account_shards(&self, transfer: Transfer) -> Option<(ShardId, ShardId)> {
         let shards = self.placement.first_homes_of(transfer.from, transfer.to)?;
         check_form(&transfer).ok()?;
         Some(shards)
@@ -386,14 +388,14 @@ impl Coordinator {
         out: &mut Output,
     ) {
         self.dormant = false;
-        let txn = Txn::Named(NamedTxn::new(self.links.map(), request, user));
+        let txn = AnyTxn::Named(NamedTxn::new(self.links.map(), request, user));
         let is_supported = |link: &ShardLink| {
             txn.needs().is_none_or(|needs| {
                 link.level.has(needs.feature) && needs.preferred.is_none_or(|later| link.level.has(later))
             })
         };
         if self.admission.has_queue() || !self.links.founders().iter().all(is_supported) {
-            return self.accept(now, tag, Work::Txn(txn), out);
+            return self.accept(now, tag, ValidOp::Txn(txn), out);
         }
         self.find_leaders(now, txn.participants());
         self.admission.push_ready(tag, txn);
@@ -402,12 +404,13 @@ impl Coordinator {
     /// Accepts an operation, or answers it at once if no shard is needed.
     pub(super) fn submit(&mut self, now: Time, tag: u64, op: Op, out: &mut Output) {
         let topology = &self.topology;
-        let read = |account: AccountId, question| {
+        let read = |account: AccountId, read_kind| {
             let shard = topology.placement().home_of(account).ok_or(Reason::UnknownAccount)?;
-            Ok(Work::Read(Read::Numbered { account, shard, question }))
+            Ok(ValidOp::Read(ReadOp::Numbered { account, shard, read_kind }))
         };
-        let numbered = |txn| Work::Txn(Txn::Numbered(txn));
-        let named = |read: NamedRead| Ok(Work::Read(Read::Named { shards: read.shards(&self.links), read }));
+        let numbered = |txn| ValidOp::Txn(AnyTxn::Numbered(txn));
+        let named =
+            |read: NamedRead| Ok(ValidOp::Read(ReadOp::Named { shards: read.shards(&self.links), read }));
         let work = match op {
             Op::Transfer(transfer) => NumberedTxn::transfer(topology, None, transfer).map(numbered),
             Op::WithClientId { id, transfer } => {
@@ -422,8 +425,8 @@ impl Coordinator {
             Op::Ledger { request, user } => return self.submit_request(now, tag, request, user, out),
             Op::Account(account) => named(NamedRead::Account(account, None)),
             Op::Query(query) => named(NamedRead::Query(query)),
-            Op::Read(account, detail) => read(account, Question::Balance(account, detail)),
-            Op::Statement(account, count) => read(account, Question::Statement(account, count)),
+            Op::Read(account, detail) => read(account, ReadKind::Balance(account, detail)),
+            Op::Statement(account, count) => read(account, ReadKind::Statement(account, count)),
             Op::Open => return self.client_sessions.open(now, tag, &mut self.links, out),
             Op::Lookup(id) if id.seq == 0 || !self.may_have_issued(id.session) => {
                 return out.answer(tag, Outcome::Found(Found::NeverSeen));
@@ -440,7 +443,7 @@ impl Coordinator {
     }
 
     /// Returns the reason why a shard cannot execute `op` at present, if the coordinator knows one.
-    pub(crate) fn trouble(&self, now: Time, op: &Op) -> Option<Reason> {
+    pub(crate) fn obstacle_for(&self, now: Time, op: &Op) -> Option<Reason> {
         if let Op::Ledger { request, .. } = op {
             return self.links.obstacle(now, &named::transaction::participants(self.links.map(), request));
         }

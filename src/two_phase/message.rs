@@ -15,7 +15,7 @@ use crate::ledger::{Account, AccountInfo, Query, Reading, Stamp, Unread};
 /// A message from a client to a server. The client numbers its requests in the field `request`, and
 /// each response carries the same number.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Request {
+pub enum ShardRequest {
     /// Submits blocks to the shard's log; see [`crate::bank::command`]. All of them go into one
     /// slot, in this order.
     Submit { request: u64, blocks: Value },
@@ -45,7 +45,7 @@ pub enum Request {
     Account { request: u64, account: Account, settled: Option<Stamp>, range_code: u16 },
     /// One round of a query about the history of named accounts. `range_code` is as in
     /// [`ShardRequest::Account`].
-    Books { request: u64, ask: Ask, range_code: u16 },
+    Books { request: u64, ask: QueryRound, range_code: u16 },
     /// Asks any server for the confirmed bytes of its journal from the offset `position` on (G1).
     /// `event` is the offset of an event that begins at or shortly before `position`.
     Journal { request: u64, event: u64, position: u64 },
@@ -61,7 +61,7 @@ pub enum Detail {
 
 /// One round of a query about the history of named accounts (J4).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Ask {
+pub enum QueryRound {
     /// Asks for the shard's time as soon as it reaches the stamp `from`, or after `wait_ms` at the
     /// latest.
     Watch { from: Stamp, wait_ms: u64 },
@@ -77,51 +77,51 @@ pub enum Ask {
     Resume { query: Arc<Query>, at: Stamp },
 }
 
-impl Ask {
+impl QueryRound {
     pub(crate) fn is_valid(&self) -> bool {
         match self {
-            Ask::Watch { .. } => true,
-            Ask::Time(query) => query.is_valid(),
-            Ask::Resume { query, at } => query.cursor().is_some() && *at <= Stamp::MAX,
-            Ask::Read { query, at } => query.is_valid() && at.is_none_or(|at| at <= Stamp::MAX),
+            QueryRound::Watch { .. } => true,
+            QueryRound::Time(query) => query.is_valid(),
+            QueryRound::Resume { query, at } => query.cursor().is_some() && *at <= Stamp::MAX,
+            QueryRound::Read { query, at } => query.is_valid() && at.is_none_or(|at| at <= Stamp::MAX),
         }
     }
 }
 
 /// The answer to a [`QueryRound`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Told {
+pub enum QueryRoundAnswer {
     /// The shard's time, and the wall-clock time of its cluster or 0, in nanoseconds.
     Time { time: u64, wall: u64 },
     /// The shard's part of the answer.
     Reading(Reading),
 }
 
-impl Request {
+impl ShardRequest {
     pub fn number(&self) -> u64 {
         match self {
-            Request::Submit { request, .. }
-            | Request::Read { request, .. }
-            | Request::Status { request, .. }
-            | Request::Journal { request, .. }
-            | Request::Clock { request }
-            | Request::LocalRead { request, .. }
-            | Request::Statement { request, .. }
-            | Request::Account { request, .. }
-            | Request::Key { request, .. }
-            | Request::Books { request, .. }
-            | Request::Probe { request, .. } => *request,
+            ShardRequest::Submit { request, .. }
+            | ShardRequest::Read { request, .. }
+            | ShardRequest::Status { request, .. }
+            | ShardRequest::Journal { request, .. }
+            | ShardRequest::Clock { request }
+            | ShardRequest::LocalRead { request, .. }
+            | ShardRequest::Statement { request, .. }
+            | ShardRequest::Account { request, .. }
+            | ShardRequest::Key { request, .. }
+            | ShardRequest::Books { request, .. }
+            | ShardRequest::Probe { request, .. } => *request,
         }
     }
 }
 
 /// A message from a server to a client.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Response {
+pub enum ShardResponse {
     /// The blocks are decided and applied. There is one result for each, in order.
     Done { request: u64, results: Vec<BlockResult> },
     /// The server proposed nothing of the request.
-    Refused { request: u64, why: Refusal },
+    Refused { request: u64, why: ServerRefusal },
     /// The request may or may not take effect. After proposing it, the server lost the leadership,
     /// or other servers contradicted its state (P4).
     Unsure { request: u64 },
@@ -144,7 +144,7 @@ pub enum Response {
     /// The answer to [`ShardRequest::Account`].
     Account { request: u64, info: Result<Box<AccountInfo>, Reason> },
     /// The answer to [`ShardRequest::Books`].
-    Books { request: u64, told: Box<Result<Told, Unread>> },
+    Books { request: u64, told: Box<Result<QueryRoundAnswer, Unread>> },
     /// The shard owns a different range of buckets than the read of named accounts assumed. `cuts`
     /// are the cuts in its journal (G7).
     Moved { request: u64, cuts: Vec<Cut> },
@@ -153,29 +153,29 @@ pub enum Response {
     Journal { request: u64, position: u64, bytes: Value, boundary: u64 },
 }
 
-impl Response {
+impl ShardResponse {
     pub fn number(&self) -> u64 {
         match self {
-            Response::Done { request, .. }
-            | Response::Journal { request, .. }
-            | Response::Balance { request, .. }
-            | Response::Status { request, .. }
-            | Response::Leading { request, .. }
-            | Response::Refused { request, .. }
-            | Response::Clock { request, .. }
-            | Response::Statement { request, .. }
-            | Response::Account { request, .. }
-            | Response::Moved { request, .. }
-            | Response::Key { request, .. }
-            | Response::Books { request, .. }
-            | Response::Unsure { request } => *request,
+            ShardResponse::Done { request, .. }
+            | ShardResponse::Journal { request, .. }
+            | ShardResponse::Balance { request, .. }
+            | ShardResponse::Status { request, .. }
+            | ShardResponse::Leading { request, .. }
+            | ShardResponse::Refused { request, .. }
+            | ShardResponse::Clock { request, .. }
+            | ShardResponse::Statement { request, .. }
+            | ShardResponse::Account { request, .. }
+            | ShardResponse::Moved { request, .. }
+            | ShardResponse::Key { request, .. }
+            | ShardResponse::Books { request, .. }
+            | ShardResponse::Unsure { request } => *request,
         }
     }
 }
 
 /// Why a server refused a request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum ServerRefusal {
     /// This server does not lead. The value is the leader as far as this server knows, or `None` if
     /// there is no leader yet.
     NotLeader(Option<NodeId>),

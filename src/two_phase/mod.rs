@@ -93,14 +93,14 @@ mod turn;
 mod unavailable;
 
 pub use coordinator::Coordinator;
-pub(crate) use io::Answer;
-pub use io::{Event, Input, Output, PipelineId, PipelineMode, Retries};
+pub(crate) use io::OpAnswer;
+pub use io::{CoordinatorEvent, Input, Output, PipelineId, PipelineMode, Retries};
 pub use message::Detail;
 pub use op::{Found, Op, Outcome, StepOutcome};
-pub(crate) use order::Place;
+pub(crate) use order::PipelinePosition;
 
-pub(crate) use crate::two_phase::links::servers::Reach;
-pub(crate) use crate::two_phase::sessions::clients::SIGNS_OF_LIFE;
+pub(crate) use crate::two_phase::links::servers::ShardReach;
+pub(crate) use crate::two_phase::sessions::clients::TOUCHES_PER_IDLE_TIMEOUT;
 
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use crate::base::types::{AccountId, KeyText, Reason, Session, Transfer, Transfer
 use crate::ledger::grammar::numbered::Numbered;
 use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, bucket_of, grammar};
 use crate::two_phase::Detail;
-use crate::two_phase::links::servers::Reach;
+use crate::two_phase::links::servers::ShardReach;
 
 /// An operation that a client submits to a coordinator.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -279,7 +279,7 @@ pub enum Outcome {
     /// release. Nothing was sent.
     Unsupported,
     /// The answer to [`Op::Confirm`], indexed by shard. No entry is `Searching`.
-    Confirmed(Vec<Reach>),
+    Confirmed(Vec<ShardReach>),
     Settled,
     /// A transaction of named accounts has taken effect with this stamp, now or earlier.
     Stamped(Stamp),

@@ -5,21 +5,21 @@
 //! delivers. A shard that is the only participant executes the transactions at once. `commit.rs`
 //! acts on the votes.
 
-use crate::bank::command::Range;
-use crate::bank::{BlockResult, Note, Status};
+use crate::bank::command::TxnRange;
+use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::Limits;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
-use crate::two_phase::admission::batch::Batch;
+use crate::two_phase::admission::batch::TxnBatch;
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::Group;
-use crate::two_phase::groups::Groups;
+use crate::two_phase::group::TxnGroup;
+use crate::two_phase::groups::TxnGroups;
 use crate::two_phase::io::Output;
-use crate::two_phase::kinds::{Contents, Txn};
-use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Task, TaskKind};
-use crate::two_phase::responses::BUSY_PAUSE;
+use crate::two_phase::kinds::{AnyTxn, GroupContents};
+use crate::two_phase::links::ShardLinks;
+use crate::two_phase::links::link::{ShardTask, TaskKind};
+use crate::two_phase::responses::BUSY_BACKOFF;
 use crate::two_phase::sessions::own::OwnSession;
-use crate::two_phase::transaction::{Block, Transaction};
+use crate::two_phase::transaction::{Transaction, TxnBlock};
 
 impl Coordinator {
     /// Turns the admitted batches into groups, with one task for each participant.
@@ -29,7 +29,7 @@ impl Coordinator {
             session.ask_for_issuers(now, links, timeouts, out);
         }
         let mut refused = Vec::new();
-        let form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn Batch| {
+        let form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn TxnBatch| {
             let obstacle =
                 links.obstacle(now, participants).filter(|why| !uses_reserve || *why != Reason::StorageFull);
             let obstacle = obstacle.or(session.lacks_issuer(participants, links).then_some(Reason::NoQuorum));
@@ -69,26 +69,27 @@ impl Coordinator {
         now: Time,
         index: usize,
         group_id: u64,
-        task: Task,
+        task: ShardTask,
         result: &BlockResult,
         out: &mut Output,
     ) {
         let Some(group) = self.groups.get(&group_id) else { return };
         let shard = self.links[index].shard;
-        let part = group.index(shard);
+        let participant_index = group.position_of(shard);
         match result.unpack() {
             Some(votes)
-                if votes.len() == group.range.count as usize && votes.iter().all(|v| Group::is_vote(*v)) =>
+                if votes.len() == group.range.count as usize
+                    && votes.iter().all(|v| TxnGroup::is_vote(*v)) =>
             {
                 let session = self.session.current();
-                let votes = self.interpret_votes(group_id, part, task, votes, out);
+                let votes = self.interpret_votes(group_id, participant_index, task, votes, out);
                 if self.session.current() != session {
                     self.withdraw_unsent(now);
                 }
                 if let Some(group) = self.groups.get_mut(&group_id) {
-                    let notes: Vec<Option<Note>> = result.notes().collect();
+                    let notes: Vec<Option<VoteNote>> = result.notes().collect();
                     self.links[index].note_votes(&notes);
-                    group.set_votes(part, votes, notes);
+                    group.set_votes(participant_index, votes, notes);
                 }
                 self.evaluate(now, group_id, out);
             }
@@ -97,10 +98,10 @@ impl Coordinator {
                 // retry is safe, because the shard answers a duplicate from its registers. T8: if
                 // nothing of this copy took effect, it is subtracted from `copies`. Earlier copies
                 // may still take effect.
-                let nothing = votes.is_some_and(|votes| votes.iter().all(|v| *v == Status::Busy));
-                self.links[index].pause = now + BUSY_PAUSE;
+                let had_no_effect = votes.is_some_and(|votes| votes.iter().all(|v| *v == TxnStatus::Busy));
+                self.links[index].backoff_until = now + BUSY_BACKOFF;
                 let id = self.links.add_task(shard, task.kind);
-                self.links[index].set_copies(id, task.copies.saturating_sub(u32::from(nothing)));
+                self.links[index].set_copies(id, task.copies.saturating_sub(u32::from(had_no_effect)));
                 self.reconsider(now, index, id, out);
             }
         }
@@ -111,24 +112,24 @@ impl Coordinator {
 /// until the low-water mark advances, or until another session replaces this one.
 fn begin_batch(
     participants: &[ShardId],
-    batch: &mut dyn Batch,
+    batch: &mut dyn TxnBatch,
     session: &mut OwnSession,
-    groups: &mut Groups,
-    links: &mut Links,
+    groups: &mut TxnGroups,
+    links: &mut ShardLinks,
     limits: &Limits,
 ) {
     let Some(current) = session.current() else { return };
     loop {
-        let most = limits.group_max.min(session.window_left(current, participants, links, limits));
-        let Some((contents, tags)) = batch.take_group(most, limits.frame_bytes) else { return };
+        let limit = limits.group_max.min(session.window_left(current, participants, links, limits));
+        let Some((contents, tags)) = batch.take_group(limit, limits.frame_bytes) else { return };
         let range = session.take_range(current, tags.len());
-        begin_in_own_session(Group::new(range, participants.to_vec(), contents, tags), groups, links);
+        begin_in_own_session(TxnGroup::new(range, participants.to_vec(), contents, tags), groups, links);
     }
 }
 
 /// Begins a group whose ids the coordinator chose. No low-water mark passes the group until it is
 /// finished (T7).
-pub(super) fn begin_in_own_session(group: Group, groups: &mut Groups, links: &mut Links) {
+pub(super) fn begin_in_own_session(group: TxnGroup, groups: &mut TxnGroups, links: &mut ShardLinks) {
     let group_id = begin_group(group, groups, links);
     let group = &groups[&group_id];
     for shard in &group.participants {
@@ -141,18 +142,18 @@ pub(super) fn begin_in_own_session(group: Group, groups: &mut Groups, links: &mu
 pub(super) fn begin_with_client_id(
     tag: u64,
     id: TxnId,
-    txn: Txn,
-    groups: &mut Groups,
-    links: &mut Links,
+    txn: AnyTxn,
+    groups: &mut TxnGroups,
+    links: &mut ShardLinks,
 ) -> u64 {
     let participants = txn.participants().to_vec();
-    let group = Group::new(Range::one(id), participants, Contents::of(vec![txn]), vec![tag]);
+    let group = TxnGroup::new(TxnRange::one(id), participants, GroupContents::of(vec![txn]), vec![tag]);
     begin_group(group, groups, links)
 }
 
 /// Adds a group, and for each participant a task that asks it to execute or to vote. Returns the id
 /// of the group.
-fn begin_group(mut group: Group, groups: &mut Groups, links: &mut Links) -> u64 {
+fn begin_group(mut group: TxnGroup, groups: &mut TxnGroups, links: &mut ShardLinks) -> u64 {
     group.contents.seal(&group.participants, links);
     let group_id = groups.add(group);
     for shard in &groups[&group_id].participants {

@@ -16,26 +16,26 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::command::Range;
-use crate::bank::{Fingerprint, Status};
+use crate::bank::command::TxnRange;
+use crate::bank::{Fingerprint, TxnStatus};
 use crate::base::types::{ShardId, Time, TxnId};
 use crate::two_phase::commit::send_outcome;
-use crate::two_phase::group::Group;
-use crate::two_phase::groups::Groups;
-use crate::two_phase::io::{Event, Output};
-use crate::two_phase::kinds::Contents;
-use crate::two_phase::links::Links;
+use crate::two_phase::group::TxnGroup;
+use crate::two_phase::groups::TxnGroups;
+use crate::two_phase::io::{CoordinatorEvent, Output};
+use crate::two_phase::kinds::GroupContents;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::TaskKind;
 
-impl Group {
+impl TxnGroup {
     /// Whether the transaction commits according to the answers of the other participants, provided
     /// that `home` still has it in doubt afterwards. `None` if that depends on a missing vote.
     fn commits_at(&self, home: ShardId) -> Option<bool> {
         let others = self.participants.iter().zip(&self.votes).filter(|(shard, _)| **shard != home);
         let mut answers = others.map(|(_, votes)| votes.as_ref().map(|votes| votes[0]));
-        match answers.clone().flatten().find(|answer| *answer != Status::Yes) {
+        match answers.clone().flatten().find(|answer| *answer != TxnStatus::Yes) {
             // T7: no shard forgets a commit that another shard has in doubt.
-            Some(answer) => Some(answer == Status::YesCommitted),
+            Some(answer) => Some(answer == TxnStatus::YesCommitted),
             None => answers.all(|answer| answer.is_some()).then_some(true),
         }
     }
@@ -43,12 +43,12 @@ impl Group {
     /// Whether this group is a recovery that still needs an answer from a shard other than the home
     /// shard.
     pub(super) fn awaits_others(&self) -> bool {
-        self.home.is_some_and(|home| self.commits_at(home).is_none())
+        self.recovery_home.is_some_and(|home| self.commits_at(home).is_none())
     }
 }
 
 /// A transaction that the participant `home` has in doubt.
-pub(super) struct InDoubt {
+pub(super) struct InDoubtTxn {
     pub id: TxnId,
     pub fingerprint: Option<Fingerprint>,
     pub participants: Vec<ShardId>,
@@ -68,10 +68,10 @@ impl Recoveries {
     pub(super) fn begin(
         &mut self,
         now: Time,
-        InDoubt { id, fingerprint, participants, home }: InDoubt,
+        InDoubtTxn { id, fingerprint, participants, home }: InDoubtTxn,
         max_per_shard: usize,
-        groups: &mut Groups,
-        links: &mut Links,
+        groups: &mut TxnGroups,
+        links: &mut ShardLinks,
     ) {
         // T1: a register is written once, so a recovery in progress has the same fingerprint and
         // participants.
@@ -82,23 +82,24 @@ impl Recoveries {
         for shard in &participants {
             links.extend_to(*shard, now);
         }
-        let has_room = |shard: ShardId| links[shard.index()].group_tasks() < max_per_shard;
-        let is_free =
-            |shard| has_room(shard) && begun.is_none_or(|group_id| !links.has_task_of(shard, group_id));
+        let has_capacity = |shard: ShardId| links[shard.index()].group_tasks() < max_per_shard;
+        let may_fence =
+            |shard| has_capacity(shard) && begun.is_none_or(|group_id| !links.has_task_of(shard, group_id));
         // The other shards come first, because the answer of `home` has to be the last (T7).
-        let asked: Vec<ShardId> =
-            participants.iter().copied().filter(|p| *p != home && is_free(*p)).collect();
+        let to_fence: Vec<ShardId> =
+            participants.iter().copied().filter(|p| *p != home && may_fence(*p)).collect();
         // The server requests the recovery again after its next timeout.
-        if asked.is_empty() || !has_room(home) {
+        if to_fence.is_empty() || !has_capacity(home) {
             return;
         }
         let group_id = begun.unwrap_or_else(|| {
-            let group = Group::new(Range::one(id), participants, Contents::plain(Vec::new()), Vec::new());
-            groups.add(Group { fingerprint, home: Some(home), fencing: true, ..group })
+            let group =
+                TxnGroup::new(TxnRange::one(id), participants, GroupContents::plain(Vec::new()), Vec::new());
+            groups.add(TxnGroup { fingerprint, recovery_home: Some(home), fencing: true, ..group })
         });
         self.by_txn.insert(id, group_id);
-        for shard in asked {
-            links.ask(now, shard, TaskKind::Fence { group: group_id });
+        for shard in to_fence {
+            links.add_task_and_search(now, shard, TaskKind::Fence { group: group_id });
         }
     }
 
@@ -107,12 +108,12 @@ impl Recoveries {
         &mut self,
         now: Time,
         group_id: u64,
-        groups: &mut Groups,
-        links: &mut Links,
+        groups: &mut TxnGroups,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         let group = &groups[&group_id];
-        let home = group.home.expect("only recoveries come here");
+        let home = group.recovery_home.expect("only recoveries come here");
         let Some(commit) = group.commits_at(home) else {
             if !group.participants.iter().any(|shard| links.has_task_of(*shard, group_id)) {
                 // The shard with the missing vote has no majority, or had reached its limit of
@@ -122,15 +123,15 @@ impl Recoveries {
             return;
         };
         let id = TxnId { session: group.range.session, seq: group.range.first };
-        match group.votes[group.index(home)].as_ref().map(|votes| votes[0]) {
+        match group.votes[group.position_of(home)].as_ref().map(|votes| votes[0]) {
             None if links.has_task_of(home, group_id) => {}
             None => {
                 // T7: no other shard may answer later than `home`.
                 links.cancel_group(group_id);
-                links.ask(now, home, TaskKind::Fence { group: group_id });
+                links.add_task_and_search(now, home, TaskKind::Fence { group: group_id });
             }
-            Some(Status::Yes) => {
-                out.events.push(Event::Recovered { id, commit });
+            Some(TxnStatus::Yes) => {
+                out.events.push(CoordinatorEvent::Recovered { id, commit });
                 let group = groups.get_mut(&group_id).expect("it was just read");
                 send_outcome(group_id, group, vec![commit], links);
                 if group.is_confirmed() {
@@ -143,9 +144,9 @@ impl Recoveries {
     }
 
     /// Ends all recoveries. The new leader starts its own.
-    pub(super) fn abandon_all(&mut self, groups: &mut Groups, links: &mut Links, out: &mut Output) {
+    pub(super) fn abandon_all(&mut self, groups: &mut TxnGroups, links: &mut ShardLinks, out: &mut Output) {
         let recoveries: Vec<u64> =
-            groups.iter().filter(|(_, g)| g.home.is_some()).map(|(group_id, _)| *group_id).collect();
+            groups.iter().filter(|(_, g)| g.recovery_home.is_some()).map(|(group_id, _)| *group_id).collect();
         for group_id in recoveries {
             self.abandon(group_id, groups, links, out);
         }
@@ -155,19 +156,19 @@ impl Recoveries {
     pub(super) fn abandon(
         &mut self,
         group_id: u64,
-        groups: &mut Groups,
-        links: &mut Links,
+        groups: &mut TxnGroups,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         let range = groups[&group_id].range;
         let id = TxnId { session: range.session, seq: range.first };
-        out.events.push(Event::RecoveryDropped { id });
+        out.events.push(CoordinatorEvent::RecoveryDropped { id });
         links.cancel_group(group_id);
         self.finish(group_id, groups);
     }
 
     /// Forgets a recovery and its group.
-    pub(super) fn finish(&mut self, group_id: u64, groups: &mut Groups) {
+    pub(super) fn finish(&mut self, group_id: u64, groups: &mut TxnGroups) {
         let range = groups.remove(group_id).range;
         self.by_txn.remove(&TxnId { session: range.session, seq: range.first });
     }

@@ -6,21 +6,21 @@
 
 use std::time::Duration;
 
-use crate::bank::{BlockResult, Status};
+use crate::bank::{BlockResult, TxnStatus};
 use crate::base::types::{NodeId, Reason, Time};
 use crate::two_phase::admission::queue::Wait;
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::Group;
-use crate::two_phase::io::{Event, Output};
-use crate::two_phase::links::link::{SentRequest, Task, TaskId, TaskKind};
-use crate::two_phase::message::{Refusal, Response};
-use crate::two_phase::reads::{Question, ShardRead};
+use crate::two_phase::group::TxnGroup;
+use crate::two_phase::io::{CoordinatorEvent, Output};
+use crate::two_phase::links::link::{SentRequest, ShardTask, TaskId, TaskKind};
+use crate::two_phase::message::{ServerRefusal, ShardResponse};
+use crate::two_phase::reads::{ReadKind, ShardRead};
 
 /// How long a coordinator sends nothing to a shard whose leader was busy.
-pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(5);
+pub(super) const BUSY_BACKOFF: Duration = Duration::from_millis(5);
 
 impl Coordinator {
-    pub(super) fn on_response(&mut self, now: Time, from: NodeId, response: Response, out: &mut Output) {
+    pub(super) fn on_response(&mut self, now: Time, from: NodeId, response: ShardResponse, out: &mut Output) {
         let index = self.links.index_of(from);
         let number = response.number();
         let sent = self.links[index].take_sent(number);
@@ -30,33 +30,33 @@ impl Coordinator {
             return self.on_late(now, index, late, response, out);
         }
         match (response, sent) {
-            (Response::Leading { request, ballot, decided, level, cuts }, _) => {
-                self.links.learn(&cuts);
+            (ShardResponse::Leading { request, ballot, decided, level, cuts }, _) => {
+                self.links.add_cuts(&cuts);
                 self.links[index].level.reported(request, level);
-                if self.links[index].servers.found(request, from, ballot, decided) {
+                if self.links[index].servers.record_leader(request, from, ballot, decided) {
                     let shard = self.links[index].shard;
-                    out.events.push(Event::LeaderFound { shard, leader: from, ballot });
+                    out.events.push(CoordinatorEvent::LeaderFound { shard, leader: from, ballot });
                     self.leave_old_leader(now, index, from, out);
                 }
             }
-            (Response::Clock { request, now: shard_time, is_full }, _) => {
+            (ShardResponse::Clock { request, now: shard_time, is_full }, _) => {
                 self.links[index].clock.answered(request, from, shard_time, is_full);
             }
-            (Response::Refused { why, .. }, None) => {
+            (ShardResponse::Refused { why, .. }, None) => {
                 let link = &mut self.links[index];
                 link.servers.probe_refused(now, from, &why);
                 // The refusal may answer a request for the shard's level or time.
                 link.clock.forget(|request, _| request == number);
-                let leads_not = matches!(why, Refusal::NotLeader(_) | Refusal::NoQuorum);
-                if leads_not && link.leader() == Some(from) {
+                let is_not_leading = matches!(why, ServerRefusal::NotLeader(_) | ServerRefusal::NoQuorum);
+                if is_not_leading && link.leader() == Some(from) {
                     self.links.search(now, index);
                 }
             }
             // Nobody waits for this answer any more.
             (_, None) => {}
-            (Response::Done { results, .. }, Some(sent)) => self.on_done(now, index, sent, results, out),
-            (Response::Refused { why, .. }, Some(sent)) => self.on_refused(now, index, sent, why, out),
-            (Response::Unsure { .. }, Some(sent)) => {
+            (ShardResponse::Done { results, .. }, Some(sent)) => self.on_done(now, index, sent, results, out),
+            (ShardResponse::Refused { why, .. }, Some(sent)) => self.on_refused(now, index, sent, why, out),
+            (ShardResponse::Unsure { .. }, Some(sent)) => {
                 self.requeue(now, index, sent, false, out);
                 self.links.search(now, index);
             }
@@ -75,9 +75,9 @@ impl Coordinator {
     ) {
         if results.len() != sent.block_count() {
             let what = format!("{} results for {} blocks", results.len(), sent.block_count());
-            out.events.push(Event::Protocol { from: sent.to, what });
+            out.events.push(CoordinatorEvent::Protocol { from: sent.to, what });
             self.requeue(now, index, sent, false, out);
-            self.links[index].pause = now + BUSY_PAUSE;
+            self.links[index].backoff_until = now + BUSY_BACKOFF;
             return;
         }
         for (id, result) in sent.results_by_task(results) {
@@ -93,7 +93,7 @@ impl Coordinator {
         now: Time,
         index: usize,
         from: NodeId,
-        task: Task,
+        task: ShardTask,
         result: BlockResult,
         out: &mut Output,
     ) {
@@ -102,9 +102,11 @@ impl Coordinator {
         match (kind, &result) {
             (TaskKind::Open, BlockResult::Opened(session)) => {
                 self.session.opened(*session);
-                out.events.push(Event::SessionOpened(*session));
+                out.events.push(CoordinatorEvent::SessionOpened(*session));
             }
-            (TaskKind::Open, _) => self.session.no_room(now, self.links.len(), self.timeouts.election()),
+            (TaskKind::Open, _) => {
+                self.session.note_no_capacity(now, self.links.len(), self.timeouts.election())
+            }
             (TaskKind::OpenFor { tag }, BlockResult::Opened(session)) => {
                 self.client_sessions.on_opened(now, tag, *session, &mut self.admission, &mut self.links, out);
             }
@@ -120,7 +122,7 @@ impl Coordinator {
             (TaskKind::Close { session } | TaskKind::Expire { session }, _) => {
                 self.retirements.answered(session, shard, kind, &result, &mut self.links, out);
             }
-            (TaskKind::Outcome { group }, _) if result.has(Status::Invalid) => {
+            (TaskKind::Outcome { group }, _) if result.has(TxnStatus::Invalid) => {
                 self.on_contradicted(from, group, out);
             }
             (TaskKind::Outcome { group }, _) => self.on_confirmed(index, group),
@@ -129,23 +131,31 @@ impl Coordinator {
             }
             (TaskKind::Read { .. }, _) => {
                 let what = format!("{result:?} does not answer {kind:?}");
-                out.events.push(Event::Protocol { from, what });
+                out.events.push(CoordinatorEvent::Protocol { from, what });
             }
         }
     }
 
     /// Handles the answer to a read, and ignores any other response. Each read has a request of its
     /// own.
-    fn on_read(&mut self, now: Time, index: usize, sent: SentRequest, response: Response, out: &mut Output) {
+    fn on_read(
+        &mut self,
+        now: Time,
+        index: usize,
+        sent: SentRequest,
+        response: ShardResponse,
+        out: &mut Output,
+    ) {
         let Some(id) = sent.tasks.first().copied() else { return };
         let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
-        let Some(TaskKind::Read { tag, question }) = kind else { return };
+        let Some(TaskKind::Read { tag, question: read_kind }) = kind else { return };
         let shard = self.links[index].shard;
-        if let Question::Exists { account, local } = question
-            && matches!(response, Response::Balance { .. })
+        if let ReadKind::Exists { account, local } = read_kind
+            && matches!(response, ShardResponse::Balance { .. })
         {
             // Any other answer, even that the account is locked, shows that it exists.
-            let exists = !matches!(response, Response::Balance { balance: Err(Reason::UnknownAccount), .. });
+            let exists =
+                !matches!(response, ShardResponse::Balance { balance: Err(Reason::UnknownAccount), .. });
             self.accounts.on_answer(
                 Wait::for_existence(tag, account, local),
                 Some(exists),
@@ -156,7 +166,7 @@ impl Coordinator {
             );
         } else if !self.reads.on_response(
             now,
-            ShardRead { shard, tag, question },
+            ShardRead { shard, tag, read_kind },
             response,
             &mut self.links,
             out,
@@ -169,13 +179,20 @@ impl Coordinator {
     /// Handles the answer to a request that has timed out and whose tasks were sent again. The
     /// answer is still valid. If it were ignored, a server that is slower than the coordinator's
     /// timeout would never finish anything.
-    fn on_late(&mut self, now: Time, index: usize, late: SentRequest, response: Response, out: &mut Output) {
+    fn on_late(
+        &mut self,
+        now: Time,
+        index: usize,
+        late: SentRequest,
+        response: ShardResponse,
+        out: &mut Output,
+    ) {
         match response {
-            Response::Done { results, .. } if results.len() == late.block_count() => {
+            ShardResponse::Done { results, .. } if results.len() == late.block_count() => {
                 for (id, result) in late.results_by_task(results) {
                     let kind = self.links[index].tasks.get(&id).map(|task| task.kind);
                     // If the result does not complete the task, the answer to the later copy will.
-                    if kind.is_some_and(|kind| self.ends(kind, &result))
+                    if kind.is_some_and(|kind| self.completes_task(kind, &result))
                         && let Some(task) = self.links[index].remove(id)
                     {
                         self.on_result(now, index, late.to, task, result, out);
@@ -187,7 +204,7 @@ impl Coordinator {
     }
 
     /// Whether `result` completes a task of this kind.
-    fn ends(&self, kind: TaskKind, result: &BlockResult) -> bool {
+    fn completes_task(&self, kind: TaskKind, result: &BlockResult) -> bool {
         match kind {
             TaskKind::Open | TaskKind::OpenFor { .. } => matches!(result, BlockResult::Opened(_)),
             TaskKind::Outcome { .. }
@@ -197,7 +214,7 @@ impl Coordinator {
             TaskKind::Fence { group } | TaskKind::Execute { group } => {
                 let count = self.groups.get(&group).map(|g| g.range.count as usize);
                 result.unpack().is_some_and(|votes| {
-                    Some(votes.len()) == count && votes.iter().all(|v| Group::is_vote(*v))
+                    Some(votes.len()) == count && votes.iter().all(|v| TxnGroup::is_vote(*v))
                 })
             }
             TaskKind::Read { .. } => false,
@@ -205,11 +222,18 @@ impl Coordinator {
     }
 
     /// Handles a request of which the server proposed nothing.
-    fn on_refused(&mut self, now: Time, index: usize, sent: SentRequest, why: Refusal, out: &mut Output) {
-        if why == Refusal::StorageFull {
+    fn on_refused(
+        &mut self,
+        now: Time,
+        index: usize,
+        sent: SentRequest,
+        why: ServerRefusal,
+        out: &mut Output,
+    ) {
+        if why == ServerRefusal::StorageFull {
             return self.on_storage_full(now, index, sent, out);
         }
-        if why == Refusal::Busy
+        if why == ServerRefusal::Busy
             && let Some(tag) = self.links.take_refused_open(index, &sent)
         {
             return self.client_sessions.open_elsewhere(
@@ -221,19 +245,22 @@ impl Coordinator {
             );
         }
         let from = sent.to;
-        if let Refusal::Malformed(what) = why {
-            out.events.push(Event::Protocol { from, what: format!("it calls a request malformed: {what}") });
+        if let ServerRefusal::Malformed(what) = why {
+            out.events.push(CoordinatorEvent::Protocol {
+                from,
+                what: format!("it calls a request malformed: {what}"),
+            });
             self.requeue(now, index, sent, true, out);
-            self.links[index].pause = now + self.timeouts.unreachable();
+            self.links[index].backoff_until = now + self.timeouts.unreachable();
             return;
         }
         self.requeue(now, index, sent, true, out);
         match why {
-            Refusal::Busy => {
-                self.links[index].pause = now + BUSY_PAUSE;
+            ServerRefusal::Busy => {
+                self.links[index].backoff_until = now + BUSY_BACKOFF;
                 return;
             }
-            Refusal::NotLeader(Some(leader)) => self.links[index].servers.hint = leader,
+            ServerRefusal::NotLeader(Some(leader)) => self.links[index].servers.hint = leader,
             _ => {}
         }
         self.links.search(now, index);
@@ -249,7 +276,8 @@ impl Coordinator {
         refused: bool,
         out: &mut Output,
     ) {
-        out.events.push(Event::Retrying { shard: self.links[index].shard, tasks: sent.tasks.len() });
+        out.events
+            .push(CoordinatorEvent::Retrying { shard: self.links[index].shard, tasks: sent.tasks.len() });
         if sent.marks > 0 {
             // The low-water mark may be lost, and the shard's window cannot advance without it.
             self.links[index].sent_marks.clear();
@@ -280,7 +308,7 @@ impl Coordinator {
         let index = self.links.index_of(to);
         if let Some(sent) = self.links[index].take_sent(request) {
             self.requeue(now, index, sent, true, out);
-            self.links[index].pause = now + BUSY_PAUSE;
+            self.links[index].backoff_until = now + BUSY_BACKOFF;
         }
     }
 
@@ -304,8 +332,9 @@ impl Coordinator {
     fn leave_old_leader(&mut self, now: Time, index: usize, leader: NodeId, out: &mut Output) {
         let link = &self.links[index];
         let all = link.sent.iter().chain(&link.sent_reads);
-        let left: Vec<u64> = all.filter(|(_, s)| s.to != leader).map(|(request, _)| *request).collect();
-        for request in left {
+        let at_old_leader: Vec<u64> =
+            all.filter(|(_, s)| s.to != leader).map(|(request, _)| *request).collect();
+        for request in at_old_leader {
             self.resend(now, index, request, out);
         }
     }
@@ -326,12 +355,12 @@ impl Coordinator {
     pub(super) fn expire_lost(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &mut self.links[index];
         let leader = link.leader();
-        let mut doubtful = false;
-        for sent in link.sent_reads.values_mut().filter(|s| s.check.is_some_and(|at| at <= now)) {
-            sent.check = None;
-            doubtful |= leader == Some(sent.to);
+        let mut is_leader_suspect = false;
+        for sent in link.sent_reads.values_mut().filter(|s| s.leader_check_at.is_some_and(|at| at <= now)) {
+            sent.leader_check_at = None;
+            is_leader_suspect |= leader == Some(sent.to);
         }
-        if doubtful {
+        if is_leader_suspect {
             self.links.search(now, index);
         }
         for request in self.links[index].lost(now, None) {

@@ -12,51 +12,51 @@ use std::time::Duration;
 use crate::bank::KeyAnswer;
 use crate::base::config::Timeouts;
 use crate::base::types::{Reason, Time};
-use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, Wait, Work};
-use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, ValidOp, Wait};
+use crate::two_phase::admission::readiness::TxnReadiness;
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::{Group, Told, Verdict};
-use crate::two_phase::io::{Answer, Event, Output, Retries};
-use crate::two_phase::links::{Links, cuts};
+use crate::two_phase::group::{AnswerState, TxnDecision, TxnGroup};
+use crate::two_phase::io::{CoordinatorEvent, OpAnswer, Output, Retries};
+use crate::two_phase::links::{ShardLinks, cuts};
 use crate::two_phase::op::Outcome;
-use crate::two_phase::transaction::{Block, Retry};
+use crate::two_phase::transaction::{RetryReason, TxnBlock};
 
 /// How long a transfer that meets locks is retried. Transactions in progress usually end much
 /// sooner.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The backoff before the first retry. It doubles with each further retry.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const FIRST_BACKOFF: Duration = Duration::from_millis(1);
 
 /// The minimum time for which a transaction is retried during a split. It is longer than the time
 /// for which the parent shard takes no new locks before its cut (G3).
 const MIN_SPLIT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The longest backoff of a transaction that waits for a split.
-const MAX_SPLIT_PAUSE: Duration = Duration::from_millis(32);
+const MAX_SPLIT_BACKOFF: Duration = Duration::from_millis(32);
 
 /// The retry state of one transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Attempt {
+struct RetryState {
     /// When the transfer was first sent.
     first_sent: Time,
     /// The start of the retry timeout: the first abort, or the last change of `is_moved`.
     since: Time,
     is_moved: bool,
     /// The backoff before the next retry.
-    pause: Duration,
+    backoff: Duration,
     /// Whether the transfer has an idempotency key. It then gets only one answer, even if that is
     /// *unknown*.
     has_key: bool,
     retries: Retries,
     /// The start and the planned end of the last backoff, until it is added to `retries`.
-    last_pause: Option<(Time, Time)>,
+    last_backoff: Option<(Time, Time)>,
 }
 
-impl Attempt {
+impl RetryState {
     /// Adds the last backoff to `retries`. It ended at `sent`, when the next attempt was sent.
-    fn count_pause(&mut self, sent: Time) {
-        if let Some((start, _)) = self.last_pause.take() {
+    fn record_backoff(&mut self, sent: Time) {
+        if let Some((start, _)) = self.last_backoff.take() {
             let paused_us = u32::try_from(sent.since(start).as_micros()).unwrap_or(u32::MAX);
             self.retries.count += 1;
             self.retries.paused_us = self.retries.paused_us.saturating_add(paused_us);
@@ -68,7 +68,7 @@ impl Attempt {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Retrier {
     /// Unanswered transfers that were aborted before, by tag.
-    attempts: BTreeMap<u64, Attempt>,
+    attempts: BTreeMap<u64, RetryState>,
     /// The total number of retries.
     count: u64,
 }
@@ -85,44 +85,44 @@ impl Retrier {
         has_key: bool,
         is_moved: bool,
     ) -> Option<Time> {
-        let first = Attempt {
+        let first = RetryState {
             first_sent,
             since: now,
             is_moved,
-            pause: FIRST_PAUSE,
+            backoff: FIRST_BACKOFF,
             has_key,
             retries: Retries::default(),
-            last_pause: None,
+            last_backoff: None,
         };
         let attempt = self.attempts.entry(tag).or_insert(first);
-        attempt.count_pause(first_sent);
+        attempt.record_backoff(first_sent);
         // The wait for a split must not use up the time for the locks that follow it.
         if std::mem::replace(&mut attempt.is_moved, is_moved) != is_moved {
             attempt.since = now;
-            attempt.pause = FIRST_PAUSE;
+            attempt.backoff = FIRST_BACKOFF;
         }
         // Coordinators that compete for the same money should not try again at the same time.
         let jitter = Duration::from_micros(now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54);
-        let at = now + attempt.pause + jitter;
+        let at = now + attempt.backoff + jitter;
         if at.since(attempt.since) > timeout {
             return None;
         }
-        attempt.pause = (attempt.pause * 2).min(if is_moved { MAX_SPLIT_PAUSE } else { RETRY_TIMEOUT });
-        attempt.last_pause = Some((now, at));
+        attempt.backoff = (attempt.backoff * 2).min(if is_moved { MAX_SPLIT_BACKOFF } else { RETRY_TIMEOUT });
+        attempt.last_backoff = Some((now, at));
         self.count += 1;
         Some(at)
     }
 
     /// Adds the retry statistics and the time of the first attempt to the answers of retried
     /// transfers.
-    pub(crate) fn answered(&mut self, answers: &mut [Answer]) {
+    pub(crate) fn answered(&mut self, answers: &mut [OpAnswer]) {
         if self.attempts.is_empty() {
             return;
         }
         for answer in answers {
             let Some(attempt) = self.attempts.get_mut(&answer.tag) else { continue };
             if let Some(sent) = answer.first_sent {
-                attempt.count_pause(sent);
+                attempt.record_backoff(sent);
             }
             answer.retries = attempt.retries;
             answer.first_sent = Some(attempt.first_sent);
@@ -138,10 +138,10 @@ impl Retrier {
     }
 
     /// Whether at least `count` transactions are waiting in the backoff between two attempts.
-    pub(super) fn has_pausing(&self, now: Time, count: usize) -> bool {
+    pub(super) fn has_backing_off(&self, now: Time, count: usize) -> bool {
         let attempts = self.attempts.values();
-        let is_pausing = |attempt: &&Attempt| attempt.last_pause.is_some_and(|(_, end)| now < end);
-        attempts.len() >= count && attempts.filter(is_pausing).count() >= count
+        let is_backing_off = |attempt: &&RetryState| attempt.last_backoff.is_some_and(|(_, end)| now < end);
+        attempts.len() >= count && attempts.filter(is_backing_off).count() >= count
     }
 
     /// Retries the transactions of a decided group that may succeed under another id. They are
@@ -149,9 +149,9 @@ impl Retrier {
     pub(super) fn retry_failed(
         &mut self,
         now: Time,
-        group: &mut Group,
+        group: &mut TxnGroup,
         admission: &mut AdmissionQueue,
-        links: &Links,
+        links: &ShardLinks,
         timeouts: &Timeouts,
         out: &mut Output,
     ) {
@@ -165,7 +165,7 @@ impl Retrier {
             // for a lock (T6). The same applies if there may be capacity for the key once other
             // transactions are decided.
             let waits = group.votes_on(i).key_answer() == Some(KeyAnswer::Pending)
-                || reason == Some(Retry::NoRoomForKey);
+                || reason == Some(RetryReason::NoCapacityForKey);
             let is_moved = group.votes_on(i).key_answer() == Some(KeyAnswer::Moved);
             let timeout = if is_moved {
                 timeouts.read().max(MIN_SPLIT_TIMEOUT)
@@ -174,21 +174,21 @@ impl Retrier {
             } else {
                 RETRY_TIMEOUT
             };
-            if group.never_executed(i) || reason == Some(Retry::Checked) {
+            if group.never_executed(i) || reason == Some(RetryReason::DryRunPassed) {
                 retry_at_once(now, group, i, admission, links);
             } else if is_moved || waits || group.is_contended(i) {
                 let tag = group.tags[i];
                 let first_sent = group.first_sent.unwrap_or(now);
                 let has_key = group.contents.identity(i).key_home().is_some();
                 if let Some(end) = self.add(now, tag, first_sent, timeout, has_key, is_moved) {
-                    admission.park(Wait::Pause(end), next_attempt(now, group, i, links));
-                    group.told[i] = Told::Final;
+                    admission.park(Wait::Backoff(end), next_attempt(now, group, i, links));
+                    group.answer_state[i] = AnswerState::Final;
                     transfers += 1;
                 }
             }
         }
         if transfers > 0 {
-            out.events.push(Event::Repeating { transfers });
+            out.events.push(CoordinatorEvent::Repeating { transfers });
         }
     }
 }
@@ -196,13 +196,19 @@ impl Retrier {
 impl Coordinator {
     /// Retries the transactions of a decided group whose refusal need not be final. They are marked
     /// as answered in this group.
-    pub(super) fn retry_failed(&mut self, now: Time, group_id: u64, verdicts: &[Verdict], out: &mut Output) {
+    pub(super) fn retry_failed(
+        &mut self,
+        now: Time,
+        group_id: u64,
+        decisions: &[TxnDecision],
+        out: &mut Output,
+    ) {
         let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
-        cuts::ask_moved(now, group, &mut self.links, out);
+        cuts::probe_moved(now, group, &mut self.links, out);
         self.pipelines.0.review(group, out);
         self.retrier.retry_failed(now, group, &mut self.admission, &self.links, &self.timeouts, out);
-        for i in (0..verdicts.len()).filter(|i| verdicts[*i] == Verdict::Abort(Reason::StorageFull)) {
-            self.follow_refusal(now, group_id, i, out);
+        for i in (0..decisions.len()).filter(|i| decisions[*i] == TxnDecision::Abort(Reason::StorageFull)) {
+            self.on_storage_full_abort(now, group_id, i, out);
         }
     }
 }
@@ -210,18 +216,18 @@ impl Coordinator {
 /// Queues transaction `i` of `group` again, without a backoff.
 pub(super) fn retry_at_once(
     now: Time,
-    group: &mut Group,
+    group: &mut TxnGroup,
     i: usize,
     admission: &mut AdmissionQueue,
-    links: &Links,
+    links: &ShardLinks,
 ) {
-    group.told[i] = Told::Final;
+    group.answer_state[i] = AnswerState::Final;
     admission.push(next_attempt(now, group, i, links));
 }
 
 /// Builds the retry of transaction `i` of `group`.
-fn next_attempt(now: Time, group: &Group, i: usize, links: &Links) -> Unsent {
+fn next_attempt(now: Time, group: &TxnGroup, i: usize, links: &ShardLinks) -> Unsent {
     let mut txn = group.txn(i);
     txn.retried(group.contents.retry(i, group.votes_on(i)));
-    Unsent::new(now, group.tags[i], Work::Txn(txn), links)
+    Unsent::new(now, group.tags[i], ValidOp::Txn(txn), links)
 }

@@ -11,7 +11,7 @@ use crate::base::types::{NodeId, ShardId, Time, Value};
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
 use crate::two_phase::links::link::{BlockCount, SentRequest, TaskId, TaskKind};
-use crate::two_phase::message::Request;
+use crate::two_phase::message::ShardRequest;
 use crate::two_phase::reads::{Quota, ShardRead};
 
 /// How long outcomes wait to be sent together with the next request to the same shard (T3).
@@ -21,26 +21,26 @@ impl Coordinator {
     /// Sends the waiting tasks of one shard to its leader, in as few requests as possible. Groups
     /// in `held`, which flow control holds back, are not sent.
     pub(super) fn flush(&mut self, now: Time, index: usize, held: &BTreeSet<u64>, out: &mut Output) {
-        if self.links[index].pause > now {
+        if self.links[index].backoff_until > now {
             return;
         }
-        self.links[index].pause = Time::default();
+        self.links[index].backoff_until = Time::default();
         let Some(leader) = self.links[index].leader() else { return };
         let due = self.due(now, index, held);
         if due.is_empty() {
             return;
         }
-        let mut frame = Frame::default();
+        let mut frame = SubmitFrame::default();
         let groups = due.iter().filter_map(|(kind, _)| Some(&self.groups[&kind.group()?]));
         frame
             .blocks
             .reserve(groups.map(|group| group.block_bytes()).sum::<usize>().min(self.limits.frame_bytes));
         self.put_marks(now, index, &mut frame);
         for (kind, id) in due {
-            if let TaskKind::Read { tag, question } = kind {
+            if let TaskKind::Read { tag, question: read_kind } = kind {
                 // The read follows the outcomes on the same connection.
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
-                let read = ShardRead { shard: self.links[index].shard, tag, question };
+                let read = ShardRead { shard: self.links[index].shard, tag, read_kind };
                 self.send_read(now, leader, id, read, out);
                 continue;
             }
@@ -54,13 +54,14 @@ impl Coordinator {
                 TaskKind::Execute { group } => self.groups[&group].contents.uses_reserve(),
                 kind => matches!(kind, TaskKind::OpenFor { .. }),
             };
-            if alone || frame.blocks.len() + frame.noted_bytes + bytes > self.limits.frame_bytes {
+            if alone || frame.blocks.len() + frame.fence_answer_bytes + bytes > self.limits.frame_bytes {
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
             }
             frame.counts.push(self.put_blocks(index, kind, &mut frame.blocks));
             frame.tasks.push(id);
             if let TaskKind::Fence { group } = kind {
-                frame.noted_bytes += self.groups[&group].range.count as usize * BlockResult::NOTED_BYTES;
+                frame.fence_answer_bytes +=
+                    self.groups[&group].range.count as usize * BlockResult::NOTED_BYTES;
             }
             if alone {
                 self.send_frame(now, index, leader, std::mem::take(&mut frame), out);
@@ -70,7 +71,7 @@ impl Coordinator {
     }
 
     /// Appends the low-water marks that have advanced since they were last sent (T7).
-    fn put_marks(&mut self, now: Time, index: usize, frame: &mut Frame) {
+    fn put_marks(&mut self, now: Time, index: usize, frame: &mut SubmitFrame) {
         let full = self.links[index].full_until > now;
         let mut sessions = self.links[index].unfinished_sessions();
         let shard = self.links[index].shard;
@@ -107,16 +108,22 @@ impl Coordinator {
     }
 
     fn send_read(&mut self, now: Time, leader: NodeId, id: TaskId, read: ShardRead, out: &mut Output) {
-        let ShardRead { shard, tag, question } = read;
+        let ShardRead { shard, tag, read_kind } = read;
         let index = shard.index();
         let request = self.links.request_number();
-        let message = self.reads.request(tag, question, request, &self.links[index]);
+        let message = self.reads.request(tag, read_kind, request, &self.links[index]);
         out.send.push((leader, message));
-        self.note_sent(now, index, leader, request, Frame { tasks: vec![id], ..Frame::default() });
+        self.note_sent(
+            now,
+            index,
+            leader,
+            request,
+            SubmitFrame { tasks: vec![id], ..SubmitFrame::default() },
+        );
         let link = &mut self.links[index];
         if let Some(mut sent) = link.sent.remove(&request) {
-            sent.until = now + self.timeouts.read() + self.timeouts.unreachable();
-            sent.check = Some(now + self.timeouts.unreachable());
+            sent.deadline = now + self.timeouts.read() + self.timeouts.unreachable();
+            sent.leader_check_at = Some(now + self.timeouts.unreachable());
             link.sent_reads.insert(request, sent);
         }
     }
@@ -172,17 +179,17 @@ impl Coordinator {
         reachable && !group.lacks_quorum(&self.links)
     }
 
-    fn send_frame(&mut self, now: Time, index: usize, to: NodeId, frame: Frame, out: &mut Output) {
+    fn send_frame(&mut self, now: Time, index: usize, to: NodeId, frame: SubmitFrame, out: &mut Output) {
         if frame.tasks.is_empty() && frame.blocks.is_empty() {
             return;
         }
         let request = self.links.request_number();
-        out.send.push((to, Request::Submit { request, blocks: Value::from_slice(&frame.blocks) }));
+        out.send.push((to, ShardRequest::Submit { request, blocks: Value::from_slice(&frame.blocks) }));
         self.note_sent(now, index, to, request, frame);
     }
 
-    fn note_sent(&mut self, now: Time, index: usize, to: NodeId, request: u64, frame: Frame) {
-        let Frame { tasks, counts, marks, .. } = frame;
+    fn note_sent(&mut self, now: Time, index: usize, to: NodeId, request: u64, frame: SubmitFrame) {
+        let SubmitFrame { tasks, counts, marks, .. } = frame;
         let link = &mut self.links[index];
         for id in &tasks {
             let task = link.tasks.get_mut(id).expect("T8: only waiting tasks are sent");
@@ -198,14 +205,17 @@ impl Coordinator {
                 }
             }
         }
-        let until = now + self.timeouts.unreachable();
-        link.sent.insert(request, SentRequest { to, until, check: None, tasks, marks, blocks: counts });
+        let deadline = now + self.timeouts.unreachable();
+        link.sent.insert(
+            request,
+            SentRequest { to, deadline, leader_check_at: None, tasks, marks, blocks: counts },
+        );
     }
 }
 
 /// A `Submit` request that is being assembled.
 #[derive(Default)]
-struct Frame {
+struct SubmitFrame {
     blocks: Vec<u8>,
     tasks: Vec<TaskId>,
     /// The number of blocks of each task.
@@ -214,5 +224,5 @@ struct Frame {
     marks: usize,
     /// An upper bound for the size of the answers to the fences in this request. The answers are
     /// much longer than the fences, and the response also has to fit into a frame.
-    noted_bytes: usize,
+    fence_answer_bytes: usize,
 }

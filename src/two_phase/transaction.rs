@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::bank::command::{Fingerprint, Range};
-use crate::bank::{KeyAnswer, Note, Status};
+use crate::bank::command::{Fingerprint, TxnRange};
+use crate::bank::{KeyAnswer, TxnStatus, VoteNote};
 use crate::base::config::Topology;
 use crate::base::types::{Reason, ShardId, TxnId};
-use crate::two_phase::group::Verdict;
-use crate::two_phase::links::Links;
+use crate::two_phase::group::TxnDecision;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::op::Outcome;
 
@@ -22,14 +22,14 @@ use crate::two_phase::op::Outcome;
 pub(crate) trait Transaction {
     fn participants(&self) -> &Participants;
 
-    fn identity(&self) -> Identity;
+    fn identity(&self) -> RetryIdentity;
 
     /// An upper bound for the size of a block that has only this transaction.
     fn block_bytes(&self) -> usize;
 
     /// The id, if the client chose it.
     fn client_id(&self) -> Option<TxnId> {
-        if let Identity::ClientId(id) = self.identity() { Some(id) } else { None }
+        if let RetryIdentity::ClientId(id) = self.identity() { Some(id) } else { None }
     }
 
     /// The outcome to report if this coordinator gives up before any shard has proposed its copy of
@@ -41,17 +41,17 @@ pub(crate) trait Transaction {
 
 /// The transactions of a group, in the order of their sequence numbers. Methods identify a
 /// transaction by its position `i`.
-pub(crate) trait Block {
+pub(crate) trait TxnBlock {
     /// Fixes the form of the block before it is first sent. All copies must be the same (T2).
-    fn seal(&mut self, _participants: &[ShardId], _links: &Links) {}
+    fn seal(&mut self, _participants: &[ShardId], _links: &ShardLinks) {}
 
     /// Appends the blocks that ask one participant to vote. Returns the number of blocks.
-    fn put(&self, address: &Address<'_>, out: &mut Vec<u8>) -> usize;
+    fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize;
 
     /// An upper bound for the number of bytes that [`Self::put`] appends.
     fn bytes(&self) -> usize;
 
-    fn identity(&self, i: usize) -> Identity;
+    fn identity(&self, i: usize) -> RetryIdentity;
 
     /// The fingerprint of the transfers, if a client chose the id (T1). The block then has one
     /// transaction.
@@ -59,32 +59,32 @@ pub(crate) trait Block {
         None
     }
 
-    /// Whether the votes come with [notes](Note).
+    /// Whether the votes come with [notes](VoteNote).
     fn has_notes(&self) -> bool {
         false
     }
 
     /// The outcome of a transaction that has taken effect. The note carries its stamp, if it has
     /// one.
-    fn success(&self, _note: Option<Note>) -> Outcome {
+    fn success(&self, _note: Option<VoteNote>) -> Outcome {
         Outcome::Committed
     }
 
     /// The outcome of a refused transaction, if this kind of account can be more specific than the
     /// decision.
-    fn refusal(&self, _i: usize, _verdict: Verdict, _votes: Votes<'_>) -> Option<Outcome> {
+    fn refusal(&self, _i: usize, _decision: TxnDecision, _votes: Votes<'_>) -> Option<Outcome> {
         None
     }
 
     /// Returns a reason to retry transaction `i` after votes that would otherwise be final.
-    fn retry(&self, _i: usize, _votes: Votes<'_>) -> Option<Retry> {
+    fn retry(&self, _i: usize, _votes: Votes<'_>) -> Option<RetryReason> {
         None
     }
 }
 
 /// The ids and participants of a block, and the link to the participant that receives it.
-pub(crate) struct Address<'a> {
-    pub range: Range,
+pub(crate) struct BlockAddress<'a> {
+    pub range: TxnRange,
     pub participants: &'a [ShardId],
     pub link: &'a ShardLink,
     pub topology: &'a Topology,
@@ -92,7 +92,7 @@ pub(crate) struct Address<'a> {
 
 /// The means by which the bank recognises a duplicate of a transaction that a client submits again.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Identity {
+pub(crate) enum RetryIdentity {
     /// Every submission is a new transaction.
     Anonymous,
     /// The client chose the id (`sessions/clients.rs`).
@@ -102,27 +102,27 @@ pub(crate) enum Identity {
     Key(ShardId),
 }
 
-impl Identity {
+impl RetryIdentity {
     /// The shard that remembers the key, if there is one.
     pub(crate) fn key_home(self) -> Option<ShardId> {
-        if let Identity::Key(home) = self { Some(home) } else { None }
+        if let RetryIdentity::Key(home) = self { Some(home) } else { None }
     }
 
     /// Returns the outcome to report for a transaction that was not sent. An abort is definite only
     /// if no other copy can exist (T8). A client with an id or a key may have submitted the
     /// transaction before, to this or another coordinator.
     pub(crate) fn unsent(self, why: Reason) -> Outcome {
-        if self == Identity::Anonymous { Outcome::Aborted(why) } else { Outcome::Unknown }
+        if self == RetryIdentity::Anonymous { Outcome::Aborted(why) } else { Outcome::Unknown }
     }
 }
 
 /// A reason for a retry that is specific to one kind of account.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Retry {
+pub(crate) enum RetryReason {
     /// The attempt was a dry run, and no shard objected.
-    Checked,
+    DryRunPassed,
     /// The shard may have capacity for the idempotency key once other transactions are decided.
-    NoRoomForKey,
+    NoCapacityForKey,
 }
 
 /// A view of the votes that have arrived for transaction `i` of a group.
@@ -130,18 +130,18 @@ pub(crate) enum Retry {
 pub(crate) struct Votes<'a> {
     /// The votes of the group, by participant and then by transaction. `notes` is indexed in the
     /// same way.
-    pub statuses: &'a [Option<Vec<Status>>],
-    pub notes: &'a [Vec<Option<Note>>],
+    pub statuses: &'a [Option<Vec<TxnStatus>>],
+    pub notes: &'a [Vec<Option<VoteNote>>],
     pub i: usize,
 }
 
 impl<'a> Votes<'a> {
-    pub(crate) fn iter(self) -> impl Iterator<Item = Status> + 'a {
+    pub(crate) fn iter(self) -> impl Iterator<Item = TxnStatus> + 'a {
         self.statuses.iter().flatten().map(move |statuses| statuses[self.i])
     }
 
     /// The notes of those votes that `is_wanted` selects.
-    pub(crate) fn notes(self, is_wanted: impl Fn(Status) -> bool) -> impl Iterator<Item = Note> {
+    pub(crate) fn notes(self, is_wanted: impl Fn(TxnStatus) -> bool) -> impl Iterator<Item = VoteNote> {
         self.notes.iter().zip(self.statuses).filter_map(move |(notes, statuses)| {
             let status = statuses.as_ref()?[self.i];
             if is_wanted(status) { *notes.get(self.i)? } else { None }
@@ -150,22 +150,23 @@ impl<'a> Votes<'a> {
 
     /// The stamp with which the transaction commits: the highest stamp of its votes (L3). A shard
     /// that has already committed reports exactly that stamp.
-    pub(crate) fn commit_time(self) -> Option<Note> {
-        let is_yes = |vote| matches!(vote, Status::Committed | Status::Yes | Status::YesCommitted);
+    pub(crate) fn commit_time(self) -> Option<VoteNote> {
+        let is_yes = |vote| matches!(vote, TxnStatus::Committed | TxnStatus::Yes | TxnStatus::YesCommitted);
         self.notes(is_yes).filter(|note| note.nanos().is_some()).max()
     }
 
     /// The stamp of the earlier request with the same key, if this transaction is a duplicate.
-    pub(crate) fn first_time(self) -> Option<Note> {
-        self.notes(|vote| matches!(vote, Status::Keyed(_))).find(|note| note.nanos().is_some())
+    pub(crate) fn first_time(self) -> Option<VoteNote> {
+        self.notes(|vote| matches!(vote, TxnStatus::Keyed(_))).find(|note| note.nanos().is_some())
     }
 
     /// The state of the idempotency key, if that is the reason for a NO. Any participant may answer
     /// `Moved`, which takes precedence over every answer except that an earlier attempt took effect
     /// (G6).
     pub(crate) fn key_answer(self) -> Option<KeyAnswer> {
-        let answers =
-            self.iter().filter_map(|vote| if let Status::Keyed(answer) = vote { Some(answer) } else { None });
+        let answers = self
+            .iter()
+            .filter_map(|vote| if let TxnStatus::Keyed(answer) = vote { Some(answer) } else { None });
         answers.max_by_key(|answer| (*answer == KeyAnswer::Done, *answer == KeyAnswer::Moved))
     }
 }

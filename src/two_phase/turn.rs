@@ -6,8 +6,8 @@ use crate::two_phase::admission::flow_control;
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
 use crate::two_phase::links::cuts;
-use crate::two_phase::message::Request;
-use crate::two_phase::order::Sender;
+use crate::two_phase::message::ShardRequest;
+use crate::two_phase::order::SendContext;
 
 impl Coordinator {
     /// Sends everything that this turn has prepared, and acts on answers that did not arrive in
@@ -38,9 +38,9 @@ impl Coordinator {
             self.flush(now, index, &held, out);
             self.probe(now, index, out);
         }
-        self.waiters.answer(&self.links, self.admission.is_at_rest() && self.pipelines.0.is_empty(), out);
+        self.waiters.answer(&self.links, self.admission.is_quiescent() && self.pipelines.0.is_empty(), out);
         self.dormant = self.links.is_lazy()
-            && self.admission.is_at_rest()
+            && self.admission.is_quiescent()
             && self.waiters.is_empty()
             && self.links.iter().all(|link| link.is_quiet() && !self.links.is_watched(link.shard));
         if self.dormant {
@@ -59,9 +59,9 @@ impl Coordinator {
             self.withdraw_unsent(now);
             self.admission.reroute_batches(self.links.map());
         }
-        self.seeks_children = cuts::may_have_orphans(now, &self.links, &self.timeouts);
+        self.seeks_children = cuts::may_have_unknown_child(now, &self.links, &self.timeouts);
         if self.seeks_children {
-            cuts::ask_added(now, &mut self.links, &self.timeouts, out);
+            cuts::probe_added(now, &mut self.links, &self.timeouts, out);
         }
     }
 
@@ -70,14 +70,14 @@ impl Coordinator {
     fn begin_operations(&mut self, now: Time, mut seen: usize, out: &mut Output) {
         loop {
             let last_group = self.groups.last_id();
-            self.start_free(now, out);
+            self.start_unblocked(now, out);
             self.admit(now, out);
             self.form_groups(now, out);
             self.reads.begin_key_checks(now, &mut self.links, &self.timeouts, out);
             self.pipelines.0.note_groups(&mut self.groups, last_group);
             self.pipelines.0.answered(&mut out.answers[seen..]);
             seen = out.answers.len();
-            if !self.pipelines.0.has_free() {
+            if !self.pipelines.0.has_unblocked() {
                 break;
             }
         }
@@ -85,7 +85,7 @@ impl Coordinator {
             self;
         pipelines.0.send_ahead(
             now,
-            Sender { session, groups, links, accounts, topology, timeouts, limits },
+            SendContext { session, groups, links, accounts, topology, timeouts, limits },
             out,
         );
         pipelines.0.open_gates(groups, links);
@@ -100,7 +100,7 @@ impl Coordinator {
             if connected {
                 let campaign = self.links[index].servers.may_campaign(now, server, &self.timeouts);
                 let request = self.links.request_number();
-                out.send.push((server, Request::Probe { request, campaign }));
+                out.send.push((server, ShardRequest::Probe { request, campaign }));
             } else if self.links.has_address(server) {
                 out.connect.push(server);
             }

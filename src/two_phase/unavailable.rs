@@ -13,21 +13,21 @@ use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time, TxnId};
 use crate::two_phase::admission::level_gate;
 use crate::two_phase::admission::queue::Wait;
-use crate::two_phase::admission::readiness::{Readiness, Reserve};
+use crate::two_phase::admission::readiness::{LogReserve, TxnReadiness};
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::{Told, Verdict};
-use crate::two_phase::io::{Event, Output};
-use crate::two_phase::kinds::Txn;
+use crate::two_phase::group::{AnswerState, TxnDecision};
+use crate::two_phase::io::{CoordinatorEvent, Output};
+use crate::two_phase::kinds::AnyTxn;
 use crate::two_phase::links::cuts;
 use crate::two_phase::links::link::{SentRequest, TaskId, TaskKind};
-use crate::two_phase::links::servers::Reach;
+use crate::two_phase::links::servers::ShardReach;
 use crate::two_phase::op::Outcome;
 use crate::two_phase::reads;
-use crate::two_phase::reads::{Obstacle, Question, ShardRead};
+use crate::two_phase::reads::{ReadKind, RefusalCause, ShardRead};
 use crate::two_phase::transaction::Transaction;
 
 /// How long a coordinator sends no new work to a shard without disk space.
-const FULL_PAUSE: Duration = Duration::from_millis(250);
+const STORAGE_FULL_BACKOFF: Duration = Duration::from_millis(250);
 
 impl Coordinator {
     /// Handles a group that is missing the vote of a participant without a majority or without disk
@@ -40,8 +40,8 @@ impl Coordinator {
             .zip(&group.votes)
             .filter(|(_, vote)| vote.is_none())
             .filter_map(|(p, _)| {
-                let asks = |w| matches!(w, TaskKind::Execute { .. } | TaskKind::Fence { .. });
-                Some((*p, self.links[p.index()].task_of(group_id, asks)?))
+                let requests_vote = |w| matches!(w, TaskKind::Execute { .. } | TaskKind::Fence { .. });
+                Some((*p, self.links[p.index()].task_of(group_id, requests_vote)?))
             })
             .collect();
         let copies = |(p, id): &(ShardId, TaskId)| self.links[p.index()].tasks[id].copies;
@@ -55,17 +55,17 @@ impl Coordinator {
             }
             for i in 0..self.groups[&group_id].tags.len() {
                 if why == Reason::StorageFull {
-                    self.follow_refusal(now, group_id, i, out);
+                    self.on_storage_full_abort(now, group_id, i, out);
                 }
                 let outcome = self.groups[&group_id].txn(i).unsent(why);
-                self.groups.tell(group_id, i, outcome, out);
+                self.groups.answer_client(group_id, i, outcome, out);
             }
             self.finish(group_id);
             return;
         }
         // From here on nothing is executed. Copies in flight are awaited, and fences replace all
         // other requests for votes.
-        let mut expected = false;
+        let mut expects_vote = false;
         let mut fenced = false;
         for (shard, id) in silent {
             let link = &mut self.links[shard.index()];
@@ -74,37 +74,37 @@ impl Coordinator {
             let fence = matches!(task.kind, TaskKind::Fence { .. });
             // A fence that was refused and is queued again shows that the shard has no space even
             // for fences.
-            expected |=
-                link.servers.reach != Reach::NoQuorum && !(why == Reason::StorageFull && waits && fence);
+            expects_vote |=
+                link.servers.reach != ShardReach::NoQuorum && !(why == Reason::StorageFull && waits && fence);
             if waits && !fence {
                 link.replace(id, TaskKind::Fence { group: group_id });
                 fenced = true;
             }
         }
         let group = self.groups.get_mut(&group_id).expect("it was just read");
-        group.full |= !group.fencing && why == Reason::StorageFull;
+        group.is_storage_full |= !group.fencing && why == Reason::StorageFull;
         group.fencing = true;
         if fenced {
             let id = TxnId { session: group.range.session, seq: group.range.first };
-            out.events.push(Event::Fencing { id, count: group.range.count });
+            out.events.push(CoordinatorEvent::Fencing { id, count: group.range.count });
         }
-        if expected {
+        if expects_vote {
             return;
         }
         for i in 0..group.tags.len() {
-            let verdict = self.groups[&group_id].verdict(i);
-            if verdict == Some(Verdict::Abort(Reason::StorageFull)) {
-                self.follow_refusal(now, group_id, i, out);
+            let decision = self.groups[&group_id].decision(i);
+            if decision == Some(TxnDecision::Abort(Reason::StorageFull)) {
+                self.on_storage_full_abort(now, group_id, i, out);
             }
             let outcome =
-                verdict.map_or(Outcome::Unknown, |verdict| self.groups[&group_id].outcome(i, verdict));
+                decision.map_or(Outcome::Unknown, |decision| self.groups[&group_id].outcome(i, decision));
             // O3: the shards that did not answer do not know this stamp.
             if let Outcome::Stamped(stamp) | Outcome::Repeated(stamp) = outcome {
                 for shard in &self.groups[&group_id].participants {
                     self.links[shard.index()].raise_stamp(Some(stamp.nanos()));
                 }
             }
-            self.groups.tell(group_id, i, outcome, out);
+            self.groups.answer_client(group_id, i, outcome, out);
         }
     }
 
@@ -114,18 +114,18 @@ impl Coordinator {
     /// these tasks wait, too.
     pub(super) fn on_storage_full(&mut self, now: Time, index: usize, sent: SentRequest, out: &mut Output) {
         let link = &mut self.links[index];
-        let begins =
+        let has_new_work =
             |id: &TaskId| matches!(link.tasks.get(id).map(|task| task.kind), Some(TaskKind::Execute { .. }));
-        let begins = sent.tasks.iter().any(begins);
-        link.full_until = now + FULL_PAUSE;
-        if !begins {
-            link.pause = link.full_until;
+        let has_new_work = sent.tasks.iter().any(has_new_work);
+        link.full_until = now + STORAGE_FULL_BACKOFF;
+        if !has_new_work {
+            link.backoff_until = link.full_until;
         }
         let shard = link.shard;
         let for_client = |id: &TaskId| match link.tasks.get(id)?.kind {
             kind @ TaskKind::OpenFor { .. } => Some((*id, kind)),
             // The other tasks of the request may have caused the refusal.
-            kind @ TaskKind::Touch { .. } if !begins => Some((*id, kind)),
+            kind @ TaskKind::Touch { .. } if !has_new_work => Some((*id, kind)),
             _ => None,
         };
         let clients: Vec<(TaskId, TaskKind)> = sent.tasks.iter().filter_map(for_client).collect();
@@ -140,7 +140,7 @@ impl Coordinator {
         }
         // The shard may have reached the level at which keys can be read.
         level_gate::ask_for_level(now, shard, Feature::KeyReads, &mut self.links, &self.timeouts, out);
-        cuts::ask_full(now, shard, &mut self.links, out);
+        cuts::probe_full(now, shard, &mut self.links, out);
         self.requeue(now, index, sent, true, out);
         for (_, kind) in clients {
             self.client_sessions.on_unavailable(now, shard, kind, &mut self.admission, &mut self.links, out)
@@ -152,7 +152,7 @@ impl Coordinator {
         };
         let waiting: Vec<u64> = link.ready.iter().filter_map(unsent).collect();
         for group_id in waiting {
-            if self.groups.get(&group_id).is_some_and(|g| g.home.is_none() && g.commits.is_none()) {
+            if self.groups.get(&group_id).is_some_and(|g| g.recovery_home.is_none() && g.commits.is_none()) {
                 self.evaluate(now, group_id, out);
             }
         }
@@ -162,9 +162,9 @@ impl Coordinator {
     /// for it.
     pub(super) fn enter_no_quorum(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &mut self.links[index];
-        link.servers.reach = Reach::NoQuorum;
-        link.level.unreachable();
-        out.events.push(Event::NoQuorum { shard: link.shard });
+        link.servers.reach = ShardReach::NoQuorum;
+        link.level.mark_unreachable();
+        out.events.push(CoordinatorEvent::NoQuorum { shard: link.shard });
         self.session.shard_lost(link.shard);
         let tasks: Vec<(TaskId, TaskKind)> = link.tasks.iter().map(|(id, task)| (*id, task.kind)).collect();
         for (id, kind) in tasks {
@@ -187,7 +187,7 @@ impl Coordinator {
                 TaskKind::Close { session } | TaskKind::Expire { session } => {
                     self.retirements.abandon(session, &mut self.links, out)
                 }
-                TaskKind::Read { tag, question: Question::Exists { account, local } } => {
+                TaskKind::Read { tag, question: ReadKind::Exists { account, local } } => {
                     self.links[index].remove(id);
                     self.accounts.on_answer(
                         Wait::for_existence(tag, account, local),
@@ -198,10 +198,10 @@ impl Coordinator {
                         out,
                     );
                 }
-                TaskKind::Read { tag, question } => {
+                TaskKind::Read { tag, question: read_kind } => {
                     let shard = self.links[index].shard;
                     self.links[index].remove(id);
-                    self.reads.on_no_quorum(now, ShardRead { shard, tag, question }, &mut self.links, out);
+                    self.reads.on_no_quorum(now, ShardRead { shard, tag, read_kind }, &mut self.links, out);
                 }
                 TaskKind::Outcome { group } | TaskKind::Fence { group } | TaskKind::Execute { group } => {
                     match self.groups.get(&group) {
@@ -210,7 +210,7 @@ impl Coordinator {
                             self.links[index].remove(id);
                             self.recoveries.evaluate(now, group, &mut self.groups, &mut self.links, out);
                         }
-                        Some(g) if g.home.is_some() => {
+                        Some(g) if g.recovery_home.is_some() => {
                             self.recoveries.abandon(group, &mut self.groups, &mut self.links, out)
                         }
                         Some(_) if !matches!(kind, TaskKind::Outcome { .. }) => {
@@ -240,12 +240,12 @@ impl Coordinator {
     /// Handles a transaction of which no copy from this coordinator can take effect (T8). It is
     /// refused, unless the cause is a full disk and it can claim the log's reserved space, or its
     /// idempotency key has to be read first.
-    pub(super) fn refuse(&mut self, now: Time, tag: u64, mut txn: Txn, why: Reason, out: &mut Output) {
+    pub(super) fn refuse(&mut self, now: Time, tag: u64, mut txn: AnyTxn, why: Reason, out: &mut Output) {
         txn.reroute(self.links.map());
         match why {
             Reason::StorageFull if txn.claim_reserve() => self.admission.push_ready(tag, txn),
             Reason::StorageFull if reads::can_read_key(&txn, &self.links) => {
-                self.reads.queue_key_check(now, tag, txn, Obstacle::StorageFull)
+                self.reads.queue_key_check(now, tag, txn, RefusalCause::StorageFull)
             }
             _ => out.answer(tag, txn.unsent(why)),
         }
@@ -254,17 +254,19 @@ impl Coordinator {
     /// Passes transaction `i` of a group, which a full disk has stopped permanently, to
     /// [`Self::refuse`] if it is urgent or its idempotency key can be read. A guarded urgent
     /// transaction returns to its pipeline instead. Otherwise the caller answers the client.
-    pub(super) fn follow_refusal(&mut self, now: Time, group_id: u64, i: usize, out: &mut Output) {
+    pub(super) fn on_storage_full_abort(&mut self, now: Time, group_id: u64, i: usize, out: &mut Output) {
         let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
         let tag = group.tags[i];
         let txn = group.txn(i);
-        let is_urgent = txn.reserve() != Reserve::Never;
+        let is_urgent = txn.log_reserve() != LogReserve::Never;
         // O2: a retry must not lose the guards.
         if group.guards.is_some() && is_urgent {
             return self.pipelines.0.put_off(group, i);
         }
-        if group.told[i] == Told::Nothing && (is_urgent || reads::can_read_key(&txn, &self.links)) {
-            group.told[i] = Told::Final;
+        if group.answer_state[i] == AnswerState::Nothing
+            && (is_urgent || reads::can_read_key(&txn, &self.links))
+        {
+            group.answer_state[i] = AnswerState::Final;
             self.refuse(now, tag, txn, Reason::StorageFull, out);
         }
     }

@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 
 use super::ballots::Ballots;
 use super::disk::{Disk, DiskFile};
-use super::format::{Kind, LAST, Position, first_nonzero, record_at, segment_name, segment_number};
+use super::format::{LAST, Position, RecordKind, first_nonzero, record_at, segment_name, segment_number};
 use super::recover::{damaged_file, gapless, read_identity};
-use super::scan::{Unreadable, read_sectors};
+use super::scan::{UnreadableRange, read_sectors};
 use super::writer::{Wal, io_error};
-use super::{Identity, StorageError};
+use super::{DirectoryIdentity, StorageError};
 use crate::base::types::{Ballot, Slot, Value};
 
 /// The content of the log for a range of slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Entry {
+pub enum AuditEntry {
     /// The decided values of the slots from `from` on, and a list of their committed transactions
     /// in the form of [`crate::base::types::Record::History`].
     History { from: Slot, values: Vec<Value>, bytes: Vec<u8> },
@@ -42,15 +42,15 @@ pub struct DecidedReader {
     /// The parts read so far of a history that continues in the next record.
     parts: Vec<u8>,
     /// The records of a group that is not complete yet.
-    open: Vec<Pending>,
+    open: Vec<UncommittedRecord>,
     /// A description of the first damage that the reader has skipped.
     damage: Option<String>,
 }
 
 /// A record of a group that is not complete yet.
 #[derive(Debug)]
-struct Pending {
-    kind: Kind,
+struct UncommittedRecord {
+    kind: RecordKind,
     slot: Slot,
     /// A history record stores its first slot in `round`, and the number of records that continue
     /// it in `server`.
@@ -77,14 +77,14 @@ impl DecidedReader {
     /// # Errors
     ///
     /// Fails if the directory does not belong to a server, or cannot be read.
-    pub fn open<D: Disk>(disk: &D) -> Result<(DecidedReader, Identity), StorageError> {
+    pub fn open<D: Disk>(disk: &D) -> Result<(DecidedReader, DirectoryIdentity), StorageError> {
         let (identity, segment_bytes) = read_identity(disk)?;
         let names = disk.list().map_err(io_error(".", "list the directory"))?;
         let numbers = names.iter().filter_map(|name| segment_number(name)).collect();
-        let Some(run) = gapless(numbers) else {
+        let Some(segments) = gapless(numbers) else {
             return Err(damaged_file(&segment_name(1), None, "missing"));
         };
-        Ok((DecidedReader::new(segment_bytes, *run.start()), identity))
+        Ok((DecidedReader::new(segment_bytes, *segments.start()), identity))
     }
 
     /// The last slot that has been returned.
@@ -109,11 +109,15 @@ impl DecidedReader {
     /// either a crash interrupted a write, which the next start will discard, or there is damage.
     /// (A running server knows where its log ends, so [`Wal::advance_audit`] continues after
     /// damage.)
-    pub fn advance<D: Disk>(&mut self, disk: &D) -> Result<Option<Vec<Entry>>, StorageError> {
+    pub fn advance<D: Disk>(&mut self, disk: &D) -> Result<Option<Vec<AuditEntry>>, StorageError> {
         self.read(disk, None)
     }
 
-    fn read<D: Disk>(&mut self, disk: &D, end: Option<Position>) -> Result<Option<Vec<Entry>>, StorageError> {
+    fn read<D: Disk>(
+        &mut self,
+        disk: &D,
+        end: Option<Position>,
+    ) -> Result<Option<Vec<AuditEntry>>, StorageError> {
         if end.is_some_and(|end| self.at >= end) {
             return Ok(None);
         }
@@ -153,14 +157,14 @@ impl DecidedReader {
             let ballot = header.ballot();
             let slot = Slot(header.slot.get());
             let payload = Value::from_slice(payload);
-            self.open.push(Pending { kind, slot, ballot, payload });
+            self.open.push(UncommittedRecord { kind, slot, ballot, payload });
             self.at.offset += header.record_bytes();
             if header.flags & LAST != 0 {
                 for record in std::mem::take(&mut self.open) {
                     self.note(record, &name, &mut entries)?;
                 }
             }
-            if kind == Kind::End {
+            if kind == RecordKind::End {
                 self.at = Position::start_of(self.at.segment + 1);
                 break;
             }
@@ -169,7 +173,11 @@ impl DecidedReader {
     }
 
     /// Returns the content of the segment `name`, and its first unreadable range, if any.
-    fn image<D: Disk>(&self, disk: &D, name: &str) -> Result<(Vec<u8>, Option<Unreadable>), StorageError> {
+    fn image<D: Disk>(
+        &self,
+        disk: &D,
+        name: &str,
+    ) -> Result<(Vec<u8>, Option<UnreadableRange>), StorageError> {
         let file = match disk.open(name) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
                 return Err(damaged_file(name, None, "missing, or removed while it was read"));
@@ -193,19 +201,25 @@ impl DecidedReader {
         self.parts.clear();
         self.values.clear();
         let Position { segment, offset } = self.at;
-        let whole = |at: &u64| record_at(image, *at).is_ok_and(|(header, _)| header.segment.get() == segment);
-        let next = (offset + 8..self.segment_bytes).step_by(8).find(whole);
+        let is_intact =
+            |at: &u64| record_at(image, *at).is_ok_and(|(header, _)| header.segment.get() == segment);
+        let next = (offset + 8..self.segment_bytes).step_by(8).find(is_intact);
         self.at = match next {
             Some(offset) => Position { segment, offset },
             None => Position::start_of(segment + 1),
         };
     }
 
-    fn note(&mut self, record: Pending, name: &str, entries: &mut Vec<Entry>) -> Result<(), StorageError> {
-        let Pending { kind, slot, ballot, payload } = record;
+    fn note(
+        &mut self,
+        record: UncommittedRecord,
+        name: &str,
+        entries: &mut Vec<AuditEntry>,
+    ) -> Result<(), StorageError> {
+        let UncommittedRecord { kind, slot, ballot, payload } = record;
         if kind.has_value() && slot > self.covered {
             self.values.insert(slot, (ballot, payload));
-        } else if kind == Kind::History {
+        } else if kind == RecordKind::History {
             let Ballot { round: first, server: more } = ballot;
             self.parts.extend_from_slice(&payload.0);
             if more > 0 {
@@ -223,9 +237,9 @@ impl DecidedReader {
             let values = self.take_values(Slot(first), slot);
             let missing = if values.is_some() { Slot(first - 1) } else { slot };
             if gap <= missing {
-                entries.push(Entry::Gap { from: gap, to: missing });
+                entries.push(AuditEntry::Gap { from: gap, to: missing });
             }
-            entries.extend(values.map(|values| Entry::History { from: Slot(first), values, bytes }));
+            entries.extend(values.map(|values| AuditEntry::History { from: Slot(first), values, bytes }));
         }
         Ok(())
     }
@@ -271,7 +285,7 @@ impl<D: Disk> LogReader<D> {
         &self,
         segment: u32,
         to: Slot,
-    ) -> Result<(Vec<Entry>, DecidedReader), StorageError> {
+    ) -> Result<(Vec<AuditEntry>, DecidedReader), StorageError> {
         let mut audit = DecidedReader::new(self.segment_bytes, segment);
         let mut entries = Vec::new();
         while audit.covered() < to
@@ -303,7 +317,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     ///
     /// See [`DecidedReader::advance`].
-    pub fn audit_on(&self, audit: &mut DecidedReader) -> Result<Option<Vec<Entry>>, StorageError> {
+    pub fn advance_audit(&self, audit: &mut DecidedReader) -> Result<Option<Vec<AuditEntry>>, StorageError> {
         audit.read(&self.disk, Some(self.end))
     }
 }

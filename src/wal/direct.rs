@@ -20,9 +20,9 @@ use crate::base::os;
 pub(crate) const BLOCK: u64 = 4096;
 const ALIGN: usize = BLOCK as usize;
 /// Maximum size of one write.
-const BUFFER: usize = 1 << 20;
+const MAX_WRITE_BYTES: usize = 1 << 20;
 /// Size of the buffer for a lightly loaded server. One machine may run many such servers.
-const SMALL: usize = 64 << 10;
+const SMALL_BUFFER_BYTES: usize = 64 << 10;
 const HUGE_PAGE: usize = 2 << 20;
 
 /// Memory for direct writes, physically contiguous if the system allows it. A disk receives one
@@ -33,7 +33,7 @@ pub(super) struct Buffer(Arc<Mutex<Vec<u8>>>);
 
 /// Returns an aligned part of the buffer with space for `bytes`, up to the maximum of one write.
 fn aligned(memory: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
-    let wanted = if bytes <= SMALL { SMALL } else { HUGE_PAGE };
+    let wanted = if bytes <= SMALL_BUFFER_BYTES { SMALL_BUFFER_BYTES } else { HUGE_PAGE };
     let grows = memory.len() < 2 * wanted;
     if grows {
         *memory = vec![0; 2 * wanted];
@@ -44,62 +44,63 @@ fn aligned(memory: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
     if grows && size == HUGE_PAGE {
         os::advise_huge_pages(memory);
     }
-    &mut memory[..size.min(BUFFER)]
+    &mut memory[..size.min(MAX_WRITE_BYTES)]
 }
 
 /// State of direct writes to one file.
 #[derive(Debug)]
-pub(super) struct Direct {
+pub(super) struct DirectWriter {
     buffer: Buffer,
     /// Set while the file is open for direct writes.
-    tail: Option<Tail>,
+    tail: Option<PartialBlock>,
     /// Whether the file system does not support direct writes.
-    refused: bool,
+    is_unsupported: bool,
 }
 
 /// The position of the next write, and the bytes before it in its block.
 #[derive(Debug)]
-struct Tail {
+struct PartialBlock {
     at: u64,
     block: Vec<u8>,
     /// The length of the file, which must not grow when the last block is padded.
     len: u64,
 }
 
-impl Direct {
-    pub(crate) fn new(buffer: Buffer) -> Direct {
-        Direct { buffer, tail: None, refused: false }
+impl DirectWriter {
+    pub(crate) fn new(buffer: Buffer) -> DirectWriter {
+        DirectWriter { buffer, tail: None, is_unsupported: false }
     }
 
     /// Writes `buf` at `offset` and zeros up to the end of the last block. Returns `Ok(false)` if
     /// nothing was written and the caller must use the page cache.
     pub(crate) fn append(&mut self, file: &File, buf: &[u8], offset: u64) -> io::Result<bool> {
-        if self.refused {
+        if self.is_unsupported {
             return Ok(false);
         }
         if self.tail.as_ref().is_none_or(|tail| tail.at != offset) {
-            self.leave(file)?;
+            self.disable(file)?;
             let mut block = vec![0; (offset % BLOCK) as usize];
             file.read_exact_at(&mut block, offset - offset % BLOCK)?;
             let len = file.metadata()?.len();
-            self.refused = os::set_direct_writes(file, true).is_err();
-            self.tail = (!self.refused).then_some(Tail { at: offset, block, len });
+            self.is_unsupported = os::set_direct_writes(file, true).is_err();
+            self.tail = (!self.is_unsupported).then_some(PartialBlock { at: offset, block, len });
         }
         let Some(tail) = &mut self.tail else { return Ok(false) };
         let fits = (offset + buf.len() as u64).next_multiple_of(BLOCK) <= tail.len;
         let written = if fits { tail.append(file, &mut self.buffer.0.lock(), buf) } else { Ok(()) };
         // Some disks have larger blocks, and report that only when a write fails.
-        let no = |e: &io::Error| matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported);
-        self.refused = written.as_ref().is_err_and(no);
-        if self.refused || !fits {
-            self.leave(file)?;
+        let means_unsupported =
+            |e: &io::Error| matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported);
+        self.is_unsupported = written.as_ref().is_err_and(means_unsupported);
+        if self.is_unsupported || !fits {
+            self.disable(file)?;
             return Ok(false);
         }
         written.map(|()| true)
     }
 
     /// Ends direct writes. Call this before any other write.
-    pub(crate) fn leave(&mut self, file: &File) -> io::Result<()> {
+    pub(crate) fn disable(&mut self, file: &File) -> io::Result<()> {
         if self.tail.take().is_some() { os::set_direct_writes(file, false) } else { Ok(()) }
     }
 
@@ -115,12 +116,12 @@ impl Direct {
     }
 }
 
-impl Tail {
+impl PartialBlock {
     fn append(&mut self, file: &File, memory: &mut Vec<u8>, mut buf: &[u8]) -> io::Result<()> {
         let memory = aligned(memory, self.block.len() + buf.len());
         while !buf.is_empty() {
             let before = self.block.len();
-            let (part, rest) = buf.split_at(buf.len().min(BUFFER - before));
+            let (part, rest) = buf.split_at(buf.len().min(MAX_WRITE_BYTES - before));
             let end = before + part.len();
             let blocks = &mut memory[..end.next_multiple_of(ALIGN)];
             blocks[..before].copy_from_slice(&self.block);
@@ -159,7 +160,7 @@ mod tests {
             let disk = FileDisk::open(dir.path()).expect("an empty directory");
             let mut file = disk.create("file").expect("a file");
             file.write_at(&vec![0; len as usize], 0).expect("room");
-            file.direct.refused = !allowed;
+            file.direct.is_unsupported = !allowed;
             let allowed = allowed && os::set_direct_writes(&file.file, true).is_ok();
             os::set_direct_writes(&file.file, false).expect("the usual way");
             let (mut model, mut at) = (vec![0; len as usize], 0);
@@ -196,7 +197,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = FileDisk::open(dir.path()).expect("an empty directory");
         let mut file = disk.create("file").expect("a file");
-        let len = 3 * BUFFER;
+        let len = 3 * MAX_WRITE_BYTES;
         let first = 1001;
         file.write_at(&vec![0; len + ALIGN], 0).expect("room");
         let bytes: Vec<u8> = (0..len).map(|i| (i % 251) as u8).collect();

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::direct::{self, Direct};
+use super::direct::{self, DirectWriter};
 use crate::base::os;
 
 /// A server's data directory. Created, renamed and removed files survive a power failure only after
@@ -108,7 +108,7 @@ pub struct FileDisk {
     dir: PathBuf,
     /// The directory's lock, which is released with the last handle or when the process ends.
     /// `None` for read-only access.
-    lock: Option<Arc<Lock>>,
+    lock: Option<Arc<DataDirectoryLock>>,
     /// The directory, kept open because syncs must work even if the process has run out of file
     /// descriptors.
     open: Option<Arc<File>>,
@@ -125,7 +125,7 @@ pub struct RealFile {
     pub(super) file: File,
     path: PathBuf,
     syncs: Arc<AtomicU64>,
-    pub(super) direct: Direct,
+    pub(super) direct: DirectWriter,
 }
 
 /// Name of the lock file. [`Disk::list`] never returns it.
@@ -133,9 +133,9 @@ const LOCK: &str = "lock";
 
 /// The lock file, while it is locked.
 #[derive(Debug)]
-struct Lock(File);
+struct DataDirectoryLock(File);
 
-impl Drop for Lock {
+impl Drop for DataDirectoryLock {
     /// Unlocks the directory at once. Closing the file is not enough, because a child process that
     /// is just being started shares the lock until it executes its program.
     fn drop(&mut self) {
@@ -153,22 +153,22 @@ impl FileDisk {
     pub fn open(dir: impl Into<PathBuf>) -> io::Result<FileDisk> {
         let dir = dir.into();
         if !dir.is_dir() {
-            fs::create_dir_all(&dir).map_err(|e| at(&dir, e))?;
+            fs::create_dir_all(&dir).map_err(|e| with_path(&dir, e))?;
             // The new directory is an entry of its parent, which needs a sync, too.
             if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
-                File::open(parent).and_then(|f| f.sync_all()).map_err(|e| at(parent, e))?;
+                File::open(parent).and_then(|f| f.sync_all()).map_err(|e| with_path(parent, e))?;
             }
         }
         let path = dir.join(LOCK);
         let lock = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
-        let lock = lock.map_err(|e| at(&path, e))?;
+        let lock = lock.map_err(|e| with_path(&path, e))?;
         let locked = lock.try_lock();
         match locked {
             Ok(()) => {
-                let open = File::open(&dir).map_err(|e| at(&dir, e))?;
-                let lock = Some(Arc::new(Lock(lock)));
+                let open = File::open(&dir).map_err(|e| with_path(&dir, e))?;
+                let lock = Some(Arc::new(DataDirectoryLock(lock)));
                 let open = Some(Arc::new(open));
-                Ok(FileDisk { lock, open, ..FileDisk::look(dir) })
+                Ok(FileDisk { lock, open, ..FileDisk::open_read_only(dir) })
             }
             Err(TryLockError::WouldBlock) => Err(io::Error::new(
                 io::ErrorKind::ResourceBusy,
@@ -177,12 +177,12 @@ impl FileDisk {
                     dir.display()
                 ),
             )),
-            Err(TryLockError::Error(e)) => Err(at(&path, e)),
+            Err(TryLockError::Error(e)) => Err(with_path(&path, e)),
         }
     }
 
     /// Opens a directory for reading only, even while a server uses it.
-    pub fn look(dir: impl Into<PathBuf>) -> FileDisk {
+    pub fn open_read_only(dir: impl Into<PathBuf>) -> FileDisk {
         FileDisk {
             dir: dir.into(),
             lock: None,
@@ -193,9 +193,9 @@ impl FileDisk {
         }
     }
 
-    fn may_change(&self) -> io::Result<()> {
+    fn check_writable(&self) -> io::Result<()> {
         if self.lock.is_none() {
-            return Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "opened to be looked at only"));
+            return Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "opened for reading only"));
         }
         Ok(())
     }
@@ -205,19 +205,19 @@ impl FileDisk {
     }
 
     fn file(&self, path: PathBuf, opened: io::Result<File>) -> io::Result<RealFile> {
-        let file = opened.map_err(|e| at(&path, e))?;
-        Ok(RealFile { file, path, syncs: self.syncs.clone(), direct: Direct::new(self.buffer.clone()) })
+        let file = opened.map_err(|e| with_path(&path, e))?;
+        Ok(RealFile { file, path, syncs: self.syncs.clone(), direct: DirectWriter::new(self.buffer.clone()) })
     }
 }
 
 /// Adds the path to an error, because the operating system's text has none.
-fn at(path: &Path, e: io::Error) -> io::Error {
+fn with_path(path: &Path, e: io::Error) -> io::Error {
     io::Error::new(e.kind(), format!("{}: {e}", path.display()))
 }
 
 /// Converts the error for running out of file descriptors into one that is handled like a full
 /// disk: nothing is broken, and descriptors may be available again soon.
-fn short(e: io::Error) -> io::Error {
+fn map_descriptor_shortage(e: io::Error) -> io::Error {
     match e.raw_os_error() {
         Some(libc::EMFILE | libc::ENFILE) => io::Error::new(io::ErrorKind::QuotaExceeded, e),
         _ => e,
@@ -229,22 +229,22 @@ impl Disk for FileDisk {
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
         let path = self.dir.join(name);
-        self.may_change()?;
+        self.check_writable()?;
         let opened = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
-        self.file(path, opened.map_err(short))
+        self.file(path, opened.map_err(map_descriptor_shortage))
     }
 
     fn open(&self, name: &str) -> io::Result<RealFile> {
         let path = self.dir.join(name);
         let opened = OpenOptions::new().read(true).write(self.lock.is_some()).open(&path);
-        self.file(path, opened.map_err(short))
+        self.file(path, opened.map_err(map_descriptor_shortage))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.dir).map_err(|e| at(&self.dir, e))? {
+        for entry in fs::read_dir(&self.dir).map_err(|e| with_path(&self.dir, e))? {
             // The log creates no names that are not UTF-8.
-            if let Ok(name) = entry.map_err(|e| at(&self.dir, e))?.file_name().into_string()
+            if let Ok(name) = entry.map_err(|e| with_path(&self.dir, e))?.file_name().into_string()
                 && name != LOCK
             {
                 names.push(name);
@@ -256,17 +256,18 @@ impl Disk for FileDisk {
 
     fn age(&self, name: &str) -> io::Result<Duration> {
         let path = self.dir.join(name);
-        let written = fs::metadata(&path).and_then(|data| data.modified()).map_err(|e| at(&path, e))?;
+        let written =
+            fs::metadata(&path).and_then(|data| data.modified()).map_err(|e| with_path(&path, e))?;
         // If the clock was set back, the file counts as new.
         Ok(written.elapsed().unwrap_or_default())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.dir.join(name);
-        self.may_change()?;
+        self.check_writable()?;
         let large = OpenOptions::new().write(true).open(&path).ok();
         let large = large.filter(|file| file.metadata().is_ok_and(|data| data.len() > RECLAIMED_AT_ONCE));
-        fs::remove_file(&path).map_err(|e| at(&path, e))?;
+        fs::remove_file(&path).map_err(|e| with_path(&path, e))?;
         self.removed.lock().extend(large);
         Ok(())
     }
@@ -283,14 +284,14 @@ impl Disk for FileDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let path = self.dir.join(from);
-        self.may_change()?;
-        fs::rename(&path, self.dir.join(to)).map_err(|e| at(&path, e))
+        self.check_writable()?;
+        fs::rename(&path, self.dir.join(to)).map_err(|e| with_path(&path, e))
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.may_change()?;
+        self.check_writable()?;
         let synced = self.open.as_ref().map_or(Ok(()), |open| open.sync_all());
-        synced.map_err(|e| at(&self.dir, e))?;
+        synced.map_err(|e| with_path(&self.dir, e))?;
         self.syncs.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
@@ -307,23 +308,23 @@ impl Disk for FileDisk {
 
 impl DiskFile for RealFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.direct.read(&self.file, buf, offset).map_err(|e| at(&self.path, e))
+        self.direct.read(&self.file, buf, offset).map_err(|e| with_path(&self.path, e))
     }
 
     fn write_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
-        let written = self.direct.leave(&self.file).and_then(|()| self.file.write_all_at(buf, offset));
-        written.map_err(|e| at(&self.path, e))
+        let written = self.direct.disable(&self.file).and_then(|()| self.file.write_all_at(buf, offset));
+        written.map_err(|e| with_path(&self.path, e))
     }
 
     fn append_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
         match self.direct.append(&self.file, buf, offset) {
             Ok(false) => self.write_at(buf, offset),
-            done => done.map(drop).map_err(|e| at(&self.path, e)),
+            done => done.map(drop).map_err(|e| with_path(&self.path, e)),
         }
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata().map_err(|e| at(&self.path, e))?.len())
+        Ok(self.file.metadata().map_err(|e| with_path(&self.path, e))?.len())
     }
 
     fn allocate(&mut self, len: u64) -> bool {
@@ -335,7 +336,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&mut self) -> io::Result<()> {
-        self.file.sync_data().map_err(|e| at(&self.path, e))?;
+        self.file.sync_data().map_err(|e| with_path(&self.path, e))?;
         self.syncs.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
@@ -360,7 +361,8 @@ mod tests {
     #[test]
     fn descriptors_that_have_run_out_are_a_lack_of_space_and_no_broken_disk() {
         for (code, full) in [(libc::EMFILE, true), (libc::ENFILE, true), (libc::EIO, false)] {
-            let error = at(Path::new("wal"), short(io::Error::from_raw_os_error(code)));
+            let error =
+                with_path(Path::new("wal"), map_descriptor_shortage(io::Error::from_raw_os_error(code)));
             assert_eq!(is_full(&error), full, "{error}");
         }
     }

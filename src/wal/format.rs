@@ -17,7 +17,7 @@
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::Identity;
+use super::DirectoryIdentity;
 use crate::base::config::Topology;
 use crate::base::hash::crc32c;
 use crate::base::types::{Ballot, NodeId, Origin, Slot, named_enum};
@@ -121,7 +121,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 ///
 /// CRC-32C detects every difference of fewer than four bits (Koopman, "32-bit cyclic redundancy
 /// codes for internet applications", 2002), so only one bit can explain the mismatch.
-pub(super) fn mend_bit(checked: &mut [u8], stored: u32) -> bool {
+pub(super) fn repair_bit(checked: &mut [u8], stored: u32) -> bool {
     let wrong = stored ^ crc32c::crc32c(checked);
     if wrong.count_ones() <= 1 {
         // The flipped bit is in the checksum itself.
@@ -144,16 +144,16 @@ pub(super) fn mend_bit(checked: &mut [u8], stored: u32) -> bool {
 
 /// The content of the block that makes up the identity file and begins each segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Block {
-    pub identity: Identity,
+pub(super) struct BlockContent {
+    pub identity: DirectoryIdentity,
     pub segment: u32,
     pub segment_bytes: u64,
 }
 
 /// The reason why a file does not begin with a valid block.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum BlockError {
-    #[error("no such file of this program: wrong first bytes")]
+pub(super) enum FileBlockError {
+    #[error("not a file of this program: wrong first bytes")]
     Magic,
     #[error("written in format version {0}, this is {VERSION}")]
     Version(u32),
@@ -170,20 +170,20 @@ pub(super) fn seal_block(magic: [u8; 8], header: &[u8]) -> Vec<u8> {
 
 /// Verifies a block that [`seal_block`] made, and returns its header. The version is checked before
 /// the checksum, because other versions may store the checksum elsewhere.
-pub(super) fn open_block<H: FromBytes>(magic: [u8; 8], block: &[u8]) -> Result<H, BlockError> {
-    let rest = block.strip_prefix(&magic).ok_or(BlockError::Magic)?;
-    let ([version, crc], checked) = <[U32; 2]>::read_from_prefix(rest).map_err(|_| BlockError::Magic)?;
+pub(super) fn open_block<H: FromBytes>(magic: [u8; 8], block: &[u8]) -> Result<H, FileBlockError> {
+    let rest = block.strip_prefix(&magic).ok_or(FileBlockError::Magic)?;
+    let ([version, crc], checked) = <[U32; 2]>::read_from_prefix(rest).map_err(|_| FileBlockError::Magic)?;
     match H::read_from_prefix(checked) {
-        Err(_) => Err(BlockError::Magic),
-        _ if !is_readable(version.get()) => Err(BlockError::Version(version.get())),
-        _ if crc.get() != crc32c::crc32c(checked) => Err(BlockError::Checksum),
+        Err(_) => Err(FileBlockError::Magic),
+        _ if !is_readable(version.get()) => Err(FileBlockError::Version(version.get())),
+        _ if crc.get() != crc32c::crc32c(checked) => Err(FileBlockError::Checksum),
         Ok((header, _)) => Ok(header),
     }
 }
 
-impl Block {
+impl BlockContent {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let Identity { cluster_id, topology, server, incarnation, origin } = self.identity;
+        let DirectoryIdentity { cluster_id, topology, server, incarnation, origin } = self.identity;
         let origin: u16 = match origin {
             Origin::Founder => 0,
             Origin::Replacement => 1,
@@ -204,7 +204,7 @@ impl Block {
         seal_block(MAGIC, header.as_bytes())
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Block, BlockError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<BlockContent, FileBlockError> {
         let h: BlockHeader = open_block(MAGIC, bytes)?;
         let topology = Topology {
             clusters: h.clusters.get(),
@@ -212,7 +212,7 @@ impl Block {
             accounts: h.accounts.get(),
             initial_balance: h.initial_balance.get(),
         };
-        let identity = Identity {
+        let identity = DirectoryIdentity {
             cluster_id: h.cluster_id.get(),
             topology,
             server: NodeId(h.server.get()),
@@ -223,11 +223,11 @@ impl Block {
                 _ => Origin::Replacement,
             },
         };
-        Ok(Block { identity, segment: h.segment.get(), segment_bytes: h.segment_bytes.get() })
+        Ok(BlockContent { identity, segment: h.segment.get(), segment_bytes: h.segment_bytes.get() })
     }
 
     /// Decodes a block after repairing a single flipped bit (W2).
-    pub(crate) fn decode_mended(bytes: &[u8]) -> Option<Block> {
+    pub(crate) fn decode_repaired(bytes: &[u8]) -> Option<BlockContent> {
         let mut bytes = bytes.to_vec();
         let (start, checked) = bytes.split_at_mut_checked(BLOCK_CHECKED)?;
         let stored = u32::from_le_bytes(start[12..].try_into().ok()?);
@@ -237,15 +237,15 @@ impl Block {
         expected[8..].copy_from_slice(&nearest_version(found).0.to_le_bytes());
         let wrong: u32 =
             start.iter().zip(expected).map(|(found, expected)| (found ^ expected).count_ones()).sum();
-        let mended = match wrong {
-            0 => mend_bit(checked, stored),
+        let is_repaired = match wrong {
+            0 => repair_bit(checked, stored),
             1 => stored == crc32c::crc32c(checked),
             _ => false,
         };
         start[..12].copy_from_slice(&expected);
         let sum = crc32c::crc32c(checked);
         start[12..].copy_from_slice(&sum.to_le_bytes());
-        if mended { Block::decode(&bytes).ok() } else { None }
+        if is_repaired { BlockContent::decode(&bytes).ok() } else { None }
     }
 }
 
@@ -253,7 +253,7 @@ named_enum! {
     /// The kind of a record: one of the kinds of [`crate::base::types::Record`], or *End*.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[repr(u8)]
-    pub(super) enum Kind {
+    pub(super) enum RecordKind {
         Promise = 1 => "promise",
         Accept = 2 => "accept",
         Learn = 3 => "learn",
@@ -269,21 +269,21 @@ named_enum! {
     }
 }
 
-impl Kind {
-    pub(crate) fn from_code(code: u8) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| *kind as u8 == code)
+impl RecordKind {
+    pub(crate) fn from_code(code: u8) -> Option<RecordKind> {
+        RecordKind::ALL.into_iter().find(|kind| *kind as u8 == code)
     }
 
     /// Whether the record holds the value of a slot.
     pub(crate) fn has_value(self) -> bool {
-        matches!(self, Kind::Accept | Kind::Learn)
+        matches!(self, RecordKind::Accept | RecordKind::Learn)
     }
 }
 
 /// Flag of the last record of a group.
 pub(super) const LAST: u8 = 1;
 /// The value of `decided_lag` in a record that does not state the decided slot.
-const LAG_UNSAID: u16 = u16::MAX;
+const LAG_UNSTATED: u16 = u16::MAX;
 
 /// Header of a record. Its checksum covers the other 52 bytes. Zeros are not a valid header.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
@@ -332,12 +332,12 @@ impl RecordHeader {
 
     pub(crate) fn decided(&self) -> Option<Slot> {
         let lag = self.decided_lag.get();
-        (lag != LAG_UNSAID).then(|| Slot(self.slot.get().saturating_sub(u64::from(lag))))
+        (lag != LAG_UNSTATED).then(|| Slot(self.slot.get().saturating_sub(u64::from(lag))))
     }
 
     pub(crate) fn lag(slot: Slot, decided: Slot) -> u16 {
         let lag = slot.0.checked_sub(decided.0).and_then(|lag| u16::try_from(lag).ok());
-        lag.unwrap_or(LAG_UNSAID)
+        lag.unwrap_or(LAG_UNSTATED)
     }
 
     /// Size of the record in the log: header, payload and padding.
@@ -346,24 +346,24 @@ impl RecordHeader {
     }
 
     /// Decodes a header, which must have a valid checksum and a known kind.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<(RecordHeader, Kind), Bad> {
-        let (header, _) = RecordHeader::read_from_prefix(bytes).map_err(|_| Bad::Header)?;
+    pub(crate) fn decode(bytes: &[u8]) -> Result<(RecordHeader, RecordKind), RecordDefect> {
+        let (header, _) = RecordHeader::read_from_prefix(bytes).map_err(|_| RecordDefect::Header)?;
         if header.as_bytes().iter().all(|b| *b == 0) {
-            return Err(Bad::Zeros);
+            return Err(RecordDefect::Zeros);
         }
         // Checking the kind first avoids most checksums when a torn tail is searched for headers.
-        let kind = Kind::from_code(header.kind).ok_or(Bad::Header)?;
+        let kind = RecordKind::from_code(header.kind).ok_or(RecordDefect::Header)?;
         if header.flags & !LAST != 0 || header.header_crc.get() != header.checksum() {
-            return Err(Bad::Header);
+            return Err(RecordDefect::Header);
         }
         Ok((header, kind))
     }
 
     /// Decodes a header after repairing a single flipped bit (W2).
-    pub(crate) fn decode_mended(bytes: &[u8]) -> Option<(RecordHeader, Kind)> {
+    pub(crate) fn decode_repaired(bytes: &[u8]) -> Option<(RecordHeader, RecordKind)> {
         let (mut header, _) = RecordHeader::read_from_prefix(bytes).ok()?;
         let stored = header.header_crc.get();
-        if !mend_bit(&mut header.as_mut_bytes()[4..], stored) {
+        if !repair_bit(&mut header.as_mut_bytes()[4..], stored) {
             return None;
         }
         header.seal();
@@ -373,20 +373,20 @@ impl RecordHeader {
 
 /// The reason why there is no valid record at a position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Bad {
+pub(super) enum RecordDefect {
     Zeros,
     Header,
     Length,
     Payload,
 }
 
-impl Bad {
+impl RecordDefect {
     pub(crate) fn text(self) -> &'static str {
         match self {
-            Bad::Zeros => "zeros where a record should be",
-            Bad::Header => "bad checksum of a record header",
-            Bad::Length => "record runs beyond its segment",
-            Bad::Payload => "bad checksum of a payload",
+            RecordDefect::Zeros => "zeros where a record should be",
+            RecordDefect::Header => "bad checksum of a record header",
+            RecordDefect::Length => "record runs beyond its segment",
+            RecordDefect::Payload => "bad checksum of a payload",
         }
     }
 }
@@ -406,20 +406,20 @@ pub(super) fn first_nonzero(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Decodes and verifies the record at `offset` in `image`, the content of a segment.
-pub(super) fn record_at(image: &[u8], offset: u64) -> Result<(RecordHeader, Kind), Bad> {
-    let bytes = usize::try_from(offset).ok().and_then(|at| image.get(at..)).ok_or(Bad::Length)?;
+pub(super) fn record_at(image: &[u8], offset: u64) -> Result<(RecordHeader, RecordKind), RecordDefect> {
+    let bytes = usize::try_from(offset).ok().and_then(|at| image.get(at..)).ok_or(RecordDefect::Length)?;
     let (header, kind) = RecordHeader::decode(bytes)?;
     check_payload(bytes, &header)?;
     Ok((header, kind))
 }
 
 /// Checks the payload that follows a record's header.
-pub(super) fn check_payload(bytes: &[u8], header: &RecordHeader) -> Result<(), Bad> {
+pub(super) fn check_payload(bytes: &[u8], header: &RecordHeader) -> Result<(), RecordDefect> {
     let len = header.payload_len.get() as usize;
-    let payload = bytes.get(HEADER as usize..header.record_bytes() as usize).ok_or(Bad::Length)?;
+    let payload = bytes.get(HEADER as usize..header.record_bytes() as usize).ok_or(RecordDefect::Length)?;
     let (payload, padding) = payload.split_at(len);
     let good = header.payload_crc.get() == crc32c::crc32c(payload) && padding.iter().all(|b| *b == 0);
-    if good { Ok(()) } else { Err(Bad::Payload) }
+    if good { Ok(()) } else { Err(RecordDefect::Payload) }
 }
 
 #[cfg(test)]
@@ -434,20 +434,20 @@ mod tests {
             let mut bytes = good.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             let mut twice = bytes.clone();
-            assert!(mend_bit(&mut bytes, sum) && bytes == good, "bit {bit}");
+            assert!(repair_bit(&mut bytes, sum) && bytes == good, "bit {bit}");
             let other = (bit * 7 + 13) % 800;
             twice[other / 8] ^= 1 << (other % 8);
-            assert!(bit == other || !mend_bit(&mut twice, sum), "bits {bit} and {other}");
+            assert!(bit == other || !repair_bit(&mut twice, sum), "bits {bit} and {other}");
         }
         for bit in 0..32 {
             let mut bytes = good.clone();
-            assert!(mend_bit(&mut bytes, sum ^ 1 << bit) && bytes == good);
+            assert!(repair_bit(&mut bytes, sum ^ 1 << bit) && bytes == good);
         }
     }
 
     /// The protocol relies on this limit when space is short.
     #[test]
-    fn a_record_is_no_longer_than_the_core_believes() {
+    fn a_record_is_no_longer_than_the_core_assumes() {
         for len in 0..100 {
             assert!(record_bytes(len) <= len as u64 + crate::base::config::limits::RECORD_BYTES);
         }

@@ -30,14 +30,14 @@ const LINE: u64 = 64;
 
 /// A handle to a disk in memory. Clones share the disk.
 #[derive(Clone, Default, Debug)]
-pub struct MemDisk(Arc<Mutex<State>>);
+pub struct MemDisk(Arc<Mutex<MemDiskState>>);
 
 /// An open file of a [`MemDisk`]. It becomes invalid with [`MemDisk::kill`] and [`MemDisk::crash`].
 #[derive(Debug)]
 pub struct MemFile {
     disk: MemDisk,
     inode: u64,
-    life: u64,
+    generation: u64,
 }
 
 /// Unsynced data that a power failure may destroy.
@@ -68,13 +68,13 @@ pub enum Kept {
 
 /// The numbers of writes and of syncs (of files and of the directory), including failed ones.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Counts {
+pub struct IoCounts {
     pub writes: u64,
     pub syncs: u64,
 }
 
 #[derive(Clone, Default, Debug)]
-struct State {
+struct MemDiskState {
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     /// The unsynced changes of directory entries, in order. Each atomic step lists names with their
@@ -83,8 +83,8 @@ struct State {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
     /// Incremented by each kill or crash. Files that were opened before are invalid.
-    life: u64,
-    counts: Counts,
+    generation: u64,
+    counts: IoCounts,
     fail_write: Option<u64>,
     fail_sync: Option<u64>,
     capacity: Option<u64>,
@@ -98,14 +98,14 @@ struct Inode {
     durable: Vec<u8>,
     dirty: Vec<Dirty>,
     /// Numbers of the unreadable sectors.
-    ruined: BTreeSet<u64>,
+    unreadable: BTreeSet<u64>,
     written_us: u64,
 }
 
 impl Inode {
     fn check_readable(&self, offset: u64, len: u64) -> io::Result<()> {
         let sectors = offset / SECTOR..(offset + len).div_ceil(SECTOR);
-        match self.ruined.range(sectors).next() {
+        match self.unreadable.range(sectors).next() {
             Some(_) if len > 0 => Err(io::Error::from_raw_os_error(libc::EIO)),
             _ => Ok(()),
         }
@@ -116,10 +116,10 @@ impl Inode {
     fn write_over(&mut self, offset: u64, len: u64) -> io::Result<()> {
         let whole = offset.div_ceil(SECTOR)..(offset + len) / SECTOR;
         let sectors = offset / SECTOR..(offset + len).div_ceil(SECTOR);
-        if self.ruined.range(sectors).any(|sector| !whole.contains(sector)) {
+        if self.unreadable.range(sectors).any(|sector| !whole.contains(sector)) {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
-        self.ruined.retain(|sector| !whole.contains(sector));
+        self.unreadable.retain(|sector| !whole.contains(sector));
         Ok(())
     }
 }
@@ -129,7 +129,7 @@ struct Dirty {
     offset: u64,
     bytes: Vec<u8>,
     /// Whether a sync of this data has failed, so that no later sync writes it.
-    orphan: bool,
+    sync_failed: bool,
 }
 
 fn put(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
@@ -157,7 +157,7 @@ fn put_parts(content: &mut Vec<u8>, offset: u64, bytes: &[u8], size: u64, mask: 
 
 /// Returns the number of bytes that a failing write completes: about half, rounded down to the end
 /// of a sector, which may be none.
-fn half(len: u64, offset: u64) -> usize {
+fn bytes_before_failure(len: u64, offset: u64) -> usize {
     let end = (offset + len / 2) / SECTOR * SECTOR;
     end.saturating_sub(offset) as usize
 }
@@ -175,7 +175,7 @@ impl MemDisk {
     /// become invalid.
     pub fn kill(&self) {
         let mut state = self.0.lock();
-        state.life += 1;
+        state.generation += 1;
         state.fail_write = None;
         state.fail_sync = None;
     }
@@ -217,7 +217,7 @@ impl MemDisk {
         }
     }
 
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> IoCounts {
         self.0.lock().counts
     }
 
@@ -256,13 +256,13 @@ impl MemDisk {
 
     /// Makes the sector that holds the byte at `offset` of a file unreadable. Has no effect if the
     /// byte does not exist.
-    pub fn ruin(&self, name: &str, offset: u64) {
+    pub fn make_unreadable(&self, name: &str, offset: u64) {
         let mut state = self.0.lock();
         let Some(inode) = state.names.get(name).copied() else { return };
         if let Some(inode) = state.inodes.get_mut(&inode)
             && offset < inode.current.len() as u64
         {
-            inode.ruined.insert(offset / SECTOR);
+            inode.unreadable.insert(offset / SECTOR);
         }
     }
 
@@ -300,12 +300,12 @@ impl MemDisk {
         state.inodes.insert(inode, content);
     }
 
-    fn file(&self, inode: u64, life: u64) -> MemFile {
-        MemFile { disk: self.clone(), inode, life }
+    fn file(&self, inode: u64, generation: u64) -> MemFile {
+        MemFile { disk: self.clone(), inode, generation }
     }
 }
 
-impl State {
+impl MemDiskState {
     fn set_entries(&mut self, step: Vec<(String, Option<u64>)>) {
         for (name, inode) in &step {
             match inode {
@@ -326,7 +326,7 @@ impl State {
     }
 
     fn inode(&mut self, file: &MemFile) -> io::Result<&mut Inode> {
-        if file.life != self.life {
+        if file.generation != self.generation {
             return Err(io::Error::other("file was opened before the crash"));
         }
         self.inodes.get_mut(&file.inode).ok_or_else(|| missing("removed file"))
@@ -345,13 +345,13 @@ impl Disk for MemDisk {
         let inode = state.next_inode;
         state.inodes.insert(inode, Inode::default());
         state.set_entries(vec![(name.to_string(), Some(inode))]);
-        Ok(self.file(inode, state.life))
+        Ok(self.file(inode, state.generation))
     }
 
     fn open(&self, name: &str) -> io::Result<MemFile> {
         let state = self.0.lock();
         let inode = *state.names.get(name).ok_or_else(|| missing(name))?;
-        Ok(self.file(inode, state.life))
+        Ok(self.file(inode, state.generation))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -415,12 +415,12 @@ impl DiskFile for MemFile {
         let fits = (inode.current.len() as u64).saturating_add(free).saturating_sub(offset);
         let full = (buf.len() as u64) > fits;
         let done = match (fails, full) {
-            (true, _) => &buf[..half(buf.len() as u64, offset).min(fits as usize)],
+            (true, _) => &buf[..bytes_before_failure(buf.len() as u64, offset).min(fits as usize)],
             (false, true) => &buf[..fits as usize],
             (false, false) => buf,
         };
         put(&mut inode.current, offset, done);
-        inode.dirty.push(Dirty { offset, bytes: done.to_vec(), orphan: false });
+        inode.dirty.push(Dirty { offset, bytes: done.to_vec(), sync_failed: false });
         match (fails, full) {
             (true, _) => Err(io::Error::other("injected failure of a write")),
             (false, true) => Err(io::Error::new(io::ErrorKind::StorageFull, "disk is full")),
@@ -455,12 +455,12 @@ impl DiskFile for MemFile {
         let inode = state.inode(self)?;
         if !works {
             for write in &mut inode.dirty {
-                write.orphan = true;
+                write.sync_failed = true;
             }
             return Err(io::Error::new(kind, "injected failure of a sync"));
         }
         for write in std::mem::take(&mut inode.dirty) {
-            if !write.orphan {
+            if !write.sync_failed {
                 put(&mut inode.durable, write.offset, &write.bytes);
             }
         }
@@ -513,10 +513,10 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_sector_is_sound_again_once_all_of_it_is_written() {
+    fn an_unreadable_sector_is_repaired_once_all_of_it_is_written() {
         let (disk, mut file) = disk_with(&[1; 2048]);
-        disk.ruin("f", 600);
-        disk.ruin("f", 5000);
+        disk.make_unreadable("f", 600);
+        disk.make_unreadable("f", 5000);
         let mut bytes = [0; 512];
         assert!(file.read_at(&mut bytes, 0).is_ok() && file.read_at(&mut bytes, 1024).is_ok());
         assert_eq!(file.read_at(&mut bytes, 1).unwrap_err().raw_os_error(), Some(libc::EIO));
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failed_sync_left_behind_is_visible_and_never_durable() {
+    fn the_data_of_a_failed_sync_is_visible_and_never_durable() {
         let (disk, mut file) = disk_with(&[1; 8]);
         disk.sync_dir().expect("sync");
         disk.fail_sync(1);

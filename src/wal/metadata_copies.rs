@@ -9,11 +9,11 @@
 use std::io;
 
 use super::disk::{Disk, DiskFile};
-use super::format::{BLOCK, Block, IDENTITY, IDENTITY_NEW, nearest_version};
+use super::format::{BLOCK, BlockContent, IDENTITY, IDENTITY_NEW, nearest_version};
 use super::recover::{damaged_file, read_block};
 use super::sync_point::SyncPoint;
 use super::writer::io_error;
-use super::{Fault, StorageError};
+use super::{FileFault, StorageError};
 
 /// The name of the file that holds the second copies.
 pub(crate) const SPARE: &str = "wal-00000000.seg.new";
@@ -26,7 +26,7 @@ pub(super) fn exists<D: Disk>(disk: &D) -> Result<bool, StorageError> {
 }
 
 /// Creates the second copies. The file gets its final name once it is complete.
-pub(super) fn make<D: Disk>(disk: &D, block: &Block, sync_point: &SyncPoint) -> io::Result<D::File> {
+pub(super) fn make<D: Disk>(disk: &D, block: &BlockContent, sync_point: &SyncPoint) -> io::Result<D::File> {
     let slot = sync_point.whole_slot(block.identity.incarnation);
     let mut file = disk.create(SPARE_NEW)?;
     let written = file.write_at(&[block.encode(), slot.repeat(2)].concat(), 0);
@@ -41,17 +41,17 @@ pub(super) fn make<D: Disk>(disk: &D, block: &Block, sync_point: &SyncPoint) -> 
 }
 
 /// Whether an intact second copy of the identity `block` exists, in the current format version.
-pub(super) fn is_whole<D: Disk>(disk: &D, block: &Block) -> bool {
-    disk.open(SPARE).is_ok_and(|file| is_present(&file, block))
+pub(super) fn is_intact<D: Disk>(disk: &D, block: &BlockContent) -> bool {
+    disk.open(SPARE).is_ok_and(|file| has_current_block(&file, block))
 }
 
 /// Whether `file` begins with `block` in the current format version.
-fn is_present(file: &impl DiskFile, block: &Block) -> bool {
+fn has_current_block(file: &impl DiskFile, block: &BlockContent) -> bool {
     let mut bytes = vec![0; BLOCK as usize];
     file.read_at(&mut bytes, 0).is_ok() && bytes == block.encode()
 }
 
-fn read_copy<D: Disk>(disk: &D) -> Result<Block, StorageError> {
+fn read_copy<D: Disk>(disk: &D) -> Result<BlockContent, StorageError> {
     let file = disk.open(SPARE).map_err(io_error(SPARE, "open"))?;
     match read_block(&file, SPARE)? {
         block if block.segment == 0 => Ok(block),
@@ -61,9 +61,9 @@ fn read_copy<D: Disk>(disk: &D) -> Result<Block, StorageError> {
 
 /// The identity, from either copy.
 pub(super) struct FoundIdentity {
-    pub block: Block,
+    pub block: BlockContent,
     /// The damage that was found in either copy.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<FileFault>,
 }
 
 /// Reads the identity from both copies.
@@ -72,11 +72,11 @@ pub(super) struct FoundIdentity {
 ///
 /// Fails if there is no readable identity, or if the two copies differ.
 pub(super) fn find_identity<D: Disk>(disk: &D) -> Result<FoundIdentity, StorageError> {
-    let own = read_own(disk);
+    let primary = read_primary(disk);
     if !exists(disk)? {
-        return own.map(|block| FoundIdentity { block, faults: Vec::new() });
+        return primary.map(|block| FoundIdentity { block, faults: Vec::new() });
     }
-    match (own, read_copy(disk)) {
+    match (primary, read_copy(disk)) {
         (Ok(block), Ok(copy)) if copy == block => Ok(FoundIdentity { block, faults: Vec::new() }),
         (Ok(_), Ok(_)) => {
             Err(damaged_file(IDENTITY, None, format!("another directory's than its copy in {SPARE}")))
@@ -89,7 +89,7 @@ pub(super) fn find_identity<D: Disk>(disk: &D) -> Result<FoundIdentity, StorageE
     }
 }
 
-fn read_own<D: Disk>(disk: &D) -> Result<Block, StorageError> {
+fn read_primary<D: Disk>(disk: &D) -> Result<BlockContent, StorageError> {
     let file = match disk.open(IDENTITY) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(StorageError::NotFormatted),
         other => other.map_err(io_error(IDENTITY, "open"))?,
@@ -118,14 +118,14 @@ fn is_damage<D: Disk>(disk: &D, e: &StorageError) -> Result<bool, StorageError> 
     })
 }
 
-fn as_fault(file: &str, e: StorageError) -> Fault {
+fn as_fault(file: &str, e: StorageError) -> FileFault {
     let (offset, what) = match e {
         StorageError::Damaged { offset, what, .. } => (offset, what),
         StorageError::NotFormatted => (None, "missing, but there is a log".into()),
         StorageError::WrongVersion { found, .. } => (Some(8), format!("version {found} in its header")),
         other => (None, other.what()),
     };
-    Fault { file: file.into(), offset, what }
+    FileFault { file: file.into(), offset, what }
 }
 
 /// Raises the format version of the file `identity` to the current one. This must be durable before
@@ -133,16 +133,16 @@ fn as_fault(file: &str, e: StorageError) -> Fault {
 ///
 /// Only the version changes, and the checksum does not cover it. An interrupted write therefore
 /// leaves either the old file or the new one.
-pub(super) fn raise_version<D: Disk>(disk: &D, block: &Block) -> Result<(), StorageError> {
+pub(super) fn raise_version<D: Disk>(disk: &D, block: &BlockContent) -> Result<(), StorageError> {
     let mut file = disk.open(IDENTITY).map_err(io_error(IDENTITY, "open"))?;
-    if is_present(&file, block) {
+    if has_current_block(&file, block) {
         return Ok(());
     }
     file.write_at(&block.encode(), 0).and_then(|()| file.sync_data()).map_err(io_error(IDENTITY, "write"))
 }
 
 /// Rewrites the file `identity`. Until the file is complete, the second copy is used instead.
-pub(super) fn restore_identity<D: Disk>(disk: &D, block: &Block) -> Result<(), StorageError> {
+pub(super) fn restore_identity<D: Disk>(disk: &D, block: &BlockContent) -> Result<(), StorageError> {
     let write = || -> io::Result<()> {
         if disk.list()?.iter().any(|name| name == IDENTITY) {
             disk.remove(IDENTITY)?;

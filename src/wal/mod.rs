@@ -63,7 +63,7 @@ mod writer;
 
 pub use ballots::Ballots;
 pub(crate) use decided_reader::LogReader;
-pub use decided_reader::{DecidedReader, Entry};
+pub use decided_reader::{AuditEntry, DecidedReader};
 use format::{OLDEST_VERSION, VERSION};
 
 pub(crate) use disk::SharedDisk;
@@ -83,16 +83,16 @@ pub use retention::Retention;
 pub use snapshot::Pieces;
 pub(crate) use snapshot::newest_snapshot;
 pub use stable_log::StableLog;
-pub use survey::{Fault, Seen, survey};
-pub(crate) use survey::{Survey, snapshot_pieces};
+pub(crate) use survey::{DirectorySurvey, snapshot_pieces};
+pub use survey::{FileFault, SurveyedRecord, survey};
 pub use witness_marks::WITNESS;
 pub use writer::{CommitStats, Wal, holds_log, is_formatted};
-pub(crate) use writer::{final_error, is_full};
+pub(crate) use writer::{fatal_error, is_full};
 
 /// The owner of a data directory. It is written once, when the directory is formatted, and checked
 /// at every start.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Identity {
+pub struct DirectoryIdentity {
     /// A random number that identifies the bank, and is equal on all servers.
     pub cluster_id: u128,
     pub topology: Topology,
@@ -104,7 +104,7 @@ pub struct Identity {
 
 /// The identity that a server expects in its directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Expected {
+pub struct ExpectedIdentity {
     /// `None` if any bank is accepted.
     pub cluster_id: Option<u128>,
     pub topology: Topology,
@@ -113,7 +113,7 @@ pub struct Expected {
 
 /// The content of the log after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// Identifies the disk (W3).
     pub incarnation: Incarnation,
     pub origin: Origin,
@@ -125,7 +125,7 @@ pub struct Recovered {
     /// Every slot up to this one is decided, and [`Wal::read`] returns its value.
     pub decided: Slot,
     /// The log lists the committed transactions up to this slot.
-    pub noted: Slot,
+    pub commits_listed_to: Slot,
     /// The snapshot from which the state is restored. [`Wal::read`] returns the slots after it.
     pub snapshot: Option<SnapshotInfo>,
     /// The latest vote for each slot above `decided`, in order of slots. Empty if there was a loss.
@@ -148,7 +148,7 @@ pub enum StorageError {
     /// The directory was never formatted, or the formatting was interrupted.
     #[error(
         "identity: missing, this directory was never formatted; if the bank is new, format it once, with \
-         bank node --format; if it stands for one that was lost, with bank node --rejoin"
+         bank node --format; if it replaces one that was lost, with bank node --rejoin"
     )]
     NotFormatted,
     /// The directory already holds a log or parts of one. Such a directory is never formatted.

@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::StorageError;
 use super::disk::{Disk, DiskFile};
-use super::format::{BLOCK, Kind, RecordHeader, first_nonzero, record_at, segment_name, segment_number};
+use super::format::{
+    BLOCK, RecordHeader, RecordKind, first_nonzero, record_at, segment_name, segment_number,
+};
 use super::recover::damaged_file;
 use super::writer::io_error;
 use crate::base::config::limits::VALUE_BYTES;
@@ -62,7 +64,7 @@ fn records_of(disk: &impl Disk, segment: u32) -> Result<Vec<StoredRecord>, Stora
     let mut offset = BLOCK;
     while let Some(rest) = image.get(offset as usize..) {
         let (header, kind) = match record_at(&image, offset) {
-            Ok((_, Kind::End)) => break,
+            Ok((_, RecordKind::End)) => break,
             Ok(record) => record,
             Err(_) if first_nonzero(rest).is_none() => break,
             Err(bad) => return Err(damaged_file(&name, offset, bad.text())),

@@ -8,7 +8,7 @@ use super::format::{HEADER, LAST, Position, RecordHeader};
 #[derive(Default, Debug)]
 pub(super) struct NextGroup {
     /// One chunk for each segment that the group touches.
-    chunks: Vec<Chunk>,
+    chunks: Vec<SegmentChunk>,
     /// Offset of the last record in the last chunk.
     last_record: usize,
     /// A buffer that is reused for each group.
@@ -16,12 +16,12 @@ pub(super) struct NextGroup {
 }
 
 #[derive(Debug)]
-pub(super) struct Chunk {
+pub(super) struct SegmentChunk {
     pub start: Position,
     pub bytes: Vec<u8>,
 }
 
-impl Chunk {
+impl SegmentChunk {
     pub(crate) fn end(&self) -> Position {
         Position { segment: self.start.segment, offset: self.start.offset + self.bytes.len() as u64 }
     }
@@ -30,16 +30,16 @@ impl Chunk {
 impl NextGroup {
     /// The position after the last record, if there is one.
     pub(crate) fn end(&self) -> Option<Position> {
-        self.chunks.last().map(Chunk::end)
+        self.chunks.last().map(SegmentChunk::end)
     }
 
     /// Appends a record at `at`, which is the end of the previous record, the start of a segment,
     /// or the end of the log. This function computes the checksum of `header`.
     pub(crate) fn push(&mut self, at: Position, mut header: RecordHeader, payload: &[u8]) {
         if self.end() != Some(at) {
-            self.chunks.push(Chunk { start: at, bytes: std::mem::take(&mut self.spare) });
+            self.chunks.push(SegmentChunk { start: at, bytes: std::mem::take(&mut self.spare) });
         }
-        let Some(Chunk { bytes, .. }) = self.chunks.last_mut() else { return };
+        let Some(SegmentChunk { bytes, .. }) = self.chunks.last_mut() else { return };
         header.seal();
         self.last_record = bytes.len();
         bytes.extend_from_slice(header.as_bytes());
@@ -48,7 +48,7 @@ impl NextGroup {
     }
 
     /// Flags the last record as the end of the group, and then removes and returns all records.
-    pub(crate) fn take(&mut self) -> Vec<Chunk> {
+    pub(crate) fn take(&mut self) -> Vec<SegmentChunk> {
         if let Some(chunk) = self.chunks.last_mut() {
             let bytes = &mut chunk.bytes[self.last_record..];
             let (mut header, _) = RecordHeader::decode(bytes).expect("push() wrote it");

@@ -11,25 +11,25 @@ use super::disk::{Disk, DiskFile, FileDisk};
 
 /// The changed files by name, each with its new content, or `None` if it was removed. Unchanged
 /// files have no entry.
-type Changes = Arc<Mutex<BTreeMap<String, Option<Vec<u8>>>>>;
+type ChangedFiles = Arc<Mutex<BTreeMap<String, Option<Vec<u8>>>>>;
 
 /// A disk that reads from `base`, and keeps all changes in memory.
 #[derive(Clone, Debug)]
 pub struct Overlay<D = FileDisk> {
     base: D,
-    changes: Changes,
+    changes: ChangedFiles,
 }
 
 #[derive(Debug)]
 pub struct OverlayFile<F> {
     base: Option<F>,
     name: String,
-    changes: Changes,
+    changes: ChangedFiles,
 }
 
 impl<D: Disk> Overlay<D> {
     pub fn new(base: D) -> Overlay<D> {
-        Overlay { base, changes: Changes::default() }
+        Overlay { base, changes: ChangedFiles::default() }
     }
 
     fn file(&self, name: &str, base: Option<D::File>) -> OverlayFile<D::File> {

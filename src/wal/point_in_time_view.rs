@@ -115,14 +115,15 @@ mod tests {
     use super::*;
     use crate::base::config::Topology;
     use crate::base::types::{Ballot, NodeId, Origin, Record, Slot, Value};
-    use crate::wal::{Expected, FrozenDisk, Identity, MemDisk, Overlay, Wal};
+    use crate::wal::{DirectoryIdentity, ExpectedIdentity, FrozenDisk, MemDisk, Overlay, Wal};
 
     #[test]
     fn a_frozen_log_has_the_votes_of_its_moment_however_late_it_is_read() {
         let disk = MemDisk::new();
         let topology = Topology::default();
         let server = NodeId(1);
-        let identity = Identity { cluster_id: 1, topology, server, incarnation: 2, origin: Origin::Founder };
+        let identity =
+            DirectoryIdentity { cluster_id: 1, topology, server, incarnation: 2, origin: Origin::Founder };
         let mut wal = Wal::format(disk.clone(), identity, 8192).expect("a disk");
         let mut vote = |slot| {
             let ballot = Ballot::new(1, server);
@@ -141,7 +142,8 @@ mod tests {
 
         let copy = Overlay::new(FrozenDisk::on(disk.clone(), files));
         assert!(copy.open("notes").is_err() && read_frozen(&disk, "notes", 0, 1).is_err());
-        let (_, found) = Wal::open(copy, Expected { cluster_id: Some(1), topology, server }).expect("a log");
+        let (_, found) =
+            Wal::open(copy, ExpectedIdentity { cluster_id: Some(1), topology, server }).expect("a log");
         assert_eq!((found.votes.len(), found.torn, found.damaged), (7, None, Vec::new()));
     }
 }

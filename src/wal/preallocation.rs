@@ -10,10 +10,10 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::Identity;
+use super::DirectoryIdentity;
 use super::disk::{Disk, DiskFile};
-use super::format::{BLOCK, Block, HEADER, record_bytes, segment_name, segment_name_new};
-use super::writer::{Wal, final_error, is_full, sync};
+use super::format::{BLOCK, BlockContent, HEADER, record_bytes, segment_name, segment_name_new};
+use super::writer::{Wal, fatal_error, is_full, sync};
 use crate::base::config::limits;
 
 /// Number of zeros that one step writes.
@@ -26,22 +26,22 @@ static ZEROS: [u8; PIECE as usize] = [0; PIECE as usize];
 /// name only when it is complete and durable. A short segment or one without a header is therefore
 /// damage, never the result of a crash.
 #[derive(Debug)]
-pub(super) struct Filling<F> {
+pub(super) struct UnfinishedSegment<F> {
     number: u32,
     pub file: F,
     filled: u64,
 }
 
-impl<F: DiskFile> Filling<F> {
-    pub(crate) fn create<D: Disk<File = F>>(disk: &D, number: u32) -> io::Result<Filling<F>> {
-        Ok(Filling { number, file: disk.create(&segment_name_new(number))?, filled: 0 })
+impl<F: DiskFile> UnfinishedSegment<F> {
+    pub(crate) fn create<D: Disk<File = F>>(disk: &D, number: u32) -> io::Result<UnfinishedSegment<F>> {
+        Ok(UnfinishedSegment { number, file: disk.create(&segment_name_new(number))?, filled: 0 })
     }
 
     /// Does one step of the work. Returns true when the segment is ready.
     pub(crate) fn step<D: Disk<File = F>>(
         &mut self,
         disk: &D,
-        identity: Identity,
+        identity: DirectoryIdentity,
         size: u64,
     ) -> io::Result<bool> {
         if self.filled < size {
@@ -53,11 +53,11 @@ impl<F: DiskFile> Filling<F> {
                 return Ok(false);
             }
         }
-        let header = Block { identity, segment: self.number, segment_bytes: size };
+        let header = BlockContent { identity, segment: self.number, segment_bytes: size };
         self.file.write_at(&header.encode(), 0)?;
         sync(&mut self.file)?;
         disk.rename(&segment_name_new(self.number), &segment_name(self.number))?;
-        disk.sync_dir().map_err(final_error)?;
+        disk.sync_dir().map_err(fatal_error)?;
         Ok(true)
     }
 }
@@ -67,7 +67,7 @@ impl<F: DiskFile> Filling<F> {
 pub(super) struct SegmentsAhead<F> {
     /// The files of the next segments in order. They read as zeros and are synced.
     ready: VecDeque<F>,
-    filling: Option<Filling<F>>,
+    filling: Option<UnfinishedSegment<F>>,
     /// Whether the disk had no space for a segment, and none has been created since.
     full: bool,
     /// The size of the recent groups, as a moving average.
@@ -102,13 +102,13 @@ impl<F: DiskFile> SegmentsAhead<F> {
     fn fill<D: Disk<File = F>>(
         &mut self,
         disk: &D,
-        identity: Identity,
+        identity: DirectoryIdentity,
         number: u32,
         size: u64,
     ) -> io::Result<bool> {
         let filling = match &mut self.filling {
             Some(filling) => filling,
-            None => self.filling.insert(Filling::create(disk, number)?),
+            None => self.filling.insert(UnfinishedSegment::create(disk, number)?),
         };
         assert_eq!(filling.number, number, "segments are made in order");
         if filling.filled == 0 && self.group_bytes >= LARGE_GROUP && filling.file.allocate(size) {
@@ -167,22 +167,22 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     ///
     /// Every error is fatal: the log is then unusable. A full disk is not an error.
-    pub fn secure(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>> {
+    pub fn reserve(&mut self, bytes: u64, retry: bool) -> io::Result<Option<u64>> {
         self.check()?;
-        let mut asks = again || !self.ahead.full;
-        while asks && (self.ahead.full || self.certain_room() < bytes) {
+        let mut may_grow = retry || !self.ahead.full;
+        while may_grow && (self.ahead.full || self.guaranteed_space() < bytes) {
             match self.fill() {
                 Ok(()) => {}
-                Err(e) if is_full(&e) => asks = false,
+                Err(e) if is_full(&e) => may_grow = false,
                 Err(e) => return Err(e),
             }
         }
-        Ok(self.ahead.full.then(|| self.certain_room()))
+        Ok(self.ahead.full.then(|| self.guaranteed_space()))
     }
 
     /// Returns the number of bytes that are certain to fit. A segment may end early because its
     /// last record moves to the next segment.
-    fn certain_room(&self) -> u64 {
+    fn guaranteed_space(&self) -> u64 {
         let blank = self.segment_bytes - BLOCK - HEADER;
         let largest = record_bytes(limits::VALUE_BYTES).min(blank / 2);
         let tail = self.tail();
@@ -193,7 +193,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the number of bytes that can be appended without new space from the file system.
-    pub fn room(&self) -> u64 {
+    pub fn prepared_space(&self) -> u64 {
         let blank = self.segment_bytes - BLOCK - HEADER;
         let tail = self.tail();
         let untouched = (self.end.segment + self.ahead.count()).saturating_sub(tail.segment);
@@ -207,7 +207,7 @@ impl<D: Disk> Wal<D> {
             Ok(false) => Ok(()),
             // One sync per segment costs next to nothing, and keeps the durable sync point from
             // lagging far behind the log.
-            Ok(true) => self.sync_points.sync_own().map_err(|e| self.poison(failed(), e)),
+            Ok(true) => self.sync_points.sync_primary().map_err(|e| self.poison(failed(), e)),
             // The log has priority over the snapshot.
             Err(e) if is_full(&e) && self.writing.is_some() => {
                 self.abandon_snapshot()?;

@@ -9,20 +9,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 
-use super::contents::Contents;
+use super::contents::LogContents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
-    BLOCK, Block, BlockError, IDENTITY, IDENTITY_NEW, Position, segment_name, segment_number,
+    BLOCK, BlockContent, FileBlockError, IDENTITY, IDENTITY_NEW, Position, segment_name, segment_number,
 };
 use super::founding_level::founding_level;
 use super::metadata_copies::{
     FoundIdentity, SPARE, SPARE_NEW, find_identity, raise_version, restore_identity,
 };
 use super::scan::Scan;
-use super::snapshot::{self, Snapshot, Start};
+use super::snapshot::{self, RecoveryStart, Snapshot};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles, read_sync_point};
-use super::writer::{Tail, Wal, io_error, names_identity};
-use super::{Expected, Identity, Recovered, StorageError};
+use super::writer::{OpenedLog, Wal, has_identity, io_error};
+use super::{DirectoryIdentity, ExpectedIdentity, RecoveredLog, StorageError};
 use crate::base::config::Topology;
 use crate::base::types::{Ballot, Loss, Slot, Value, Vote};
 
@@ -40,11 +40,11 @@ impl<D: Disk> Wal<D> {
     /// Fails if the directory is not formatted, has another format, belongs to another bank,
     /// topology or server, or cannot be read. Damage is an error only if the server's promise or
     /// identity cannot be proved (W3). [`RecoveredLog::damaged`] reports all other damage (W2).
-    pub fn open(disk: D, expected: Expected) -> Result<(Wal<D>, Recovered), StorageError> {
+    pub fn open(disk: D, expected: ExpectedIdentity) -> Result<(Wal<D>, RecoveredLog), StorageError> {
         let names = disk.list().map_err(io_error(".", "list the directory"))?;
-        let (oldest, segments) = check_names(&names)?;
-        let FoundIdentity { block, faults: identities } = expect(&disk, expected)?;
-        let Block { identity, segment_bytes, .. } = block;
+        let (oldest, last_segment) = check_names(&names)?;
+        let FoundIdentity { block, faults: identity_faults } = find_expected_identity(&disk, expected)?;
+        let BlockContent { identity, segment_bytes, .. } = block;
         for name in names.iter().filter(|name| is_leftover(name)) {
             disk.remove(name).map_err(io_error(name, "remove"))?;
         }
@@ -56,30 +56,35 @@ impl<D: Disk> Wal<D> {
             return Err(damaged_file(SYNC_POINT, offset, UNPROVED));
         }
         let mut jump = found.sync_point.jump;
-        if let Some(newest) = newest.filter(|newest| newest.foreign && newest.info.slot > jump.slot) {
+        if let Some(newest) = newest.filter(|newest| newest.is_received && newest.info.slot > jump.slot) {
             // A power failure occurred before this snapshot was recorded in the sync point.
-            jump = Jump { slot: newest.info.slot, missed: 0 };
+            jump = Jump { slot: newest.info.slot, lost_at_group: 0 };
             snapshots = vec![newest];
         }
         let (contents, start) = match newest {
-            Some(Snapshot { info, start, .. }) => (Contents::behind(info.slot, start.stood), start),
-            None => (Contents::default(), Start { group: 0, at: Position::start_of(1), stood: Slot::ZERO }),
+            Some(Snapshot { info, start, .. }) => {
+                (LogContents::after_snapshot(info.slot, start.high_water), start)
+            }
+            None => (
+                LogContents::default(),
+                RecoveryStart { group: 0, at: Position::start_of(1), high_water: Slot::ZERO },
+            ),
         };
         // P1: the server has acknowledged the slots up to the jump.
-        let lost = "missing or not whole; another server sent it, and the log does not lead up to it";
+        let lost = "missing or damaged; another server sent it, and the log does not lead up to it";
         let contents = contents.with_jump(jump);
         let contents = contents.ok_or_else(|| damaged_file(&snapshot::name(jump.slot), None, lost))?;
-        let mut scan = Scan::new(&disk, &block, segments, &found, contents, start);
+        let mut scan = Scan::new(&disk, &block, last_segment, &found, contents, start);
         let torn = scan.run(start)?;
-        let Scan { mut contents, group, end, boundaries, faults, segments, .. } = scan;
+        let Scan { mut contents, group, end, boundaries, faults, last_segment, .. } = scan;
         if contents.finish() {
             damaged.push(damaged_file(&snapshot::name(jump.slot), None, lost).what());
-            if jump.missed == 0 {
-                jump.missed = group;
+            if jump.lost_at_group == 0 {
+                jump.lost_at_group = group;
             }
         }
         contents.raise_promise(found.sync_point.promised);
-        let faults = faults.iter().chain(&identities).chain(&found.faults);
+        let faults = faults.iter().chain(&identity_faults).chain(&found.faults);
         damaged.extend(faults.map(|f| damaged_file(&f.file, f.offset, &*f.what).what()));
         let oldest = oldest.min(start.at.segment);
         // The snapshot's promise is applied only now, because it is newer than some of the groups
@@ -89,7 +94,7 @@ impl<D: Disk> Wal<D> {
         // The sync point is written before any answer is sent, so that W1 also holds for the groups
         // of the previous process.
         let sync_point = SyncPoint { group, end, promised: contents.promised, jump };
-        if identities.iter().any(|fault| fault.file == IDENTITY) {
+        if identity_faults.iter().any(|fault| fault.file == IDENTITY) {
             restore_identity(&disk, &block)?;
         }
         raise_version(&disk, &block)?;
@@ -97,9 +102,9 @@ impl<D: Disk> Wal<D> {
             .map_err(io_error(SYNC_POINT, "write"))?;
         disk.sync_dir().map_err(io_error(".", "sync the directory"))?;
 
-        let mut ready = open_segments(&disk, end.segment..=segments)?;
+        let mut ready = open_segments(&disk, end.segment..=last_segment)?;
         let active = ready.pop_front().expect("the log ends in one of its segments");
-        let tail = Tail { group, end, active, ready, sync_points, boundaries, snapshots, jump, oldest };
+        let tail = OpenedLog { group, end, active, ready, sync_points, boundaries, snapshots, jump, oldest };
         let mut wal = Wal::new(disk, identity, segment_bytes, contents, tail);
         wal.load_memory();
 
@@ -119,16 +124,16 @@ fn recovered<D: Disk>(
     names: &[String],
     torn: Option<String>,
     damaged: Vec<String>,
-) -> Result<Recovered, StorageError> {
+) -> Result<RecoveredLog, StorageError> {
     let (votes, loss) = votes(wal)?;
-    let (incarnation, origin) = wal.counts_as();
-    Ok(Recovered {
+    let (incarnation, origin) = wal.current_incarnation();
+    Ok(RecoveredLog {
         incarnation,
         origin,
         founding_level: founding_level(origin, names),
         promised: wal.promised(),
         decided: wal.decided(),
-        noted: wal.contents.noted,
+        commits_listed_to: wal.contents.commits_listed_to,
         snapshot: wal.snapshot(),
         votes,
         loss,
@@ -137,26 +142,27 @@ fn recovered<D: Disk>(
     })
 }
 
-pub(super) const UNPROVED: &str = "one of two marks is lost: what the log must hold cannot be proved";
+pub(super) const UNPROVED: &str =
+    "one of the two slots of the sync point is lost: what the log must hold cannot be proved";
 
 /// Votes in order of slots, each with its ballot.
-type Cast = Vec<(Slot, Ballot, Value)>;
+type CastVotes = Vec<(Slot, Ballot, Value)>;
 
 /// Returns the votes for slots that are not known as decided, or what remains of them (W2).
-fn votes<D: Disk>(wal: &Wal<D>) -> Result<(Cast, Option<Loss>), StorageError> {
+fn votes<D: Disk>(wal: &Wal<D>) -> Result<(CastVotes, Option<Loss>), StorageError> {
     let contents = &wal.contents;
     let io = io_error("wal", "read the votes back");
     let mut cast = Vec::new();
     let mut lost = BTreeMap::new();
     // Unknown votes after the last known vote need no list, only an upper limit.
     let mut hidden = contents.last();
-    while hidden > contents.known && contents.is_hidden(hidden) {
+    while hidden > contents.known_decided && contents.is_vote_unknown(hidden) {
         hidden = Slot(hidden.0 - 1);
     }
-    for slot in (contents.known.0 + 1..=hidden.0).map(Slot) {
-        if let Some(at) = contents.bodiless(slot) {
+    for slot in (contents.known_decided.0 + 1..=hidden.0).map(Slot) {
+        if let Some(at) = contents.position_of_lost_value(slot) {
             lost.insert(slot, Vote::Lost(Some(wal.ballot_at(at).map_err(&io)?)));
-        } else if contents.is_hidden(slot) {
+        } else if contents.is_vote_unknown(slot) {
             lost.insert(slot, Vote::Lost(None));
         } else {
             // Reads one value at a time, because read() ends at a gap.
@@ -164,11 +170,11 @@ fn votes<D: Disk>(wal: &Wal<D>) -> Result<(Cast, Option<Loss>), StorageError> {
         }
     }
     let hidden = if hidden < contents.last() { contents.last() } else { Slot::ZERO };
-    if lost.is_empty() && hidden == Slot::ZERO && contents.known == contents.decided {
+    if lost.is_empty() && hidden == Slot::ZERO && contents.known_decided == contents.decided {
         return Ok((cast, None));
     }
     lost.extend(cast.into_iter().map(|(slot, ballot, value)| (slot, Vote::Cast(ballot, value))));
-    Ok((Vec::new(), Some(Loss { known: contents.known, votes: lost, hidden, gaps: contents.gaps() })))
+    Ok((Vec::new(), Some(Loss { known: contents.known_decided, votes: lost, hidden, gaps: contents.gaps() })))
 }
 
 fn is_leftover(name: &str) -> bool {
@@ -177,7 +183,11 @@ fn is_leftover(name: &str) -> bool {
 }
 
 /// Returns the two newest intact snapshots, the newest last, and descriptions of the damaged ones.
-fn open_snapshots<D: Disk>(disk: &D, names: &[String], identity: &Identity) -> (Vec<Snapshot>, Vec<String>) {
+fn open_snapshots<D: Disk>(
+    disk: &D,
+    names: &[String],
+    identity: &DirectoryIdentity,
+) -> (Vec<Snapshot>, Vec<String>) {
     let mut slots: Vec<Slot> = names.iter().filter_map(|name| snapshot::slot_of(name)).collect();
     slots.sort_unstable();
     let mut good = Vec::new();
@@ -200,7 +210,7 @@ fn open_snapshots<D: Disk>(disk: &D, names: &[String], identity: &Identity) -> (
 pub(super) fn check_names(names: &[String]) -> Result<(u32, u32), StorageError> {
     let has = |name: &str| names.iter().any(|n| n == name);
     let numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
-    if !names_identity(names) {
+    if !has_identity(names) {
         // A directory whose formatting was interrupted holds no data yet, but a log without its
         // identity does.
         return Err(if has(IDENTITY_NEW) || (numbers.is_empty() && !has(SYNC_POINT)) {
@@ -219,19 +229,20 @@ pub(super) fn check_names(names: &[String]) -> Result<(u32, u32), StorageError> 
 pub(super) fn gapless(mut numbers: Vec<u32>) -> Option<RangeInclusive<u32>> {
     numbers.sort_unstable();
     let last = *numbers.last()?;
-    let run = (1..=last).rev().zip(numbers.iter().rev()).take_while(|(wanted, n)| wanted == *n).count();
-    Some(last + 1 - run as u32..=last)
+    let consecutive =
+        (1..=last).rev().zip(numbers.iter().rev()).take_while(|(wanted, n)| wanted == *n).count();
+    Some(last + 1 - consecutive as u32..=last)
 }
 
-pub(super) fn read_block<F: DiskFile>(file: &F, name: &str) -> Result<Block, StorageError> {
+pub(super) fn read_block<F: DiskFile>(file: &F, name: &str) -> Result<BlockContent, StorageError> {
     let len = file.len().map_err(io_error(name, "read"))?;
     if len < BLOCK {
         return Err(damaged_file(name, len, "file is too short"));
     }
     let mut bytes = vec![0; BLOCK as usize];
     file.read_at(&mut bytes, 0).map_err(|e| damaged_file(name, 0, format!("cannot read: {e}")))?;
-    Block::decode(&bytes).map_err(|e| match e {
-        BlockError::Version(found) => StorageError::WrongVersion { file: name.to_string(), found },
+    BlockContent::decode(&bytes).map_err(|e| match e {
+        FileBlockError::Version(found) => StorageError::WrongVersion { file: name.to_string(), found },
         other => damaged_file(name, 0, other),
     })
 }
@@ -241,7 +252,7 @@ pub(super) fn read_block<F: DiskFile>(file: &F, name: &str) -> Result<Block, Sto
 /// # Errors
 ///
 /// Fails if the directory was never formatted, or if both copies of its identity are damaged.
-pub fn read_identity<D: Disk>(disk: &D) -> Result<(Identity, u64), StorageError> {
+pub fn read_identity<D: Disk>(disk: &D) -> Result<(DirectoryIdentity, u64), StorageError> {
     find_identity(disk).map(|found| (found.block.identity, found.block.segment_bytes))
 }
 
@@ -253,14 +264,17 @@ pub fn read_identity<D: Disk>(disk: &D) -> Result<(Identity, u64), StorageError>
 /// Fails like [`read_identity`], and if the directory belongs to another bank, topology or server.
 pub(crate) fn expect_identity<D: Disk>(
     disk: &D,
-    expected: Expected,
-) -> Result<(Identity, u64), StorageError> {
-    expect(disk, expected).map(|found| (found.block.identity, found.block.segment_bytes))
+    expected: ExpectedIdentity,
+) -> Result<(DirectoryIdentity, u64), StorageError> {
+    find_expected_identity(disk, expected).map(|found| (found.block.identity, found.block.segment_bytes))
 }
 
-fn expect<D: Disk>(disk: &D, expected: Expected) -> Result<FoundIdentity, StorageError> {
+fn find_expected_identity<D: Disk>(
+    disk: &D,
+    expected: ExpectedIdentity,
+) -> Result<FoundIdentity, StorageError> {
     let identity = find_identity(disk)?;
-    let Identity { cluster_id, topology: found, server, .. } = identity.block.identity;
+    let DirectoryIdentity { cluster_id, topology: found, server, .. } = identity.block.identity;
     let wrong = |field, found: String, expected: String| {
         Err(StorageError::WrongIdentity { file: IDENTITY.to_string(), field, found, expected })
     };
@@ -291,7 +305,7 @@ fn expect<D: Disk>(disk: &D, expected: Expected) -> Result<FoundIdentity, Storag
 pub(super) fn check_segment<D: Disk>(
     disk: &D,
     number: u32,
-    identity: Identity,
+    identity: DirectoryIdentity,
     size: u64,
 ) -> Result<(), StorageError> {
     let name = segment_name(number);
@@ -303,7 +317,7 @@ pub(super) fn check_segment<D: Disk>(
         }
         other => other,
     })?;
-    if block != (Block { identity, segment: number, segment_bytes: size }) {
+    if block != (BlockContent { identity, segment: number, segment_bytes: size }) {
         return Err(damaged_file(&name, 0, "header of another directory or segment"));
     }
     let len = file.len().map_err(io_error(&name, "read"))?;
@@ -314,11 +328,13 @@ pub(super) fn check_segment<D: Disk>(
 }
 
 /// Whether a single wrong bit is the only fault in a segment's header.
-pub(super) fn is_one_bit_off<D: Disk>(disk: &D, number: u32, identity: Identity, size: u64) -> bool {
+pub(super) fn is_one_bit_off<D: Disk>(disk: &D, number: u32, identity: DirectoryIdentity, size: u64) -> bool {
     let mut bytes = vec![0; BLOCK as usize];
     let read = disk.open(&segment_name(number)).and_then(|file| file.read_at(&mut bytes, 0));
-    let expected = Block { identity, segment: number, segment_bytes: size };
-    read.is_ok() && Block::decode(&bytes).is_err() && Block::decode_mended(&bytes) == Some(expected)
+    let expected = BlockContent { identity, segment: number, segment_bytes: size };
+    read.is_ok()
+        && BlockContent::decode(&bytes).is_err()
+        && BlockContent::decode_repaired(&bytes) == Some(expected)
 }
 
 #[cfg(test)]
@@ -351,6 +367,6 @@ mod tests {
     #[test]
     fn zeros_are_never_a_record() {
         use crate::wal::format::record_at;
-        assert_eq!(record_at(&[0; 64], 0).unwrap_err(), crate::wal::format::Bad::Zeros);
+        assert_eq!(record_at(&[0; 64], 0).unwrap_err(), crate::wal::format::RecordDefect::Zeros);
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::disk::Disk;
 use super::format::{segment_name, segment_number};
-use super::snapshot::{self, Pieces, Snapshot, Start, Writing};
+use super::snapshot::{self, Pieces, RecoveryStart, Snapshot, SnapshotWriter};
 use super::sync_point::Jump;
-use super::writer::{Wal, final_error, is_full};
+use super::writer::{Wal, fatal_error, is_full};
 use crate::base::types::{Slot, SnapshotInfo};
 
 /// The limits of the audit log, which is the log that is kept beyond what a restart needs.
@@ -76,27 +76,27 @@ impl<D: Disk> Wal<D> {
     ///
     /// Has no effect if a newer snapshot exists. Only a newer snapshot from another server cancels
     /// one that is being written.
-    pub fn begin_snapshot(&mut self, source: Box<dyn Pieces>, foreign: bool) -> io::Result<()> {
+    pub fn begin_snapshot(&mut self, source: Box<dyn Pieces>, is_received: bool) -> io::Result<()> {
         self.check()?;
         let slot = source.info().slot;
         let newest = self.snapshots.newest().map_or(Slot::ZERO, |info| info.slot);
-        if slot <= newest || self.writing.as_ref().is_some_and(|w| w.slot() >= slot || !foreign) {
+        if slot <= newest || self.writing.as_ref().is_some_and(|w| w.slot() >= slot || !is_received) {
             return Ok(());
         }
         // Later votes are appended to the end of the log, whatever their slots.
         let start = match self.contents.lowest_above(slot) {
             Some(lowest) => {
-                let lies = |start: &&Start| start.at <= lowest;
-                let start = self.boundaries.values().rev().find(lies);
-                let start = *start.expect("W2: what is read stands behind a boundary");
+                let is_at_or_before = |start: &&RecoveryStart| start.at <= lowest;
+                let start = self.boundaries.values().rev().find(is_at_or_before);
+                let start = *start.expect("W2: every value that is read follows a boundary");
                 // A snapshot from another server may have arrived after this position. The sync
                 // point records that too, but may be lost.
-                Start { stood: start.stood.max(self.jump.slot), ..start }
+                RecoveryStart { high_water: start.high_water.max(self.jump.slot), ..start }
             }
-            None => Start { group: self.group, at: self.end, stood: self.contents.stood },
+            None => RecoveryStart { group: self.group, at: self.end, high_water: self.contents.high_water },
         };
         self.abandon_snapshot()?;
-        self.writing = Some(Writing::new(source, start, foreign));
+        self.writing = Some(SnapshotWriter::new(source, start, is_received));
         Ok(())
     }
 
@@ -129,7 +129,7 @@ impl<D: Disk> Wal<D> {
     /// Handles a finished snapshot: removes the oldest snapshot if there are more than two, and
     /// *retires* (marks for removal) the segments that neither recovery nor the audit log needs.
     fn retire(&mut self, snapshot: Snapshot) -> io::Result<()> {
-        if snapshot.foreign {
+        if snapshot.is_received {
             // The log does not lead from the older snapshots to this one, so the server must notice
             // if this one is lost. The sync point therefore records it before the server reports
             // having reached its slot (P1).
@@ -138,10 +138,10 @@ impl<D: Disk> Wal<D> {
             // An older snapshot does not make up for a lost one, because the log does not lead from
             // the older snapshot to the slot of the lost one.
             if snapshot.info.slot >= self.jump.slot {
-                self.jump = Jump { slot: snapshot.info.slot, missed: 0 };
+                self.jump = Jump { slot: snapshot.info.slot, lost_at_group: 0 };
             }
             self.write_sync_point()?;
-            self.sync_points.sync().map_err(final_error)?;
+            self.sync_points.sync().map_err(fatal_error)?;
         }
         self.snapshots.add(snapshot);
         for name in self.disk.list()? {
@@ -152,7 +152,7 @@ impl<D: Disk> Wal<D> {
         // Make the removal durable before the log after the removed snapshots is removed.
         self.disk.sync_dir()?;
         let kept = &self.snapshots.kept;
-        if snapshot.foreign || kept.len() >= 2 {
+        if snapshot.is_received || kept.len() >= 2 {
             let Snapshot { info, start, .. } = kept[0];
             self.contents.forget(info.slot);
             self.retire_segments(start.at.segment)?;
@@ -165,11 +165,11 @@ impl<D: Disk> Wal<D> {
     fn retire_segments(&mut self, needed: u32) -> io::Result<()> {
         let audit = self.retention.audit_bytes.div_ceil(self.segment_bytes);
         let mut first = needed.saturating_sub(u32::try_from(audit).unwrap_or(u32::MAX)).max(self.retired);
-        if let Some(most) = self.retention.audit_age {
+        if let Some(max_age) = self.retention.audit_age {
             let old = |segment| match self.disk.age(&segment_name(segment)) {
                 // The segment was lost to damage long ago (W2).
                 Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(true),
-                age => age.map(|age| age > most),
+                age => age.map(|age| age > max_age),
             };
             while first < needed && old(first)? {
                 first += 1;
@@ -180,7 +180,7 @@ impl<D: Disk> Wal<D> {
         }
         // Recovery starts at the sync point if that is older than the snapshot, so the sync point
         // must not refer to a removed segment.
-        self.sync_points.sync().map_err(final_error)?;
+        self.sync_points.sync().map_err(fatal_error)?;
         self.retired = first;
         Ok(())
     }
@@ -232,7 +232,7 @@ impl<D: Disk> Wal<D> {
 
     /// Returns the slot of the last snapshot that this server received from another server and
     /// continued from. The log does not lead up to that slot.
-    pub(crate) fn foreign_snapshot(&self) -> Option<Slot> {
+    pub(crate) fn received_snapshot(&self) -> Option<Slot> {
         Some(self.jump.slot).filter(|slot| *slot > Slot::ZERO)
     }
 

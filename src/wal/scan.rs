@@ -4,71 +4,71 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::contents::Contents;
+use super::contents::LogContents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
-    BLOCK, Bad, Block, HEADER, Kind, Position, RecordHeader, check_payload, first_nonzero, record_at,
-    segment_name, segment_name_new,
+    BLOCK, BlockContent, HEADER, Position, RecordDefect, RecordHeader, RecordKind, check_payload,
+    first_nonzero, record_at, segment_name, segment_name_new,
 };
 use super::recover::{UNPROVED, check_segment, damaged_file, is_one_bit_off};
-use super::snapshot::Start;
+use super::snapshot::RecoveryStart;
 use super::sync_point::{FoundSyncPoint, SLOT_BYTES, SYNC_POINT, SyncPoint};
 use super::writer::io_error;
-use super::{Fault, Identity, StorageError};
+use super::{DirectoryIdentity, FileFault, StorageError};
 use crate::base::types::Slot;
 
 /// The smallest unit that a disk loses, in bytes.
 const SECTOR: usize = 512;
 
-const GONE: &str = "missing, short, or without its header, where the log goes on: it may have held more";
+const GONE: &str = "missing, short, or without its header, where the log continues: it may have held more";
 
 /// A record of the group that is being read, and whether its payload is intact.
-struct Open {
+struct UncommittedHeader {
     header: RecordHeader,
-    kind: Kind,
+    kind: RecordKind,
     at: Position,
-    whole: bool,
+    is_intact: bool,
 }
 
 pub(super) struct Scan<'a, D> {
     pub disk: &'a D,
-    pub identity: Identity,
+    pub identity: DirectoryIdentity,
     /// The number of the last segment that exists or should exist.
-    pub segments: u32,
+    pub last_segment: u32,
     pub segment_bytes: u64,
     pub sync_point: SyncPoint,
     /// Whether the other slot of the sync point is lost, which may have been the newer one.
     pub sync_point_lost: bool,
-    pub contents: Contents,
+    pub contents: LogContents,
     /// The last complete group. It ends at `end`.
     pub group: u64,
     pub end: Position,
-    pub boundaries: BTreeMap<u32, Start>,
+    pub boundaries: BTreeMap<u32, RecoveryStart>,
     /// The damage that was found.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<FileFault>,
     /// Segments that are missing, too short, or without a header.
     broken: BTreeSet<u32>,
     /// Segments whose content is unknown, completely or from some point on.
     gone: BTreeSet<u32>,
     /// The number of the last segment that has a file.
-    made: u32,
+    last_created_segment: u32,
     /// The records of the group that is being read. They take effect once the group's last record
     /// is found, or is known to have existed.
-    open: Vec<Open>,
+    open: Vec<UncommittedHeader>,
     /// The content of segment `loaded`.
     image: Vec<u8>,
     loaded: u32,
 }
 
 /// The position where the chain stops, and the reason.
-struct Stop {
+struct ChainStop {
     at: Position,
-    bad: Option<Bad>,
+    bad: Option<RecordDefect>,
     why: &'static str,
 }
 
 /// A range of a file that the disk cannot read.
-pub(super) struct Unreadable {
+pub(super) struct UnreadableRange {
     pub from: u64,
     pub to: u64,
     pub why: String,
@@ -76,41 +76,41 @@ pub(super) struct Unreadable {
 
 /// Reads the start of a file into `image`, sector by sector if necessary. Fills unreadable sectors
 /// with zeros, and returns their ranges.
-pub(super) fn read_sectors<F: DiskFile>(file: &F, image: &mut [u8]) -> Vec<Unreadable> {
-    let mut runs: Vec<Unreadable> = Vec::new();
+pub(super) fn read_sectors<F: DiskFile>(file: &F, image: &mut [u8]) -> Vec<UnreadableRange> {
+    let mut ranges: Vec<UnreadableRange> = Vec::new();
     if file.read_at(image, 0).is_ok() {
-        return runs;
+        return ranges;
     }
     let mut from = 0;
     for sector in image.chunks_mut(SECTOR) {
         let to = from + sector.len() as u64;
         if let Err(e) = file.read_at(sector, from) {
             sector.fill(0);
-            match runs.last_mut().filter(|range| range.to == from) {
+            match ranges.last_mut().filter(|range| range.to == from) {
                 Some(range) => range.to = to,
-                None => runs.push(Unreadable { from, to, why: e.to_string() }),
+                None => ranges.push(UnreadableRange { from, to, why: e.to_string() }),
             }
         }
         from = to;
     }
-    runs
+    ranges
 }
 
 impl<'a, D: Disk> Scan<'a, D> {
     pub(crate) fn new(
         disk: &'a D,
-        block: &Block,
+        block: &BlockContent,
         segments: u32,
         found: &FoundSyncPoint,
-        contents: Contents,
-        start: Start,
+        contents: LogContents,
+        start: RecoveryStart,
     ) -> Scan<'a, D> {
         let FoundSyncPoint { sync_point, lost: sync_point_lost, .. } = *found;
         Scan {
             disk,
             identity: block.identity,
-            segments: segments.max(sync_point.end.segment),
-            made: segments,
+            last_segment: segments.max(sync_point.end.segment),
+            last_created_segment: segments,
             segment_bytes: block.segment_bytes,
             sync_point,
             sync_point_lost,
@@ -132,16 +132,16 @@ impl<'a, D: Disk> Scan<'a, D> {
     /// # Errors
     ///
     /// Fails if the disk cannot be read or written, or if the extent of a loss cannot be bounded.
-    pub(crate) fn run(&mut self, start: Start) -> Result<Option<String>, StorageError> {
+    pub(crate) fn run(&mut self, start: RecoveryStart) -> Result<Option<String>, StorageError> {
         if self.sync_point.group == 0 && self.sync_point.end != Position::start_of(1) {
             return Err(damaged_file(SYNC_POINT, 0, "group 0 does not end at the start of the log"));
         }
-        self.contents.reach(start.group);
+        self.contents.note_group_end(start.group);
         let mut from = start.at;
         let mut skipped_to = None;
         let torn = loop {
             let stop = self.follow(from)?;
-            match self.behind(&stop)? {
+            match self.skip_damage(&stop)? {
                 Some(next) => from = next,
                 // W1: the lost slot of the sync point may have recorded one more group, and a
                 // promise in that group (W3).
@@ -151,16 +151,16 @@ impl<'a, D: Disk> Scan<'a, D> {
                 }
                 // If the scan reached this position only by skipping a lost segment, and no file
                 // exists here, this segment was never created.
-                None if skipped_to != Some(stop.at) || stop.at.segment <= self.made => {
-                    match self.behind_what_is_gone(stop.at)? {
+                None if skipped_to != Some(stop.at) || stop.at.segment <= self.last_created_segment => {
+                    match self.skip_lost_segment(stop.at)? {
                         Some(next) => {
                             from = next;
                             skipped_to = Some(next);
                         }
-                        None => break self.cut_rest(stop.at, stop.why)?,
+                        None => break self.discard_torn_tail(stop.at, stop.why)?,
                     }
                 }
-                None => break self.cut_rest(stop.at, stop.why)?,
+                None => break self.discard_torn_tail(stop.at, stop.why)?,
             }
         };
         self.make_durable(start)?;
@@ -174,7 +174,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     /// power failure, the sync point may be older than the lost records, though not older than a
     /// promise (see [`crate::wal::Wal::commit`]). The segment stays unchanged, so that the next
     /// start comes to the same result.
-    fn behind_what_is_gone(&mut self, stop: Position) -> Result<Option<Position>, StorageError> {
+    fn skip_lost_segment(&mut self, stop: Position) -> Result<Option<Position>, StorageError> {
         if !self.gone.contains(&stop.segment) {
             return Ok(None);
         }
@@ -183,12 +183,12 @@ impl<'a, D: Disk> Scan<'a, D> {
         // The records after the last complete group are treated as lost.
         self.open.clear();
         let records = (self.bytes_between(self.end, next) / HEADER).max(1);
-        self.lose(records, self.end, stop)?;
+        self.note_lost_records(records, self.end, stop)?;
         // Skips enough group numbers that no lost group can have the number of a later one.
         self.group += records;
         self.end = next;
-        self.contents.reach(self.group);
-        self.bound(next);
+        self.contents.note_group_end(self.group);
+        self.note_boundary(next);
         Ok(Some(next))
     }
 
@@ -238,7 +238,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     fn read_sectors(&mut self, file: &D::File, number: u32, len: usize) {
         let unreadable = read_sectors(file, &mut self.image[..len]);
         if !unreadable.is_empty() && self.broken.insert(number) {
-            for Unreadable { from, to, why } in unreadable {
+            for UnreadableRange { from, to, why } in unreadable {
                 let at = Position { segment: number, offset: from };
                 self.fault(at, format!("cannot read {} bytes: {why}", to - from));
             }
@@ -246,20 +246,20 @@ impl<'a, D: Disk> Scan<'a, D> {
     }
 
     fn fault(&mut self, at: Position, what: impl Into<String>) {
-        let fault = Fault { file: segment_name(at.segment), offset: Some(at.offset), what: what.into() };
+        let fault = FileFault { file: segment_name(at.segment), offset: Some(at.offset), what: what.into() };
         self.faults.push(fault);
     }
 
     /// Follows the chain of records until it stops.
-    fn follow(&mut self, mut at: Position) -> Result<Stop, StorageError> {
+    fn follow(&mut self, mut at: Position) -> Result<ChainStop, StorageError> {
         loop {
-            if at.segment > self.segments {
+            if at.segment > self.last_segment {
                 // The next segment is durable before the previous one is closed, so this is not a
                 // torn write.
-                self.segments = at.segment;
+                self.last_segment = at.segment;
             }
             self.load(at.segment)?;
-            let stop = |bad, why| Ok(Stop { at, bad, why });
+            let stop = |bad, why| Ok(ChainStop { at, bad, why });
             let (header, kind) = match record_at(&self.image, at.offset) {
                 Ok(record) => record,
                 Err(bad) => return stop(Some(bad), bad.text()),
@@ -270,7 +270,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             if header.group.get() != self.group + 1 {
                 return stop(None, "record of another group");
             }
-            self.open.push(Open { header, kind, at, whole: true });
+            self.open.push(UncommittedHeader { header, kind, at, is_intact: true });
             at = self.step_over(at, &header, kind)?;
             if header.is_last() {
                 self.close_group(at)?;
@@ -283,10 +283,10 @@ impl<'a, D: Disk> Scan<'a, D> {
         &mut self,
         at: Position,
         header: &RecordHeader,
-        kind: Kind,
+        kind: RecordKind,
     ) -> Result<Position, StorageError> {
         let next = Position { offset: at.offset + header.record_bytes(), ..at };
-        if kind != Kind::End {
+        if kind != RecordKind::End {
             return Ok(next);
         }
         // Nothing is ever written after an End record, so this is not a torn write.
@@ -298,21 +298,21 @@ impl<'a, D: Disk> Scan<'a, D> {
             });
             let lost = records.next_back();
             let at = Position { offset: next.offset + i as u64, ..at };
-            self.fault(at, "not zero behind the last record of the segment");
+            self.fault(at, "not zero after the last record of the segment");
             // The End record itself may be misplaced, and the log may have continued here.
             if let Some(bytes) = lost {
                 // The loss is counted from the slot that the server had reached with the records
                 // before it.
                 self.note_open()?;
-                self.lose(bytes / HEADER + 1, next, at)?;
+                self.note_lost_records(bytes / HEADER + 1, next, at)?;
             }
         }
         Ok(Position::start_of(at.segment + 1))
     }
 
     /// Records the loss of at most `records` records at `at`, which was noticed at `seen`.
-    fn lose(&mut self, records: u64, at: Position, seen: Position) -> Result<(), StorageError> {
-        let lost = self.contents.lose(records, at);
+    fn note_lost_records(&mut self, records: u64, at: Position, seen: Position) -> Result<(), StorageError> {
+        let lost = self.contents.note_lost_records(records, at);
         lost.map_err(|what| damaged_file(&segment_name(seen.segment), seen.offset, what))
     }
 
@@ -320,24 +320,24 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.end = end;
         self.group += 1;
         self.note_open()?;
-        self.contents.reach(self.group);
-        self.bound(end);
+        self.contents.note_group_end(self.group);
+        self.note_boundary(end);
         self.check_sync_point()
     }
 
     /// Records a position from which recovery may start.
-    fn bound(&mut self, at: Position) {
-        let start = Start { group: self.group, at, stood: self.contents.stood };
+    fn note_boundary(&mut self, at: Position) {
+        let start = RecoveryStart { group: self.group, at, high_water: self.contents.high_water };
         self.boundaries.entry(at.segment).or_insert(start);
     }
 
     fn note_open(&mut self) -> Result<(), StorageError> {
-        for Open { header, kind, at, whole } in std::mem::take(&mut self.open) {
+        for UncommittedHeader { header, kind, at, is_intact } in std::mem::take(&mut self.open) {
             let slot = Slot(header.slot.get());
             let ballot = header.ballot();
-            let noted = match whole {
+            let noted = match is_intact {
                 true => self.contents.note(kind, slot, ballot, at),
-                false => self.contents.note_bodiless(kind, slot, ballot, at),
+                false => self.contents.note_lost_value(kind, slot, ballot, at),
             };
             noted.map_err(|what| damaged_file(&segment_name(at.segment), at.offset, what))?;
             self.contents.raise_promise(header.promise());
@@ -345,7 +345,7 @@ impl<'a, D: Disk> Scan<'a, D> {
                 self.contents.raise_decided(decided);
             }
         }
-        self.contents.settle();
+        self.contents.publish_staged();
         Ok(())
     }
 
@@ -355,7 +355,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         // After a loss of records, the sync point may have a promise that is missing from the log.
         let promise = promised == self.contents.promised || !self.faults.is_empty();
         if group == self.group && (end != self.end || !promise) {
-            let what = format!("says otherwise than the log how group {group} ends");
+            let what = format!("disagrees with the log on how group {group} ends");
             return Err(damaged_file(SYNC_POINT, group % 2 * SLOT_BYTES, what));
         }
         Ok(())
@@ -363,7 +363,7 @@ impl<'a, D: Disk> Scan<'a, D> {
 
     /// Decides whether the chain stops because of damage (W2). If so, records the damage, and
     /// returns the position at which the log continues.
-    fn behind(&mut self, stop: &Stop) -> Result<Option<Position>, StorageError> {
+    fn skip_damage(&mut self, stop: &ChainStop) -> Result<Option<Position>, StorageError> {
         let later = self.later_record(stop)?;
         if self.group >= self.sync_point.group && later.is_none() {
             return Ok(None);
@@ -372,22 +372,22 @@ impl<'a, D: Disk> Scan<'a, D> {
         let first_new_fault = self.faults.len();
         let bytes = self.image.get(stop.at.offset as usize..).unwrap_or_default();
         let known_header = match stop.bad {
-            Some(Bad::Payload) => RecordHeader::decode(bytes).ok(),
+            Some(RecordDefect::Payload) => RecordHeader::decode(bytes).ok(),
             // A single wrong bit can be repaired, which reveals the record.
-            Some(Bad::Header) => RecordHeader::decode_mended(bytes),
+            Some(RecordDefect::Header) => RecordHeader::decode_repaired(bytes),
             _ => None,
         };
         if let Some((header, kind)) = known_header
             && header.segment.get() == stop.at.segment
             && header.group.get() == self.group + 1
         {
-            let read_back = kind.has_value() || kind == Kind::History;
-            let whole = check_payload(bytes, &header).is_ok() && !read_back;
+            let read_back = kind.has_value() || kind == RecordKind::History;
+            let is_intact = check_payload(bytes, &header).is_ok() && !read_back;
             let slot = header.slot.get();
             let what = if kind.has_value() { format!(" of slot {slot}") } else { String::new() };
             self.fault(stop.at, format!("{}{what}", stop.why));
             // The bytes on disk remain wrong, so the value cannot be read later.
-            self.open.push(Open { header, kind, at: stop.at, whole });
+            self.open.push(UncommittedHeader { header, kind, at: stop.at, is_intact });
             let next = self.step_over(stop.at, &header, kind)?;
             if header.is_last() {
                 self.close_group(next)?;
@@ -414,14 +414,14 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
         // Each lost group had at least one record.
         let groups = group.saturating_sub(self.group + 1);
-        self.lose(records.max(groups).max(1), stop.at, stop.at)?;
+        self.note_lost_records(records.max(groups).max(1), stop.at, stop.at)?;
         // If the following records turn out to be a torn tail, the log continues here. The loss
         // remains recorded.
         self.group = group - 1;
         self.end = next;
-        self.contents.reach(self.group);
+        self.contents.note_group_end(self.group);
         if later.is_none() {
-            self.bound(next);
+            self.note_boundary(next);
         }
         if let Some(fault) = self.faults.get_mut(first_new_fault) {
             let segment = segment_name(next.segment);
@@ -435,11 +435,11 @@ impl<'a, D: Disk> Scan<'a, D> {
     /// position and group. Such a record belongs to a later group, or to the group that is being
     /// read if the sync point covers that group. The search tries every aligned position, because
     /// the chain is broken here.
-    fn later_record(&mut self, stop: &Stop) -> Result<Option<(Position, u64)>, StorageError> {
+    fn later_record(&mut self, stop: &ChainStop) -> Result<Option<(Position, u64)>, StorageError> {
         let from = Position { offset: stop.at.offset + 8, ..stop.at };
         let least = if self.group < self.sync_point.group { self.group + 1 } else { self.group + 2 };
         let mut first = None;
-        for segment in from.segment..=self.segments {
+        for segment in from.segment..=self.last_segment {
             self.load(segment)?;
             let begin = if segment == from.segment { from.offset } else { BLOCK };
             let rest = self.image.get(begin as usize..).unwrap_or_default();
@@ -490,18 +490,22 @@ impl<'a, D: Disk> Scan<'a, D> {
     ///
     /// Zeros are written even over zeros, because those may exist in the page cache only, from an
     /// earlier attempt that was never synced.
-    fn cut_rest(&mut self, stop: Position, why: &'static str) -> Result<Option<String>, StorageError> {
+    fn discard_torn_tail(
+        &mut self,
+        stop: Position,
+        why: &'static str,
+    ) -> Result<Option<String>, StorageError> {
         let file = segment_name(stop.segment);
         let end = self.end;
         let rest = |segment| if segment == end.segment { end.offset } else { BLOCK };
         let mut torn = false;
-        for segment in end.segment..=self.segments {
+        for segment in end.segment..=self.last_segment {
             self.load(segment)?;
             torn |= first_nonzero(&self.image[rest(segment) as usize..]).is_some();
         }
-        for segment in end.segment..=self.segments {
+        for segment in end.segment..=self.last_segment {
             if self.broken.contains(&segment) {
-                self.make_anew(segment, rest(segment))?;
+                self.recreate_segment(segment, rest(segment))?;
             } else {
                 let from = rest(segment);
                 self.overwrite(segment, from, &vec![0; (self.segment_bytes - from) as usize])?;
@@ -521,9 +525,10 @@ impl<'a, D: Disk> Scan<'a, D> {
 
     /// W2: recreates a damaged segment with its header, its full length and its content up to the
     /// offset `upto`, so that it can be written to.
-    fn make_anew(&mut self, segment: u32, upto: u64) -> Result<(), StorageError> {
+    fn recreate_segment(&mut self, segment: u32, upto: u64) -> Result<(), StorageError> {
         self.load(segment)?;
-        let block = Block { identity: self.identity, segment, segment_bytes: self.segment_bytes }.encode();
+        let block =
+            BlockContent { identity: self.identity, segment, segment_bytes: self.segment_bytes }.encode();
         let mut bytes = self.image.clone();
         bytes[..BLOCK as usize].copy_from_slice(&block);
         bytes[upto as usize..].fill(0);
@@ -543,7 +548,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     /// whose sync never happened or failed. After a failure the pages count as clean, and only
     /// another write makes a sync effective. The log before `start` was on disk before the snapshot
     /// was.
-    fn make_durable(&mut self, start: Start) -> Result<(), StorageError> {
+    fn make_durable(&mut self, start: RecoveryStart) -> Result<(), StorageError> {
         let first = self.sync_point.end.max(start.at);
         for segment in first.segment..=self.end.segment {
             let from = if segment == first.segment { first.offset } else { BLOCK };

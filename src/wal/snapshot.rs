@@ -19,8 +19,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::disk::{Disk, DiskFile};
 use super::format::{BLOCK, Position, open_block, seal_block};
 use super::recover::damaged_file;
-use super::writer::{final_error, io_error, sync};
-use super::{Identity, StorageError};
+use super::writer::{fatal_error, io_error, sync};
+use super::{DirectoryIdentity, StorageError};
 use crate::base::hash::crc32c;
 use crate::base::types::{Ballot, Slot, SnapshotInfo};
 
@@ -77,12 +77,12 @@ pub(super) fn is_leftover(file: &str) -> bool {
 
 /// A position from which recovery can follow the log. One group ends there and the next begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Start {
+pub(super) struct RecoveryStart {
     /// The group that ends at this position.
     pub group: u64,
     pub at: Position,
     /// See [`super::contents::LogContents::high_water`].
-    pub stood: Slot,
+    pub high_water: Slot,
 }
 
 /// The metadata of a snapshot, as the block at the start of its file stores it.
@@ -90,16 +90,16 @@ pub(super) struct Start {
 pub(super) struct Snapshot {
     pub info: SnapshotInfo,
     /// The log from this position on holds every vote for a slot above the snapshot's.
-    pub start: Start,
+    pub start: RecoveryStart,
     /// The promise in force when the snapshot was finished.
     pub promised: Ballot,
     /// Whether another server sent the snapshot. Older snapshots and the log do not lead up to it.
-    pub foreign: bool,
+    pub is_received: bool,
 }
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
 #[repr(C)]
-struct Header {
+struct SnapshotHeader {
     cluster_id: U128,
     incarnation: U128,
     slot: U64,
@@ -107,19 +107,19 @@ struct Header {
     bytes: U64,
     start_offset: U64,
     start_group: U64,
-    start_stood: U64,
+    start_high_water: U64,
     promise_round: U64,
     piece_bytes: U32,
     start_segment: U32,
     promise_server: U16,
     server: U16,
     /// 1 if another server sent the snapshot, otherwise 0.
-    foreign: U16,
+    is_received: U16,
 }
 
 impl Snapshot {
-    fn encode(&self, identity: &Identity) -> Vec<u8> {
-        let header = Header {
+    fn encode(&self, identity: &DirectoryIdentity) -> Vec<u8> {
+        let header = SnapshotHeader {
             cluster_id: identity.cluster_id.into(),
             incarnation: identity.incarnation.into(),
             slot: self.info.slot.0.into(),
@@ -127,22 +127,22 @@ impl Snapshot {
             bytes: self.info.bytes.into(),
             start_offset: self.start.at.offset.into(),
             start_group: self.start.group.into(),
-            start_stood: self.start.stood.0.into(),
+            start_high_water: self.start.high_water.0.into(),
             promise_round: self.promised.round.into(),
             piece_bytes: self.info.piece_bytes.into(),
             start_segment: self.start.at.segment.into(),
             promise_server: self.promised.server.into(),
             server: identity.server.0.into(),
-            foreign: u16::from(self.foreign).into(),
+            is_received: u16::from(self.is_received).into(),
         };
         seal_block(MAGIC, header.as_bytes())
     }
 
-    fn decode(block: &[u8], slot: Slot, identity: &Identity) -> Result<Snapshot, StorageError> {
+    fn decode(block: &[u8], slot: Slot, identity: &DirectoryIdentity) -> Result<Snapshot, StorageError> {
         let damaged = |what: &dyn ToString| damaged_file(&name(slot), 0, what.to_string());
-        let h: Header = open_block(MAGIC, block).map_err(|e| damaged(&e))?;
-        let whose = (h.cluster_id.get(), h.incarnation.get(), h.server.get());
-        if whose != (identity.cluster_id, identity.incarnation, identity.server.0) || h.slot.get() != slot.0 {
+        let h: SnapshotHeader = open_block(MAGIC, block).map_err(|e| damaged(&e))?;
+        let owner = (h.cluster_id.get(), h.incarnation.get(), h.server.get());
+        if owner != (identity.cluster_id, identity.incarnation, identity.server.0) || h.slot.get() != slot.0 {
             return Err(damaged(&"header of another directory or slot"));
         }
         let piece_bytes = h.piece_bytes.get();
@@ -154,13 +154,17 @@ impl Snapshot {
         let promised = Ballot { round: h.promise_round.get(), server: h.promise_server.get() };
         Ok(Snapshot {
             info,
-            start: Start { group: h.start_group.get(), at, stood: Slot(h.start_stood.get()) },
+            start: RecoveryStart {
+                group: h.start_group.get(),
+                at,
+                high_water: Slot(h.start_high_water.get()),
+            },
             promised,
-            foreign: h.foreign.get() != 0,
+            is_received: h.is_received.get() != 0,
         })
     }
 
-    fn place(&self, n: u64) -> u64 {
+    fn piece_offset(&self, n: u64) -> u64 {
         BLOCK + n * (PIECE_HEADER + u64::from(self.info.piece_bytes))
     }
 
@@ -191,7 +195,7 @@ impl Snapshot {
         let e = self.read_piece_of(file, n).err()?;
         Some(match e.kind() {
             io::ErrorKind::InvalidData => {
-                damaged_file(&file_name, self.place(n), format!("bad checksum of piece {n}"))
+                damaged_file(&file_name, self.piece_offset(n), format!("bad checksum of piece {n}"))
             }
             _ => io_error(&file_name, "read")(e),
         })
@@ -199,7 +203,7 @@ impl Snapshot {
 
     fn read_piece_of<F: DiskFile>(&self, file: &F, n: u64) -> io::Result<Vec<u8>> {
         let (_, len) = self.info.piece(n);
-        let at = self.place(n);
+        let at = self.piece_offset(n);
         let mut bytes = vec![0; PIECE_HEADER as usize + len];
         file.read_at(&mut bytes, at)?;
         let (header, piece) = bytes.split_at(PIECE_HEADER as usize);
@@ -223,8 +227,8 @@ impl Snapshot {
 pub(super) fn open<D: Disk>(
     disk: &D,
     slot: Slot,
-    identity: &Identity,
-    whole: bool,
+    identity: &DirectoryIdentity,
+    verify_pieces: bool,
 ) -> Result<Snapshot, StorageError> {
     let name = name(slot);
     let file = disk.open(&name).map_err(io_error(&name, "open"))?;
@@ -244,7 +248,7 @@ pub(super) fn open<D: Disk>(
             format!("{len} bytes long instead of {expected}"),
         ));
     }
-    let verified = if whole { snapshot.info.pieces() } else { 0 };
+    let verified = if verify_pieces { snapshot.info.pieces() } else { 0 };
     match (0..verified).find_map(|n| snapshot.damage_of(&file, n)) {
         Some(damage) => Err(damage),
         None => Ok(snapshot),
@@ -253,20 +257,20 @@ pub(super) fn open<D: Disk>(
 
 /// A snapshot that is being written.
 #[derive(Debug)]
-pub(super) struct Writing<F> {
+pub(super) struct SnapshotWriter<F> {
     source: Box<dyn Pieces>,
-    start: Start,
+    start: RecoveryStart,
     /// Number of the next piece.
     next: u64,
     unsynced: u64,
     file: Option<F>,
     /// See [`Snapshot::is_received`].
-    foreign: bool,
+    is_received: bool,
 }
 
-impl<F: DiskFile> Writing<F> {
-    pub(crate) fn new(source: Box<dyn Pieces>, start: Start, foreign: bool) -> Writing<F> {
-        Writing { source, start, next: 0, unsynced: 0, file: None, foreign }
+impl<F: DiskFile> SnapshotWriter<F> {
+    pub(crate) fn new(source: Box<dyn Pieces>, start: RecoveryStart, is_received: bool) -> SnapshotWriter<F> {
+        SnapshotWriter { source, start, next: 0, unsynced: 0, file: None, is_received }
     }
 
     pub(crate) fn slot(&self) -> Slot {
@@ -278,11 +282,11 @@ impl<F: DiskFile> Writing<F> {
     pub(crate) fn step<D: Disk<File = F>>(
         &mut self,
         disk: &D,
-        identity: &Identity,
+        identity: &DirectoryIdentity,
         promised: Ballot,
     ) -> io::Result<Option<Snapshot>> {
-        let Writing { start, foreign, .. } = *self;
-        let snapshot = Snapshot { info: self.source.info(), start, promised, foreign };
+        let SnapshotWriter { start, is_received, .. } = *self;
+        let snapshot = Snapshot { info: self.source.info(), start, promised, is_received };
         let name = name(snapshot.info.slot);
         let name_new = name_new(snapshot.info.slot);
         let file = match &mut self.file {
@@ -293,7 +297,7 @@ impl<F: DiskFile> Writing<F> {
             let piece = self.source.piece(self.next)?;
             let header = [crc32c::crc32c(&piece), piece.len() as u32].map(U32::new);
             let bytes = [header.as_bytes(), &piece].concat();
-            file.write_at(&bytes, snapshot.place(self.next))?;
+            file.write_at(&bytes, snapshot.piece_offset(self.next))?;
             self.next += 1;
             self.unsynced += bytes.len() as u64;
             // Regular syncs limit the work of the last sync, and thus the stall that it causes.
@@ -306,7 +310,7 @@ impl<F: DiskFile> Writing<F> {
         file.write_at(&snapshot.encode(identity), 0)?;
         sync(file)?;
         disk.rename(&name_new, &name)?;
-        disk.sync_dir().map_err(final_error)?;
+        disk.sync_dir().map_err(fatal_error)?;
         Ok(Some(snapshot))
     }
 

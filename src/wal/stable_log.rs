@@ -21,7 +21,7 @@ pub trait StableLog {
     /// # Errors
     ///
     /// Fails like [`StableLog::commit`]. A full disk is not an error.
-    fn secure(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>>;
+    fn reserve(&mut self, bytes: u64, retry: bool) -> io::Result<Option<u64>>;
     /// See [`Wal::commit`]. The caller must have reserved space for the records.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ pub trait StableLog {
     /// # Errors
     ///
     /// Fails if the disk failed. The server must then stop.
-    fn begin_snapshot(&mut self, source: Box<dyn Pieces>, foreign: bool) -> io::Result<()>;
+    fn begin_snapshot(&mut self, source: Box<dyn Pieces>, is_received: bool) -> io::Result<()>;
     /// See [`Wal::snapshot`].
     fn snapshot(&self) -> Option<SnapshotInfo>;
     /// See [`Wal::read_piece`].
@@ -63,8 +63,8 @@ impl<D: Disk> StableLog for Wal<D> {
         Wal::set_decided(self, slot);
     }
 
-    fn secure(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>> {
-        Wal::secure(self, bytes, again)
+    fn reserve(&mut self, bytes: u64, retry: bool) -> io::Result<Option<u64>> {
+        Wal::reserve(self, bytes, retry)
     }
 
     fn commit(&mut self) -> io::Result<CommitStats> {
@@ -79,8 +79,8 @@ impl<D: Disk> StableLog for Wal<D> {
         self.writing.is_some()
     }
 
-    fn begin_snapshot(&mut self, source: Box<dyn Pieces>, foreign: bool) -> io::Result<()> {
-        Wal::begin_snapshot(self, source, foreign)
+    fn begin_snapshot(&mut self, source: Box<dyn Pieces>, is_received: bool) -> io::Result<()> {
+        Wal::begin_snapshot(self, source, is_received)
     }
 
     fn snapshot(&self) -> Option<SnapshotInfo> {

@@ -6,23 +6,24 @@
 
 use std::fmt;
 
-use super::contents::Contents;
+use super::contents::LogContents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
-    BLOCK, Bad, Block, Kind, Position, RecordHeader, first_nonzero, record_at, segment_name, segment_number,
+    BLOCK, BlockContent, Position, RecordDefect, RecordHeader, RecordKind, first_nonzero, record_at,
+    segment_name, segment_number,
 };
 use super::metadata_copies::{FoundIdentity, find_identity};
 use super::recover::{check_names, check_segment, damaged_file, gapless, read_block};
-use super::scan::{Unreadable, read_sectors};
+use super::scan::{UnreadableRange, read_sectors};
 use super::snapshot::{self, Snapshot};
 use super::sync_point::{FoundSyncPoint, SYNC_POINT, SyncPoint, read_sync_point};
 use super::writer::io_error;
-use super::{Identity, StorageError};
+use super::{DirectoryIdentity, StorageError};
 use crate::base::types::{Ballot, Slot, SnapshotInfo};
 
 /// An intact record that the survey has found in a segment.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen<'a> {
+pub struct SurveyedRecord<'a> {
     pub segment: u32,
     pub offset: u64,
     pub kind: &'static str,
@@ -42,13 +43,13 @@ pub struct Seen<'a> {
 
 /// A location at which a file differs from what was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Fault {
+pub struct FileFault {
     pub file: String,
     pub offset: Option<u64>,
     pub what: String,
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for FileFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.offset {
             Some(offset) => write!(f, "{} at offset {offset}: {}", self.file, self.what),
@@ -57,22 +58,22 @@ impl fmt::Display for Fault {
     }
 }
 
-impl From<StorageError> for Fault {
-    fn from(e: StorageError) -> Fault {
+impl From<StorageError> for FileFault {
+    fn from(e: StorageError) -> FileFault {
         match e {
-            StorageError::Damaged { file, offset, what } => Fault { file, offset, what },
+            StorageError::Damaged { file, offset, what } => FileFault { file, offset, what },
             StorageError::Io { file, doing, source } => {
-                Fault { file, offset: None, what: format!("cannot {doing}: {source}") }
+                FileFault { file, offset: None, what: format!("cannot {doing}: {source}") }
             }
-            other => Fault { file: "directory".into(), offset: None, what: other.to_string() },
+            other => FileFault { file: "directory".into(), offset: None, what: other.to_string() },
         }
     }
 }
 
 /// Result of verifying a directory.
 #[derive(Clone, Default, Debug)]
-pub struct Survey {
-    pub identity: Option<Identity>,
+pub struct DirectorySurvey {
+    pub identity: Option<DirectoryIdentity>,
     pub segments: u32,
     pub records: u64,
     /// Number of complete groups.
@@ -83,27 +84,27 @@ pub struct Survey {
     pub snapshots: Vec<SnapshotInfo>,
     /// A torn tail that the next start will discard (W1): a group that was being written and never
     /// confirmed.
-    pub torn: Option<Fault>,
-    pub faults: Vec<Fault>,
+    pub torn: Option<FileFault>,
+    pub faults: Vec<FileFault>,
 }
 
 /// The state of a survey while it reads the segments.
-struct Walk {
-    survey: Survey,
+struct SurveyWalk {
+    survey: DirectorySurvey,
     /// The expected group of the next record, or `None` after a fault.
     expected: Option<u64>,
     /// Whether every record of the group so far was read.
     chained: bool,
     /// The last complete group. It ends at `end`.
-    whole: u64,
+    last_complete_group: u64,
     end: Position,
     /// The highest group of any record.
     highest: u64,
     /// Faults in the log, by position.
-    found: Vec<(Position, Fault)>,
+    found: Vec<(Position, FileFault)>,
     promised: Ballot,
     /// The summary of the log after the newest intact snapshot.
-    contents: Contents,
+    contents: LogContents,
     sync_point: Option<SyncPoint>,
 }
 
@@ -112,11 +113,14 @@ struct Walk {
 /// # Errors
 ///
 /// Fails if the directory cannot be listed, or if it was never formatted and holds no log either.
-pub fn survey<D: Disk>(disk: &D, mut show: impl FnMut(Seen<'_>)) -> Result<Survey, StorageError> {
+pub fn survey<D: Disk>(
+    disk: &D,
+    mut show: impl FnMut(SurveyedRecord<'_>),
+) -> Result<DirectorySurvey, StorageError> {
     let names = disk.list().map_err(io_error(".", "list the directory"))?;
-    let mut survey = Survey::default();
+    let mut survey = DirectorySurvey::default();
     let (identity, segment_bytes) = match find_identity(disk) {
-        Ok(FoundIdentity { block: Block { identity, segment_bytes, .. }, faults }) => {
+        Ok(FoundIdentity { block: BlockContent { identity, segment_bytes, .. }, faults }) => {
             survey.faults.extend(faults);
             (identity, segment_bytes)
         }
@@ -151,26 +155,26 @@ pub fn survey<D: Disk>(disk: &D, mut show: impl FnMut(Seen<'_>)) -> Result<Surve
     };
     // As at a start, some of the oldest segments may have reappeared after a power failure.
     let numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
-    let run = gapless(numbers).unwrap_or(1..=1);
-    let (first, last) = if slots.is_empty() { (1, *run.end()) } else { run.into_inner() };
+    let segments = gapless(numbers).unwrap_or(1..=1);
+    let (first, last) = if slots.is_empty() { (1, *segments.end()) } else { segments.into_inner() };
     let newest = starts.iter().max_by_key(|(slot, _)| *slot).map(|(_, segment)| *segment);
     let needed = if slots.is_empty() { newest } else { newest.or(Some(1)) };
     if let Some(segment) = needed
         && !(first..=last).contains(&segment)
     {
-        let what = "missing, and the newest snapshot that is whole goes on in it";
+        let what = "missing, and the log after the newest intact snapshot continues in it";
         survey.faults.push(damaged_file(&segment_name(segment), None, what).into());
     }
-    let mut walk = Walk {
+    let mut walk = SurveyWalk {
         survey,
         expected: (first == 1).then_some(1),
         chained: first == 1,
-        whole: 0,
+        last_complete_group: 0,
         end: Position::start_of(first),
         highest: 0,
         found: Vec::new(),
         promised: Ballot::ZERO,
-        contents: Contents::behind(
+        contents: LogContents::after_snapshot(
             starts.iter().map(|(slot, _)| *slot).max().unwrap_or_default(),
             Slot::ZERO,
         ),
@@ -187,8 +191,8 @@ pub fn survey<D: Disk>(disk: &D, mut show: impl FnMut(Seen<'_>)) -> Result<Surve
 fn survey_snapshots<D: Disk>(
     disk: &D,
     slots: &[Slot],
-    identity: &Identity,
-    survey: &mut Survey,
+    identity: &DirectoryIdentity,
+    survey: &mut DirectorySurvey,
 ) -> Vec<(Slot, u32)> {
     let mut starts = Vec::new();
     for slot in slots {
@@ -198,7 +202,7 @@ fn survey_snapshots<D: Disk>(
                 starts.push((info.slot, start.at.segment));
                 survey.snapshots.push(info);
             }
-            Ok((damaged, _)) => survey.faults.extend(damaged.into_iter().map(Fault::from)),
+            Ok((damaged, _)) => survey.faults.extend(damaged.into_iter().map(FileFault::from)),
             Err(e) => survey.faults.push(e.into()),
         }
     }
@@ -207,20 +211,20 @@ fn survey_snapshots<D: Disk>(
 
 /// Returns the identity and the segment size from the header of `name`, if that file is a readable
 /// segment.
-fn owner<D: Disk>(disk: &D, name: &str) -> Option<(Identity, u64)> {
+fn owner<D: Disk>(disk: &D, name: &str) -> Option<(DirectoryIdentity, u64)> {
     let number = segment_number(name)?;
     let block = read_block(&disk.open(name).ok()?, name).ok()?;
     (block.segment == number).then_some((block.identity, block.segment_bytes))
 }
 
-impl Walk {
+impl SurveyWalk {
     fn fault(&mut self, at: Position, what: impl Into<String>) {
-        let fault = Fault { file: segment_name(at.segment), offset: Some(at.offset), what: what.into() };
+        let fault = FileFault { file: segment_name(at.segment), offset: Some(at.offset), what: what.into() };
         self.found.push((at, fault));
-        self.lose();
+        self.break_chain();
     }
 
-    fn lose(&mut self) {
+    fn break_chain(&mut self) {
         self.expected = None;
         self.chained = false;
     }
@@ -229,9 +233,9 @@ impl Walk {
         &mut self,
         disk: &D,
         number: u32,
-        identity: Identity,
+        identity: DirectoryIdentity,
         size: u64,
-        show: &mut impl FnMut(Seen<'_>),
+        show: &mut impl FnMut(SurveyedRecord<'_>),
     ) {
         let start = Position { segment: number, offset: 0 };
         let name = segment_name(number);
@@ -240,18 +244,18 @@ impl Walk {
             Err(e) => {
                 let gone = e.kind() == std::io::ErrorKind::NotFound;
                 let what = if gone { "missing".into() } else { format!("cannot open: {e}") };
-                self.found.push((start, Fault { file: name, offset: None, what }));
-                return self.lose();
+                self.found.push((start, FileFault { file: name, offset: None, what }));
+                return self.break_chain();
             }
         };
         self.survey.segments += 1;
         if let Err(e) = check_segment(disk, number, identity, size) {
             self.found.push((start, e.into()));
-            self.lose();
+            self.break_chain();
         }
         let mut image = vec![0; size as usize];
         let len = file.len().unwrap_or(0).min(size);
-        for Unreadable { from, to, why } in read_sectors(&file, &mut image[..len as usize]) {
+        for UnreadableRange { from, to, why } in read_sectors(&file, &mut image[..len as usize]) {
             let at = Position { segment: number, offset: from };
             self.fault(at, format!("cannot read {} bytes: {why}", to - from));
         }
@@ -263,16 +267,16 @@ impl Walk {
                     offset += header.record_bytes();
                     let payload = &image[at.offset as usize + size_of::<RecordHeader>()..];
                     self.record(at, &header, kind, &payload[..header.payload_len.get() as usize], show);
-                    if kind == Kind::End {
+                    if kind == RecordKind::End {
                         if let Some(i) = first_nonzero(&image[offset as usize..]) {
                             let at = Position { segment: number, offset: offset + i as u64 };
-                            self.fault(at, "not zero behind the last record of the segment");
+                            self.fault(at, "not zero after the last record of the segment");
                         }
                         return;
                     }
                 }
                 found => {
-                    let what = found.map_or_else(Bad::text, |_| "record of another segment");
+                    let what = found.map_or_else(RecordDefect::text, |_| "record of another segment");
                     if first_nonzero(&image[offset as usize..]).is_none() {
                         // The log ends here unless more follows in later segments.
                         return;
@@ -295,15 +299,15 @@ impl Walk {
         &mut self,
         at: Position,
         header: &RecordHeader,
-        kind: Kind,
+        kind: RecordKind,
         payload: &[u8],
-        show: &mut impl FnMut(Seen<'_>),
+        show: &mut impl FnMut(SurveyedRecord<'_>),
     ) {
         let group = header.group.get();
         if let Some(expected) = self.expected.filter(|expected| *expected != group) {
             self.fault(at, format!("record of group {group} where one of group {expected} should be"));
-        } else if self.expected.is_none() && group <= self.whole {
-            self.fault(at, format!("record of group {group} behind group {}", self.whole));
+        } else if self.expected.is_none() && group <= self.last_complete_group {
+            self.fault(at, format!("record of group {group} after group {}", self.last_complete_group));
         }
         self.survey.records += 1;
         self.survey.bytes += header.record_bytes();
@@ -312,8 +316,8 @@ impl Walk {
         self.expected = Some(if header.is_last() { group + 1 } else { group });
         // Other checks report impossible records.
         _ = self.contents.note(kind, Slot(header.slot.get()), header.ballot(), at);
-        self.contents.settle();
-        show(Seen {
+        self.contents.publish_staged();
+        show(SurveyedRecord {
             segment: at.segment,
             offset: at.offset,
             kind: kind.name(),
@@ -329,55 +333,59 @@ impl Walk {
             let end = Position { segment: at.segment, offset: at.offset + header.record_bytes() };
             if std::mem::replace(&mut self.chained, true) {
                 self.survey.groups += 1;
-                self.whole = self.whole.max(group);
+                self.last_complete_group = self.last_complete_group.max(group);
                 self.end = end;
             }
             let of_group = self.sync_point.filter(|sync_point| sync_point.group == group);
             if of_group
                 .is_some_and(|sync_point| sync_point.end != end || sync_point.promised != header.promise())
             {
-                let what = format!("says otherwise than the log how group {group} ends");
-                self.survey.faults.push(Fault { file: SYNC_POINT.into(), offset: None, what });
+                let what = format!("disagrees with the log on how group {group} ends");
+                self.survey.faults.push(FileFault { file: SYNC_POINT.into(), offset: None, what });
             }
         }
     }
 
-    fn finish(mut self) -> Survey {
+    fn finish(mut self) -> DirectorySurvey {
         let sync_point = self.sync_point.map_or(0, |sync_point| sync_point.group);
         let in_tail = |at: &Position| *at >= self.end;
         // W1: only the group after the last complete one may be torn, and only if the sync point
         // does not cover it.
-        let may_cut = self.highest <= self.whole + 1 && sync_point <= self.whole;
+        let may_cut = self.highest <= self.last_complete_group + 1 && sync_point <= self.last_complete_group;
         let (tail, damage): (Vec<_>, Vec<_>) =
             self.found.into_iter().partition(|(at, fault)| may_cut && in_tail(at) && fault.offset.is_some());
         self.survey.faults.extend(damage.into_iter().map(|(_, fault)| fault));
-        let unfinished = self.highest > self.whole;
+        let unfinished = self.highest > self.last_complete_group;
         self.survey.torn = tail.into_iter().map(|(_, fault)| fault).next().or_else(|| {
-            (unfinished && may_cut).then(|| Fault {
+            (unfinished && may_cut).then(|| FileFault {
                 file: segment_name(self.end.segment),
                 offset: Some(self.end.offset),
                 what: format!("group {} is not complete", self.highest),
             })
         });
-        if sync_point > self.whole {
-            let what =
-                format!("group {sync_point} was on disk, and the log is whole up to group {}", self.whole);
-            self.survey.faults.push(Fault { file: SYNC_POINT.into(), offset: None, what });
+        if sync_point > self.last_complete_group {
+            let what = format!(
+                "group {sync_point} was on disk, and the log is intact up to group {}",
+                self.last_complete_group
+            );
+            self.survey.faults.push(FileFault { file: SYNC_POINT.into(), offset: None, what });
         }
         let jumped = self.sync_point.map_or(Slot::ZERO, |sync_point| sync_point.jump.slot);
         let file = snapshot::name(jumped);
-        if self.contents.present < jumped && self.survey.faults.iter().all(|fault| fault.file != file) {
+        if self.contents.values_present_to < jumped
+            && self.survey.faults.iter().all(|fault| fault.file != file)
+        {
             let what = format!(
                 "missing; another server sent it, and the log leads only to slot {}",
-                self.contents.present
+                self.contents.values_present_to
             );
-            self.survey.faults.push(Fault { file, offset: None, what });
+            self.survey.faults.push(FileFault { file, offset: None, what });
         }
         if unfinished && !may_cut && self.survey.faults.is_empty() {
             let what = format!("group {} is not complete, and was on disk", self.highest);
             let file = segment_name(self.end.segment);
             let offset = Some(self.end.offset);
-            self.survey.faults.push(Fault { file, offset, what });
+            self.survey.faults.push(FileFault { file, offset, what });
         }
         self.survey
     }
@@ -390,7 +398,7 @@ impl Walk {
 /// Fails if the snapshot does not exist, is damaged, or cannot be read.
 pub(crate) fn snapshot_pieces<D: Disk>(
     disk: &D,
-    identity: &Identity,
+    identity: &DirectoryIdentity,
     slot: Slot,
 ) -> Result<impl Iterator<Item = std::io::Result<Vec<u8>>>, StorageError> {
     let snapshot = snapshot::open(disk, slot, identity, false)?;

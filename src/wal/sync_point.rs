@@ -12,12 +12,12 @@ use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::disk::{Disk, DiskFile};
-use super::format::{BLOCK, Block, Position, mend_bit};
+use super::format::{BLOCK, BlockContent, Position, repair_bit};
 use super::metadata_copies::{self, SPARE};
 use super::recover::damaged_file;
-use super::scan::{Unreadable, read_sectors};
+use super::scan::{UnreadableRange, read_sectors};
 use super::writer::{io_error, is_full};
-use super::{Fault, StorageError};
+use super::{FileFault, StorageError};
 use crate::base::hash::crc32c;
 use crate::base::types::{Ballot, Slot};
 
@@ -43,7 +43,7 @@ pub(super) struct Jump {
     pub slot: Slot,
     /// The last group at the time when the snapshot was found to be lost (W2), or 0. The log after
     /// that group does not depend on the snapshot.
-    pub missed: u64,
+    pub lost_at_group: u64,
 }
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
@@ -57,8 +57,8 @@ struct SyncPointBytes {
     promise_server: U16,
     /// Ties the sync point to this formatting of the directory.
     incarnation: U128,
-    jumped: U64,
-    missed: U64,
+    jump_slot: U64,
+    lost_at_group: U64,
 }
 
 impl SyncPoint {
@@ -74,8 +74,8 @@ impl SyncPoint {
             promise_round: self.promised.round.into(),
             promise_server: self.promised.server.into(),
             incarnation: incarnation.into(),
-            jumped: self.jump.slot.0.into(),
-            missed: self.jump.missed.into(),
+            jump_slot: self.jump.slot.0.into(),
+            lost_at_group: self.jump.lost_at_group.into(),
         };
         bytes.crc = crc32c::crc32c(&bytes.as_bytes()[4..]).into();
         (bytes.as_bytes().to_vec(), self.group % 2 * SLOT_BYTES)
@@ -93,14 +93,14 @@ impl SyncPoint {
             group: bytes.group.get(),
             end: Position { segment: bytes.segment.get(), offset: bytes.offset.get() },
             promised: Ballot { round: bytes.promise_round.get(), server: bytes.promise_server.get() },
-            jump: Jump { slot: Slot(bytes.jumped.get()), missed: bytes.missed.get() },
+            jump: Jump { slot: Slot(bytes.jump_slot.get()), lost_at_group: bytes.lost_at_group.get() },
         }
     }
 }
 
 /// Content of one of the four slots in the two files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Held {
+enum SlotContent {
     /// The slot was never written, or a power failure prevented the write.
     Nothing,
     SyncPoint(SyncPoint),
@@ -112,42 +112,47 @@ enum Held {
 /// # Errors
 ///
 /// Fails if the slot belongs to another directory.
-fn hold(bytes: &[u8], incarnation: u128) -> Result<(Held, Option<&'static str>), &'static str> {
-    let bad = (Held::Lost, Some("bad checksum of a sync point"));
+fn decode_slot(bytes: &[u8], incarnation: u128) -> Result<(SlotContent, Option<&'static str>), &'static str> {
+    let bad = (SlotContent::Lost, Some("bad checksum of a sync point"));
     let Ok((mut sync_point, _)) = SyncPointBytes::read_from_prefix(bytes) else { return Ok(bad) };
     if sync_point.as_bytes().iter().all(|byte| *byte == 0) {
-        return Ok((Held::Nothing, None));
+        return Ok((SlotContent::Nothing, None));
     }
     let stored = sync_point.crc.get();
-    let whole = stored == crc32c::crc32c(&sync_point.as_bytes()[4..]);
-    if !whole && !mend_bit(&mut sync_point.as_mut_bytes()[4..], stored) {
+    let is_intact = stored == crc32c::crc32c(&sync_point.as_bytes()[4..]);
+    if !is_intact && !repair_bit(&mut sync_point.as_mut_bytes()[4..], stored) {
         return Ok(bad);
     }
-    let wrong = (!whole).then_some("one bit of a sync point is wrong");
-    match (sync_point.incarnation.get() == incarnation, whole) {
-        (true, _) => Ok((Held::SyncPoint(SyncPoint::decode(&sync_point)), wrong)),
+    let wrong = (!is_intact).then_some("one bit of a sync point is wrong");
+    match (sync_point.incarnation.get() == incarnation, is_intact) {
+        (true, _) => Ok((SlotContent::SyncPoint(SyncPoint::decode(&sync_point)), wrong)),
         (false, true) => Err("the sync point of another directory"),
         (false, false) => Ok(bad),
     }
 }
 
 /// The slots of one of the two files.
-struct Copy {
-    held: [Held; 2],
-    faults: Vec<Fault>,
+struct SyncPointCopy {
+    held: [SlotContent; 2],
+    faults: Vec<FileFault>,
     /// Whether the file exists and has the right length.
-    fits: bool,
+    has_right_length: bool,
 }
 
 /// Reads the two slots at the end of a file, from offset `from` on.
-fn read_copy<D: Disk>(disk: &D, name: &str, from: u64, incarnation: u128) -> Result<Copy, StorageError> {
+fn read_copy<D: Disk>(
+    disk: &D,
+    name: &str,
+    from: u64,
+    incarnation: u128,
+) -> Result<SyncPointCopy, StorageError> {
     let mut faults = Vec::new();
     let mut fault =
-        |offset: Option<u64>, what: String| faults.push(Fault { file: name.into(), offset, what });
+        |offset: Option<u64>, what: String| faults.push(FileFault { file: name.into(), offset, what });
     let file = match disk.open(name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             fault(None, "missing".into());
-            return Ok(Copy { held: [Held::Lost; 2], faults, fits: false });
+            return Ok(SyncPointCopy { held: [SlotContent::Lost; 2], faults, has_right_length: false });
         }
         other => other.map_err(io_error(name, "open"))?,
     };
@@ -159,17 +164,17 @@ fn read_copy<D: Disk>(disk: &D, name: &str, from: u64, incarnation: u128) -> Res
     let mut image = vec![0; expected as usize];
     let there = len.min(expected) as usize;
     let unreadable = read_sectors(&file, &mut image[..there]);
-    for run in unreadable.iter().filter(|run| run.to > from) {
-        fault(Some(run.from), format!("cannot read: {}", run.why));
+    for range in unreadable.iter().filter(|range| range.to > from) {
+        fault(Some(range.from), format!("cannot read: {}", range.why));
     }
-    let mut held = [Held::Lost; 2];
+    let mut held = [SlotContent::Lost; 2];
     for (held, at) in held.iter_mut().zip([from, from + SLOT_BYTES]) {
         let bytes = &image[at as usize..at as usize + size_of::<SyncPointBytes>()];
-        let lost = |run: &Unreadable| (run.from..run.to).contains(&at);
+        let lost = |range: &UnreadableRange| (range.from..range.to).contains(&at);
         if there < at as usize + bytes.len() || unreadable.iter().any(lost) {
             continue;
         }
-        let (found, wrong) = hold(bytes, incarnation).map_err(|what| damaged_file(name, at, what))?;
+        let (found, wrong) = decode_slot(bytes, incarnation).map_err(|what| damaged_file(name, at, what))?;
         *held = found;
         if let Some(what) = wrong {
             fault(Some(at), what.into());
@@ -181,7 +186,7 @@ fn read_copy<D: Disk>(disk: &D, name: &str, from: u64, incarnation: u128) -> Res
     if let Some((at, _)) = unused {
         fault(Some(at), "not zero where nothing is ever written".into());
     }
-    Ok(Copy { held, faults, fits: len == expected })
+    Ok(SyncPointCopy { held, faults, has_right_length: len == expected })
 }
 
 /// Result of reading both files.
@@ -189,11 +194,11 @@ pub(super) struct FoundSyncPoint {
     /// The newest remaining sync point.
     pub sync_point: SyncPoint,
     /// The damage that was found in either file.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<FileFault>,
     /// Whether one of the two slots is lost in both files. It may have held a newer sync point.
     pub lost: bool,
     /// Whether the file `mark` exists and has the right length.
-    fits: bool,
+    has_right_length: bool,
 }
 
 /// Reads the newest sync point from both files.
@@ -202,15 +207,15 @@ pub(super) struct FoundSyncPoint {
 ///
 /// Fails if no sync point is left, or a file belongs to another directory.
 pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<FoundSyncPoint, StorageError> {
-    let own = read_copy(disk, SYNC_POINT, 0, incarnation)?;
+    let primary = read_copy(disk, SYNC_POINT, 0, incarnation)?;
     let spare = match metadata_copies::exists(disk)? {
         true => Some(read_copy(disk, SPARE, BLOCK, incarnation)?),
         false => None,
     };
-    let all = || [Some(&own), spare.as_ref()].into_iter().flatten();
-    let lost = |slot: usize| all().all(|copy| copy.held[slot] == Held::Lost);
+    let all = || [Some(&primary), spare.as_ref()].into_iter().flatten();
+    let lost = |slot: usize| all().all(|copy| copy.held[slot] == SlotContent::Lost);
     let sync_points = all().flat_map(|copy| copy.held).filter_map(|held| match held {
-        Held::SyncPoint(sync_point) => Some(sync_point),
+        SlotContent::SyncPoint(sync_point) => Some(sync_point),
         _ => None,
     });
     // Several slots may have the same group. The one that was written last has the most
@@ -218,18 +223,18 @@ pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<Fo
     let newest =
         sync_points.max_by_key(|sync_point| (sync_point.group, sync_point.jump, sync_point.promised));
     let lost = lost(0) || lost(1);
-    let faults: Vec<Fault> = all().flat_map(|copy| copy.faults.clone()).collect();
+    let faults: Vec<FileFault> = all().flat_map(|copy| copy.faults.clone()).collect();
     let Some(sync_point) = newest else {
         let offset = faults.first().and_then(|fault| fault.offset);
         return Err(damaged_file(SYNC_POINT, offset, "unreadable: what the log must hold cannot be proved"));
     };
-    Ok(FoundSyncPoint { sync_point, faults, lost, fits: own.fits })
+    Ok(FoundSyncPoint { sync_point, faults, lost, has_right_length: primary.has_right_length })
 }
 
 /// The open files that hold the sync point.
 #[derive(Debug)]
 pub(super) struct SyncPointFiles<F> {
-    own: F,
+    primary: F,
     /// `None` if the disk had no space for the second file when the directory was opened.
     spare: Option<F>,
 }
@@ -238,14 +243,18 @@ impl<F: DiskFile> SyncPointFiles<F> {
     /// Creates both files in a directory that has neither.
     pub(crate) fn create<D: Disk<File = F>>(
         disk: &D,
-        block: &Block,
+        block: &BlockContent,
         sync_point: &SyncPoint,
     ) -> io::Result<SyncPointFiles<F>> {
-        let own = SyncPointFiles::create_own(disk, block, sync_point)?;
-        Ok(SyncPointFiles { own, spare: Some(metadata_copies::make(disk, block, sync_point)?) })
+        let primary = SyncPointFiles::create_primary(disk, block, sync_point)?;
+        Ok(SyncPointFiles { primary, spare: Some(metadata_copies::make(disk, block, sync_point)?) })
     }
 
-    fn create_own<D: Disk<File = F>>(disk: &D, block: &Block, sync_point: &SyncPoint) -> io::Result<F> {
+    fn create_primary<D: Disk<File = F>>(
+        disk: &D,
+        block: &BlockContent,
+        sync_point: &SyncPoint,
+    ) -> io::Result<F> {
         let mut file = disk.create(SYNC_POINT)?;
         file.write_at(&sync_point.whole_slot(block.identity.incarnation).repeat(2), 0)?;
         file.sync_data()?;
@@ -257,34 +266,34 @@ impl<F: DiskFile> SyncPointFiles<F> {
     /// of everything exists at all times.
     pub(crate) fn renew<D: Disk<File = F>>(
         disk: &D,
-        block: &Block,
+        block: &BlockContent,
         sync_point: &SyncPoint,
         found: &FoundSyncPoint,
     ) -> io::Result<SyncPointFiles<F>> {
         let faulty = |name: &str| found.faults.iter().any(|fault| fault.file == name);
         let incarnation = block.identity.incarnation;
         let (bytes, offset) = sync_point.encode(incarnation);
-        let own = if !found.fits {
+        let primary = if !found.has_right_length {
             if disk.list()?.iter().any(|name| name == SYNC_POINT) {
                 disk.remove(SYNC_POINT)?;
             }
-            SyncPointFiles::create_own(disk, block, sync_point)?
+            SyncPointFiles::create_primary(disk, block, sync_point)?
         } else {
-            let mut own = disk.open(SYNC_POINT)?;
+            let mut primary = disk.open(SYNC_POINT)?;
             if faulty(SYNC_POINT) {
                 // An unreadable sector must be rewritten as a whole. One slot stays intact at all
                 // times.
                 for offset in [offset, SLOT_BYTES - offset] {
-                    own.write_at(&sync_point.whole_slot(incarnation), offset)?;
-                    own.sync_data()?;
+                    primary.write_at(&sync_point.whole_slot(incarnation), offset)?;
+                    primary.sync_data()?;
                 }
             } else {
-                own.write_at(&bytes, offset)?;
-                own.sync_data()?;
+                primary.write_at(&bytes, offset)?;
+                primary.sync_data()?;
             }
-            own
+            primary
         };
-        let spare = if faulty(SPARE) || !metadata_copies::is_whole(disk, block) {
+        let spare = if faulty(SPARE) || !metadata_copies::is_intact(disk, block) {
             match metadata_copies::make(disk, block, sync_point) {
                 // The log works without the second file.
                 Err(e) if is_full(&e) => None,
@@ -296,24 +305,24 @@ impl<F: DiskFile> SyncPointFiles<F> {
             spare.sync_data()?;
             Some(spare)
         };
-        Ok(SyncPointFiles { own, spare })
+        Ok(SyncPointFiles { primary, spare })
     }
 
     /// Writes the sync point to both files without a sync.
     pub(crate) fn write(&mut self, sync_point: &SyncPoint, incarnation: u128) -> io::Result<()> {
         let (bytes, offset) = sync_point.encode(incarnation);
-        self.own.write_at(&bytes, offset)?;
+        self.primary.write_at(&bytes, offset)?;
         self.spare.as_mut().map_or(Ok(()), |spare| spare.write_at(&bytes, BLOCK + offset))
     }
 
     /// Syncs the file `mark` only.
-    pub(crate) fn sync_own(&mut self) -> io::Result<()> {
-        self.own.sync_data()
+    pub(crate) fn sync_primary(&mut self) -> io::Result<()> {
+        self.primary.sync_data()
     }
 
     /// Syncs both files. Returns the number of syncs.
     pub(crate) fn sync(&mut self) -> io::Result<u32> {
-        self.own.sync_data()?;
+        self.primary.sync_data()?;
         self.spare.as_mut().map_or(Ok(1), |spare| spare.sync_data().map(|()| 2))
     }
 }
@@ -326,12 +335,12 @@ mod tests {
     /// After a fault, both slots have the same group until the next group is written. Information
     /// that arrives in the meantime goes into only one of them.
     #[test]
-    fn of_two_marks_of_one_group_the_later_one_counts() {
-        let sync_point = |jumped| SyncPoint {
+    fn of_two_sync_points_of_one_group_the_later_one_is_used() {
+        let sync_point = |jump_slot| SyncPoint {
             group: 6,
             end: Position::start_of(1),
             promised: Ballot::ZERO,
-            jump: Jump { slot: Slot(jumped), missed: 0 },
+            jump: Jump { slot: Slot(jump_slot), lost_at_group: 0 },
         };
         for later in [0, 1] {
             let mut slots = [sync_point(0).whole_slot(1), sync_point(0).whole_slot(1)];

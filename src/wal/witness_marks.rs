@@ -27,7 +27,7 @@ const MAX_MEMORY_BYTES: u32 = 1 << 20;
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
-struct Header {
+struct WitnessFileHeader {
     /// Covers the rest of the header and the content.
     crc: U32,
     len: U32,
@@ -37,7 +37,7 @@ struct Header {
     incarnation: U128,
     /// The incarnation that the disk currently uses. It differs from `incarnation` if the disk
     /// turned out to be stale.
-    counts_as: U128,
+    current_incarnation: U128,
 }
 
 /// The state of the two files.
@@ -53,7 +53,7 @@ pub(super) struct WitnessFiles {
     memory: Vec<u8>,
 }
 
-fn checksum(header: &Header, content: &[u8]) -> u32 {
+fn checksum(header: &WitnessFileHeader, content: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&header.as_bytes()[4..]), content)
 }
 
@@ -71,7 +71,7 @@ impl<D: Disk> Wal<D> {
 
     /// Returns the incarnation and the origin that the disk had when it was opened, taking into
     /// account a new incarnation of a stale disk.
-    pub(crate) fn counts_as(&self) -> (Incarnation, Origin) {
+    pub(crate) fn current_incarnation(&self) -> (Incarnation, Origin) {
         let first = (Incarnation(self.identity.incarnation), self.identity.origin);
         self.witness.reincarnation.map_or(first, |new| (new, Origin::Replacement))
     }
@@ -79,17 +79,18 @@ impl<D: Disk> Wal<D> {
     pub(super) fn load_memory(&mut self) {
         let files = WITNESS.iter().filter_map(|name| self.read_memory(name));
         let Some((header, memory)) = files.max_by_key(|(header, _)| header.number.get()) else { return };
-        let is_new = header.counts_as != header.incarnation;
-        let reincarnation = is_new.then(|| Incarnation(header.counts_as.get()));
+        let is_new = header.current_incarnation != header.incarnation;
+        let reincarnation = is_new.then(|| Incarnation(header.current_incarnation.get()));
         self.witness = WitnessFiles { next: header.number.get() + 1, written: 0, reincarnation, memory };
     }
 
-    fn read_memory(&self, name: &str) -> Option<(Header, Vec<u8>)> {
+    fn read_memory(&self, name: &str) -> Option<(WitnessFileHeader, Vec<u8>)> {
         let file = self.disk.open(name).ok()?;
-        let mut bytes = [0; size_of::<Header>()];
+        let mut bytes = [0; size_of::<WitnessFileHeader>()];
         file.read_at(&mut bytes, 0).ok()?;
-        let header =
-            Header::read_from_bytes(&bytes).ok().filter(|header| header.len.get() <= MAX_MEMORY_BYTES)?;
+        let header = WitnessFileHeader::read_from_bytes(&bytes)
+            .ok()
+            .filter(|header| header.len.get() <= MAX_MEMORY_BYTES)?;
         let mut content = vec![0; header.len.get() as usize];
         file.read_at(&mut content, bytes.len() as u64).ok()?;
         let is_own = header.incarnation.get() == self.identity.incarnation;
@@ -111,12 +112,12 @@ impl<D: Disk> Wal<D> {
         let name = WITNESS[(self.witness.next % 2) as usize];
         // The process may temporarily be out of file descriptors.
         let Ok(mut file) = self.disk.open(name).or_else(|_| self.disk.create(name)) else { return Ok(false) };
-        let mut header = Header {
+        let mut header = WitnessFileHeader {
             crc: 0.into(),
             len: (content.len() as u32).into(),
             number: self.witness.next.into(),
             incarnation: self.identity.incarnation.into(),
-            counts_as: reincarnation.map_or(self.identity.incarnation, |new| new.0).into(),
+            current_incarnation: reincarnation.map_or(self.identity.incarnation, |new| new.0).into(),
         };
         header.crc = checksum(&header, content).into();
         let mut written = file.write_at(&[header.as_bytes(), content].concat(), 0);
@@ -140,17 +141,19 @@ mod tests {
     use super::*;
     use crate::base::config::Topology;
     use crate::base::types::NodeId;
-    use crate::wal::{Expected, Identity, Kept, MemDisk};
+    use crate::wal::{DirectoryIdentity, ExpectedIdentity, Kept, MemDisk};
 
     fn format(disk: &MemDisk, incarnation: u128) -> Wal<MemDisk> {
         let topology = Topology::default();
         let server = NodeId(1);
-        let identity = Identity { cluster_id: 1, topology, server, incarnation, origin: Origin::Founder };
+        let identity =
+            DirectoryIdentity { cluster_id: 1, topology, server, incarnation, origin: Origin::Founder };
         Wal::format(disk.clone(), identity, 8192).expect("an empty disk")
     }
 
     fn reopen(disk: &MemDisk) -> (Wal<MemDisk>, Option<Vec<u8>>) {
-        let expected = Expected { cluster_id: None, topology: Topology::default(), server: NodeId(1) };
+        let expected =
+            ExpectedIdentity { cluster_id: None, topology: Topology::default(), server: NodeId(1) };
         let (wal, recovered) = Wal::open(disk.clone(), expected).expect("a sound log");
         assert!(recovered.damaged.is_empty(), "{:?}", recovered.damaged);
         let memory = Some(wal.memory().1.to_vec()).filter(|bytes| !bytes.is_empty());
@@ -168,7 +171,7 @@ mod tests {
             assert_eq!(reopen(&disk).1.as_deref(), Some(content.as_bytes()));
         }
         let whole = disk.contents(WITNESS[0]).expect("it was written");
-        for at in 0..size_of::<Header>() + "third".len() {
+        for at in 0..size_of::<WitnessFileHeader>() + "third".len() {
             let mut damaged = whole.clone();
             damaged[at] ^= 0x40;
             disk.overwrite(WITNESS[0], damaged);
@@ -190,7 +193,8 @@ mod tests {
     fn a_reincarnated_disk_counts_as_a_replacement() {
         let disk = MemDisk::new();
         assert!(format(&disk, 7).store_memory(Some(Incarnation(8)), b"marks").expect("a sound disk"));
-        let expected = Expected { cluster_id: None, topology: Topology::default(), server: NodeId(1) };
+        let expected =
+            ExpectedIdentity { cluster_id: None, topology: Topology::default(), server: NodeId(1) };
         let (_, recovered) = Wal::open(disk, expected).expect("a sound log");
         assert_eq!((recovered.incarnation, recovered.origin), (Incarnation(8), Origin::Replacement));
     }

@@ -4,20 +4,20 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
-use super::contents::Contents;
+use super::contents::LogContents;
 use super::disk::{Disk, DiskFile};
 use super::format::{
-    BLOCK, Block, HEADER, IDENTITY, IDENTITY_NEW, Kind, Position, RecordHeader, record_bytes, segment_name,
-    segment_name_new, segment_number,
+    BLOCK, BlockContent, HEADER, IDENTITY, IDENTITY_NEW, Position, RecordHeader, RecordKind, record_bytes,
+    segment_name, segment_name_new, segment_number,
 };
 use super::metadata_copies::SPARE;
-use super::next_group::{Chunk, NextGroup};
-use super::preallocation::{Filling, SegmentsAhead};
+use super::next_group::{NextGroup, SegmentChunk};
+use super::preallocation::{SegmentsAhead, UnfinishedSegment};
 use super::retention::{KeptSnapshots, Retention};
-use super::snapshot::{self, Snapshot, Start, Writing};
+use super::snapshot::{self, RecoveryStart, Snapshot, SnapshotWriter};
 use super::sync_point::{Jump, SYNC_POINT, SyncPoint, SyncPointFiles};
 use super::witness_marks::WitnessFiles;
-use super::{Identity, StorageError};
+use super::{DirectoryIdentity, StorageError};
 use crate::base::config::limits;
 use crate::base::hash::crc32c;
 use crate::base::types::{Ballot, Record, Slot, Value};
@@ -26,9 +26,9 @@ use crate::base::types::{Ballot, Record, Slot, Value};
 #[derive(Debug)]
 pub struct Wal<D: Disk> {
     pub(super) disk: D,
-    pub(super) identity: Identity,
+    pub(super) identity: DirectoryIdentity,
     pub(super) segment_bytes: u64,
-    pub(super) contents: Contents,
+    pub(super) contents: LogContents,
     /// The last group on disk. It ends at `end`, where the next one begins.
     pub(super) group: u64,
     pub(super) end: Position,
@@ -40,13 +40,13 @@ pub struct Wal<D: Disk> {
     /// The promise in the synced sync point, which survives a power failure.
     synced_promise: Ballot,
     /// For each segment, the first position in it where one group ends and the next begins.
-    pub(super) boundaries: BTreeMap<u32, Start>,
+    pub(super) boundaries: BTreeMap<u32, RecoveryStart>,
     /// The snapshots from which recovery can start.
     pub(super) snapshots: KeptSnapshots,
     /// See [`SyncPoint::jump`].
     pub(super) jump: Jump,
     /// The snapshot that is being written.
-    pub(super) writing: Option<Writing<D::File>>,
+    pub(super) writing: Option<SnapshotWriter<D::File>>,
     /// The number of the oldest remaining segment.
     pub(super) oldest: u32,
     /// All segments before this one may be removed.
@@ -72,11 +72,11 @@ pub struct CommitStats {
 
 /// Whether the directory was completely formatted. This says nothing about damage.
 pub fn is_formatted<D: Disk>(disk: &D) -> io::Result<bool> {
-    Ok(names_identity(&disk.list()?))
+    Ok(has_identity(&disk.list()?))
 }
 
 /// Whether `names` includes the identity or its second copy.
-pub(super) fn names_identity(names: &[String]) -> bool {
+pub(super) fn has_identity(names: &[String]) -> bool {
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     has(IDENTITY) || (has(SPARE) && !has(IDENTITY_NEW))
 }
@@ -98,12 +98,12 @@ fn is_of_log(name: &str) -> bool {
 /// Syncs a file. A failed sync has lost pages, even if the cause was a full disk, so the error must
 /// not look temporary.
 pub(super) fn sync<F: DiskFile>(file: &mut F) -> io::Result<()> {
-    file.sync_data().map_err(final_error)
+    file.sync_data().map_err(fatal_error)
 }
 
 /// Converts an error that reports a full disk into one that is treated as fatal. Other errors are
 /// returned unchanged.
-pub(crate) fn final_error(e: io::Error) -> io::Error {
+pub(crate) fn fatal_error(e: io::Error) -> io::Error {
     if is_full(&e) { io::Error::other(e.to_string()) } else { e }
 }
 
@@ -120,7 +120,7 @@ impl<D: Disk> Wal<D> {
     /// The identity gets its final name last. Until then, [`IDENTITY_NEW`] shows that the other
     /// files belong to an interrupted formatting, which simply starts again. Segments in a
     /// directory that has neither the identity nor that file hold a server's votes.
-    pub fn format(disk: D, identity: Identity, segment_bytes: u64) -> Result<Wal<D>, StorageError> {
+    pub fn format(disk: D, identity: DirectoryIdentity, segment_bytes: u64) -> Result<Wal<D>, StorageError> {
         if !segment_bytes.is_multiple_of(8) || !(BLOCK + 4 * HEADER..=1 << 31).contains(&segment_bytes) {
             return Err(StorageError::Unusable(format!(
                 "segment size {segment_bytes}: must be a multiple of 8, {} to 2^31 bytes",
@@ -137,7 +137,7 @@ impl<D: Disk> Wal<D> {
 
         let mut file = if unfinished { disk.open(IDENTITY_NEW) } else { disk.create(IDENTITY_NEW) }
             .map_err(io_error(IDENTITY_NEW, "create"))?;
-        let block = Block { identity, segment: 0, segment_bytes };
+        let block = BlockContent { identity, segment: 0, segment_bytes };
         file.write_at(&block.encode(), 0)
             .and_then(|()| file.sync_data())
             .and_then(|()| disk.sync_dir())
@@ -146,7 +146,8 @@ impl<D: Disk> Wal<D> {
             disk.remove(name).map_err(io_error(name, "remove"))?;
         }
 
-        let mut first = Filling::create(&disk, 1).map_err(io_error(&segment_name_new(1), "create"))?;
+        let mut first =
+            UnfinishedSegment::create(&disk, 1).map_err(io_error(&segment_name_new(1), "create"))?;
         while !first.step(&disk, identity, segment_bytes).map_err(io_error(&segment_name_new(1), "write"))? {}
         let end = Position::start_of(1);
         let sync_point = SyncPoint { group: 0, end, promised: Ballot::ZERO, jump: Jump::default() };
@@ -156,21 +157,22 @@ impl<D: Disk> Wal<D> {
             .and_then(|()| disk.sync_dir())
             .map_err(io_error(IDENTITY, "rename"))?;
 
-        let boundaries = BTreeMap::from([(1, Start { group: 0, at: end, stood: Slot::ZERO })]);
+        let boundaries = BTreeMap::from([(1, RecoveryStart { group: 0, at: end, high_water: Slot::ZERO })]);
         let ready = VecDeque::new();
         let snapshots = Vec::new();
         let active = first.file;
         let jump = Jump::default();
-        let tail = Tail { group: 0, end, active, ready, sync_points, boundaries, snapshots, jump, oldest: 1 };
-        Ok(Wal::new(disk, identity, segment_bytes, Contents::default(), tail))
+        let tail =
+            OpenedLog { group: 0, end, active, ready, sync_points, boundaries, snapshots, jump, oldest: 1 };
+        Ok(Wal::new(disk, identity, segment_bytes, LogContents::default(), tail))
     }
 
     pub(super) fn new(
         disk: D,
-        identity: Identity,
+        identity: DirectoryIdentity,
         segment_bytes: u64,
-        contents: Contents,
-        tail: Tail<D::File>,
+        contents: LogContents,
+        tail: OpenedLog<D::File>,
     ) -> Wal<D> {
         let synced_promise = contents.promised;
         Wal {
@@ -214,7 +216,7 @@ impl<D: Disk> Wal<D> {
         &self.disk
     }
 
-    pub fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &DirectoryIdentity {
         &self.identity
     }
 
@@ -249,13 +251,13 @@ impl<D: Disk> Wal<D> {
     /// value (P2).
     pub fn append(&mut self, record: &Record) {
         let (kind, slot, ballot, payload): (_, _, _, &[u8]) = match record {
-            Record::Promise(ballot) => (Kind::Promise, Slot::ZERO, *ballot, &[]),
-            Record::Accept { slot, ballot, value } => (Kind::Accept, *slot, *ballot, &value.0),
-            Record::Learn { slot, ballot, value } => (Kind::Learn, *slot, *ballot, &value.0),
-            Record::Decided(slot) => (Kind::Decided, *slot, Ballot::ZERO, &[]),
-            Record::Vouch(slot) => (Kind::Vouch, *slot, Ballot::ZERO, &[]),
+            Record::Promise(ballot) => (RecordKind::Promise, Slot::ZERO, *ballot, &[]),
+            Record::Accept { slot, ballot, value } => (RecordKind::Accept, *slot, *ballot, &value.0),
+            Record::Learn { slot, ballot, value } => (RecordKind::Learn, *slot, *ballot, &value.0),
+            Record::Decided(slot) => (RecordKind::Decided, *slot, Ballot::ZERO, &[]),
+            Record::Vouch(slot) => (RecordKind::Vouch, *slot, Ballot::ZERO, &[]),
             Record::History { from, to, more, bytes } => {
-                (Kind::History, *to, Ballot { round: from.0, server: *more }, &bytes.0)
+                (RecordKind::History, *to, Ballot { round: from.0, server: *more }, &bytes.0)
             }
         };
         assert!(payload.len() <= limits::VALUE_BYTES, "a value of {} bytes", payload.len());
@@ -264,7 +266,7 @@ impl<D: Disk> Wal<D> {
         assert!(BLOCK + bytes + HEADER <= self.segment_bytes, "a value larger than a segment");
         let mut at = self.tail();
         if at.offset + bytes + HEADER > self.segment_bytes {
-            self.put(at, Kind::End, Slot::ZERO, Ballot::ZERO, &[]);
+            self.put(at, RecordKind::End, Slot::ZERO, Ballot::ZERO, &[]);
             at = Position::start_of(at.segment + 1);
         }
         if let Err(what) = self.contents.note(kind, slot, ballot, at) {
@@ -283,8 +285,8 @@ impl<D: Disk> Wal<D> {
         self.next_group.end().unwrap_or(self.end)
     }
 
-    fn put(&mut self, at: Position, kind: Kind, slot: Slot, ballot: Ballot, payload: &[u8]) {
-        let Contents { promised, decided, .. } = self.contents;
+    fn put(&mut self, at: Position, kind: RecordKind, slot: Slot, ballot: Ballot, payload: &[u8]) {
+        let LogContents { promised, decided, .. } = self.contents;
         let header = RecordHeader {
             header_crc: 0.into(),
             payload_len: (payload.len() as u32).into(),
@@ -323,7 +325,7 @@ impl<D: Disk> Wal<D> {
         let mut stats = CommitStats { group, ..CommitStats::default() };
         for chunk in self.next_group.take() {
             let end = chunk.end();
-            let Chunk { start, bytes } = chunk;
+            let SegmentChunk { start, bytes } = chunk;
             if start.segment != self.end.segment {
                 self.active = self.ahead.take_next().expect("secured above");
             }
@@ -341,24 +343,25 @@ impl<D: Disk> Wal<D> {
         }
         self.group = group;
         self.ahead.note_group(stats.bytes);
-        self.boundaries.entry(self.end.segment).or_insert(Start {
+        self.boundaries.entry(self.end.segment).or_insert(RecoveryStart {
             group,
             at: self.end,
-            stood: self.contents.stood,
+            high_water: self.contents.high_water,
         });
         // W1: the sync point advances before any answer is sent, so even a lost page of the log is
         // detected. The sync point needs no sync, because an older one only proves less. But a
         // promise must survive whatever happens to the log (W3). Promises change only in elections,
         // so their sync is rare.
-        let promises = self.contents.promised > self.synced_promise;
-        let written =
-            self.write_sync_point().and_then(|()| if promises { self.sync_points.sync() } else { Ok(0) });
+        let has_new_promise = self.contents.promised > self.synced_promise;
+        let written = self
+            .write_sync_point()
+            .and_then(|()| if has_new_promise { self.sync_points.sync() } else { Ok(0) });
         match written {
             Ok(syncs) => stats.syncs += syncs,
             Err(e) => return Err(self.poison(format!("{SYNC_POINT}: group {group}"), e)),
         }
         self.synced_promise = self.contents.promised;
-        self.contents.settle();
+        self.contents.publish_staged();
         Ok(stats)
     }
 
@@ -409,7 +412,7 @@ impl<D: Disk> Wal<D> {
         let mut bytes = [0; HEADER as usize];
         self.disk.open(&segment_name(at.segment))?.read_at(&mut bytes, at.offset)?;
         let header = RecordHeader::decode(&bytes);
-        let header = header.or_else(|bad| RecordHeader::decode_mended(&bytes).ok_or(bad));
+        let header = header.or_else(|bad| RecordHeader::decode_repaired(&bytes).ok_or(bad));
         header.map(|(header, _)| header.ballot()).map_err(|bad| io::Error::other(bad.text()))
     }
 
@@ -424,7 +427,7 @@ impl<D: Disk> Wal<D> {
     /// Makes every later call fail with a message made of `what` and `e`, because the content of
     /// the disk is unknown. Returns that error.
     pub(super) fn poison(&mut self, what: String, e: io::Error) -> io::Error {
-        let e = final_error(e);
+        let e = fatal_error(e);
         let message = format!("{what}: {e}; this server must stop (a failed write or sync is never retried)");
         self.failed = Some((e.kind(), message.clone()));
         io::Error::new(e.kind(), message)
@@ -432,13 +435,13 @@ impl<D: Disk> Wal<D> {
 }
 
 /// The end of an existing log, from which the writer continues.
-pub(super) struct Tail<F> {
+pub(super) struct OpenedLog<F> {
     pub group: u64,
     pub end: Position,
     pub active: F,
     pub ready: VecDeque<F>,
     pub sync_points: SyncPointFiles<F>,
-    pub boundaries: BTreeMap<u32, Start>,
+    pub boundaries: BTreeMap<u32, RecoveryStart>,
     pub snapshots: Vec<Snapshot>,
     pub jump: Jump,
     pub oldest: u32,

@@ -2,13 +2,13 @@
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
-use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::bank::command::{self, TxnRange};
 use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::drive::{self, Ports, ServerConfig};
-use shardpaxosbank::internal::shard::history::committed_log::{Listing, Replay};
+use shardpaxosbank::internal::shard::history::committed_log::{CommitLister, Listing};
 use shardpaxosbank::internal::shard::{self, Input, PeerMessage, Shard};
-use shardpaxosbank::internal::two_phase::message::{Request, Response};
-use shardpaxosbank::internal::wal::{CommitStats, Expected, Identity, MemDisk, Wal};
+use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
+use shardpaxosbank::internal::wal::{CommitStats, DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
 use shardpaxosbank::types::{
     AccountId, Ballot, ClientId, NodeId, Origin, Record, Session, ShardId, Slot, Time, Transfer, Value,
 };
@@ -23,8 +23,8 @@ struct Nobody;
 
 impl Ports for Nobody {
     fn peer(&mut self, _: NodeId, _: &PeerMessage) {}
-    fn client(&mut self, _: ClientId, _: Response) {}
-    fn remote(&mut self, _: NodeId, _: Request) {}
+    fn client(&mut self, _: ClientId, _: ShardResponse) {}
+    fn remote(&mut self, _: NodeId, _: ShardRequest) {}
     fn connect(&mut self, _: NodeId) {}
     fn flush(&mut self) {}
     fn synced(&mut self, _: &CommitStats) {}
@@ -40,7 +40,7 @@ struct Server {
 
 impl Server {
     fn open(disk: &MemDisk) -> Server {
-        let expected = Expected { cluster_id: Some(1), topology: TOPOLOGY, server: ME };
+        let expected = ExpectedIdentity { cluster_id: Some(1), topology: TOPOLOGY, server: ME };
         let (mut wal, recovered) = Wal::open(disk.clone(), expected).expect("sound");
         let config = ServerConfig::new(ME, TOPOLOGY);
         let shard = drive::restore(config, Time(0), 1, &mut wal, recovered).expect("sound");
@@ -63,14 +63,19 @@ impl Server {
     fn submit(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
         let mut blocks = Vec::new();
         put(&mut blocks);
-        let request = Request::Submit { request: 1, blocks: Value(blocks.into()) };
+        let request = ShardRequest::Submit { request: 1, blocks: Value(blocks.into()) };
         self.turn(Input::Request { client: ClientId(1), request });
     }
 }
 
 fn format(disk: &MemDisk) -> Wal<MemDisk> {
-    let identity =
-        Identity { cluster_id: 1, topology: TOPOLOGY, server: ME, incarnation: 1, origin: Origin::Founder };
+    let identity = DirectoryIdentity {
+        cluster_id: 1,
+        topology: TOPOLOGY,
+        server: ME,
+        incarnation: 1,
+        origin: Origin::Founder,
+    };
     Wal::format(disk.clone(), identity, SEGMENT).expect("an empty disk")
 }
 
@@ -122,14 +127,14 @@ fn a_list_ends_where_it_was_asked_for() {
         seq += 1;
         let from = AccountId(seq % 2 + 1);
         let to = AccountId((seq + 1) % 2 + 1);
-        let range = Range { session, first: seq, count: 1 };
+        let range = TxnRange { session, first: seq, count: 1 };
         server.submit(|out| command::put_transfers(out, range, &[Transfer { from, to, amount: 1 }]));
     };
     for _ in 0..150 {
         transfer(&mut server);
     }
     for to in [Slot(64), Slot(100), server.shard.bank().applied()] {
-        let mut replay = Replay::new(&server.wal, to);
+        let mut replay = CommitLister::new(&server.wal, to);
         let mut listing = Listing::default();
         loop {
             let (part, last) = replay.advance(&server.wal, &server.shard).expect("nothing is damaged");

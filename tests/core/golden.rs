@@ -48,7 +48,7 @@ use shardpaxosbank::config::{Limits, Locks, Timeouts, Topology};
 use shardpaxosbank::internal::bank::command::{Intent, Ttl};
 use shardpaxosbank::internal::resp;
 use shardpaxosbank::internal::sim::releases::Releases;
-use shardpaxosbank::internal::sim::{Harm, Options, Place, Trace, Weather, World};
+use shardpaxosbank::internal::sim::{Endpoint, Harm, Options, TraceSink, Weather, World};
 use shardpaxosbank::internal::two_phase::{Detail, Op};
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer, TxnId};
@@ -100,12 +100,12 @@ impl<'a> Arguments<'a> {
         client(self.word()?)
     }
 
-    fn place(&mut self) -> Result<Place, Box<dyn Error>> {
+    fn place(&mut self) -> Result<Endpoint, Box<dyn Error>> {
         let name = self.word()?;
         if name.starts_with('S') {
-            Ok(Place::Server(server(name)?))
+            Ok(Endpoint::Server(server(name)?))
         } else {
-            Ok(Place::Client(client(name)?))
+            Ok(Endpoint::Client(client(name)?))
         }
     }
 
@@ -156,7 +156,7 @@ impl Runner {
             odd_clocks: false,
             provisional: topology.roster().servers().filter(|_| is_provisional).collect(),
             releases: Releases::newest(locks),
-            trace: Trace::Keep,
+            trace: TraceSink::Keep,
         }));
         for server in topology.roster().servers().filter(|_| has_clocks) {
             world.set_wall_clock(server, 0);
@@ -174,8 +174,11 @@ impl Runner {
             };
             let replica = running.shard.replica();
             let bank = running.shard.bank();
-            let role =
-                if server.failed { "cut off".into() } else { format!("{:?}", replica.standing(world.now)) };
+            let role = if server.is_unplugged {
+                "cut off".into()
+            } else {
+                format!("{:?}", replica.standing(world.now))
+            };
             text += &format!(
                 "{}: {role}, promised {}, decided {}, position {}, locks {}\n",
                 server.id,

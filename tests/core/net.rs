@@ -13,12 +13,13 @@ use std::time::{Duration, Instant};
 use mio::{Events, Interest, Poll, Token};
 use proptest::prelude::*;
 use shardpaxosbank::internal::net::{
-    Accepted, Connection, FrameError, FrameReader, Limits, ReadStatus, SpareFd, accept, encode, listen,
+    AcceptOutcome, BufferLimits, Connection, FrameError, FrameReader, ReadStatus, SpareFd, accept, encode,
+    listen,
 };
 use shardpaxosbank::internal::net::{HEADER_BYTES, READ_BYTES};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
-const LIMITS: Limits = Limits { frame_bytes: 8 << 20, send_bytes: 1 << 20 };
+const LIMITS: BufferLimits = BufferLimits { frame_bytes: 8 << 20, send_bytes: 1 << 20 };
 
 type Sent = Vec<(u8, Vec<u8>)>;
 
@@ -224,13 +225,13 @@ impl Driver {
     fn wait_with(&mut self, connection: &mut Connection) {
         self.wait();
         for event in &self.events {
-            connection.announce(event);
+            connection.record_event(event);
         }
     }
 }
 
 /// A connection as a server sees it, with a blocking socket at the other end.
-fn with_raw_peer(driver: &mut Driver, limits: Limits) -> (Connection, StdStream) {
+fn with_raw_peer(driver: &mut Driver, limits: BufferLimits) -> (Connection, StdStream) {
     let (mut listener, addr) = listen(any_port()).expect("a port");
     driver.poll.registry().register(&mut listener, Token(99), Interest::READABLE).expect("registered");
     let peer = StdStream::connect(addr).expect("connected");
@@ -238,21 +239,21 @@ fn with_raw_peer(driver: &mut Driver, limits: Limits) -> (Connection, StdStream)
     peer.set_write_timeout(Some(TEST_TIMEOUT)).expect("set");
     loop {
         match accept(&listener) {
-            Accepted::Stream(stream, from) => {
+            AcceptOutcome::Stream(stream, from) => {
                 assert_eq!(from, peer.local_addr().expect("bound"));
                 let mut connection = Connection::accepted(stream, limits, None).expect("accepted");
                 driver.watch(&mut connection, 0);
                 assert!(connection.stream().nodelay().expect("readable"));
                 return (connection, peer);
             }
-            Accepted::Drained => driver.wait(),
+            AcceptOutcome::Drained => driver.wait(),
             other => panic!("{other:?}"),
         }
     }
 }
 
 /// Two connected connections, created without blocking.
-fn pair(driver: &mut Driver, limits: Limits) -> (Connection, Connection) {
+fn pair(driver: &mut Driver, limits: BufferLimits) -> (Connection, Connection) {
     let (mut listener, addr) = listen(any_port()).expect("a port");
     driver.poll.registry().register(&mut listener, Token(99), Interest::READABLE).expect("registered");
     let mut outgoing = Connection::connect(addr, limits).expect("begun");
@@ -260,8 +261,8 @@ fn pair(driver: &mut Driver, limits: Limits) -> (Connection, Connection) {
     let mut incoming = None;
     while !outgoing.finish_connect().expect("connects") || incoming.is_none() {
         match accept(&listener) {
-            Accepted::Stream(stream, _) => incoming = Some(stream),
-            Accepted::Drained => driver.wait(),
+            AcceptOutcome::Stream(stream, _) => incoming = Some(stream),
+            AcceptOutcome::Drained => driver.wait(),
             other => panic!("{other:?}"),
         }
     }
@@ -383,7 +384,7 @@ fn a_refused_connection_is_an_error_of_that_connection() {
 #[test]
 fn a_full_send_buffer_refuses_whole_frames_and_recovers() {
     let mut driver = Driver::new();
-    let limits = Limits { send_bytes: 100_000, ..LIMITS };
+    let limits = BufferLimits { send_bytes: 100_000, ..LIMITS };
     let (mut connection, mut peer) = with_raw_peer(&mut driver, limits);
     let payload = pattern(30_000);
     let mut queued = 0;
@@ -462,7 +463,7 @@ fn a_reset_is_an_error_or_an_end_and_never_a_panic() {
 #[test]
 fn one_call_reads_a_budget_and_the_buffer_stays_bounded() {
     let mut driver = Driver::new();
-    let limits = Limits { frame_bytes: 150_000, ..LIMITS };
+    let limits = BufferLimits { frame_bytes: 150_000, ..LIMITS };
     let (mut connection, mut peer) = with_raw_peer(&mut driver, limits);
     let frame = (1, pattern(140_000));
     let stream = encoded(&vec![frame.clone(); 20]);
@@ -548,7 +549,7 @@ fn without_descriptors_accepting_pauses_and_the_spare_one_turns_callers_away() {
     }
     for _ in 0..2 {
         match accept(&listener) {
-            Accepted::Pause(error) => assert_eq!(error.raw_os_error(), Some(libc::EMFILE)),
+            AcceptOutcome::Pause(error) => assert_eq!(error.raw_os_error(), Some(libc::EMFILE)),
             other => panic!("{other:?}"),
         }
     }
@@ -556,11 +557,11 @@ fn without_descriptors_accepting_pauses_and_the_spare_one_turns_callers_away() {
     assert_eq!(turned_away, Some(first.local_addr().expect("bound")));
     first.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
     assert_eq!(first.read(&mut [0]).expect("closed by the server"), 0);
-    assert!(matches!(accept(&listener), Accepted::Pause(_)), "the descriptor is reserved again");
+    assert!(matches!(accept(&listener), AcceptOutcome::Pause(_)), "the descriptor is reserved again");
 
     // If another thread takes the descriptor first, the reserve returns as soon as one is free.
     hoard.clear();
-    assert!(matches!(accept(&listener), Accepted::Stream(..)));
-    assert!(matches!(accept(&listener), Accepted::Drained));
+    assert!(matches!(accept(&listener), AcceptOutcome::Stream(..)));
+    assert!(matches!(accept(&listener), AcceptOutcome::Drained));
     assert_eq!(spare.turn_away(&listener).expect("nobody waits"), None);
 }

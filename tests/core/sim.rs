@@ -8,10 +8,12 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 
 use serde_json::{Value, json};
-use shardpaxosbank::internal::sim::soak::{FULL_COVERAGE, Plan, Totals, soak};
-use shardpaxosbank::internal::sim::{self, Coverage, Seen, Trace, Violation, attempt, attempt_recorded};
-use shardpaxosbank::internal::trace::page::{self, About};
-use shardpaxosbank::internal::trace::{LIMIT, Recorder, operations};
+use shardpaxosbank::internal::sim::soak::{FULL_COVERAGE, SoakPlan, SoakTotals, soak};
+use shardpaxosbank::internal::sim::{
+    self, Coverage, SeedViolation, Seen, TraceSink, attempt, attempt_recorded,
+};
+use shardpaxosbank::internal::trace::page::{self, PageInfo};
+use shardpaxosbank::internal::trace::{MAX_EVENTS, Recorder, operations};
 
 /// The number of runs. `SIM_FROM` and `SIM_SEEDS` select others.
 const SEEDS: u64 = FULL_COVERAGE;
@@ -25,17 +27,21 @@ fn number(name: &str) -> Option<u64> {
         .map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text}: not a number")))
 }
 
-fn good(totals: &Totals) {
+fn good(totals: &SoakTotals) {
     for violation in &totals.violations {
-        eprintln!("{}\n{violation}\nrepeat it with: bank sim --seed {}\n", violation.story(), violation.seed);
+        eprintln!(
+            "{}\n{violation}\nrepeat it with: bank sim --seed {}\n",
+            violation.report(),
+            violation.seed
+        );
     }
     assert!(totals.violations.is_empty(), "{} runs failed", totals.violations.len());
     println!("{}", totals.text());
     assert!(totals.is_good(), "these runs have a hole:\n{}", totals.text());
 }
 
-fn plan(first: u64, end: u64) -> Plan {
-    Plan {
+fn plan(first: u64, end: u64) -> SoakPlan {
+    SoakPlan {
         first,
         end,
         only_splits: false,
@@ -70,8 +76,8 @@ fn seeds_that_failed_once_stay_clean() {
         let seed = words.next().expect("a line is not empty").parse().expect("a line begins with a seed");
         assert!(words.next().is_some_and(|commit| commit.len() >= 7), "{line}: no commit");
         assert!(words.next().is_some(), "{line}: does not say what it was");
-        if let Err(violation) = attempt(seed, Trace::Off) {
-            panic!("{}\n{violation}", violation.story());
+        if let Err(violation) = attempt(seed, TraceSink::Off) {
+            panic!("{}\n{violation}", violation.report());
         }
     }
 }
@@ -84,16 +90,16 @@ fn a_recorded_run_is_the_same_and_shows_why_transfers_committed() {
     let mut committed = 0;
     for seed in 0..12 {
         let recorder = Recorder::default();
-        recorder.begin(LIMIT);
-        let run = attempt_recorded(seed, Trace::Off, Some(&recorder));
-        assert_eq!(run, attempt(seed, Trace::Off), "seed {seed}");
+        recorder.begin(MAX_EVENTS);
+        let run = attempt_recorded(seed, TraceSink::Off, Some(&recorder));
+        assert_eq!(run, attempt(seed, TraceSink::Off), "seed {seed}");
         let record = recorder.end();
         let plan = sim::Plan::draw(seed);
         let topology = plan.options.topology;
         let timeouts = plan.options.timeouts;
-        let about = About { title: String::new(), topology, timeouts, is_simulated: true };
+        let about = PageInfo { title: String::new(), topology, timeouts, is_simulated: true };
         let rows = operations(&topology, &record);
-        let set = page::Set { name: String::new(), comment: String::new(), down: vec![], rows };
+        let set = page::TracedSet { name: String::new(), comment: String::new(), down: vec![], rows };
         let data: Value = serde_json::from_str(&page::data(&about, &record, set)).expect("JSON");
         let rows = data["rows"].as_array().expect("rows").iter().enumerate();
         for (i, row) in rows.filter(|(_, row)| row["kind"] == "transfer" && row["outcome"] == "committed") {
@@ -116,34 +122,35 @@ fn a_seed_decides_everything() {
         let lines = || Rc::new(RefCell::new(VecDeque::new()));
         let one = lines();
         let two = lines();
-        let first = attempt(seed, Trace::Recent(one.clone()));
-        let second = attempt(seed, Trace::Recent(two.clone()));
+        let first = attempt(seed, TraceSink::Recent(one.clone()));
+        let second = attempt(seed, TraceSink::Recent(two.clone()));
         assert_eq!(first, second);
         assert_eq!(one, two);
-        assert_eq!(first, attempt(seed, Trace::Off), "whether a log is kept changes the run");
-        let hashes = [first, attempt(seed + 1000, Trace::Off)].map(|run| run.expect("a healthy run").hash);
+        assert_eq!(first, attempt(seed, TraceSink::Off), "whether a log is kept changes the run");
+        let hashes =
+            [first, attempt(seed + 1000, TraceSink::Off)].map(|run| run.expect("a healthy run").hash);
         assert_ne!(hashes[0], hashes[1]);
     }
 }
 
 #[test]
 fn a_violation_names_its_rule() {
-    let broken = |message: &str| Violation { seed: 1, message: message.into(), place: "here".into() };
+    let broken = |message: &str| SeedViolation { seed: 1, message: message.into(), place: "here".into() };
     assert_eq!(broken("P2: two values").rule(), Some("P2"));
     assert_eq!(broken("assertion `left == right` failed: P4: the digest of S1").rule(), Some("P4"));
-    assert_eq!(broken("not at rest 40 s after healing: T5: a lock is left").rule(), Some("T5"));
+    assert_eq!(broken("not quiescent 40 s after healing: T5: a lock is left").rule(), Some("T5"));
     assert_eq!(broken("long after healing: J2: S1 lacks events").rule(), Some("J2"));
     assert_eq!(broken("attempt to subtract with overflow").rule(), None);
     assert_eq!(broken("Poisoned: lock").rule(), None);
 }
 
 /// The results of a suite of `runs` runs that met every situation but one.
-fn met_all_but(missed: Option<Seen>, runs: u64) -> Totals {
+fn met_all_but(missed: Option<Seen>, runs: u64) -> SoakTotals {
     let mut coverage = Coverage::default();
     for situation in Seen::ALL.iter().filter(|situation| Some(**situation) != missed) {
         coverage.see(*situation);
     }
-    Totals { runs, coverage, ..Totals::default() }
+    SoakTotals { runs, coverage, ..SoakTotals::default() }
 }
 
 #[test]
@@ -159,15 +166,15 @@ fn a_suite_that_never_met_something_fails_and_names_it() {
         let few = met_all_but(Some(*situation), FULL_COVERAGE - 1);
         assert!(few.is_good() && few.text().contains(situation.text()), "so few need not meet everything");
     }
-    let violations = vec![Violation { seed: 1, message: "P2: two values".into(), place: "here".into() }];
-    assert!(!Totals { violations, ..whole }.is_good());
+    let violations = vec![SeedViolation { seed: 1, message: "P2: two values".into(), place: "here".into() }];
+    assert!(!SoakTotals { violations, ..whole }.is_good());
 }
 
 /// The output of `bank sim` for seeds that ran before, and its exit code.
-fn told_of(totals: &Totals) -> (Option<i32>, String) {
+fn told_of(totals: &SoakTotals) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("progress.json");
-    let totals = Totals { next: FULL_COVERAGE, ..totals.clone() };
+    let totals = SoakTotals { next: FULL_COVERAGE, ..totals.clone() };
     std::fs::write(&file, json!({"first": 0, "totals": totals}).to_string()).expect("a file");
     let mut bank = Command::new(env!("CARGO_BIN_EXE_bank"));
     bank.args(["sim", "--seeds", &format!("0..{FULL_COVERAGE}"), "--progress"]).arg(file);
@@ -197,14 +204,14 @@ fn a_violation_tells_what_led_to_it_and_how_to_see_it_again() {
         LINES.set(LINES.get() + 1);
         assert!(LINES.get() < 1000, "P2: two values for slot 5");
     };
-    let violation = attempt(SEED, Trace::Tell(stop)).expect_err("it was stopped");
+    let violation = attempt(SEED, TraceSink::Callback(stop)).expect_err("it was stopped");
     assert_eq!((violation.seed, violation.rule()), (SEED, Some("P2")));
     assert!(violation.message.contains("two values for slot 5"), "{violation}");
     assert!(violation.place.starts_with("tests/core/sim.rs:"), "{violation}");
 
     let recent = Rc::new(RefCell::new(VecDeque::new()));
-    let whole = attempt(SEED, Trace::Recent(recent.clone()));
-    let story = violation.story();
+    let whole = attempt(SEED, TraceSink::Recent(recent.clone()));
+    let story = violation.report();
     let story: Vec<&str> = story.lines().collect();
     let at = |line: &str| story.iter().position(|l| *l == line).unwrap_or_else(|| panic!("no {line:?}"));
     assert_eq!(story[0], format!("{:?}", sim::Plan::draw(SEED)));
@@ -230,9 +237,9 @@ fn a_violation_tells_what_led_to_it_and_how_to_see_it_again() {
     let sections = story.iter().filter(|line| line.ends_with(" last:")).count();
     assert!(servers > 1 && servers == sections, "{servers} {sections}");
 
-    let (code, told) = told_of(&Totals { violations: vec![violation.clone()], ..met_all_but(None, 1) });
+    let (code, told) = told_of(&SoakTotals { violations: vec![violation.clone()], ..met_all_but(None, 1) });
     assert_eq!(code, Some(1), "{told}");
-    let parts = [&violation.story()[..], &violation.to_string(), "rule P2 broke", "bank sim --seed 3 --log"];
+    let parts = [&violation.report()[..], &violation.to_string(), "rule P2 broke", "bank sim --seed 3 --log"];
     let places = parts.map(|part| told.find(part).unwrap_or_else(|| panic!("no {part:?} in {told}")));
     assert!(places.is_sorted(), "{told}");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use shardpaxosbank::config::limits::SESSION_WINDOW;
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
 use shardpaxosbank::internal::sim::releases::Releases;
-use shardpaxosbank::internal::sim::{Options, Trace, Weather, World};
+use shardpaxosbank::internal::sim::{Options, TraceSink, Weather, World};
 use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
@@ -35,10 +35,10 @@ fn a_partner_without_a_majority_does_not_use_up_the_window() {
         odd_clocks: false,
         provisional: BTreeSet::new(),
         releases: Releases::default(),
-        trace: Trace::Off,
+        trace: TraceSink::Off,
     });
     let client = world.add_client();
-    let outcome = |world: &World, tag: u64| world.clients[&client].asked[&tag].outcomes.last().cloned();
+    let outcome = |world: &World, tag: u64| world.clients[&client].submissions[&tag].outcomes.last().cloned();
     let first = world.submit(client, transfer(1, 5, 1));
     while outcome(&world, first).is_none() {
         assert!(world.step(), "the first transfer is answered");

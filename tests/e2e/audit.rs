@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::internal::bank::named::Event;
+use shardpaxosbank::internal::bank::named::JournalEvent;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request};
 
 use crate::support::processes::{Processes, name_in};
@@ -28,7 +28,7 @@ fn forge(file: &Path) -> usize {
     };
     let (mut bytes, at) = eventually("the deposit is written", find);
     let mut start = HEADER_BYTES;
-    let mut lengths = Event::all(&bytes[HEADER_BYTES..]).map(|event| event.bytes.len());
+    let mut lengths = JournalEvent::all(&bytes[HEADER_BYTES..]).map(|event| event.bytes.len());
     let end = loop {
         match start + lengths.next().expect("the deposit") {
             end if end > at => break end,

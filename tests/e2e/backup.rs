@@ -276,7 +276,7 @@ fn what_is_no_whole_copy_is_refused_by_name() {
     assert!(none.err.contains("backup.json: cannot be read"), "{}", none.err);
     let twice = ["backup", &text(&kept), &text(&kept.join("S4")), "--to", &text(&dir.path().join("a"))]
         .map(String::from);
-    refused(run(&twice.each_ref().map(String::as_str)), &["are both of S4"]);
+    refused(run(&twice.each_ref().map(String::as_str)), &["both belong to S4"]);
     let other = dir.path().join("other");
     run(&["run", &file, "--json", "--data-dir", &text(&other)]).with_code(0);
     let mixed = ["backup", &text(&kept), &text(&other.join("S4")), "--to", &text(&dir.path().join("a"))]

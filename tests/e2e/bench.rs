@@ -124,7 +124,7 @@ fn a_fixed_rate_is_kept_and_processes_are_measured() {
         ["bench", "--seconds", "1", "--warm-up", "0.2", "--batch", "1", "--in-flight", "50", "--floor"];
     let ran = run(&floor).with_code(0);
     assert!(ran.out.contains("% of it"), "{}", ran.out);
-    assert!(ran.out.contains("transfers/s committed") && ran.out.contains("processor ns"), "{}", ran.out);
+    assert!(ran.out.contains("transfers/s committed") && ran.out.contains("CPU ns"), "{}", ran.out);
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn a_server_that_was_away_for_long_goes_on_from_a_snapshot() {
     all.listens(3);
     let running = all.running[2].as_mut().expect("it runs");
     running.complains_of("sends it the snapshot of slot");
-    running.complains_of("S3 goes on from the snapshot of slot");
+    running.complains_of("S3 continues from the snapshot of slot");
     // The server gets everything that was decided before its return, and then the values decided
     // since.
     eventually("it has what the others had", || (applied(&all, 3) >= before).then_some(()));

@@ -69,7 +69,7 @@ fn the_bank_serves_others_beside_clients_that_never_read() {
             stream
         })
         .collect();
-    // The key makes the transfer safe to repeat after a time-out.
+    // The key makes the transfer safe to repeat after a timeout.
     let ask = || talk(&address, b"TRANSFER 2 3 1 KEY once\r\nBALANCE 3\r\n");
     eventually("everybody else is served", || (ask() == "+OK\r\n:101\r\n").then_some(()));
     drop(crowd);

@@ -63,7 +63,7 @@ fn a_call_fails(all: &mut Processes, call: &str, n: usize) -> String {
     let ended = running.finish().with_code(1);
     let said = |part: &str| ended.err.contains(part);
     assert!(
-        said("S2 stops for good, its disk failed") && said("the server has stopped for good"),
+        said("S2 stops permanently, its disk failed") && said("the server has stopped permanently"),
         "{}",
         ended.err
     );

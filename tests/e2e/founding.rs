@@ -1,7 +1,7 @@
 //! How a bank begins: on the directories of `bank init`, or with servers whose start commands
 //! always contain `--format`, as those of containers do.
 
-use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::ServerRole;
 
 use crate::support::ports::base_port;
 use crate::support::processes::{Guest, Processes};
@@ -33,11 +33,11 @@ fn a_disk_that_a_start_line_formats_anew_founds_no_second_bank() {
         let told = results(&all, &read);
         assert_eq!(told.matches("no-quorum").count(), 2, "{told}");
     }
-    assert_eq!(all.status(2).map(|status| status.role), Some(Role::Learner));
+    assert_eq!(all.status(2).map(|status| status.role), Some(ServerRole::Learner));
 
     all.launch(1);
     all.listens(1);
-    eventually("S2 is let in", || (all.status(2)?.role != Role::Learner).then_some(()));
+    eventually("S2 is let in", || (all.status(2)?.role != ServerRole::Learner).then_some(()));
     all.kill(1);
     eventually("S2 counts", || results(&all, &read).contains("insufficient-balance").then_some(()));
     all.launch(1);

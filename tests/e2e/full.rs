@@ -15,17 +15,21 @@ use crossbeam::channel::{Sender, bounded, unbounded};
 use mio::Waker;
 use parking_lot::Mutex;
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
-use shardpaxosbank::internal::admin::status::{Role, Status};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
+use shardpaxosbank::internal::admin::status::{ServerRole, Status};
 use shardpaxosbank::internal::bank::command::Intent;
 use shardpaxosbank::internal::clock::Clock;
 use shardpaxosbank::internal::net::connections::{Audience, Context};
 use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::node::event_loop::{self, Control, poll_and_waker};
 use shardpaxosbank::internal::runner::cluster::{EventLoop, prepare};
-use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
+use shardpaxosbank::internal::runner::coordinator_thread::{
+    CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
+};
 use shardpaxosbank::internal::two_phase::{Detail, Op, Outcome};
-use shardpaxosbank::internal::wal::{Disk, DiskFile, Expected, FileDisk, Identity, RealFile, WITNESS, Wal};
+use shardpaxosbank::internal::wal::{
+    DirectoryIdentity, Disk, DiskFile, ExpectedIdentity, FileDisk, RealFile, WITNESS, Wal,
+};
 use shardpaxosbank::ledger::{Account, Amount, Direction, Limit, Query, Reading, Request, Stamp};
 use shardpaxosbank::types::{AccountId, NodeId, Origin, Reason, ShardId, Transfer};
 use tempfile::TempDir;
@@ -169,7 +173,7 @@ impl Bank {
             let inner = FileDisk::open(dir.path().join(id.to_string())).expect("a directory");
             let growths = Arc::new(Growths::default());
             let disk = Bounded { inner, full: full.clone(), growths: growths.clone() };
-            let identity = Identity {
+            let identity = DirectoryIdentity {
                 cluster_id: 1,
                 topology,
                 server: id,
@@ -177,7 +181,7 @@ impl Bank {
                 origin: Origin::Founder,
             };
             drop(Wal::format(disk.clone(), identity, SEGMENT).expect("format"));
-            let expected = Expected { cluster_id: Some(1), topology, server: id };
+            let expected = ExpectedIdentity { cluster_id: Some(1), topology, server: id };
             let log = Wal::open(disk, expected).expect("open");
             let (poll, waker) = poll_and_waker().expect("a poll");
             let (control, commands) = unbounded();
@@ -213,13 +217,15 @@ impl Bank {
         let first = self.next_tag;
         let count = ops.len();
         self.next_tag += count as u64;
-        let rows = (first..).zip(ops).map(|(tag, op)| Row { tag, op });
-        self.client.send(Command::Rows { rows: rows.collect(), in_flight: 8192, race: false });
+        let rows = (first..).zip(ops).map(|(tag, op)| TaggedOp { tag, op });
+        self.client.send(CoordinatorCommand::Rows { rows: rows.collect(), in_flight: 8192, race: false });
         let mut outcomes = vec![Outcome::Unknown; count];
         loop {
-            match self.client.news.recv_timeout(LIMIT).expect("news") {
-                News::Row { tag, outcome, .. } => outcomes[(tag - first) as usize] = outcome,
-                News::RowsDone(_) => return outcomes,
+            match self.client.updates.recv_timeout(LIMIT).expect("news") {
+                CoordinatorUpdate::RowAnswered { tag, outcome, .. } => {
+                    outcomes[(tag - first) as usize] = outcome
+                }
+                CoordinatorUpdate::RowsDone(_) => return outcomes,
                 _ => {}
             }
         }
@@ -234,7 +240,7 @@ impl Bank {
         self.run((0..count).map(transfer).collect())
     }
 
-    fn ask(&self, server: NodeId, command: AdminCommand) -> Report {
+    fn ask(&self, server: NodeId, command: AdminCommand) -> AdminReport {
         let (reply, report) = bounded(1);
         let server = &self.servers[&server];
         server.control.send(Control::Admin(command, reply)).expect("it runs");
@@ -243,7 +249,7 @@ impl Bank {
     }
 
     fn status(&self, server: u16) -> Status {
-        let Report::Status(status) = self.ask(NodeId(server), AdminCommand::Status) else {
+        let AdminReport::Status(status) = self.ask(NodeId(server), AdminCommand::Status) else {
             panic!("no status")
         };
         assert_eq!(status.stopped, None);
@@ -251,7 +257,7 @@ impl Bank {
     }
 
     fn leads(&self, server: u16) -> bool {
-        self.status(server).role == Role::Leader
+        self.status(server).role == ServerRole::Leader
     }
 
     /// The current leader. Valid only just after the bank has answered.
@@ -322,10 +328,10 @@ fn one_full_disk_stops_nothing() {
     assert!(!bank.leads(leader) && bank.status(leader).room.is_some());
     let decided = (1..=3).map(|id| bank.status(id).decided).max().expect("three");
     let report = bank.ask(NodeId(leader), AdminCommand::AwaitApplied(decided));
-    assert!(matches!(report, Report::Behind { .. }), "{report:?}");
+    assert!(matches!(report, AdminReport::Behind { .. }), "{report:?}");
     bank.fill(false, |_| true);
     let begun = Instant::now();
-    while !matches!(bank.ask(NodeId(leader), AdminCommand::AwaitApplied(decided)), Report::Done) {
+    while !matches!(bank.ask(NodeId(leader), AdminCommand::AwaitApplied(decided)), AdminReport::Done) {
         assert!(begun.elapsed() < LIMIT, "it does not catch up");
     }
     assert_eq!(bank.status(leader).room, None);

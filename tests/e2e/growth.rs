@@ -52,7 +52,7 @@ fn new_accounts_work_for_everybody_and_stay() {
     let said = grow(&all, 1100, 0);
     assert!(said.contains("1100 accounts") && said.contains("1080 new ones have no money"), "{said}");
     assert!(grow(&all, 1100, 0).contains("the bank has 1100 accounts"));
-    assert!(grow(&all, 1099, 2).contains("accounts stay for good"));
+    assert!(grow(&all, 1099, 2).contains("accounts cannot be removed"));
     assert!(grow(&all, 1 << 40, 2).contains("at most 100001100 now"));
 
     assert_eq!(FIRST.map(|account| bank.balance(account)), [Ok(0), Ok(0)]);

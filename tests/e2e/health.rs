@@ -20,7 +20,7 @@ use std::path::Path;
 use serde_json::Value;
 use shardpaxosbank::client::{admin, config_file};
 use shardpaxosbank::internal::admin::command::AdminCommand;
-use shardpaxosbank::internal::admin::findings::{Kind, Severity};
+use shardpaxosbank::internal::admin::findings::{FindingKind, Severity};
 use shardpaxosbank::internal::codec::{self, Opener, kind};
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::internal::net::encode;
@@ -192,17 +192,17 @@ fn a_healthy_bank_raises_nothing_whatever_strangers_and_clients_get_wrong() {
 
     // The kinds that are left out here have rules of their own.
     let own_rules = [
-        Kind::Isolated,
-        Kind::DiskFull,
-        Kind::DiskFilling,
-        Kind::ColdUnavailable,
-        Kind::ColdSlow,
-        Kind::CertificateExpires,
-        Kind::ClockDiffers,
+        FindingKind::Isolated,
+        FindingKind::DiskFull,
+        FindingKind::DiskFilling,
+        FindingKind::ColdUnavailable,
+        FindingKind::ColdSlow,
+        FindingKind::CertificateExpires,
+        FindingKind::ClockDiffers,
     ];
-    for (name, severity) in Kind::ALL
+    for (name, severity) in FindingKind::ALL
         .iter()
-        .filter(|kind| !own_rules.contains(kind) && !Kind::is_repair(kind.name()))
+        .filter(|kind| !own_rules.contains(kind) && !FindingKind::is_repair(kind.name()))
         .map(|k| (k.name(), k.severity()))
     {
         let reported = recording.clone().with(&format!("kind=\"{name}\""), 1.0);
@@ -417,7 +417,7 @@ fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tests.iter().any(|test| test.contains(&format!("fires(\"{alert}\""))), "{alert}");
     }
-    for (name, severity) in Kind::ALL.iter().map(|kind| (kind.name(), kind.severity())) {
+    for (name, severity) in FindingKind::ALL.iter().map(|kind| (kind.name(), kind.severity())) {
         let row = format!("| `{name}` | {} |", severity.name());
         assert!(include_str!("../../docs/operating/monitoring.md").contains(&row), "{row}");
     }

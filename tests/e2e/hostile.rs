@@ -105,7 +105,7 @@ impl Bank {
 
     /// The identity of a server that runs on the disk of `server`. Servers reject any other disk.
     fn peer(&self, server: u16) -> Opener {
-        let known = read_identity(&FileDisk::look(self.dir.path().join(format!("S{server}"))));
+        let known = read_identity(&FileDisk::open_read_only(self.dir.path().join(format!("S{server}"))));
         let incarnation = known.map_or(7, |(identity, _)| identity.incarnation);
         Opener::Peer { server: NodeId(server), incarnation, process: 7 }
     }

@@ -70,8 +70,8 @@ fn a_transfer_with_an_id_takes_effect_once_at_whatever_servers() {
     all.agree();
 }
 
-/// After a time-out, a gateway asks for a session again, and each of its requests takes a place.
-/// These time-outs keep a slow machine from changing the number of sessions that clients get.
+/// After a timeout, a gateway asks for a session again, and each of its requests takes a place.
+/// These timeouts keep a slow machine from changing the number of sessions that clients get.
 const PATIENT: &str =
     "[timeouts]\nelection_timeout_ms = 3000\nread_timeout_ms = 60000\nunreachable_timeout_ms = 60000\n";
 

@@ -234,5 +234,5 @@ fn a_dry_run_needs_no_bank_and_shows_what_was_understood() {
         ran.out,
         "key,from,to,amount,account,date,memo\nk,a/E,b/E,1500,a/E,2026-04-03,'=\\u001b[31m\n"
     );
-    assert!(ran.err.contains("these columns are passed over: \"note\""), "{ran:?}");
+    assert!(ran.err.contains("these columns are ignored: \"note\""), "{ran:?}");
 }

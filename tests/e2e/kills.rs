@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use shardpaxosbank::client::config_file;
-use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{AccountId, NodeId, Transfer};
 
@@ -37,7 +37,7 @@ fn can_be_spared(all: &Processes, server: usize) -> bool {
     let shard = topology.roster().shard_of(NodeId(server as u16));
     let votes = |server: NodeId| {
         all.status(usize::from(server.0)).is_some_and(|status| {
-            status.role != Role::Learner && status.applied.0 > 0 && has_journal(&status)
+            status.role != ServerRole::Learner && status.applied.0 > 0 && has_journal(&status)
         })
     };
     topology.roster().servers_of(shard).all(votes)

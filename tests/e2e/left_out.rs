@@ -4,9 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
-use shardpaxosbank::internal::runner::report::{Change, RowOutcome, ServerState};
-use shardpaxosbank::internal::runner::{Options, Runner};
+use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
+use shardpaxosbank::internal::runner::report::{RowOutcome, ServerChange, ServerState};
+use shardpaxosbank::internal::runner::{RunOptions, Runner};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
@@ -65,10 +65,10 @@ impl Kept {
     fn runner(&self) -> Runner {
         let kept = self.kept.clone();
         let start = move || {
-            let cluster = Cluster::start(SMALL, Settings::default(), DataDir::Kept(kept.clone()))?;
+            let cluster = ThreadFleet::start(SMALL, Settings::default(), DataDir::Kept(kept.clone()))?;
             Ok(Box::new(cluster) as Box<dyn Fleet>)
         };
-        let options = Options { in_flight: 1, race: false, reset_each_set: false, progress: false };
+        let options = RunOptions { in_flight: 1, race: false, reset_each_set: false, progress: false };
         Runner::new(Box::new(start), options, None).expect("it starts")
     }
 }
@@ -114,11 +114,11 @@ fn a_server_whose_directory_is_damaged_rejoins_with_an_empty_one() {
     assert_eq!(runner.servers.changes(&sets[0].live), [], "no set can bring S4 up");
     runner.run_set_of(&file, &sets[0]).expect("it runs without S4");
     assert_eq!(state(&runner), ServerState::Crashed);
-    assert!(runner.change(S4, Change::Restart).is_err(), "its directory is as damaged as before");
-    let old = runner.change(S4, Change::Rejoin).expect("it starts on an empty directory");
+    assert!(runner.change(S4, ServerChange::Restart).is_err(), "its directory is as damaged as before");
+    let old = runner.change(S4, ServerChange::Rejoin).expect("it starts on an empty directory");
     assert_eq!((old, state(&runner)), (Some(bank.kept.join("old/S4-1")), ServerState::Live));
     assert_eq!(names(&bank.kept), ["S1", "S2", "S3", "S4", "S5", "S6", "old"]);
-    assert!(runner.change(S4, Change::Rejoin).is_err(), "it runs");
+    assert!(runner.change(S4, ServerChange::Rejoin).is_err(), "it runs");
 
     // S4 votes once the others have readmitted it, which takes both of them. After that, the
     // cluster can spare another server.

@@ -439,7 +439,7 @@ fn what_a_configuration_lacks_is_named() {
 }
 
 /// Sessions expire soon here. An idle session is replaced by a new one, and its ids are reported as
-/// too old. The time-out of the servers counts, whatever the program's configuration says.
+/// too old. The timeout of the servers counts, whatever the program's configuration says.
 #[cfg_attr(feature = "full", test)]
 fn an_idle_session_is_followed_by_another_one() {
     let all = Processes::start_clusters(1, |text| {

@@ -90,7 +90,7 @@ fn one_by_one(guest: &mut Guest, requests: &[String]) -> Vec<String> {
     requests.iter().map(ask).collect()
 }
 
-/// Starts three clusters whose time-outs let no request fail during an election.
+/// Starts three clusters whose timeouts let no request fail during an election.
 fn patient_bank() -> (Processes, Guest) {
     let all = Processes::start_clusters(3, |text| {
         text + "[timeouts]\nread_timeout_ms = 60000\nunreachable_timeout_ms = 60000\nin_doubt_timeout_ms = 60000\n"

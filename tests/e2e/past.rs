@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use shardpaxosbank::internal::admin::findings::Kind;
-use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::findings::FindingKind;
+use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::shard::witness::Memory;
-use shardpaxosbank::internal::wal::{Expected, FileDisk, Overlay, WITNESS, Wal};
+use shardpaxosbank::internal::wal::{ExpectedIdentity, FileDisk, Overlay, WITNESS, Wal};
 use shardpaxosbank::types::{NodeId, ShardId};
 
 use crate::support::processes::{Guest, Processes};
@@ -54,8 +54,9 @@ fn restart(all: &mut Processes, servers: &[usize]) {
 
 /// Opens the log of a server without changing it.
 fn look(all: &Processes, server: usize) -> Option<Wal<Overlay>> {
-    let expected = Expected { cluster_id: None, topology: all.topology(), server: NodeId(server as u16) };
-    Wal::open(Overlay::new(FileDisk::look(all.place(server))), expected).ok().map(|(wal, _)| wal)
+    let expected =
+        ExpectedIdentity { cluster_id: None, topology: all.topology(), server: NodeId(server as u16) };
+    Wal::open(Overlay::new(FileDisk::open_read_only(all.place(server))), expected).ok().map(|(wal, _)| wal)
 }
 
 /// Waits until the whole second cluster has stored how far these servers of the first one, and
@@ -75,7 +76,7 @@ fn witnessed(all: &Processes, servers: &[usize]) {
     }
 }
 
-fn reports(all: &Processes, server: usize, kind: Kind) {
+fn reports(all: &Processes, server: usize, kind: FindingKind) {
     let has = || all.status(server)?.findings.iter().any(|finding| finding.is(kind)).then_some(());
     eventually(&format!("S{server} to report {kind:?}"), has);
 }
@@ -114,7 +115,7 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
     }
     copy(&old, &all.place(2));
     restart(&mut all, &[2, 3]);
-    reports(&all, 2, Kind::DiskFromThePast);
+    reports(&all, 2, FindingKind::DiskFromThePast);
     assert!(verdict(&all, 1).contains("the directory of S2 is older than other servers remember it"));
     assert!(balance(&all, 1).starts_with("-NOQUORUM"));
 
@@ -124,7 +125,7 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
         all.kill(server);
     }
     restart(&mut all, &[2]);
-    reports(&all, 2, Kind::DiskFromThePast);
+    reports(&all, 2, FindingKind::DiskFromThePast);
 
     restart(&mut all, &[1, 4, 5, 6]);
     verdict(&all, 0);
@@ -173,7 +174,7 @@ fn a_restored_directory_takes_no_part_in_the_copied_bank() {
     all.kill(3);
     copy(&Path::new(&restored).join("S3"), &all.place(3));
     restart(&mut all, &[3]);
-    reports(&all, 3, Kind::DiskFromThePast);
+    reports(&all, 3, FindingKind::DiskFromThePast);
     assert!(verdict(&all, 1).contains("the directory of S3 comes from another founding"));
     all.kill(1);
     eventually("S3 makes no majority", || balance(&all, 1).starts_with("-NOQUORUM").then_some(()));
@@ -207,7 +208,7 @@ fn a_cluster_of_older_copies_is_shut_out() {
     assert!(refused.contains("which other servers remember"), "{refused}");
     restart(&mut all, &[1, 2, 3]);
     for server in 1..=3 {
-        reports(&all, server, Kind::ShardFromThePast);
+        reports(&all, server, FindingKind::ShardFromThePast);
     }
     assert_shut_out(&all);
     for server in all.topology().roster().servers() {
@@ -233,7 +234,7 @@ fn a_cluster_on_empty_volumes_founds_no_second_shard() {
     }
     restart(&mut all, &[1, 2, 3]);
     for server in 1..=3 {
-        reports(&all, server, Kind::ShardFromThePast);
+        reports(&all, server, FindingKind::ShardFromThePast);
     }
     assert_shut_out(&all);
 
@@ -243,7 +244,7 @@ fn a_cluster_on_empty_volumes_founds_no_second_shard() {
         copy(&kept(&all, server), &all.place(server));
     }
     restart(&mut all, &[1, 2]);
-    eventually("S3 is readmitted", || (all.status(3)?.role != Role::Learner).then_some(()));
+    eventually("S3 is readmitted", || (all.status(3)?.role != ServerRole::Learner).then_some(()));
     verdict(&all, 0);
     all.audit();
 }

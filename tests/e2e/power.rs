@@ -18,7 +18,7 @@ use shardpaxosbank::internal::net::connections::{Audience, Context, Endpoints};
 use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::node::event_loop::{self, Control, Setup, poll_and_waker};
 use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
-use shardpaxosbank::internal::wal::{Expected, Identity, Kept, MemDisk, Retention, Wal};
+use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, Kept, MemDisk, Retention, Wal};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::{NodeId, Origin};
 
@@ -71,7 +71,7 @@ impl Bank {
             listeners.insert(server, listener);
             let disk = MemDisk::new();
             let incarnation = u128::from(server.0);
-            let identity = Identity {
+            let identity = DirectoryIdentity {
                 cluster_id: CLUSTER,
                 topology: TOPOLOGY,
                 server,
@@ -93,7 +93,7 @@ impl Bank {
 
     fn launch(&mut self, id: NodeId, listener: mio::net::TcpListener) {
         let server = self.servers.get_mut(&id).expect("a server");
-        let expected = Expected { cluster_id: Some(CLUSTER), topology: TOPOLOGY, server: id };
+        let expected = ExpectedIdentity { cluster_id: Some(CLUSTER), topology: TOPOLOGY, server: id };
         let opened = Wal::open(server.disk.clone(), expected).unwrap_or_else(|e| panic!("W1: {id}: {e}"));
         let (mut wal, recovered) = opened;
         assert!(recovered.damaged.is_empty(), "W1: {id}: {:?}", recovered.damaged);
@@ -102,7 +102,7 @@ impl Bank {
         let (poll, waker) = poll_and_waker().expect("an event loop");
         let context = self.context.clone();
         let clock = self.clock;
-        let journal_held = journal::held(&server.disk).expect("a disk that works");
+        let journal_held = journal::contiguous_end(&server.disk).expect("a disk that works");
         self.with_sealed_files += u64::from(journal_held > 0);
         let config = ServerConfig { limits: limits(), journal_held, ..ServerConfig::new(id, TOPOLOGY) };
         let random = u64::from(id.0);
@@ -115,7 +115,7 @@ impl Bank {
         let listeners = vec![(listener, Audience::Anybody)];
         let setup = Setup {
             context,
-            state: event_loop::State::guarded(shard, wal),
+            state: event_loop::NodeState::new_shared(shard, wal),
             clock,
             poll,
             waker: waker.clone(),
@@ -150,7 +150,7 @@ impl Bank {
     }
 
     fn restart(&mut self, id: NodeId) {
-        let (listener, _) = self.context.addresses[&id].client.first(listen).expect("its port");
+        let (listener, _) = self.context.addresses[&id].client.try_each(listen).expect("its port");
         self.launch(id, listener);
     }
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::process::{Child, Stdio};
 
-use shardpaxosbank::internal::admin::findings::Kind;
+use shardpaxosbank::internal::admin::findings::FindingKind;
 use shardpaxosbank::internal::admin::status::Status;
 
 use crate::support::load::flood::{Flood, largest, long_name};
@@ -42,7 +42,7 @@ fn the_largest_backlog_survives_a_change_of_leader() {
     open(&mut Guest::of(&all, gateway), "second/EUR");
 }
 
-/// With these time-outs, the coordinator takes longer to find that D2 has no leader than the
+/// With these timeouts, the coordinator takes longer to find that D2 has no leader than the
 /// gateway waits.
 #[cfg_attr(feature = "full", test)]
 fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
@@ -52,7 +52,7 @@ fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
     );
     let mut guest = Guest::of(&all, 1);
     let has_finding = |status: &Status| {
-        status.findings.iter().any(|finding| finding.is(Kind::GatewayStalled) && finding.is_unready)
+        status.findings.iter().any(|finding| finding.is(FindingKind::GatewayStalled) && finding.is_unready)
     };
     let is_stalled = || all.status(1).as_ref().is_some_and(has_finding);
     all.process(2).signal(libc::SIGSTOP);
@@ -65,7 +65,7 @@ fn a_gateway_without_progress_is_not_ready_and_answers_in_time() {
     eventually("service", || (guest.ask("BALANCE 13") == ":100" && !is_stalled()).then_some(()));
 }
 
-/// Each read waits for a lock until its time-out, and all of them take longer than one request may.
+/// Each read waits for a lock until its timeout, and all of them take longer than one request may.
 #[cfg_attr(feature = "full", test)]
 fn a_slow_pipeline_is_not_given_up_while_it_moves() {
     let all = lone_servers(2, "[timeouts]\nread_timeout_ms = 1000\nunreachable_timeout_ms = 1000\n");
@@ -81,7 +81,7 @@ fn a_slow_pipeline_is_not_given_up_while_it_moves() {
     }
 }
 
-/// No wait ends by its time-out here, so a request that waits behind another one hangs.
+/// No wait ends by its timeout here, so a request that waits behind another one hangs.
 #[test]
 fn reads_that_wait_for_a_dead_shard_keep_no_others_waiting() {
     let all = lone_servers(2, "[timeouts]\nread_timeout_ms = 3600000\nunreachable_timeout_ms = 3600000\n");

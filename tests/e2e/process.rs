@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::ServerRole;
 
 use crate::support::processes::Processes;
 use crate::support::{
@@ -50,7 +50,7 @@ fn a_leader_is_killed_under_load_and_comes_back() {
         all.kill(leader);
         let survivors = cluster.clone().filter(|s| *s != leader);
         eventually("another leader", || {
-            survivors.clone().find(|s| all.status(*s).is_some_and(|status| status.role == Role::Leader))
+            survivors.clone().find(|s| all.status(*s).is_some_and(|status| status.role == ServerRole::Leader))
         });
         lines.extend([driver.line().expect("a set has run"), driver.line().expect("a set has run")]);
         all.launch(leader);
@@ -84,7 +84,7 @@ fn a_server_that_lost_its_disk_is_let_in_again() {
     all.launch_with(2, "--rejoin");
     all.listens(2);
     let votes = |all: &Processes| {
-        all.status(2).is_some_and(|status| status.role != Role::Learner && status.applied.0 > 0)
+        all.status(2).is_some_and(|status| status.role != ServerRole::Learner && status.applied.0 > 0)
     };
     eventually("it is let in", || votes(&all).then_some(()));
     for again in [false, true] {

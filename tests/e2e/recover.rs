@@ -50,7 +50,7 @@ fn a_survivor_that_lags_gets_what_the_other_shard_knows() {
     assert!(without_survivor.contains("D2: none of these directories has a state"), "{without_survivor}");
     let asked = run(&recover).with_code(2);
     assert!(asked.err.contains("nothing was written; answer yes") && !again.exists(), "{asked:?}");
-    for part in ["D1: whole up to slot", "D2: reaches slot", "are lost", &format!("completed: {stamp} ")] {
+    for part in ["D1: complete up to slot", "D2: reaches slot", "are lost", &format!("completed: {stamp} ")] {
         assert!(asked.out.contains(part), "{part}: {asked:?}");
     }
     run(&[&recover[..], &["--yes"]].concat()).with_code(0);

@@ -7,17 +7,17 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 use shardpaxosbank::config::{Settings, Topology};
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::status::Status;
 use shardpaxosbank::internal::exit::CommandError;
 use shardpaxosbank::internal::net::connections::Context;
-use shardpaxosbank::internal::runner::cluster::{Changed, Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::runner::cluster::{ChangeResult, DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::internal::runner::report::{
-    Change, Log, Refusal, Role, RowOutcome, ServerState, SetReport,
+    CommittedLog, RowOutcome, RowRefusal, ServerChange, ServerRole, ServerState, SetReport,
 };
-use shardpaxosbank::internal::runner::{Options, Runner};
+use shardpaxosbank::internal::runner::{RunOptions, Runner};
 use shardpaxosbank::lab::workload::{SetFileOptions, random_set_file};
-use shardpaxosbank::testset::model::{Model, Outcome};
+use shardpaxosbank::testset::model::{ExpectedOutcome, SetFileModel};
 use shardpaxosbank::testset::{Set, SetFile, parse};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId};
 
@@ -29,7 +29,7 @@ const TOPOLOGY: Topology =
 /// A cluster that other threads can access while a runner uses it, to crash its servers.
 #[derive(Clone)]
 struct Shared {
-    cluster: Arc<Mutex<Cluster>>,
+    cluster: Arc<Mutex<ThreadFleet>>,
     context: Context,
     /// A thread that works while rows run. The barrier at the end of a set waits for it, because
     /// all servers must be up again.
@@ -48,7 +48,7 @@ impl Shared {
         // Another test may have set up the logger.
         let _ = env_logger::Builder::from_default_env().format(line).try_init();
         let data = DataDir::temporary().expect("a temporary directory");
-        let cluster = Cluster::start(TOPOLOGY, Settings::default(), data).expect("nine servers start");
+        let cluster = ThreadFleet::start(TOPOLOGY, Settings::default(), data).expect("nine servers start");
         let context = cluster.context().clone();
         Shared { cluster: Arc::new(Mutex::new(cluster)), context, saboteur: Arc::default() }
     }
@@ -56,23 +56,23 @@ impl Shared {
     fn runner(&self, in_flight: usize) -> Runner {
         let fleet = self.clone();
         let factory = Box::new(move || Ok(Box::new(fleet.clone()) as Box<dyn Fleet>));
-        let options = Options { in_flight, race: false, reset_each_set: false, progress: false };
+        let options = RunOptions { in_flight, race: false, reset_each_set: false, progress: false };
         Runner::new(factory, options, None).unwrap_or_else(|e| panic!("{e:?}"))
     }
 
     fn status(&self, server: NodeId) -> Status {
         match self.cluster.lock().ask(server, AdminCommand::Status) {
-            Ok(Report::Status(status)) => *status,
+            Ok(AdminReport::Status(status)) => *status,
             other => panic!("{server}: {other:?}"),
         }
     }
 
     fn crash(&self, server: NodeId) {
-        self.cluster.lock().change(server, Change::Crash).expect("a crash succeeds");
+        self.cluster.lock().change(server, ServerChange::Crash).expect("a crash succeeds");
     }
 
     fn restart(&self, server: NodeId) {
-        self.cluster.lock().change(server, Change::Restart).unwrap_or_else(|e| panic!("{e}"));
+        self.cluster.lock().change(server, ServerChange::Restart).unwrap_or_else(|e| panic!("{e}"));
     }
 
     fn up(&self, shard: ShardId) -> Vec<NodeId> {
@@ -80,7 +80,7 @@ impl Shared {
         TOPOLOGY.roster().servers_of(shard).filter(|s| cluster.state(*s) == ServerState::Live).collect()
     }
 
-    fn find(&self, shard: ShardId, role: Role) -> NodeId {
+    fn find(&self, shard: ShardId, role: ServerRole) -> NodeId {
         eventually("a server in its role", || {
             self.up(shard).into_iter().find(|s| self.status(*s).role == role)
         })
@@ -90,7 +90,7 @@ impl Shared {
     fn await_progress(&self, shard: ShardId, slots: u64) {
         let decided = || {
             let statuses = self.up(shard).into_iter().map(|s| self.status(s));
-            statuses.filter(|s| s.role == Role::Leader).map(|s| s.decided.0).max()
+            statuses.filter(|s| s.role == ServerRole::Leader).map(|s| s.decided.0).max()
         };
         let from = eventually("a leader", decided);
         eventually("progress", || decided().filter(|d| *d >= from + slots));
@@ -120,7 +120,7 @@ impl Fleet for Shared {
         self.cluster.lock().state(server)
     }
 
-    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<AdminReport, CommandError> {
         if matches!(command, AdminCommand::AwaitApplied(_)) {
             let saboteur = self.saboteur.lock().take();
             if let Some(thread) = saboteur {
@@ -138,7 +138,7 @@ impl Fleet for Shared {
         })
     }
 
-    fn change(&mut self, server: NodeId, change: Change) -> Changed {
+    fn change(&mut self, server: NodeId, change: ServerChange) -> ChangeResult {
         self.cluster.lock().change(server, change)
     }
 }
@@ -150,16 +150,16 @@ fn random_set(seed: u64, rows: usize) -> Set {
 }
 
 /// Compares the result of a set with the model.
-fn assert_as_model(model: &mut Model, set: &Set, result: Result<SetReport, CommandError>) {
+fn assert_as_model(model: &mut SetFileModel, set: &Set, result: Result<SetReport, CommandError>) {
     let report = result.unwrap_or_else(|e| panic!("{e:?}"));
     let expected = model.run_set(set);
     for (row, expected) in report.results.iter().zip(&expected.rows) {
         let actual = match row.outcome {
-            RowOutcome::Committed => Outcome::Committed,
-            RowOutcome::Aborted(reason) => Outcome::Aborted(reason),
-            RowOutcome::Balance(balance) => Outcome::Balance(balance),
-            RowOutcome::Refused(Refusal::NotReserved) => Outcome::NotReserved,
-            RowOutcome::Done => Outcome::Done,
+            RowOutcome::Committed => ExpectedOutcome::Committed,
+            RowOutcome::Aborted(reason) => ExpectedOutcome::Aborted(reason),
+            RowOutcome::Balance(balance) => ExpectedOutcome::Balance(balance),
+            RowOutcome::Refused(RowRefusal::NotReserved) => ExpectedOutcome::NotReserved,
+            RowOutcome::Done => ExpectedOutcome::Done,
             RowOutcome::Refused(_) | RowOutcome::Unknown => {
                 panic!("row {} is {}, though no cluster lost its majority", row.n, row.outcome)
             }
@@ -170,7 +170,7 @@ fn assert_as_model(model: &mut Model, set: &Set, result: Result<SetReport, Comma
 }
 
 /// Checks every account on every server.
-fn assert_balances(model: &Model, runner: &mut Runner) {
+fn assert_balances(model: &SetFileModel, runner: &mut Runner) {
     let table =
         runner.servers.balances((1..=TOPOLOGY.accounts).map(AccountId)).unwrap_or_else(|e| panic!("{e:?}"));
     for (account, held) in &table {
@@ -186,7 +186,7 @@ fn assert_balances(model: &Model, runner: &mut Runner) {
 fn a_minority_crashes_while_rows_run() {
     let shared = Shared::start();
     let mut runner = shared.runner(4);
-    let mut model = Model::new(TOPOLOGY);
+    let mut model = SetFileModel::new(TOPOLOGY);
     let first = random_set(1, 20);
     assert_as_model(&mut model, &first, runner.run_set_of(&SetFile::default(), &first));
 
@@ -196,7 +196,7 @@ fn a_minority_crashes_while_rows_run() {
     let saboteur = shared.clone();
     let seen = last_seen.clone();
     let work = move || {
-        for (shard, role) in [(1, Role::Leader), (2, Role::Follower), (3, Role::Leader)] {
+        for (shard, role) in [(1, ServerRole::Leader), (2, ServerRole::Follower), (3, ServerRole::Leader)] {
             let shard = ShardId(shard);
             saboteur.await_progress(shard, 3);
             let victim = saboteur.find(shard, role);
@@ -205,7 +205,7 @@ fn a_minority_crashes_while_rows_run() {
             saboteur.await_progress(shard, 3);
             saboteur.restart(victim);
             saboteur.await_progress(shard, 3);
-            seen.lock().insert(shard, saboteur.status(saboteur.find(shard, Role::Leader)).decided);
+            seen.lock().insert(shard, saboteur.status(saboteur.find(shard, ServerRole::Leader)).decided);
         }
     };
     let thread = std::thread::Builder::new().name("saboteur".into()).spawn(work).expect("a thread");
@@ -215,7 +215,7 @@ fn a_minority_crashes_while_rows_run() {
     shared.assert_digests_agree();
     // The crashes happened while rows ran, and leaders were among the crashed servers.
     for (shard, decided) in last_seen.lock().iter() {
-        let end = shared.status(shared.find(*shard, Role::Leader)).decided;
+        let end = shared.status(shared.find(*shard, ServerRole::Leader)).decided;
         assert!(end > *decided, "{shard}: the rows had ended before the restart: {decided} of {end}");
     }
     assert_eq!(last_seen.lock().len(), 3);
@@ -227,7 +227,7 @@ fn a_minority_crashes_while_rows_run() {
 fn all_nine_crash_and_restart_from_disk() {
     let shared = Shared::start();
     let mut runner = shared.runner(64);
-    let mut model = Model::new(TOPOLOGY);
+    let mut model = SetFileModel::new(TOPOLOGY);
     for round in 0..2 {
         let set = random_set(10 + round, 300);
         assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
@@ -239,14 +239,14 @@ fn all_nine_crash_and_restart_from_disk() {
         let none = runner.servers.balances([account]).unwrap_or_else(|e| panic!("{e:?}"));
         assert!(none[&account].values().all(Option::is_none), "a crashed server shows a balance: {none:?}");
         for server in TOPOLOGY.roster().servers() {
-            runner.change(server, Change::Restart).unwrap_or_else(|e| panic!("{e:?}"));
+            runner.change(server, ServerChange::Restart).unwrap_or_else(|e| panic!("{e:?}"));
         }
         assert_balances(&model, &mut runner);
         shared.assert_digests_agree();
         for status in before {
             let now = shared.status(status.server);
             assert!(now.decided >= status.decided, "{} has forgotten decided slots", status.server);
-            let leads = now.role == Role::Leader;
+            let leads = now.role == ServerRole::Leader;
             assert!(
                 !leads || now.ballot > status.ballot,
                 "P1: {} leads in a ballot of an earlier life",
@@ -263,11 +263,11 @@ fn all_nine_crash_and_restart_from_disk() {
 fn crashed_servers_restart_at_the_start_of_a_set() {
     let shared = Shared::start();
     let mut runner = shared.runner(64);
-    let mut model = Model::new(TOPOLOGY);
+    let mut model = SetFileModel::new(TOPOLOGY);
     let mut set = random_set(30, 100);
     assert_as_model(&mut model, &set, runner.run_set_of(&SetFile::default(), &set));
     for server in [1, 5, 9].map(NodeId) {
-        runner.change(server, Change::Crash).unwrap_or_else(|e| panic!("{e:?}"));
+        runner.change(server, ServerChange::Crash).unwrap_or_else(|e| panic!("{e:?}"));
     }
     set = random_set(31, 100);
     set.live.retain(|s| ![1, 5, 9].map(NodeId).contains(s));
@@ -288,7 +288,7 @@ fn crashed_servers_restart_at_the_start_of_a_set() {
             .roster()
             .servers_of(shard)
             .map(|s| runner.servers.log(s).unwrap_or_else(|e| panic!("{e:?}")))
-            .map(|log| Log { ballots: Default::default(), ..log })
+            .map(|log| CommittedLog { ballots: Default::default(), ..log })
             .collect();
         assert!(
             logs.iter().all(|log| *log == logs[0] && !log.lines.is_empty() && log.gaps.is_empty()),

@@ -131,7 +131,7 @@ fn ctrl_c_leaves_no_server_stopped() {
     restart.interrupt();
     let second = local.run("restart", &[]);
     signal(before[1], libc::SIGCONT);
-    assert!(second.with_code(2).err.contains("another `bank restart` is at work"));
+    assert!(second.with_code(2).err.contains("another `bank restart` is running"));
     let said = restart.finish().with_code(130).err;
     assert!(said.ends_with("interrupted\nrestarted: S2\nrunning as before: S1, S3\n"), "{said}");
     eventually("the bank is well", || (local.run("status", &[]).code == Some(0)).then_some(()));

@@ -14,10 +14,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::client::{AccountId, Bank, Error, Transfer};
 use shardpaxosbank::internal::net::connections::Endpoints;
-use shardpaxosbank::internal::net::{Address, Line};
+use shardpaxosbank::internal::net::{Address, BlockingConnection};
 use shardpaxosbank::internal::relay::Relay;
-use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News};
-use shardpaxosbank::internal::security::certificate::Subject;
+use shardpaxosbank::internal::runner::coordinator_thread::{
+    CoordinatorCommand, CoordinatorThread, CoordinatorUpdate,
+};
+use shardpaxosbank::internal::security::certificate::CertificateSubject;
 use shardpaxosbank::internal::two_phase::{Op, Outcome};
 use shardpaxosbank::types::NodeId;
 
@@ -66,7 +68,7 @@ fn add_user(all: &Processes, name: &str, role: &str, accounts: &str, password: O
 /// The configuration from the view of a user.
 fn config_of(all: &Processes, user: &str) -> ClusterConfig {
     let mut config = config_file::load(Path::new(&all.path)).expect("a sound configuration");
-    config.context.act_as(Subject::User(user.into()));
+    config.context.act_as(CertificateSubject::User(user.into()));
     config
 }
 
@@ -75,7 +77,7 @@ fn connect(all: &Processes, user: &str) -> Bank {
 }
 
 /// A client of the Redis protocol with an encrypted connection.
-struct Encrypted(BufReader<Line>);
+struct Encrypted(BufReader<BlockingConnection>);
 
 impl Encrypted {
     fn of(all: &Processes, user: &str) -> Encrypted {
@@ -85,7 +87,7 @@ impl Encrypted {
     fn open(all: &Processes, user: &str) -> std::io::Result<Encrypted> {
         let server = NodeId(1);
         let address = &config_of(all, user).context.addresses[&server].client;
-        let line = Line::open(address, server, LIMIT)?;
+        let line = BlockingConnection::open(address, server, LIMIT)?;
         line.set_read_timeout(LIMIT).expect("a socket");
         Ok(Encrypted(BufReader::new(line)))
     }
@@ -140,9 +142,11 @@ fn a_coordinator_needs_the_rights_of_an_operator() {
     let pay = || Op::Transfer(Transfer { from: AccountId(1), to: AccountId(2), amount: 5 });
     let outcome = |user: &str| {
         let coordinator = CoordinatorThread::start(config_of(&all, user).context).expect("a thread");
-        coordinator.send(Command::Op(pay()));
+        coordinator.send(CoordinatorCommand::Op(pay()));
         loop {
-            if let News::Op(outcome) = coordinator.news.recv_timeout(LIMIT).expect("an outcome") {
+            if let CoordinatorUpdate::Op(outcome) =
+                coordinator.updates.recv_timeout(LIMIT).expect("an outcome")
+            {
                 break outcome;
             }
         }

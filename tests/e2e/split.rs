@@ -15,9 +15,9 @@ use shardpaxosbank::client::config_file;
 use shardpaxosbank::internal::admin::command::AdminCommand;
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::codec::{self, Capabilities, Opener, kind};
-use shardpaxosbank::internal::journal::AuditQuestion;
+use shardpaxosbank::internal::journal::AuditRequest;
 use shardpaxosbank::internal::net::encode;
-use shardpaxosbank::internal::two_phase::message::Request;
+use shardpaxosbank::internal::two_phase::message::ShardRequest;
 use shardpaxosbank::types::NodeId;
 use tempfile::TempDir;
 
@@ -99,7 +99,7 @@ fn mistakes_on_the_way_to_a_split_are_named() {
     bank.says("status", 0, "does not depend on C2");
     bank.says("add C3", 0, "Added C3 with S3");
     bank.stop_and_start();
-    bank.says("split C1 C3 --yes", 2, "split into that one first");
+    bank.says("split C1 C3 --yes", 2, "split into that cluster first");
     bank.says("split C1 C2", 2, "The cut is final");
     bank.says("split C1 C2", 2, "C2 has nothing left to copy from C1");
     bank.says("status", 0, "C2 has no accounts yet");
@@ -213,7 +213,7 @@ fn the_tools_know_a_cluster_that_was_added() {
     assert!(run(&["run", &sets, "--data-dir", &grown.place]).with_code(2).err.contains("has added clusters"));
     assert!(answer_to_older_coordinator(&old_file).contains("know no splits; upgrade this program"));
     let context = config_file::load(old_file.as_ref()).expect("a configuration").context;
-    let older_audit = connection::ask(&context, NodeId(1), &AdminCommand::Audit(AuditQuestion::Begin));
+    let older_audit = connection::ask(&context, NodeId(1), &AdminCommand::Audit(AuditRequest::Begin));
     assert!(format!("{older_audit:?}").contains("know no splits"), "{older_audit:?}");
 }
 
@@ -225,7 +225,7 @@ fn answer_to_older_coordinator(config: &str) -> String {
     encode(kind::HELLO, &mut frames, |out| codec::encode(&context.hello(NodeId(1), Opener::Client), out));
     encode(kind::CAPABILITIES, &mut frames, |out| codec::encode(&Capabilities::up_to_level(5), out));
     encode(kind::REQUEST, &mut frames, |out| {
-        codec::encode(&Request::Probe { request: 1, campaign: false }, out)
+        codec::encode(&ShardRequest::Probe { request: 1, campaign: false }, out)
     });
     let mut stream = TcpStream::connect(context.addresses[&NodeId(1)].client.to_string()).expect("S1");
     stream.set_read_timeout(Some(LIMIT)).and_then(|()| stream.write_all(&frames)).expect("a connection");

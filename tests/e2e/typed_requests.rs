@@ -109,7 +109,7 @@ fn numbered_accounts_have_transact_and_cancel() {
         assert_eq!(ask(line).with_code(0).out.trim_end(), said, "{line}");
     }
     for (line, said) in [
-        ("transfer --key late 2 3 1", "aborted: cancelled\nthis KEY is ruled out"),
+        ("transfer --key late 2 3 1", "aborted: cancelled\nthis KEY is cancelled"),
         ("cancel 2 key fee", "aborted: id-reused: a request with this KEY has taken effect"),
         ("transact 2 key none post 2 3 1", "aborted: no money is reserved"),
         ("transact 2 key much transfer 2 3 89", "aborted: insufficient-balance\naccount 2 has 88"),

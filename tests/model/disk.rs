@@ -8,7 +8,7 @@
 use std::io;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
-use shardpaxosbank::internal::wal::{CommitStats, Pieces, Recovered, StableLog};
+use shardpaxosbank::internal::wal::{CommitStats, Pieces, RecoveredLog, StableLog};
 use shardpaxosbank::types::{Ballot, Incarnation, Origin, Record, Slot, SnapshotInfo, Value};
 
 /// The information that a restart finds.
@@ -67,18 +67,18 @@ impl Kept {
         }
     }
 
-    pub fn recovered(&self) -> Recovered {
+    pub fn recovered(&self) -> RecoveredLog {
         let first = self.decided.0 as usize;
         let votes = (self.values[first..].iter().zip(first as u64 + 1..))
             .map(|((ballot, value), slot)| (Slot(slot), *ballot, value.clone()))
             .collect();
-        Recovered {
+        RecoveredLog {
             incarnation: Incarnation(1),
             origin: Origin::Founder,
             founding_level: HIGHEST_LEVEL,
             promised: self.promised,
             decided: self.decided,
-            noted: self.noted,
+            commits_listed_to: self.noted,
             snapshot: None,
             votes,
             loss: None,
@@ -168,7 +168,7 @@ impl StableLog for ModelLog {
     }
 
     /// The disk of the model is never full.
-    fn secure(&mut self, _: u64, _: bool) -> io::Result<Option<u64>> {
+    fn reserve(&mut self, _: u64, _: bool) -> io::Result<Option<u64>> {
         Ok(None)
     }
 
@@ -224,7 +224,7 @@ impl StableLog for ModelLog {
 mod tests {
     use proptest::prelude::*;
     use shardpaxosbank::config::Topology;
-    use shardpaxosbank::internal::wal::{Expected, Identity, MemDisk, Wal};
+    use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
     use shardpaxosbank::types::NodeId;
 
     use super::*;
@@ -255,7 +255,7 @@ mod tests {
 
     const TOPOLOGY: Topology =
         Topology { clusters: 1, servers_per_cluster: 1, accounts: 1, initial_balance: 1 };
-    const IDENTITY: Identity = Identity {
+    const IDENTITY: DirectoryIdentity = DirectoryIdentity {
         cluster_id: 1,
         topology: TOPOLOGY,
         server: NodeId(1),
@@ -297,7 +297,7 @@ mod tests {
         /// All results of the model about crashes depend on this property.
         #[test]
         fn the_model_s_log_gives_back_what_the_real_one_does(ops in proptest::collection::vec(op(), 1..40)) {
-            let expected = Expected { cluster_id: Some(1), topology: TOPOLOGY, server: NodeId(1) };
+            let expected = ExpectedIdentity { cluster_id: Some(1), topology: TOPOLOGY, server: NodeId(1) };
             let disk = MemDisk::default();
             let mut wal = Wal::format(disk.clone(), IDENTITY, 1 << 16).expect("an empty disk");
             wal.record_founding_level(HIGHEST_LEVEL).expect("a sound disk");

@@ -13,7 +13,7 @@ use shardpaxosbank::internal::bank::command;
 use shardpaxosbank::internal::paxos::Message;
 use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
 use shardpaxosbank::internal::shard::{Input, PeerMessage, Shard};
-use shardpaxosbank::internal::sim::{Outbox, Outgoing, Sent};
+use shardpaxosbank::internal::sim::{Outbox, Sent, TimedOutput};
 use shardpaxosbank::internal::two_phase;
 use shardpaxosbank::types::{NodeId, Slot, Time, Value};
 
@@ -176,7 +176,7 @@ impl Node {
 
     /// P1: when a promise or an acceptance leaves, the disk must contain it, and everything that it
     /// says about slots.
-    fn unkept(&self, outgoing: &Outgoing) -> Option<String> {
+    fn unkept(&self, outgoing: &TimedOutput) -> Option<String> {
         let Sent::Peer(to, PeerMessage::Paxos(message)) = &outgoing.sent else { return None };
         let disk = &self.log.synced[outgoing.syncs];
         let (ballot, position) = match message {

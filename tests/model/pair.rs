@@ -93,7 +93,9 @@ impl Pair {
         let mut client = Client::clone(&self.clients[index]);
         let out = client.turn(inputs);
         self.clients[index] = Shared::new(client);
-        let is_repeat = |event: &two_phase::Event| matches!(event, two_phase::Event::Repeating { .. });
+        let is_repeat = |event: &two_phase::CoordinatorEvent| {
+            matches!(event, two_phase::CoordinatorEvent::Repeating { .. })
+        };
         self.repeats[index] += u8::from(out.events.iter().any(is_repeat));
         if let Some(answer) = out.answers.into_iter().next() {
             self.told[index] = Some(answer.outcome);

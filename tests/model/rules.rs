@@ -2,9 +2,9 @@
 //! and the memory that the checks need.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::bank::command::{self, Command, Range};
-use shardpaxosbank::internal::bank::{Bank, Effects, Status};
-use shardpaxosbank::internal::two_phase::message::Response;
+use shardpaxosbank::internal::bank::command::{self, Command, TxnRange};
+use shardpaxosbank::internal::bank::{Bank, SlotEffects, TxnStatus};
+use shardpaxosbank::internal::two_phase::message::ShardResponse;
 use shardpaxosbank::internal::two_phase::{self, Outcome};
 use shardpaxosbank::internal::{paxos, shard};
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId, Slot, Transfer, TxnId, Value};
@@ -123,7 +123,7 @@ pub struct Truth {
     /// The bank before the first slot, and after each of them.
     banks: Vec<Bank>,
     /// The register of the client's transfer.
-    pub register: Option<Status>,
+    pub register: Option<TxnStatus>,
 }
 
 impl Truth {
@@ -131,7 +131,7 @@ impl Truth {
         let empty = Bank::new(topology, shard);
         let value = newest_rules();
         let mut bank = empty.clone();
-        bank.apply(RULES_SLOT, &value, &mut Effects::default());
+        bank.apply(RULES_SLOT, &value, &mut SlotEffects::default());
         Truth { values: vec![value], banks: vec![empty, bank], register: None }
     }
 
@@ -141,20 +141,20 @@ impl Truth {
 }
 
 /// Returns the register of `id`, by applying a fence to a copy of the bank.
-fn register(bank: &Bank, id: TxnId) -> Option<Status> {
+fn register(bank: &Bank, id: TxnId) -> Option<TxnStatus> {
     let mut blocks = Vec::new();
-    command::put_fence(&mut blocks, Range { session: id.session, first: id.seq, count: 1 });
+    command::put_fence(&mut blocks, TxnRange { session: id.session, first: id.seq, count: 1 });
     let mut copy = bank.clone();
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     if bank.locks().get(&id).is_some() {
-        return Some(Status::Yes);
+        return Some(TxnStatus::Yes);
     }
     copy.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
     let status = effects.results.first().and_then(|r| r.unpack()).and_then(|s| s.first().copied());
     // If the fence changed the state, there was no register before.
     let mut unchanged = bank.clone();
     unchanged.apply(bank.applied().next(), &Value::noop(), &mut effects);
-    status.filter(|s| copy.digest() == unchanged.digest() && *s != Status::Expired)
+    status.filter(|s| copy.digest() == unchanged.digest() && *s != TxnStatus::Expired)
 }
 
 /// The number of rounds after which everything must be resolved (T4).
@@ -199,7 +199,7 @@ fn learn(world: &World, state: &mut State, index: usize, slot: Slot, value: &Val
     let mut truth = Truth::clone(&state.truth[index]);
     let before = truth.register;
     let mut bank = truth.bank().clone();
-    bank.apply(slot, value, &mut Effects::default());
+    bank.apply(slot, value, &mut SlotEffects::default());
     truth.values.push(value.clone());
     if state.amount != 0 {
         truth.register = register(&bank, id);
@@ -221,37 +221,39 @@ fn learn(world: &World, state: &mut State, index: usize, slot: Slot, value: &Val
 fn note_register(
     world: &World,
     state: &mut State,
-    before: Option<Status>,
-    after: Option<Status>,
+    before: Option<TxnStatus>,
+    after: Option<TxnStatus>,
     value: &Value,
 ) {
     let settles = matches!(
         (before, after),
-        (None, _) | (Some(Status::Yes), Some(Status::YesCommitted | Status::YesAborted))
+        (None, _) | (Some(TxnStatus::Yes), Some(TxnStatus::YesCommitted | TxnStatus::YesAborted))
     );
     if before != after && !settles {
         state.breaks(Rule::T1, format!("the register was {before:?} and is {after:?}"));
     }
     let prepares = command::blocks(&value.0)
-        .any(|b| matches!(b, Ok(Command::Prepare { .. } | Command::Transaction { .. })));
+        .any(|b| matches!(b, Ok(Command::Prepare { .. } | Command::NumberedTransaction { .. })));
     match (before, after) {
-        (None, Some(Status::Yes)) if state.client.is_none() => world.saw(Seen::LatePrepare),
-        (None, Some(Status::Aborted(r))) if r != Reason::NoQuorum => world.saw(Seen::No),
-        (Some(Status::Aborted(Reason::NoQuorum)), _) if prepares => world.saw(Seen::FenceBeatsPrepare),
+        (None, Some(TxnStatus::Yes)) if state.client.is_none() => world.saw(Seen::LatePrepare),
+        (None, Some(TxnStatus::Aborted(r))) if r != Reason::NoQuorum => world.saw(Seen::No),
+        (Some(TxnStatus::Aborted(Reason::NoQuorum)), _) if prepares => world.saw(Seen::FenceBeatsPrepare),
         _ => {}
     }
 }
 
 /// Checks T2, T3 and T8 with the two registers and the client's knowledge of them.
 fn check_transfer(world: &World, state: &mut State) {
-    let registers: Vec<Option<Status>> = state.truth.iter().map(|t| t.register).collect();
-    let yes = |r: &Option<Status>| matches!(r, Some(Status::Yes | Status::YesCommitted | Status::YesAborted));
+    let registers: Vec<Option<TxnStatus>> = state.truth.iter().map(|t| t.register).collect();
+    let yes = |r: &Option<TxnStatus>| {
+        matches!(r, Some(TxnStatus::Yes | TxnStatus::YesCommitted | TxnStatus::YesAborted))
+    };
     let all_yes = registers.iter().all(yes);
-    let committed = registers.contains(&Some(Status::YesCommitted));
-    let aborted = |r: &Option<Status>| matches!(r, Some(Status::YesAborted | Status::Aborted(_)));
+    let committed = registers.contains(&Some(TxnStatus::YesCommitted));
+    let aborted = |r: &Option<TxnStatus>| matches!(r, Some(TxnStatus::YesAborted | TxnStatus::Aborted(_)));
     let any_aborted = registers.iter().any(aborted);
     let text = format!("the registers are {registers:?}, the client was told {:?}", state.told);
-    if committed && (!all_yes || any_aborted) || all_yes && registers.contains(&Some(Status::YesAborted)) {
+    if committed && (!all_yes || any_aborted) || all_yes && registers.contains(&Some(TxnStatus::YesAborted)) {
         state.breaks(Rule::T2, &*text);
     }
     match state.told {
@@ -259,7 +261,7 @@ fn check_transfer(world: &World, state: &mut State) {
         Some(Outcome::Aborted(_)) if committed || all_yes => state.breaks(Rule::T8, &*text),
         _ => {}
     }
-    if all_yes && registers.iter().all(|r| *r == Some(Status::Yes)) {
+    if all_yes && registers.iter().all(|r| *r == Some(TxnStatus::Yes)) {
         world.saw(Seen::YesYes);
         for (seen, follower) in [(Seen::YesBySecond, 1), (Seen::YesByThird, 2)] {
             if is_held_by_one(world, state, follower) {
@@ -288,7 +290,7 @@ fn check_money(world: &World, state: &mut State) {
     if state.amount != 0 {
         let done = |account: AccountId| {
             let shard = world.bounds.topology.placement().first_home_of(account).expect("the accounts exist");
-            i128::from(state.truth[shard.index()].register == Some(Status::YesCommitted))
+            i128::from(state.truth[shard.index()].register == Some(TxnStatus::YesCommitted))
         };
         for Transfer { from, to, amount } in world.transfers(state.amount) {
             total += i128::from(amount) * (done(from) - done(to));
@@ -324,39 +326,39 @@ pub fn note_told(world: &World, state: &mut State, outcome: Outcome) {
 }
 
 /// Handles a leader's answer to the model's own requests.
-pub fn note_answer(world: &World, state: &mut State, response: &Response) {
+pub fn note_answer(world: &World, state: &mut State, response: &ShardResponse) {
     match response {
-        Response::Leading { decided, .. } => {
+        ShardResponse::Leading { decided, .. } => {
             world.saw(Seen::Confirmed);
             if state.asked.is_some_and(|asked| *decided < asked) {
                 let what = format!("{:?} were decided, the answer knows {decided}", state.asked);
                 state.breaks(Rule::P5, what);
             }
         }
-        Response::Done { request, .. } => {
+        ShardResponse::Done { request, .. } => {
             world.saw(Seen::Done);
             let decided = state.truth[0].values.iter().any(|v| number_of(v) == Some(*request));
             if !decided {
                 state.breaks(Rule::T3, format!("value {request} is done, but not decided"));
             }
         }
-        Response::Unsure { .. } => world.saw(Seen::Unsure),
-        Response::Refused { request, .. } => {
+        ShardResponse::Unsure { .. } => world.saw(Seen::Unsure),
+        ShardResponse::Refused { request, .. } => {
             state.refused.push(*request);
             let decided = state.truth[0].values.iter().any(|v| number_of(v) == Some(*request));
             if decided {
                 state.breaks(Rule::T8, format!("value {request} is refused, but decided"));
             }
         }
-        Response::Balance { .. }
-        | Response::Status { .. }
-        | Response::Statement { .. }
-        | Response::Account { .. }
-        | Response::Moved { .. }
-        | Response::Books { .. }
-        | Response::Key { .. }
-        | Response::Journal { .. }
-        | Response::Clock { .. } => {}
+        ShardResponse::Balance { .. }
+        | ShardResponse::Status { .. }
+        | ShardResponse::Statement { .. }
+        | ShardResponse::Account { .. }
+        | ShardResponse::Moved { .. }
+        | ShardResponse::Books { .. }
+        | ShardResponse::Key { .. }
+        | ShardResponse::Journal { .. }
+        | ShardResponse::Clock { .. } => {}
     }
 }
 
@@ -381,9 +383,9 @@ pub fn note_paxos(world: &World, event: &paxos::Event) {
 pub fn note_shard(world: &World, event: &shard::Event) {
     let shard::Event::Recovery(event) = event else { return };
     match event {
-        two_phase::Event::Recovered { commit: true, .. } => world.saw(Seen::RecoveryCommits),
-        two_phase::Event::Recovered { commit: false, .. } => world.saw(Seen::RecoveryAborts),
-        two_phase::Event::RecoveryDropped { .. } => world.saw(Seen::RecoveryDropped),
+        two_phase::CoordinatorEvent::Recovered { commit: true, .. } => world.saw(Seen::RecoveryCommits),
+        two_phase::CoordinatorEvent::Recovered { commit: false, .. } => world.saw(Seen::RecoveryAborts),
+        two_phase::CoordinatorEvent::RecoveryDropped { .. } => world.saw(Seen::RecoveryDropped),
         _ => {}
     }
 }

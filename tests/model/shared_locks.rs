@@ -6,12 +6,12 @@
 //! that sends an outcome after both votes, and of recoverers that ask for a vote with a fence.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::bank::{BlockResult, Status};
+use shardpaxosbank::internal::bank::command::{self, TxnRange};
+use shardpaxosbank::internal::bank::{BlockResult, TxnStatus};
 use shardpaxosbank::internal::shard::Input;
 use shardpaxosbank::internal::sim::Sent;
 use shardpaxosbank::internal::two_phase::Detail;
-use shardpaxosbank::internal::two_phase::message::{Request, Response};
+use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Transfer, Value};
 use stateright::{Model, Property};
 
@@ -67,7 +67,7 @@ impl State {
         [0, 1].map(|txn| committed(txn) || shown(txn))
     }
 
-    fn request(&mut self, shard: usize, request: Request) {
+    fn request(&mut self, shard: usize, request: ShardRequest) {
         self.turn(shard, Input::Request { client: CLIENT, request });
     }
 
@@ -85,10 +85,10 @@ impl State {
     fn answers(&mut self, shard: usize, sent: Vec<Sent>) {
         for sent in sent {
             match sent {
-                Sent::Client(_, Response::Done { request, results }) => {
+                Sent::Client(_, ShardResponse::Done { request, results }) => {
                     self.answer(shard, request, &results[0]);
                 }
-                Sent::Client(_, Response::Balance { balance, .. }) => {
+                Sent::Client(_, ShardResponse::Balance { balance, .. }) => {
                     let balance = balance.expect("no read waits for its deadline here");
                     let (one, other) = if shard == 0 { (9, 12) } else { (11, 8) };
                     let seen = [10, one, other, one + other - 10].iter().position(|b| *b == balance);
@@ -106,10 +106,10 @@ impl State {
         let status = result.unpack().expect("a status")[0];
         match request / 2 {
             1 | 3 => {
-                assert_eq!(status, Status::Yes, "T5: with shared locks, both have money enough");
+                assert_eq!(status, TxnStatus::Yes, "T5: with shared locks, both have money enough");
                 self.voted[shard][txn] = true;
             }
-            _ => assert_eq!(status, Status::Done),
+            _ => assert_eq!(status, TxnStatus::Done),
         }
     }
 }
@@ -130,7 +130,7 @@ impl Model for Holds {
         for request in [20, 21] {
             let mut blocks = Vec::new();
             command::put_open(&mut blocks);
-            let request = Request::Submit { request, blocks: Value(blocks.into()) };
+            let request = ShardRequest::Submit { request, blocks: Value(blocks.into()) };
             nodes[0].turn(vec![Input::Request { client: CLIENT, request }], None);
         }
         let nothing = [[false; 2]; 2];
@@ -173,7 +173,7 @@ impl Model for Holds {
         match step {
             Step::Prepare(shard, txn) | Step::Outcome(shard, txn) | Step::Fence(shard, txn) => {
                 let session = Session::new(ShardId(1), 1 + txn as u64);
-                let range = Range { session, first: 1, count: 1 };
+                let range = TxnRange { session, first: 1, count: 1 };
                 let mut blocks = Vec::new();
                 let (kind, done) = match step {
                     Step::Prepare(..) => {
@@ -191,11 +191,12 @@ impl Model for Holds {
                 };
                 done[shard][txn] = true;
                 let request = 2 * kind + txn as u64;
-                state.request(shard, Request::Submit { request, blocks: Value(blocks.into()) });
+                state.request(shard, ShardRequest::Submit { request, blocks: Value(blocks.into()) });
             }
             Step::Read(shard) => {
                 state.known[shard] = Some(state.effective());
-                let read = Request::Read { request: 8, account: ACCOUNTS[shard], detail: Detail::Balance };
+                let read =
+                    ShardRequest::Read { request: 8, account: ACCOUNTS[shard], detail: Detail::Balance };
                 state.request(shard, read);
             }
             Step::Wait(shard) => {

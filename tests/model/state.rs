@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use shardpaxosbank::config::{Timeouts, Topology};
-use shardpaxosbank::internal::bank::command::{self, Range};
+use shardpaxosbank::internal::bank::command::{self, TxnRange};
 use shardpaxosbank::internal::paxos::Message;
 use shardpaxosbank::internal::shard::PeerMessage;
-use shardpaxosbank::internal::two_phase::message::{Request, Response};
+use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::two_phase::{self, Coordinator, Outcome};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Time, Transfer, Value};
 
@@ -76,8 +76,8 @@ pub fn recoverer(node: &Node) -> ClientId {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Packet {
     Peer { from: NodeId, to: NodeId, message: PeerMessage },
-    Request { from: ClientId, to: NodeId, request: Request },
-    Response { from: NodeId, to: ClientId, response: Response },
+    Request { from: ClientId, to: NodeId, request: ShardRequest },
+    Response { from: NodeId, to: ClientId, response: ShardResponse },
 }
 
 impl Packet {
@@ -93,8 +93,8 @@ impl Packet {
     pub fn is_probe(&self) -> bool {
         matches!(
             self,
-            Packet::Request { request: Request::Probe { .. }, .. }
-                | Packet::Response { response: Response::Leading { .. }, .. }
+            Packet::Request { request: ShardRequest::Probe { .. }, .. }
+                | Packet::Response { response: ShardResponse::Leading { .. }, .. }
         )
     }
 }
@@ -241,7 +241,7 @@ const MAX_PROPOSALS: u64 = 3;
 pub fn value(number: u64) -> Value {
     let mut blocks = Vec::new();
     command::put_open(&mut blocks);
-    let range = Range { session: Session::new(ShardId(1), 1), first: number, count: 1 };
+    let range = TxnRange { session: Session::new(ShardId(1), 1), first: number, count: 1 };
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 5 + number as i64 };
     command::put_transfers(&mut blocks, range, &[transfer]);
     Value::from_slice(&blocks)

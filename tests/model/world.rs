@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use shardpaxosbank::config::Timeouts;
-use shardpaxosbank::internal::bank::Status;
+use shardpaxosbank::internal::bank::TxnStatus;
 use shardpaxosbank::internal::paxos::Message;
 use shardpaxosbank::internal::shard::drive::ServerConfig;
 use shardpaxosbank::internal::shard::{Input, PeerMessage};
 use shardpaxosbank::internal::sim::Sent;
-use shardpaxosbank::internal::two_phase::message::{Request, Response};
+use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
 use shardpaxosbank::internal::two_phase::{self, Coordinator, Op};
 use shardpaxosbank::types::{AccountId, ClientId, NodeId, Session, ShardId, Slot, Time, Transfer, TxnId};
 
@@ -117,7 +117,10 @@ impl World {
             let has_session = state.client.as_ref().is_some_and(|c| c.coordinator.session().is_some());
             let is_prepare = |packet: &Packet| {
                 has_session
-                    && matches!(packet, Packet::Request { from: CLIENT, request: Request::Submit { .. }, .. })
+                    && matches!(
+                        packet,
+                        Packet::Request { from: CLIENT, request: ShardRequest::Submit { .. }, .. }
+                    )
             };
             let due = (0..state.net.len()).filter(|packet| !is_prepare(&state.net[*packet]));
             let Some(next) = due.min_by_key(|packet| format!("{:?}", state.net[*packet])) else { return };
@@ -228,13 +231,13 @@ impl World {
             Action::Propose { server, fault } => {
                 let number = u64::from(self.bounds.budget.proposals - state.left.proposals) + 1;
                 state.left.proposals -= 1;
-                let request = Request::Submit { request: number, blocks: value(number) };
+                let request = ShardRequest::Submit { request: number, blocks: value(number) };
                 self.turn(state, server, vec![Input::Request { client: MODEL, request }], fault)
             }
             Action::Probe { server } => {
                 state.left.probes -= 1;
                 state.asked = Some(Slot(state.truth[0].values.len() as u64));
-                let request = Request::Probe { request: PROBE, campaign: false };
+                let request = ShardRequest::Probe { request: PROBE, campaign: false };
                 self.turn(state, server, vec![Input::Request { client: MODEL, request }], None)
             }
             Action::Pause { server, fault } => {
@@ -267,7 +270,7 @@ impl World {
             }
             Action::Die => {
                 state.left.deaths -= 1;
-                let yes = |t: &&Shared<Truth>| t.register == Some(Status::Yes);
+                let yes = |t: &&Shared<Truth>| t.register == Some(TxnStatus::Yes);
                 if state.truth.iter().filter(yes).count() == 1 {
                     self.saw(Seen::DiedBetweenVotes);
                 }
@@ -446,7 +449,7 @@ impl World {
         }
     }
 
-    fn respond(&self, state: &mut State, from: NodeId, to: ClientId, response: Response) {
+    fn respond(&self, state: &mut State, from: NodeId, to: ClientId, response: ShardResponse) {
         let alive = match to {
             CLIENT => state.client.is_some() && !state.cut.contains(&from),
             _ => state.nodes.iter().any(|n| recoverer(n) == to),

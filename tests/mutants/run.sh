@@ -91,13 +91,13 @@ look_with_sim() {
     timeout "$limit" "$scratch/build/long/bank" sim --seeds "$seeds" --jobs "$jobs" >"$log" 2>&1 || status=$?
     case $status in
         0) verdict=SURVIVED && return ;;
-        124) seed=? said='hangs: not at rest' && return ;;
+        124) seed=? said='hangs: not quiescent' && return ;;
     esac
     # A failure without a seed is one of the run itself: wrong arguments, or too little memory.
     local line
     line=$(grep -m 1 -E '^seed [0-9]+:' "$log") || { tail -n 5 "$log" >&2 && fail "the simulator ended with status $status"; }
     seed=${line#seed } && seed=${seed%%:*}
-    said=$(grep -o -m 1 -E '\b[PBTLJQOWRHG][0-9]:|not at rest|unanswered|spins' <<<"$line" | head -n 1) || said='a panic'
+    said=$(grep -o -m 1 -E '\b[PBTLJQOWRHG][0-9]:|not quiescent|unanswered|spins' <<<"$line" | head -n 1) || said='a panic'
     case $said in [PBTLJQOWRHG][0-9]:) said=${said%:} && tells "rule $said broke" ;; esac
     tells "repeat it with: bank sim --seed $seed --log"
     tells ' last:'

@@ -7,9 +7,9 @@ use std::process::Command;
 
 use shardpaxosbank::client::config_file::{self, ClusterConfig};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
-use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::admin::status::Status;
 use shardpaxosbank::internal::resp::reply_reader::read_token;
 use shardpaxosbank::ledger::{Account, Stamp};
@@ -172,7 +172,7 @@ impl Processes {
 
     pub fn status(&self, server: usize) -> Option<Status> {
         match connection::ask(&self.config.context, NodeId(server as u16), &AdminCommand::Status).ok()? {
-            Report::Status(status) => Some(*status),
+            AdminReport::Status(status) => Some(*status),
             other => panic!("S{server} answers {other:?}"),
         }
     }
@@ -183,7 +183,7 @@ impl Processes {
     }
 
     pub fn leader(&self, servers: std::ops::RangeInclusive<usize>) -> usize {
-        let leads = |s: &usize| self.status(*s).is_some_and(|status| status.role == Role::Leader);
+        let leads = |s: &usize| self.status(*s).is_some_and(|status| status.role == ServerRole::Leader);
         eventually("a leader", || servers.clone().find(leads))
     }
 

@@ -1,9 +1,9 @@
 //! The results of applying a slot, other than the new state.
 
-use crate::bank::named::Events;
+use crate::bank::named::EventBuffer;
 use crate::bank::numbered::commit_list;
-use crate::bank::numbered::lock::Leg;
-use crate::bank::participant::Tally;
+use crate::bank::numbered::lock::NumberedLeg;
+use crate::bank::participant::SlotTally;
 use crate::bank::{BlockResult, Committed};
 use crate::base::types::{Session, Slot, Value};
 
@@ -28,31 +28,31 @@ impl NewerRules {
 /// The effects of one slot. Callers reuse this struct for the next slot, so its vectors keep their
 /// capacity.
 #[derive(Clone, Default, Debug)]
-pub struct Effects {
+pub struct SlotEffects {
     /// One result for each block of the slot, in order.
     pub results: Vec<BlockResult>,
     /// The number of transactions that committed in this shard.
     pub commits: u64,
     /// The number of those commits that are plain cross-shard transfers.
-    pub singles_across: u64,
+    pub plain_cross_shard_commits: u64,
     /// The committed transactions, encoded for the log. See [`crate::bank::numbered::commit_list`].
     pub history: Vec<u8>,
-    pub tally: Tally,
+    pub tally: SlotTally,
     /// The journal events of named accounts. Transactions of named accounts are included in
     /// `commits` and `tally` if they move money, but never in `history`.
-    pub events: Events,
+    pub events: EventBuffer,
     /// The sessions issued by this shard that were opened or used in the slot.
-    pub used: Vec<Session>,
+    pub used_sessions: Vec<Session>,
     /// Whether a request to open a session was refused because the session table is full.
-    pub crowded: bool,
+    pub is_session_table_full: bool,
     /// Set if the slot could not be applied. The server then has to stop.
     pub newer_rules: Option<NewerRules>,
     /// Scratch space for the current block.
-    pub(super) legs: Vec<Leg>,
+    pub(super) legs: Vec<NumberedLeg>,
     pub(super) block_commits: commit_list::BlockCommits,
 }
 
-impl Effects {
+impl SlotEffects {
     /// Returns the transfers that committed. `slot` and `value` must be the slot that produced
     /// these effects, and its value.
     pub fn committed(&self, slot: Slot, value: &Value) -> Vec<Committed> {
@@ -61,20 +61,25 @@ impl Effects {
     }
 
     /// Like [`SlotEffects::committed`], but also returns the fingerprint that each outcome carries.
-    pub(crate) fn committed_with_names(&self, slot: Slot, value: &Value) -> Vec<commit_list::WithName> {
-        let committed = commit_list::decode_with_names(slot, std::slice::from_ref(value), &self.history);
+    pub(crate) fn committed_with_fingerprints(
+        &self,
+        slot: Slot,
+        value: &Value,
+    ) -> Vec<commit_list::WithFingerprint> {
+        let committed =
+            commit_list::decode_with_fingerprints(slot, std::slice::from_ref(value), &self.history);
         committed.expect("a history fits the value that it was written for")
     }
 
     pub(super) fn clear(&mut self) {
         self.results.clear();
         self.commits = 0;
-        self.singles_across = 0;
+        self.plain_cross_shard_commits = 0;
         self.history.clear();
         self.tally.clear();
         self.events.clear();
-        self.used.clear();
-        self.crowded = false;
+        self.used_sessions.clear();
+        self.is_session_table_full = false;
         self.newer_rules = None;
     }
 }

@@ -3,29 +3,29 @@
 
 use std::sync::Arc;
 
-use super::{Bank, Effects};
-use crate::bank::command::{self, Command, Fingerprint, GuardBlock, Range, StampRecord};
+use super::{Bank, SlotEffects};
+use crate::bank::command::{self, Command, Fingerprint, GuardBlock, StampRecord, TxnRange};
 use crate::bank::named::{self, Ledger, LedgerLock, SplitStatus};
 use crate::bank::numbered::lock::NumberedLock;
-use crate::bank::numbered::plan::General;
+use crate::bank::numbered::plan::GeneralBlock;
 use crate::bank::numbered::transfers::{self, LocalTransfers, Prepares};
 use crate::bank::numbered::{NumberedAccounts, prefetch};
 use crate::bank::participant::session_table::ActiveSession;
-use crate::bank::participant::{self, Decision, Holds, Note, Settle, Status};
+use crate::bank::participant::{self, Decision, Settle, TxnStatus, VoteNote, WrapsLock};
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ShardId, Transfer, TxnId};
 
 /// The accounts of one shard.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(in crate::bank) struct Accounts {
+pub(in crate::bank) struct ShardAccounts {
     pub numbered: NumberedAccounts,
     pub named: Ledger,
 }
 
-impl Accounts {
-    pub(super) fn new(topology: Topology, shard: ShardId) -> Accounts {
-        Accounts {
+impl ShardAccounts {
+    pub(super) fn new(topology: Topology, shard: ShardId) -> ShardAccounts {
+        ShardAccounts {
             numbered: NumberedAccounts::new(topology, shard),
             named: Ledger::new(topology.placement(), shard),
         }
@@ -81,8 +81,8 @@ impl participant::Lock for Lock {
         either!(self, lock => lock.plain_hash())
     }
 
-    fn share(&self, id: TxnId) -> u64 {
-        either!(self, lock => lock.share(id))
+    fn contribution(&self, id: TxnId) -> u64 {
+        either!(self, lock => lock.contribution(id))
     }
 
     #[inline]
@@ -98,7 +98,7 @@ impl From<NumberedLock> for Lock {
     }
 }
 
-impl Holds<NumberedLock> for Lock {
+impl WrapsLock<NumberedLock> for Lock {
     #[inline(always)]
     fn as_kind(&self) -> Option<&NumberedLock> {
         if let Lock::Numbered(lock) = self { Some(lock) } else { None }
@@ -111,7 +111,7 @@ impl From<Arc<LedgerLock>> for Lock {
     }
 }
 
-impl Holds<Arc<LedgerLock>> for Lock {
+impl WrapsLock<Arc<LedgerLock>> for Lock {
     #[inline]
     fn as_kind(&self) -> Option<&Arc<LedgerLock>> {
         if let Lock::Named(lock) = self { Some(lock) } else { None }
@@ -147,7 +147,7 @@ impl Lock {
     }
 
     /// The fingerprint of the transaction, if a client chose its id.
-    pub fn name(&self) -> Option<Fingerprint> {
+    pub fn fingerprint(&self) -> Option<Fingerprint> {
         participant::Lock::fingerprint(self)
     }
 
@@ -160,14 +160,14 @@ impl Lock {
 
 /// Settles the locks of a block of outcomes. It borrows both kinds of accounts, because only the
 /// lock shows which kind a transaction concerns.
-struct Outcomes<'a> {
-    numbered: transfers::Outcomes<'a>,
-    named: named::blocks::Outcomes<'a>,
-    range: Range,
+struct AnySettler<'a> {
+    numbered: transfers::NumberedSettler<'a>,
+    named: named::blocks::NamedSettler<'a>,
+    range: TxnRange,
     has_stamps: bool,
 }
 
-impl Settle<Lock> for Outcomes<'_> {
+impl Settle<Lock> for AnySettler<'_> {
     #[inline(always)]
     fn advance(&mut self, index: usize, locks: &mut LockTable) {
         let range = self.range;
@@ -185,7 +185,7 @@ impl Settle<Lock> for Outcomes<'_> {
     }
 
     #[inline(always)]
-    fn accepts(&self, lock: &Lock, note: Note) -> bool {
+    fn accepts(&self, lock: &Lock, note: VoteNote) -> bool {
         match lock {
             Lock::Numbered(lock) => self.numbered.accepts(lock, note),
             Lock::Named(lock) => self.named.accepts(lock, note),
@@ -193,7 +193,7 @@ impl Settle<Lock> for Outcomes<'_> {
     }
 
     #[inline(always)]
-    fn settle(&mut self, index: usize, lock: &Lock, decision: Decision) -> Option<Note> {
+    fn settle(&mut self, index: usize, lock: &Lock, decision: Decision) -> Option<VoteNote> {
         match lock {
             Lock::Numbered(lock) => self.numbered.settle(index, lock, decision),
             Lock::Named(lock) => self.named.settle(index, lock, decision),
@@ -207,14 +207,14 @@ impl Bank {
     pub(super) fn execute_block(
         &mut self,
         command: &Command<'_>,
-        range: Range,
+        range: TxnRange,
         key: Option<u128>,
         guards: &mut Option<GuardBlock<'_>>,
         session: &mut ActiveSession,
-        effects: &mut Effects,
+        effects: &mut SlotEffects,
     ) {
-        let Bank { participant, accounts: Accounts { numbered, named }, .. } = self;
-        let Effects { tally, block_commits, legs, events, commits, .. } = effects;
+        let Bank { participant, accounts: ShardAccounts { numbered, named }, .. } = self;
+        let SlotEffects { tally, block_commits, legs, events, commits, .. } = effects;
         match *command {
             Command::Transfers { records, has_client_ids, .. } => {
                 let mut block = LocalTransfers::new(numbered, block_commits, range, records, has_client_ids);
@@ -224,14 +224,16 @@ impl Bank {
                 let mut block = Prepares::new(numbered, participants, range, records, has_client_ids);
                 participant.vote(&mut block, guards, session, tally);
             }
-            Command::Transaction { id, ref transaction, name } if numbered.supports(transaction) => {
-                let mut block = General {
+            Command::NumberedTransaction { id, ref transaction, fingerprint }
+                if numbered.supports(transaction) =>
+            {
+                let mut block = GeneralBlock {
                     accounts: numbered,
                     commits: block_commits,
                     legs,
                     id,
                     transaction,
-                    fingerprint: name,
+                    fingerprint: fingerprint,
                     key,
                 };
                 participant.vote(&mut block, guards, session, tally);
@@ -240,18 +242,20 @@ impl Bank {
                 let mut block = named.begin_block(block, participant.rules.excludes(), events, commits);
                 participant.vote(&mut block, guards, session, tally);
             }
-            Command::Transaction { .. } | Command::Ledger(_) => tally.answer_all(range, Status::Invalid),
+            Command::NumberedTransaction { .. } | Command::Ledger(_) => {
+                tally.answer_all(range, TxnStatus::Invalid)
+            }
             Command::Fence { .. } => participant.fence(range, command, session, tally),
             Command::Outcome { commits: bits, stamps, .. } => {
                 let decision = |index| match command::bit(bits, index) {
                     true => Decision::Commit(
-                        stamps.get(index).map(StampRecord::get).map_or(Note::EARLIEST, Note::from),
+                        stamps.get(index).map(StampRecord::get).map_or(VoteNote::EARLIEST, VoteNote::from),
                     ),
                     false => Decision::Abort,
                 };
-                let mut accounts = Outcomes {
-                    numbered: transfers::Outcomes { accounts: numbered, commits: block_commits },
-                    named: named::blocks::Outcomes { ledger: named, events, commits },
+                let mut accounts = AnySettler {
+                    numbered: transfers::NumberedSettler { accounts: numbered, commits: block_commits },
+                    named: named::blocks::NamedSettler { ledger: named, events, commits },
                     range,
                     has_stamps: !stamps.is_empty(),
                 };
@@ -263,9 +267,13 @@ impl Bank {
 
     /// Applies a block by which a leader maintains the accounts: it advances a clock, adds
     /// accounts, forgets keys, or takes a step of a split.
-    pub(super) fn maintain_accounts(&mut self, command: &Command<'_>, effects: &mut Effects) -> Status {
+    pub(super) fn maintain_accounts(
+        &mut self,
+        command: &Command<'_>,
+        effects: &mut SlotEffects,
+    ) -> TxnStatus {
         let rules = self.rules();
-        let Accounts { numbered, named } = &mut self.accounts;
+        let ShardAccounts { numbered, named } = &mut self.accounts;
         match *command {
             Command::Clock { now, forgotten } => return numbered.advance_clock(now, forgotten),
             Command::Grow { total }
@@ -284,9 +292,9 @@ impl Bank {
             Command::Copy { position, bytes } if rules.has(Feature::Splits) => {
                 return named.copy(position, bytes, rules.level, &mut effects.events);
             }
-            _ => return Status::Invalid,
+            _ => return TxnStatus::Invalid,
         }
-        Status::Done
+        TxnStatus::Done
     }
 
     /// Raises the shard's time, so that all later votes get stamps after `nanos` (O3).
@@ -295,12 +303,12 @@ impl Bank {
     }
 
     /// The time of the shard's latest stamp, in whole seconds since 1970.
-    pub(super) fn second(&self) -> u64 {
+    pub(super) fn time_in_seconds(&self) -> u64 {
         self.ledger().time() / 1_000_000_000
     }
 
     /// Whether the shard owns accounts. An added shard does so only after its cut.
-    pub(super) fn is_owner(&self) -> bool {
+    pub(super) fn owns_accounts(&self) -> bool {
         self.ledger().has_buckets()
     }
 
@@ -310,8 +318,8 @@ impl Bank {
     }
 
     /// The number of founding clusters, plus the added clusters that have joined.
-    pub(crate) fn counted_clusters(&self) -> u16 {
-        self.ledger().counted_clusters()
+    pub(crate) fn joined_clusters(&self) -> u16 {
+        self.ledger().joined_clusters()
     }
 
     /// The position in the journal after the last event. It stays 0 without named accounts.

@@ -22,21 +22,21 @@ mod users;
 
 use std::collections::BTreeMap;
 
-use crate::bank::command::{self, Command, GuardBlock, Range};
+use crate::bank::command::{self, Command, GuardBlock, TxnRange};
 use crate::bank::numbered::prefetch::KeyHashes;
 use crate::bank::participant::session_table::ActiveSession;
-use crate::bank::participant::{BlockResult, Participant, Status};
-use crate::bank::tables::digest::{TRAIL, share};
+use crate::bank::participant::{BlockResult, Participant, TxnStatus};
+use crate::bank::tables::digest::{HISTORY_HASH, contribution};
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
 use crate::base::hash::crc32c;
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, Value};
-pub use effects::Effects;
 pub(crate) use effects::NewerRules;
-use kinds::Accounts;
+pub use effects::SlotEffects;
+use kinds::ShardAccounts;
 pub use kinds::{AccountRef, Lock, LockTable};
 pub use money::Money;
-pub(crate) use restored::{CannotBegin, begin_anew, begin_mended};
+pub(crate) use restored::{NewBankError, begin_recovered, begin_restored};
 pub(crate) use stopped::StoppedShards;
 pub(crate) use users::UserRecords;
 
@@ -48,12 +48,12 @@ pub struct Bank {
     /// The highest level of rules that this server supports.
     highest_level: u32,
     participant: Participant<Lock>,
-    accounts: Accounts,
+    accounts: ShardAccounts,
     users: UserRecords,
     /// The servers of this cluster that were readmitted with a new disk (W3).
     members: BTreeMap<NodeId, Rejoined>,
     /// A hash chain over all earlier states and committed transactions. See [`Bank::digest`].
-    trail: u64,
+    history_hash: u64,
     applied: Slot,
 }
 
@@ -63,7 +63,7 @@ impl Bank {
     ///
     /// If the slot needs rules that this release does not support, [`SlotEffects::newer_rules`] is
     /// set, and the bank must not be used any further.
-    pub fn apply(&mut self, slot: Slot, value: &Value, effects: &mut Effects) {
+    pub fn apply(&mut self, slot: Slot, value: &Value, effects: &mut SlotEffects) {
         assert_eq!(slot, self.applied.next(), "P4: slots are applied in order, none twice");
         effects.clear();
         let mut key_hashes = KeyHashes::new(&value.0);
@@ -77,7 +77,7 @@ impl Bank {
             {
                 self.raise_time(block.not_before);
                 guards = Some(block);
-                effects.results.push(BlockResult::pack(Status::Done, &[Status::Done]));
+                effects.results.push(BlockResult::pack(TxnStatus::Done, &[TxnStatus::Done]));
                 continue;
             }
             let range = command.range();
@@ -86,7 +86,9 @@ impl Bank {
             {
                 self.return_session(other);
             }
-            effects.used.extend(command.used().filter(|session| session.shard() == self.shard));
+            effects
+                .used_sessions
+                .extend(command.used_session().filter(|session| session.shard() == self.shard));
             let result = match range {
                 Some(range) => {
                     let has_key = command.attempt().is_some();
@@ -107,7 +109,8 @@ impl Bank {
             self.return_session(session);
         }
         self.accounts.numbered.balances.flush();
-        self.trail = share(TRAIL, self.digest(), crc32c::crc32c(&effects.history).into());
+        self.history_hash =
+            contribution(HISTORY_HASH, self.digest(), crc32c::crc32c(&effects.history).into());
         self.applied = slot;
     }
 
@@ -116,11 +119,11 @@ impl Bank {
     fn apply_transactions(
         &mut self,
         command: &Command<'_>,
-        range: Range,
+        range: TxnRange,
         key: Option<u128>,
         guards: &mut Option<GuardBlock<'_>>,
         active: &mut Option<ActiveSession>,
-        effects: &mut Effects,
+        effects: &mut SlotEffects,
     ) -> BlockResult {
         effects.block_commits.begin(range.count as usize);
         let session = match active {
@@ -136,41 +139,43 @@ impl Bank {
             Err(status) => effects.tally.answer_all(range, status),
         }
         effects.commits += effects.block_commits.count();
-        effects.singles_across += effects.block_commits.singles_across();
+        effects.plain_cross_shard_commits += effects.block_commits.plain_cross_shard_commits();
         effects.block_commits.put(&mut effects.history, command);
         effects.tally.take_result(usual_status(command))
     }
 
     /// Applies a block that has no transactions.
-    fn apply_other(&mut self, command: &Command<'_>, effects: &mut Effects) -> BlockResult {
+    fn apply_other(&mut self, command: &Command<'_>, effects: &mut SlotEffects) -> BlockResult {
         let level = self.participant.rules.level;
         let is_added_issuer = Feature::AddedIssuers.is_in(level) && self.shard.0 > self.topology.clusters;
         let status = match *command {
             // G11: until its cut, an added shard may be deleted and founded again, so it could
             // issue a session number twice.
-            Command::Open { .. } if is_added_issuer && !self.is_owner() => Status::Busy,
+            Command::Open { .. } if is_added_issuer && !self.owns_accounts() => TxnStatus::Busy,
             Command::Open { has_client_ids } => {
                 if is_added_issuer {
-                    self.participant.sessions.skip_to_second(self.second());
+                    self.participant.sessions.skip_to_second(self.time_in_seconds());
                 }
                 if let Some(session) = self.participant.sessions.open(has_client_ids) {
-                    effects.used.push(session);
+                    effects.used_sessions.push(session);
                     return BlockResult::Opened(session);
                 }
-                effects.crowded = true;
-                Status::Busy
+                effects.is_session_table_full = true;
+                TxnStatus::Busy
             }
             Command::Expire { expired: Some(_), .. } | Command::MoreSessions
                 if !Feature::MoreSessions.is_in(level) =>
             {
-                Status::Invalid
+                TxnStatus::Invalid
             }
-            Command::Guards(_) => Status::Invalid,
+            Command::Guards(_) => TxnStatus::Invalid,
             Command::MoreSessions => self.participant.sessions.issue_more(),
             Command::Mark { session, mark } => self.participant.sessions.advance_mark(session, mark, level),
-            Command::Touch { session } if self.participant.sessions.is_naming(session) => Status::Done,
-            Command::Touch { .. } => Status::Expired,
-            Command::Close { added, .. } if added < self.added_clusters() => Status::Busy,
+            Command::Touch { session } if self.participant.sessions.has_client_ids(session) => {
+                TxnStatus::Done
+            }
+            Command::Touch { .. } => TxnStatus::Expired,
+            Command::Close { added, .. } if added < self.added_clusters() => TxnStatus::Busy,
             Command::Close { session, .. } => {
                 self.participant.sessions.close(session, &self.participant.locks, level)
             }
@@ -188,20 +193,20 @@ impl Bank {
             }
             Command::Rejoin { server, incarnation, ballot } => {
                 self.members.insert(server, Rejoined { incarnation, ballot });
-                Status::Done
+                TxnStatus::Done
             }
             Command::Level { rules, release } => self.set_rules(rules, release, effects),
-            Command::Users(_) if !Feature::StoredUsers.is_in(level) => Status::Invalid,
+            Command::Users(_) if !Feature::StoredUsers.is_in(level) => TxnStatus::Invalid,
             Command::Users(block) => {
                 self.users.merge(&block.records());
-                Status::Done
+                TxnStatus::Done
             }
             _ => self.maintain_accounts(command, effects),
         };
         if let Some(session) = command.session().filter(|session| self.participant.notes.has(*session)) {
             self.participant.notes.forget(session, self.participant.sessions.mark(session));
         }
-        BlockResult::pack(Status::Done, &[status])
+        BlockResult::pack(TxnStatus::Done, &[status])
     }
 
     fn return_session(&mut self, session: ActiveSession) {
@@ -212,11 +217,11 @@ impl Bank {
 
 /// Returns the status that most transactions of a block are expected to have. [`BlockResult::pack`]
 /// stores that status in one bit.
-fn usual_status(command: &Command<'_>) -> Status {
+fn usual_status(command: &Command<'_>) -> TxnStatus {
     match command {
-        Command::Transfers { .. } => Status::Committed,
-        Command::Transaction { transaction, .. } if transaction.is_local() => Status::Committed,
-        Command::Outcome { .. } => Status::Done,
-        _ => Status::Yes,
+        Command::Transfers { .. } => TxnStatus::Committed,
+        Command::NumberedTransaction { transaction, .. } if transaction.is_local() => TxnStatus::Committed,
+        Command::Outcome { .. } => TxnStatus::Done,
+        _ => TxnStatus::Yes,
     }
 }

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::{Bank, Status};
+use crate::bank::{Bank, TxnStatus};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, ShardId, Slot, Transfer, TxnId};
 
@@ -36,7 +36,7 @@ impl Money {
         let change = |t: &Transfer| i128::from(t.amount) * (is_here(t.to) - is_here(t.from));
         let locks = bank.locks().iter().take(MAX_LISTED);
         let in_doubt = locks.map(|(id, lock)| (id, lock.transfers().iter().map(change).sum())).collect();
-        about.retain(|id| bank.sessions().status(*id) == Some(Status::YesCommitted));
+        about.retain(|id| bank.sessions().status(*id) == Some(TxnStatus::YesCommitted));
         Money {
             applied: bank.applied(),
             total: bank.total(),

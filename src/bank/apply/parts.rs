@@ -11,26 +11,28 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::kinds::Accounts;
-use super::users::records_share;
+use super::kinds::ShardAccounts;
+use super::users::records_contribution;
 use super::{Bank, Lock, NewerRules, UserRecords};
 use crate::bank::ImageError;
-use crate::bank::named::{Anchor, Growth, KeyUse, LedgerLock, NamedReservation, Row, rows_share};
-use crate::bank::numbered::balances::Balances;
-use crate::bank::numbered::keys::{Clock, KeyEntry};
-use crate::bank::numbered::lock::{GeneralRecord, NumberedLock, PlainRecord};
-use crate::bank::numbered::reservations::Reservation;
-use crate::bank::participant::Participant;
-use crate::bank::participant::expired_sessions::span_share;
-use crate::bank::participant::notes::{SessionNotes, notes_share};
-use crate::bank::participant::session::SessionState;
-use crate::bank::participant::session_table::session_share;
-use crate::bank::tables::digest::{
-    FLOOR, ISSUED, MORE_SESSIONS, NAMED_HEAD, RULES, Shares, TOTAL, TRAIL, bytes_share, digest_balances,
-    member_share, share, share_of,
+use crate::bank::named::{
+    AccountRow, Anchor, KeyUseRecord, LedgerLock, NamedReservation, SplitState, rows_contribution,
 };
-use crate::bank::tables::hash_table::Entry;
-use crate::bank::tables::{Impossible, PART_LENGTH_BYTES, StateTable};
+use crate::bank::numbered::balances::NumberedBalances;
+use crate::bank::numbered::keys::{ExpiryClock, KeyEntry};
+use crate::bank::numbered::lock::{GeneralRecord, NumberedLock, PlainRecord};
+use crate::bank::numbered::reservations::NumberedReservation;
+use crate::bank::participant::Participant;
+use crate::bank::participant::expired_sessions::span_contribution;
+use crate::bank::participant::notes::{SessionNotes, notes_contribution};
+use crate::bank::participant::session::SessionState;
+use crate::bank::participant::session_table::session_contribution;
+use crate::bank::tables::digest::{
+    DigestSum, FLOOR, HISTORY_HASH, ISSUED, MORE_SESSIONS, NAMED_HEAD, RULES, TOTAL, bytes_contribution,
+    contribution, contribution_of, digest_balances, member_contribution,
+};
+use crate::bank::tables::hash_table::TableEntry;
+use crate::bank::tables::{ImpossibleState, PART_LENGTH_BYTES, StateTable};
 use crate::base::codec;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Rules, Topology};
@@ -39,11 +41,11 @@ use crate::base::types::{NodeId, Rejoined, Session, ShardId, Slot, SnapshotInfo,
 
 /// One element of a shard's state, as an image stores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Part {
+pub(crate) enum ImagePart {
     /// The number of the next session that the shard issues.
     NextSession(u64),
     /// The hash chain over all earlier states. See [`Bank::digest`].
-    Trail(u64),
+    HistoryHash(u64),
     /// An issuer, and the number below which its unknown sessions have expired (T7).
     Floor(ShardId, u64),
     Session(Session, Arc<SessionState>),
@@ -58,12 +60,12 @@ pub(crate) enum Part {
     MoreSessions,
     /// The lock of any other transaction of numbered accounts. It is stored after its session.
     GeneralLock(TxnId, Arc<GeneralRecord>),
-    Clock(Clock),
+    Clock(ExpiryClock),
     /// The idempotency keys in one bucket of their hash table, or as many as fit into a part.
     Keys(Vec<KeyEntry>),
     /// The reservations in one bucket of their hash table, or as many as fit into a part. They are
     /// stored before all locks, because a lock may spend a reservation.
-    Reservations(Vec<Reservation>),
+    Reservations(Vec<NumberedReservation>),
     /// The number of numbered accounts in the bank, if it has grown.
     TotalAccounts(u64),
     /// The digest key of an account, and the balances of consecutive accounts from that one on.
@@ -79,9 +81,9 @@ pub(crate) enum Part {
     },
     /// The position of a named account, and consecutive rows from that position on. They are stored
     /// before everything that refers to them.
-    NamedAccounts(u32, Arc<Vec<Row>>),
+    NamedAccounts(u32, Arc<Vec<AccountRow>>),
     /// Consecutive uses of idempotency keys of named accounts, oldest first.
-    LastingKeys(Vec<KeyUse>),
+    NamedKeys(Vec<KeyUseRecord>),
     /// The reservations of named accounts in one bucket of their hash table, or as many as fit into
     /// a part.
     NamedReservations(Vec<NamedReservation>),
@@ -91,13 +93,13 @@ pub(crate) enum Part {
     Notes(Session, Arc<SessionNotes>),
     Users(Arc<Records>),
     /// A bank that has never begun to split has no such part.
-    Growth(Box<Growth>),
+    SplitState(Box<SplitState>),
 }
 
 /// The variant index of [`ImagePart::Rules`]. In the encoding, the level comes directly after it.
 const RULES_PART: u32 = 6;
 
-impl Part {
+impl ImagePart {
     /// Appends the length of the encoded part to an image, and then the part.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len() + PART_LENGTH_BYTES;
@@ -117,7 +119,7 @@ impl Part {
     /// # Errors
     ///
     /// Fails if the bytes are not a valid part, or if only a later release can read them.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Part, ImageError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<ImagePart, ImageError> {
         // The level is checked first, because later releases may add fields to this part, or store
         // unknown parts after it.
         if let Some((kind, [a, b, c, d, ..])) = bytes.split_first_chunk()
@@ -131,114 +133,123 @@ impl Part {
     }
 
     /// The part's contribution to the digest.
-    pub(crate) fn share(&self) -> u64 {
+    pub(crate) fn contribution(&self) -> u64 {
         match self {
-            Part::NextSession(number) => share(ISSUED, 0, *number),
-            Part::Trail(trail) => share(TRAIL, 0, *trail),
-            Part::Floor(issuer, floor) => share(FLOOR, u64::from(issuer.0), *floor),
-            Part::Session(session, state) => session_share(*session, state),
-            Part::Lock(id, record) => record.share(*id),
-            Part::Member(server, member) => member_share(*server, member),
-            Part::Rules(rules) => share(RULES, u64::from(rules.level), rules.locks as u64),
-            Part::Expired(first, last) => span_share(*first, *last),
-            Part::MoreSessions => share(MORE_SESSIONS, 0, 0),
-            Part::GeneralLock(id, record) => record.share(*id),
-            Part::Clock(clock) => clock.share(),
-            Part::Keys(entries) => entries.iter().map(Entry::share).collect::<Shares>().sum(),
-            Part::Reservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
-            Part::TotalAccounts(total) => share(TOTAL, 0, *total),
-            Part::Balances(first, balances) => digest_balances(*first, balances.iter().copied()),
-            Part::LedgerHead { time, head, forgotten } => {
-                bytes_share(share_of(share(NAMED_HEAD, *time, head.position), *forgotten), &head.hash)
+            ImagePart::NextSession(number) => contribution(ISSUED, 0, *number),
+            ImagePart::HistoryHash(history_hash) => contribution(HISTORY_HASH, 0, *history_hash),
+            ImagePart::Floor(issuer, floor) => contribution(FLOOR, u64::from(issuer.0), *floor),
+            ImagePart::Session(session, state) => session_contribution(*session, state),
+            ImagePart::Lock(id, record) => record.contribution(*id),
+            ImagePart::Member(server, member) => member_contribution(*server, member),
+            ImagePart::Rules(rules) => contribution(RULES, u64::from(rules.level), rules.locks as u64),
+            ImagePart::Expired(first, last) => span_contribution(*first, *last),
+            ImagePart::MoreSessions => contribution(MORE_SESSIONS, 0, 0),
+            ImagePart::GeneralLock(id, record) => record.contribution(*id),
+            ImagePart::Clock(clock) => clock.contribution(),
+            ImagePart::Keys(entries) => {
+                entries.iter().map(TableEntry::contribution).collect::<DigestSum>().sum()
             }
-            Part::NamedAccounts(first, rows) => rows_share(*first, rows),
-            Part::LastingKeys(keys) => keys.iter().map(KeyUse::share).collect::<Shares>().sum(),
-            Part::NamedReservations(all) => all.iter().map(Entry::share).collect::<Shares>().sum(),
-            Part::LedgerLock(id, record) => record.share(*id),
-            Part::Notes(session, notes) => notes_share(*session, notes),
-            Part::Users(records) => records_share(records),
-            Part::Growth(growth) => growth.share(),
+            ImagePart::Reservations(all) => {
+                all.iter().map(TableEntry::contribution).collect::<DigestSum>().sum()
+            }
+            ImagePart::TotalAccounts(total) => contribution(TOTAL, 0, *total),
+            ImagePart::Balances(first, balances) => digest_balances(*first, balances.iter().copied()),
+            ImagePart::LedgerHead { time, head, forgotten } => bytes_contribution(
+                contribution_of(contribution(NAMED_HEAD, *time, head.position), *forgotten),
+                &head.hash,
+            ),
+            ImagePart::NamedAccounts(first, rows) => rows_contribution(*first, rows),
+            ImagePart::NamedKeys(keys) => {
+                keys.iter().map(KeyUseRecord::contribution).collect::<DigestSum>().sum()
+            }
+            ImagePart::NamedReservations(all) => {
+                all.iter().map(TableEntry::contribution).collect::<DigestSum>().sum()
+            }
+            ImagePart::LedgerLock(id, record) => record.contribution(*id),
+            ImagePart::Notes(session, notes) => notes_contribution(*session, notes),
+            ImagePart::Users(records) => records_contribution(records),
+            ImagePart::SplitState(split_state) => split_state.contribution(),
         }
     }
 }
 
-impl From<(Session, Session)> for Part {
-    fn from((first, last): (Session, Session)) -> Part {
-        Part::Expired(first, last)
+impl From<(Session, Session)> for ImagePart {
+    fn from((first, last): (Session, Session)) -> ImagePart {
+        ImagePart::Expired(first, last)
     }
 }
 
-impl From<(Session, Arc<SessionState>)> for Part {
-    fn from((session, state): (Session, Arc<SessionState>)) -> Part {
-        Part::Session(session, state)
+impl From<(Session, Arc<SessionState>)> for ImagePart {
+    fn from((session, state): (Session, Arc<SessionState>)) -> ImagePart {
+        ImagePart::Session(session, state)
     }
 }
 
-impl From<(Session, Arc<SessionNotes>)> for Part {
-    fn from((session, notes): (Session, Arc<SessionNotes>)) -> Part {
-        Part::Notes(session, notes)
+impl From<(Session, Arc<SessionNotes>)> for ImagePart {
+    fn from((session, notes): (Session, Arc<SessionNotes>)) -> ImagePart {
+        ImagePart::Notes(session, notes)
     }
 }
 
-impl From<(TxnId, Lock)> for Part {
-    fn from((id, lock): (TxnId, Lock)) -> Part {
+impl From<(TxnId, Lock)> for ImagePart {
+    fn from((id, lock): (TxnId, Lock)) -> ImagePart {
         match lock {
-            Lock::Numbered(NumberedLock::Plain(record, _)) => Part::Lock(id, record),
-            Lock::Numbered(NumberedLock::General(record, _)) => Part::GeneralLock(id, record),
-            Lock::Named(record) => Part::LedgerLock(id, record),
+            Lock::Numbered(NumberedLock::Plain(record, _)) => ImagePart::Lock(id, record),
+            Lock::Numbered(NumberedLock::General(record, _)) => ImagePart::GeneralLock(id, record),
+            Lock::Named(record) => ImagePart::LedgerLock(id, record),
         }
     }
 }
 
-impl From<Vec<KeyEntry>> for Part {
-    fn from(keys: Vec<KeyEntry>) -> Part {
-        Part::Keys(keys)
+impl From<Vec<KeyEntry>> for ImagePart {
+    fn from(keys: Vec<KeyEntry>) -> ImagePart {
+        ImagePart::Keys(keys)
     }
 }
 
-impl From<Vec<Reservation>> for Part {
-    fn from(all: Vec<Reservation>) -> Part {
-        Part::Reservations(all)
+impl From<Vec<NumberedReservation>> for ImagePart {
+    fn from(all: Vec<NumberedReservation>) -> ImagePart {
+        ImagePart::Reservations(all)
     }
 }
 
-impl From<(u32, Arc<Vec<Row>>)> for Part {
-    fn from((first, rows): (u32, Arc<Vec<Row>>)) -> Part {
-        Part::NamedAccounts(first, rows)
+impl From<(u32, Arc<Vec<AccountRow>>)> for ImagePart {
+    fn from((first, rows): (u32, Arc<Vec<AccountRow>>)) -> ImagePart {
+        ImagePart::NamedAccounts(first, rows)
     }
 }
 
-impl From<Vec<KeyUse>> for Part {
-    fn from(uses: Vec<KeyUse>) -> Part {
-        Part::LastingKeys(uses)
+impl From<Vec<KeyUseRecord>> for ImagePart {
+    fn from(uses: Vec<KeyUseRecord>) -> ImagePart {
+        ImagePart::NamedKeys(uses)
     }
 }
 
-impl From<Vec<NamedReservation>> for Part {
-    fn from(all: Vec<NamedReservation>) -> Part {
-        Part::NamedReservations(all)
+impl From<Vec<NamedReservation>> for ImagePart {
+    fn from(all: Vec<NamedReservation>) -> ImagePart {
+        ImagePart::NamedReservations(all)
     }
 }
 
-impl From<Arc<Records>> for Part {
-    fn from(records: Arc<Records>) -> Part {
-        Part::Users(records)
+impl From<Arc<Records>> for ImagePart {
+    fn from(records: Arc<Records>) -> ImagePart {
+        ImagePart::Users(records)
     }
 }
 
 /// A type-erased [`StateTable`] of a bank, with the same methods.
 pub(crate) trait AnyTable: Debug + Send + Sync {
-    fn share(&self) -> u64;
+    fn contribution(&self) -> u64;
     fn image_bytes(&self, max_part_bytes: usize) -> u64;
     /// Returns a clone, which an image then drains.
     fn snapshot(&self) -> Box<dyn AnyTable>;
-    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()>;
+    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(ImagePart)) -> Option<()>;
     fn free_some(&mut self) -> Option<()>;
 }
 
-impl<T: StateTable<Part: Into<Part>>> AnyTable for T {
-    fn share(&self) -> u64 {
-        StateTable::share(self)
+impl<T: StateTable<Part: Into<ImagePart>>> AnyTable for T {
+    fn contribution(&self) -> u64 {
+        StateTable::contribution(self)
     }
 
     fn image_bytes(&self, max_part_bytes: usize) -> u64 {
@@ -249,7 +260,7 @@ impl<T: StateTable<Part: Into<Part>>> AnyTable for T {
         Box::new(self.clone())
     }
 
-    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(Part)) -> Option<()> {
+    fn pop_parts(&mut self, max_part_bytes: usize, write: &mut dyn FnMut(ImagePart)) -> Option<()> {
         StateTable::pop_parts(self, max_part_bytes, &mut |part| write(part.into()))
     }
 
@@ -264,8 +275,8 @@ impl Clone for Box<dyn AnyTable> {
     }
 }
 
-impl From<Impossible> for ImageError {
-    fn from(Impossible(what): Impossible) -> ImageError {
+impl From<ImpossibleState> for ImageError {
+    fn from(ImpossibleState(what): ImpossibleState) -> ImageError {
         ImageError::Impossible(what)
     }
 }
@@ -276,14 +287,14 @@ impl Bank {
     /// outcome, their digests differ forever, even if their balances become equal again. So servers
     /// that agree at a slot agree at all slots before it.
     pub fn digest(&self) -> u64 {
-        let mut shares: Shares = self.tables().into_iter().map(AnyTable::share).collect();
+        let mut digest_sum: DigestSum = self.tables().into_iter().map(AnyTable::contribution).collect();
         for part in self.first_parts().chain(self.last_parts()) {
-            shares.add(part.share());
+            digest_sum.add(part.contribution());
         }
-        shares.sum().wrapping_add(self.balances().share())
+        digest_sum.sum().wrapping_add(self.balances().contribution())
     }
 
-    pub(crate) fn balances(&self) -> &Balances {
+    pub(crate) fn balances(&self) -> &NumberedBalances {
         &self.accounts.numbered.balances
     }
 
@@ -291,49 +302,38 @@ impl Bank {
     pub(in crate::bank) fn tables(&self) -> [&dyn AnyTable; 10] {
         let Participant { sessions, locks, notes, .. } = &self.participant;
         let (expired, known) = sessions.tables();
-        let (rows, lasting_keys, holds) = self.ledger().tables();
+        let (rows, named_keys, holds) = self.ledger().tables();
         let reservations = self.reservations().table();
-        [
-            expired,
-            reservations,
-            known,
-            rows,
-            lasting_keys,
-            holds,
-            locks,
-            &self.keys().table,
-            notes,
-            &self.users,
-        ]
+        [expired, reservations, known, rows, named_keys, holds, locks, &self.keys().table, notes, &self.users]
     }
 
     /// Returns the few parts that an image stores before the tables. A part that still has its
     /// initial value is left out, so that the states of old logs keep their digests.
-    pub(in crate::bank) fn first_parts(&self) -> impl Iterator<Item = Part> + '_ {
+    pub(in crate::bank) fn first_parts(&self) -> impl Iterator<Item = ImagePart> + '_ {
         let clock = self.keys().clock();
         let ledger = self.ledger();
         let head =
-            Part::LedgerHead { time: ledger.time(), head: ledger.head(), forgotten: ledger.forgotten() };
+            ImagePart::LedgerHead { time: ledger.time(), head: ledger.head(), forgotten: ledger.forgotten() };
         let numbers = [
-            Some(Part::NextSession(self.sessions().next_number())),
-            Some(Part::Trail(self.trail)),
-            (self.rules() != Rules::FIRST).then_some(Part::Rules(self.rules())),
-            self.sessions().issues_more().then_some(Part::MoreSessions),
-            (clock != Clock::default()).then_some(Part::Clock(clock)),
+            Some(ImagePart::NextSession(self.sessions().next_number())),
+            Some(ImagePart::HistoryHash(self.history_hash)),
+            (self.rules() != Rules::FIRST).then_some(ImagePart::Rules(self.rules())),
+            self.sessions().issues_more().then_some(ImagePart::MoreSessions),
+            (clock != ExpiryClock::default()).then_some(ImagePart::Clock(clock)),
             (ledger.time() > 0).then_some(head),
-            ledger.growth_part().map(|growth| Part::Growth(Box::new(growth))),
+            ledger.split_state_part().map(|split_state| ImagePart::SplitState(Box::new(split_state))),
         ];
-        let floors = self.sessions().floors().map(|(issuer, floor)| Part::Floor(issuer, floor));
+        let floors = self.sessions().floors().map(|(issuer, floor)| ImagePart::Floor(issuer, floor));
         numbers
             .into_iter()
             .flatten()
             .chain(floors)
-            .chain(self.balances().grown_total().map(Part::TotalAccounts))
+            .chain(self.balances().grown_total().map(ImagePart::TotalAccounts))
     }
 
     /// Returns the few parts that an image stores after the tables.
-    pub(in crate::bank) fn last_parts(&self) -> impl Iterator<Item = Part> + '_ {
-        self.members.iter().map(|(server, member)| Part::Member(*server, *member))
+    pub(in crate::bank) fn last_parts(&self) -> impl Iterator<Item = ImagePart> + '_ {
+        self.members.iter().map(|(server, member)| ImagePart::Member(*server, *member))
     }
 
     /// Creates a bank without any part. [`Bank::restore`] and [`Bank::complete`] fill it from an
@@ -344,10 +344,10 @@ impl Bank {
             shard,
             highest_level: HIGHEST_LEVEL,
             participant: Participant::new(shard, topology.clusters),
-            accounts: Accounts::new(topology, shard),
+            accounts: ShardAccounts::new(topology, shard),
             users: UserRecords::default(),
             members: BTreeMap::new(),
-            trail: 0,
+            history_hash: 0,
             applied: Slot::ZERO,
         }
     }
@@ -358,52 +358,52 @@ impl Bank {
     /// # Errors
     ///
     /// Fails if no valid state has this part together with the earlier ones.
-    pub(in crate::bank) fn restore(&mut self, part: Part) -> Result<(), ImageError> {
+    pub(in crate::bank) fn restore(&mut self, part: ImagePart) -> Result<(), ImageError> {
         let Participant { rules, sessions, notes, .. } = &mut self.participant;
-        let Accounts { numbered, named } = &mut self.accounts;
+        let ShardAccounts { numbered, named } = &mut self.accounts;
         match part {
-            Part::Trail(trail) => self.trail = trail,
-            Part::Member(server, member) => _ = self.members.insert(server, member),
-            Part::Users(records) => _ = self.users.merge(&records),
-            Part::Rules(stored) => {
+            ImagePart::HistoryHash(history_hash) => self.history_hash = history_hash,
+            ImagePart::Member(server, member) => _ = self.members.insert(server, member),
+            ImagePart::Users(records) => _ = self.users.merge(&records),
+            ImagePart::Rules(stored) => {
                 *rules = stored;
                 numbered.rules = stored;
             }
-            Part::NextSession(number) => sessions.restore_next_number(number)?,
-            Part::MoreSessions => sessions.restore_more_sessions(),
-            Part::Floor(issuer, floor) => sessions.restore_floor(issuer, floor),
-            Part::Expired(first, last) => sessions.restore_expired(first, last),
-            Part::Session(session, state) => sessions.restore_session(session, state),
-            Part::Notes(session, all) => notes.restore(session, &all)?,
-            Part::TotalAccounts(total) => numbered.balances.restore_total(total),
-            Part::Balances(_, all) => numbered.balances.restore(&all)?,
-            Part::Clock(clock) => numbered.keys.restore_clock(clock),
-            Part::Keys(entries) => {
+            ImagePart::NextSession(number) => sessions.restore_next_number(number)?,
+            ImagePart::MoreSessions => sessions.restore_more_sessions(),
+            ImagePart::Floor(issuer, floor) => sessions.restore_floor(issuer, floor),
+            ImagePart::Expired(first, last) => sessions.restore_expired(first, last),
+            ImagePart::Session(session, state) => sessions.restore_session(session, state),
+            ImagePart::Notes(session, all) => notes.restore(session, &all)?,
+            ImagePart::TotalAccounts(total) => numbered.balances.restore_total(total),
+            ImagePart::Balances(_, all) => numbered.balances.restore(&all)?,
+            ImagePart::Clock(clock) => numbered.keys.restore_clock(clock),
+            ImagePart::Keys(entries) => {
                 for entry in entries {
                     numbered.keys.table.insert(entry);
                 }
             }
-            Part::Reservations(all) => numbered.reservations.restore(&all, &numbered.balances)?,
-            Part::LedgerHead { time, head, forgotten } => named.restore_head(time, head, forgotten),
-            Part::Growth(growth) => named.restore_growth(*growth),
-            Part::NamedAccounts(first, rows) => named.restore_accounts(first, &rows)?,
-            Part::LastingKeys(uses) => named.restore_keys(&uses)?,
-            Part::NamedReservations(all) => named.restore_reservations(all)?,
-            Part::Lock(id, record) => {
+            ImagePart::Reservations(all) => numbered.reservations.restore(&all, &numbered.balances)?,
+            ImagePart::LedgerHead { time, head, forgotten } => named.restore_head(time, head, forgotten),
+            ImagePart::SplitState(split_state) => named.restore_split_state(*split_state),
+            ImagePart::NamedAccounts(first, rows) => named.restore_accounts(first, &rows)?,
+            ImagePart::NamedKeys(uses) => named.restore_keys(&uses)?,
+            ImagePart::NamedReservations(all) => named.restore_reservations(all)?,
+            ImagePart::Lock(id, record) => {
                 let lock = numbered.plain_lock(record).ok_or(ImageError::Lock(id))?;
                 if !numbered.restore_lock(&lock) {
                     return Err(ImageError::Lock(id));
                 }
                 self.restore_lock(id, Lock::Numbered(lock))?;
             }
-            Part::GeneralLock(id, record) => {
+            ImagePart::GeneralLock(id, record) => {
                 let lock = numbered.general_lock(record).ok_or(ImageError::Lock(id))?;
                 if !numbered.restore_lock(&lock) {
                     return Err(ImageError::Lock(id));
                 }
                 self.restore_lock(id, Lock::Numbered(lock))?;
             }
-            Part::LedgerLock(id, record) => {
+            ImagePart::LedgerLock(id, record) => {
                 if !named.restore_lock(&record) {
                     return Err(ImageError::Lock(id));
                 }
@@ -417,7 +417,7 @@ impl Bank {
     /// has a lock already, or if its register is not an undecided YES.
     fn restore_lock(&mut self, id: TxnId, lock: Lock) -> Result<(), ImageError> {
         let is_first = self.locks().get(&id).is_none();
-        if !is_first || !self.sessions().is_undecided(id, lock.name()) {
+        if !is_first || !self.sessions().is_undecided(id, lock.fingerprint()) {
             return Err(ImageError::Lock(id));
         }
         self.participant.locks.insert(id, lock);
@@ -426,13 +426,13 @@ impl Bank {
 
     /// Finishes the restoration from an image, and checks that the state has the digest of the
     /// snapshot (P4).
-    pub(in crate::bank) fn complete(&mut self, cut: SnapshotInfo) -> Result<(), ImageError> {
+    pub(in crate::bank) fn complete(&mut self, info: SnapshotInfo) -> Result<(), ImageError> {
         self.participant.locks.flush();
-        self.applied = cut.slot;
+        self.applied = info.slot;
         if !self.balances().is_complete() {
             return Err(ImageError::Impossible("it has the wrong number of accounts"));
         }
-        if self.digest() != cut.digest {
+        if self.digest() != info.digest {
             return Err(ImageError::Impossible("a part of it is missing, out of place, or comes twice"));
         }
         Ok(())

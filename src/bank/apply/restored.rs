@@ -19,11 +19,11 @@
 //! A child (an added shard) whose cut has not happened drops its copy of the parent's journal,
 //! because that copy may have events that the restored parent does not have (G10).
 
-use super::{Bank, Effects, StoppedShards};
-use crate::bank::named::Events;
+use super::{Bank, SlotEffects, StoppedShards};
+use crate::bank::named::EventBuffer;
 use crate::bank::participant::Participant;
 use crate::bank::participant::sessions::first_number_of;
-use crate::bank::{Sessions, Status};
+use crate::bank::{ShardSessions, TxnStatus};
 use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, Slot, Value};
 use crate::ledger::Stamp;
@@ -31,20 +31,20 @@ use crate::ledger::Stamp;
 /// More sessions than any shard opens between a copy and its restoration. If the clock is behind,
 /// session numbers skip ahead by this amount instead of following the clock. There are 2^48 numbers
 /// in all.
-const SINCE_THE_COPY: u64 = 1 << 32;
+const MAX_SESSIONS_SINCE_COPY: u64 = 1 << 32;
 
 /// The nanoseconds that a recovery allows for starting the new bank and retrying lost requests.
 const RESTART_NANOS: u64 = 3600 * 1_000_000_000;
 
 /// The reason why a set of shards cannot become a new bank.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum CannotBegin {
+pub(crate) enum NewBankError {
     #[error("{0}: too few session numbers are left for another bank")]
     NoNumbers(ShardId),
     #[error("{0} belongs to the bank, but its state is missing; use another backup")]
     Missing(ShardId),
     #[error(
-        "{0} lacks a split in which it took part, so some accounts would have two owners or none; use another backup"
+        "{0} is missing a split in which it took part, so some accounts would have two owners or none; use another backup"
     )]
     LacksCut(ShardId),
 }
@@ -56,8 +56,8 @@ pub(crate) enum CannotBegin {
 ///
 /// Fails if a shard has too few session numbers left, is missing, or does not have its side of a
 /// cut.
-pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, CannotBegin> {
-    begin(banks, seconds, false, |shards| shards.finish_doubts()).map(|(events, ())| events)
+pub(crate) fn begin_restored(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>>, NewBankError> {
+    begin(banks, seconds, false, |shards| shards.finish_in_doubt()).map(|(events, ())| events)
 }
 
 /// Like [`begin_restored`], for shards that may be inconsistent with each other. `repair` makes
@@ -68,34 +68,34 @@ pub(crate) fn begin_anew(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec<u8>
 ///
 /// Fails if a shard has too few session numbers left, is missing, or does not have its side of a
 /// cut.
-pub(crate) fn begin_mended<T>(
+pub(crate) fn begin_recovered<T>(
     banks: &mut [Bank],
     seconds: u64,
-    mend: impl FnOnce(&mut StoppedShards<'_>) -> T,
-) -> Result<(Vec<Vec<u8>>, T), CannotBegin> {
-    begin(banks, seconds, true, mend)
+    repair: impl FnOnce(&mut StoppedShards<'_>) -> T,
+) -> Result<(Vec<Vec<u8>>, T), NewBankError> {
+    begin(banks, seconds, true, repair)
 }
 
 fn begin<T>(
     banks: &mut [Bank],
     seconds: u64,
     is_recovery: bool,
-    mend: impl FnOnce(&mut StoppedShards<'_>) -> T,
-) -> Result<(Vec<Vec<u8>>, T), CannotBegin> {
+    repair: impl FnOnce(&mut StoppedShards<'_>) -> T,
+) -> Result<(Vec<Vec<u8>>, T), NewBankError> {
     align_clusters(banks)?;
     for bank in banks.iter_mut() {
         // These numbers are also above those of other banks that were restored from the same copy,
         // unless the clock was set back between the two restorations.
         let by_the_clock = first_number_of(seconds);
         let copied = bank.participant.sessions.next_number();
-        let next = if by_the_clock > copied { by_the_clock } else { copied + SINCE_THE_COPY };
-        if next + SINCE_THE_COPY > Session::MAX_NUMBER {
-            return Err(CannotBegin::NoNumbers(bank.shard));
+        let next = if by_the_clock > copied { by_the_clock } else { copied + MAX_SESSIONS_SINCE_COPY };
+        if next + MAX_SESSIONS_SINCE_COPY > Session::MAX_NUMBER {
+            return Err(NewBankError::NoNumbers(bank.shard));
         }
         bank.participant.sessions.skip_to(next);
         if bank.applied == Slot::ZERO {
             // A server keeps no snapshot of the state before the first slot, so apply a no-op.
-            bank.apply(Slot(1), &Value::noop(), &mut Effects::default());
+            bank.apply(Slot(1), &Value::noop(), &mut SlotEffects::default());
         }
     }
     let mut events = vec![Vec::new(); banks.len()];
@@ -103,33 +103,33 @@ fn begin<T>(
     let settled = owners.map(|bank| bank.accounts.named.all_settled()).min().unwrap_or_default();
     let outages: Vec<Option<u64>> =
         banks.iter().map(|bank| is_recovery.then(|| bank.accounts.named.all_settled())).collect();
-    let mended = mend(&mut StoppedShards { banks, events: &mut events });
+    let repaired = repair(&mut StoppedShards { banks, events: &mut events });
     raise_times(banks, seconds, settled, &outages, &mut events);
-    let issuers: Vec<Sessions> = banks.iter().map(|bank| bank.participant.sessions.clone()).collect();
+    let issuers: Vec<ShardSessions> = banks.iter().map(|bank| bank.participant.sessions.clone()).collect();
     for Participant { sessions, locks, rules, notes, .. } in
         banks.iter_mut().map(|bank| &mut bank.participant)
     {
         for issuer in &issuers {
-            sessions.follow(issuer, rules.level);
+            sessions.align_with(issuer, rules.level);
         }
         for session in notes.sessions().collect::<Vec<_>>() {
             notes.forget(session, sessions.mark(session));
         }
         for session in sessions.known().collect::<Vec<_>>() {
             let closed = sessions.close(session, locks, rules.level);
-            assert_eq!(closed, Status::Done, "T7: nothing of {session} is in doubt");
+            assert_eq!(closed, TxnStatus::Done, "T7: nothing of {session} is in doubt");
         }
     }
-    Ok((events, mended))
+    Ok((events, repaired))
 }
 
 /// Empties the ledgers of the shards without buckets, and gives all shards the same number of
 /// joined clusters (G10).
-fn align_clusters(banks: &mut [Bank]) -> Result<(), CannotBegin> {
-    let counted = banks.iter().map(|bank| bank.accounts.named.counted_clusters()).max().unwrap_or_default();
-    if banks.iter().any(|bank| bank.accounts.named.added_clusters() > 0) && banks.len() < usize::from(counted)
+fn align_clusters(banks: &mut [Bank]) -> Result<(), NewBankError> {
+    let joined = banks.iter().map(|bank| bank.accounts.named.joined_clusters()).max().unwrap_or_default();
+    if banks.iter().any(|bank| bank.accounts.named.added_clusters() > 0) && banks.len() < usize::from(joined)
     {
-        return Err(CannotBegin::Missing(ShardId(counted)));
+        return Err(NewBankError::Missing(ShardId(joined)));
     }
     for cut in banks
         .iter()
@@ -138,16 +138,16 @@ fn align_clusters(banks: &mut [Bank]) -> Result<(), CannotBegin> {
     {
         let lacks_cut = |side: &ShardId| !banks[side.index()].accounts.named.map().cuts().contains(cut);
         if let Some(side) = [cut.parent, cut.child].into_iter().find(lacks_cut) {
-            return Err(CannotBegin::LacksCut(side));
+            return Err(NewBankError::LacksCut(side));
         }
     }
     // Only the cluster that joined last can get buckets, and only after all earlier clusters have
     // theirs.
     let last_owner = banks.iter().filter_map(|bank| bank.accounts.named.map().owners().last()).max();
-    let counted = last_owner.map_or(counted, |last| counted.min(last.0 + 1));
+    let joined = last_owner.map_or(joined, |last| joined.min(last.0 + 1));
     for bank in banks {
         bank.drop_copy();
-        bank.accounts.named.set_counted_clusters(counted);
+        bank.accounts.named.set_joined_clusters(joined);
     }
     Ok(())
 }
@@ -171,8 +171,8 @@ fn raise_times(
             continue;
         }
         let prolonged = outage.and_then(|outage| prolongation(bank, outage, clock));
-        let mut restore = Events::default();
-        bank.accounts.named.begin_anew(clock.max(latest + 1), settled, prolonged, &mut restore);
+        let mut restore = EventBuffer::default();
+        bank.accounts.named.begin_restored(clock.max(latest + 1), settled, prolonged, &mut restore);
         events.extend_from_slice(restore.bytes());
     }
 }
@@ -184,16 +184,16 @@ fn prolongation(bank: &Bank, outage: u64, clock: u64) -> Option<u64> {
     if !bank.participant.rules.has(Feature::ProlongedReservations) {
         return None;
     }
-    let first_end = bank.accounts.named.next_deadline()?;
+    let first_deadline = bank.accounts.named.next_deadline()?;
     // A wrong clock may have put the shard's time ahead of its deadlines (L4).
-    Some(clock.saturating_sub(outage.min(first_end)) + RESTART_NANOS)
+    Some(clock.saturating_sub(outage.min(first_deadline)) + RESTART_NANOS)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bank::command::{self, Range};
-    use crate::bank::{BlockResult, Incoming};
+    use crate::bank::command::{self, TxnRange};
+    use crate::bank::{BlockResult, IncomingImage};
     use crate::base::config::Topology;
     use crate::base::types::{AccountId, Transfer, TxnId};
 
@@ -209,7 +209,7 @@ mod tests {
 
     fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
         let mut bytes = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         put(&mut bytes);
         bank.apply(bank.applied().next(), &Value(bytes.into()), &mut effects);
         effects.results.remove(0)
@@ -224,15 +224,15 @@ mod tests {
 
     /// Requests the vote on a transfer of 3 units from account 1, which is in the first shard, to
     /// account 5.
-    fn prepare(bank: &mut Bank, session: Session, seq: u64) -> Status {
+    fn prepare(bank: &mut Bank, session: Session, seq: u64) -> TxnStatus {
         let transfer = Transfer { from: AccountId(1), to: AccountId(5), amount: 3 };
-        let range = Range { session, first: seq, count: 1 };
+        let range = TxnRange { session, first: seq, count: 1 };
         let result = apply(bank, |out| command::put_prepare(out, range, BOTH, &[transfer]));
         result.unpack().expect("statuses")[0]
     }
 
     fn outcome(bank: &mut Bank, session: Session, seq: u64) {
-        let range = Range { session, first: seq, count: 1 };
+        let range = TxnRange { session, first: seq, count: 1 };
         apply(bank, |out| command::put_outcome(out, range, &[1]));
     }
 
@@ -247,7 +247,7 @@ mod tests {
     fn what_was_opened_after_the_copy_has_expired_everywhere() {
         let mut bank = new_bank();
         let used = open(&mut bank[0]);
-        assert_eq!(bank.each_mut().map(|bank| prepare(bank, used, 1)), [Status::Yes; 2]);
+        assert_eq!(bank.each_mut().map(|bank| prepare(bank, used, 1)), [TxnStatus::Yes; 2]);
         for bank in &mut bank {
             outcome(bank, used, 1);
         }
@@ -255,17 +255,17 @@ mod tests {
         let late = open(&mut bank[0]);
 
         let mut again = copy.clone();
-        begin_anew(&mut again, SECONDS).expect("numbers are left");
+        begin_restored(&mut again, SECONDS).expect("numbers are left");
         for (bank, copied) in again.iter_mut().zip(&copy) {
             assert_eq!((bank.total(), bank.applied()), (copied.total(), copied.applied()));
-            assert_eq!(prepare(bank, late, 1), Status::Expired, "{}", bank.shard);
+            assert_eq!(prepare(bank, late, 1), TxnStatus::Expired, "{}", bank.shard);
             assert!(bank.sessions().is_expired(late));
             // The live session is known, with the record of its transactions.
-            assert_eq!(prepare(bank, used, 1), Status::YesCommitted);
+            assert_eq!(prepare(bank, used, 1), TxnStatus::YesCommitted);
         }
         let next = open(&mut again[0]);
         assert!(next.number() >= late.number() + (1 << 32), "{next}");
-        assert_eq!(again.each_mut().map(|bank| prepare(bank, next, 1)), [Status::Yes; 2]);
+        assert_eq!(again.each_mut().map(|bank| prepare(bank, next, 1)), [TxnStatus::Yes; 2]);
     }
 
     /// Otherwise, a client that has votes of the copied bank could tell the new bank to commit, or
@@ -279,14 +279,14 @@ mod tests {
             for (bank, _) in voters {
                 prepare(bank, session, 1);
             }
-            begin_anew(&mut bank, SECONDS).expect("numbers are left");
+            begin_restored(&mut bank, SECONDS).expect("numbers are left");
             let settled = if votes == [true; 2] { [Some(7), Some(13)] } else { [Some(10); 2] };
             for shard in 0..2 {
                 assert_eq!((balances(&bank), bank[shard].locks().len()), (settled, 0), "{votes:?}");
                 // The client requests the missing vote, if there is one, and then sends the
                 // outcome.
                 let vote = prepare(&mut bank[shard], session, 1);
-                assert!(votes == [true; 2] || !matches!(vote, Status::Yes), "{votes:?}: {vote:?}");
+                assert!(votes == [true; 2] || !matches!(vote, TxnStatus::Yes), "{votes:?}: {vote:?}");
                 for bank in &mut bank {
                     outcome(bank, session, 1);
                 }
@@ -301,13 +301,13 @@ mod tests {
     fn two_transfers_with_the_same_id_are_both_finished() {
         let mut bank = new_bank();
         let session = open(&mut bank[0]);
-        let range = Range { session, first: 1, count: 1 };
+        let range = TxnRange { session, first: 1, count: 1 };
         for (bank, amount) in bank.iter_mut().zip([3, 4]) {
             let transfer = Transfer { from: AccountId(1), to: AccountId(5), amount };
             let vote = apply(bank, |out| command::with_client_id::put_prepare(out, range, BOTH, &[transfer]));
-            assert_eq!(vote.unpack(), Some(vec![Status::Yes]));
+            assert_eq!(vote.unpack(), Some(vec![TxnStatus::Yes]));
         }
-        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        begin_restored(&mut bank, SECONDS).expect("numbers are left");
         assert_eq!((balances(&bank), bank.map(|bank| bank.participant.locks.len())), ([Some(10); 2], [0; 2]));
     }
 
@@ -317,16 +317,16 @@ mod tests {
     fn only_the_sessions_of_the_copied_bank_have_ids_that_were_never_seen() {
         let mut bank = new_bank();
         let copied = open(&mut bank[0]);
-        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        begin_restored(&mut bank, SECONDS).expect("numbers are left");
         let new = open(&mut bank[0]);
         for bank in &mut bank {
             apply(bank, |out| command::put_close(out, new, 0));
         }
         let unused = |session| bank.each_ref().map(|bank| bank.sessions().lookup(TxnId { session, seq: 1 }));
-        assert_eq!(unused(copied), [None, Some(Status::Closed)], "its issuer can tell");
-        assert_eq!(unused(new), [Some(Status::Closed); 2]);
+        assert_eq!(unused(copied), [None, Some(TxnStatus::Closed)], "its issuer can tell");
+        assert_eq!(unused(new), [Some(TxnStatus::Closed); 2]);
         // A copy of this bank takes over both sessions.
-        begin_anew(&mut bank, SECONDS + 1).expect("numbers are left");
+        begin_restored(&mut bank, SECONDS + 1).expect("numbers are left");
         let unused = |session| bank[0].sessions().lookup(TxnId { session, seq: 1 });
         assert_eq!([copied, new].map(unused), [None; 2]);
     }
@@ -334,8 +334,8 @@ mod tests {
     #[test]
     fn a_copy_from_before_the_first_stamp_tells_consumers_to_drop_everything() {
         let mut bank = new_bank().map(Bank::with_shipped_rules);
-        for events in begin_anew(&mut bank, SECONDS).expect("numbers are left") {
-            let backups = crate::bank::named::Event::all(&events).map(|event| event.details.backup);
+        for events in begin_restored(&mut bank, SECONDS).expect("numbers are left") {
+            let backups = crate::bank::named::JournalEvent::all(&events).map(|event| event.details.backup);
             assert!(backups.eq([Some(0)]));
         }
     }
@@ -346,10 +346,11 @@ mod tests {
         let mut bank = new_bank();
         let session = open(&mut bank[0]);
         prepare(&mut bank[1], session, 1);
-        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        begin_restored(&mut bank, SECONDS).expect("numbers are left");
         for bank in bank {
             let mut image = bank.image(1 << 20);
-            let mut incoming = Incoming::new(image.info(), &TOPOLOGY, bank.shard).expect("a likely size");
+            let mut incoming =
+                IncomingImage::new(image.info(), &TOPOLOGY, bank.shard).expect("a likely size");
             assert!(incoming.push(&image.next_piece()) && bank.applied() > Slot::ZERO);
             assert_eq!(incoming.finish(), Ok(bank));
         }
@@ -365,24 +366,24 @@ mod tests {
         let mut first = new_bank();
         for seconds in [SECONDS, SECONDS + 120] {
             first = copy.clone();
-            begin_anew(&mut first, seconds).expect("numbers are left");
+            begin_restored(&mut first, seconds).expect("numbers are left");
             let sessions = first.each_mut().map(open);
             let mut second = copy;
-            begin_anew(&mut second, seconds + 60).expect("numbers are left");
+            begin_restored(&mut second, seconds + 60).expect("numbers are left");
             for bank in &mut second {
-                assert_eq!(sessions.map(|session| prepare(bank, session, 1)), [Status::Expired; 2]);
+                assert_eq!(sessions.map(|session| prepare(bank, session, 1)), [TxnStatus::Expired; 2]);
             }
             copy = first.clone();
         }
         // Without a clock, each copy of a copy still gets numbers of its own.
         let before = first[0].sessions().next_number();
         for _ in 0..10_000 {
-            begin_anew(&mut first, 0).expect("numbers are left");
+            begin_restored(&mut first, 0).expect("numbers are left");
         }
-        assert_eq!(first[0].sessions().next_number(), before + 10_000 * SINCE_THE_COPY);
-        begin_anew(&mut first, u64::MAX).expect("half of them are left");
-        let why = (0..).find_map(|_| begin_anew(&mut first, 0).err());
-        assert!(why == Some(CannotBegin::NoNumbers(BOTH[0])) && first[0].sessions().next_number() < 1 << 48);
+        assert_eq!(first[0].sessions().next_number(), before + 10_000 * MAX_SESSIONS_SINCE_COPY);
+        begin_restored(&mut first, u64::MAX).expect("half of them are left");
+        let why = (0..).find_map(|_| begin_restored(&mut first, 0).err());
+        assert!(why == Some(NewBankError::NoNumbers(BOTH[0])) && first[0].sessions().next_number() < 1 << 48);
     }
 
     /// D2 was copied before it applied the expiry of a session of D1, and D1 was copied after the
@@ -396,7 +397,7 @@ mod tests {
             apply(&mut bank[0], |out| command::put_close(out, session, 0));
             apply(&mut bank[0], |out| command::put_expire(out, session, &[]));
         }
-        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        begin_restored(&mut bank, SECONDS).expect("numbers are left");
         assert_eq!(bank[1].sessions().known().count(), 0);
     }
 
@@ -404,8 +405,8 @@ mod tests {
     #[test]
     fn what_its_issuer_has_not_opened_is_dropped() {
         let mut bank = new_bank();
-        assert_eq!(prepare(&mut bank[1], Session::new(BOTH[0], 9), 1), Status::Yes);
-        begin_anew(&mut bank, SECONDS).expect("numbers are left");
+        assert_eq!(prepare(&mut bank[1], Session::new(BOTH[0], 9), 1), TxnStatus::Yes);
+        begin_restored(&mut bank, SECONDS).expect("numbers are left");
         assert_eq!((bank[1].sessions().known().count(), bank[1].locks().len()), (0, 0));
         assert_eq!(balances(&bank), [Some(10); 2]);
     }

@@ -1,7 +1,7 @@
 //! Changes the rules by which a shard applies its log.
 
-use super::{Bank, Effects};
-use crate::bank::Status;
+use super::{Bank, SlotEffects};
+use crate::bank::TxnStatus;
 use crate::bank::apply::effects::NewerRules;
 use crate::base::config::Rules;
 
@@ -23,17 +23,17 @@ impl Bank {
 
     /// Changes the rules for all later blocks. A lower level is refused, because a leader of an
     /// earlier ballot may have proposed the block.
-    pub(super) fn set_rules(&mut self, rules: Rules, release: &str, effects: &mut Effects) -> Status {
+    pub(super) fn set_rules(&mut self, rules: Rules, release: &str, effects: &mut SlotEffects) -> TxnStatus {
         if rules.level > self.highest_level {
             effects.newer_rules = Some(NewerRules { level: rules.level, release: Some(release.into()) });
-            return Status::Invalid;
+            return TxnStatus::Invalid;
         }
         if rules.level < self.participant.rules.level {
-            return Status::Invalid;
+            return TxnStatus::Invalid;
         }
         self.accounts.numbered.set_rules(rules, &self.participant.locks);
         self.participant.rules = rules;
-        Status::Done
+        TxnStatus::Done
     }
 }
 
@@ -51,7 +51,7 @@ mod fixtures {
             let mut blocks = Vec::new();
             command::put_level(&mut blocks, Rules { level: HIGHEST_LEVEL, locks: Locks::default() }, "");
             command::put_more_sessions(&mut blocks);
-            self.apply(Slot(1), &Value(blocks.into()), &mut Effects::default());
+            self.apply(Slot(1), &Value(blocks.into()), &mut SlotEffects::default());
             Bank { applied: Slot::ZERO, ..self }
         }
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Bank;
-use crate::bank::numbered::keys::Keys;
-use crate::bank::numbered::reservations::Reservations;
-use crate::bank::{AccountRef, LockTable, Sessions, UserRecords};
+use crate::bank::numbered::keys::NumberedKeys;
+use crate::bank::numbered::reservations::ReservationTable;
+use crate::bank::{AccountRef, LockTable, ShardSessions, UserRecords};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Limits, Topology};
 use crate::base::types::{AccountId, NodeId, Rejoined, ShardId, Slot};
@@ -56,7 +56,7 @@ impl Bank {
         self.locks_on(account) > 0
     }
 
-    pub fn sessions(&self) -> &Sessions {
+    pub fn sessions(&self) -> &ShardSessions {
         &self.participant.sessions
     }
 
@@ -82,11 +82,11 @@ impl Bank {
     }
 
     /// The idempotency keys of numbered accounts that this shard remembers.
-    pub fn keys(&self) -> &Keys {
+    pub fn keys(&self) -> &NumberedKeys {
         &self.accounts.numbered.keys
     }
 
-    pub(crate) fn reservations(&self) -> &Reservations {
+    pub(crate) fn reservations(&self) -> &ReservationTable {
         &self.accounts.numbered.reservations
     }
 }

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{Bank, Effects};
-use crate::bank::command::{self, LedgerEntry, Range};
-use crate::bank::named::{CopyFault, Event, Events, Ledger, Unadoptable};
-use crate::bank::{BlockResult, Fingerprint, Lock, Note, Status};
+use super::{Bank, SlotEffects};
+use crate::bank::command::{self, LedgerEntry, TxnRange};
+use crate::bank::named::{CopyFault, EventBuffer, JournalEvent, Ledger, LostSideError};
+use crate::bank::{BlockResult, Fingerprint, Lock, TxnStatus, VoteNote};
 use crate::base::config::Rules;
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Session, ShardId, TxnId, Value};
@@ -30,7 +30,7 @@ impl StoppedShards<'_> {
     fn apply(&mut self, shard: ShardId, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
         let bank = &mut self.banks[shard.index()];
         let mut bytes = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         put(&mut bytes);
         bank.apply(bank.applied.next(), &Value(bytes.into()), &mut effects);
         self.events[shard.index()].extend_from_slice(effects.events.bytes());
@@ -39,36 +39,38 @@ impl StoppedShards<'_> {
 
     /// Finishes every transaction that is in doubt in any shard. It applies a fence in each
     /// participant, which returns the vote or writes NO, and then applies the outcome.
-    pub(crate) fn finish_doubts(&mut self) {
+    pub(crate) fn finish_in_doubt(&mut self) {
         // A client may have used one id for two transfers, each in doubt in a different shard. A
         // transfer that is in doubt in both of its shards is finished twice, which changes nothing.
-        type Doubt = (TxnId, Vec<ShardId>, Option<Fingerprint>);
-        let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.name());
-        let in_doubt: Vec<Doubt> =
+        type UnfinishedTxn = (TxnId, Vec<ShardId>, Option<Fingerprint>);
+        let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.fingerprint());
+        let in_doubt: Vec<UnfinishedTxn> =
             self.banks.iter().flat_map(|bank| bank.participant.locks.iter().map(doubt)).collect();
-        for (id, mut participants, name) in in_doubt {
+        for (id, mut participants, fingerprint) in in_doubt {
             // A participant without a state here is a cluster that has not joined yet. It has no
             // accounts, and so has not voted YES.
             let required = participants.len();
             participants.retain(|shard| shard.index() < self.banks.len());
-            let fence = |out: &mut Vec<u8>| match name {
-                Some(name) => command::with_client_id::put_fence(out, Range::one(id), &[name]),
-                None => command::put_fence(out, Range::one(id)),
+            let fence = |out: &mut Vec<u8>| match fingerprint {
+                Some(fingerprint) => {
+                    command::with_client_id::put_fence(out, TxnRange::one(id), &[fingerprint])
+                }
+                None => command::put_fence(out, TxnRange::one(id)),
             };
             let votes: Vec<_> = participants.iter().map(|shard| self.apply(*shard, fence)).collect();
             let commits = votes.len() == required
-                && votes.iter().all(|vote| vote.has(Status::Yes) || vote.has(Status::YesCommitted));
-            let stamp = votes.iter().flat_map(BlockResult::notes).flatten().filter_map(Note::stamp).max();
+                && votes.iter().all(|vote| vote.has(TxnStatus::Yes) || vote.has(TxnStatus::YesCommitted));
+            let stamp = votes.iter().flat_map(BlockResult::notes).flatten().filter_map(VoteNote::stamp).max();
             for shard in participants {
-                self.apply(shard, |out| put_outcome(out, id, name, commits, stamp));
+                self.apply(shard, |out| put_outcome(out, id, fingerprint, commits, stamp));
             }
         }
     }
 
     /// Commits or aborts transaction `id` in one shard, whatever the other participants have voted.
     pub(crate) fn end_lock(&mut self, shard: ShardId, id: TxnId, commits: bool, stamp: Option<Stamp>) {
-        let name = self.banks[shard.index()].participant.locks.get(&id).and_then(Lock::name);
-        self.apply(shard, |out| put_outcome(out, id, name, commits, stamp));
+        let fingerprint = self.banks[shard.index()].participant.locks.get(&id).and_then(Lock::fingerprint);
+        self.apply(shard, |out| put_outcome(out, id, fingerprint, commits, stamp));
     }
 
     /// Removes a session that has no locks from the shard that issued it. The other shards drop it
@@ -122,9 +124,9 @@ impl StoppedShards<'_> {
 
     /// Sets whether all shards expect lost sides. While they do, their settled times do not advance
     /// beyond their current times.
-    pub(crate) fn await_lost(&mut self, awaits: bool) {
+    pub(crate) fn expect_lost_sides(&mut self, expects_lost: bool) {
         for bank in self.banks.iter_mut() {
-            bank.accounts.named.await_lost(awaits);
+            bank.accounts.named.expect_lost_sides(expects_lost);
         }
     }
 
@@ -153,17 +155,21 @@ impl StoppedShards<'_> {
     }
 
     /// Applies a lost side. Returns whether it is a `POST` whose `HOLD` is lost, too.
-    pub(crate) fn adopt(
+    pub(crate) fn apply_lost_side(
         &mut self,
         shard: ShardId,
         stamp: Stamp,
         side: &LedgerEntry<'_>,
-    ) -> Result<bool, Unadoptable> {
-        self.change_ledger(shard, |ledger, events| ledger.adopt(stamp, side, events))
+    ) -> Result<bool, LostSideError> {
+        self.change_ledger(shard, |ledger, events| ledger.apply_lost_side(stamp, side, events))
     }
 
-    fn change_ledger<T>(&mut self, shard: ShardId, change: impl FnOnce(&mut Ledger, &mut Events) -> T) -> T {
-        let mut events = Events::default();
+    fn change_ledger<T>(
+        &mut self,
+        shard: ShardId,
+        change: impl FnOnce(&mut Ledger, &mut EventBuffer) -> T,
+    ) -> T {
+        let mut events = EventBuffer::default();
         let result = change(&mut self.banks[shard.index()].accounts.named, &mut events);
         self.events[shard.index()].extend_from_slice(events.bytes());
         result
@@ -181,24 +187,29 @@ impl Bank {
     /// ledger.
     pub(crate) fn drop_copy(&mut self) {
         if !self.accounts.named.has_buckets() {
-            let counted = self.accounts.named.counted_clusters();
+            let joined = self.accounts.named.joined_clusters();
             self.accounts.named = Ledger::new(self.topology.placement(), self.shard);
-            self.accounts.named.set_counted_clusters(counted);
+            self.accounts.named.set_joined_clusters(joined);
         }
     }
 
     /// Applies events that this shard has lost, and that a shard related to it by splits has kept
     /// (G10). Only the last event may be a cut. `bucket` is this shard's first bucket. The related
     /// shard has left the keys before the journal position `forgotten` to its index.
-    pub(crate) fn extend(&mut self, events: &[u8], bucket: u16, forgotten: u64) -> Result<(), CopyFault> {
+    pub(crate) fn apply_lost_events(
+        &mut self,
+        events: &[u8],
+        bucket: u16,
+        forgotten: u64,
+    ) -> Result<(), CopyFault> {
         // The events already include the effects of these locks, so abort the locks here. The
         // recovery commits the locks that other shards hold (R2).
         for id in self.locks_ended_by(events) {
             let mut abort = Vec::new();
             put_outcome(&mut abort, id, None, false, None);
-            self.apply(self.applied.next(), &Value(abort.into()), &mut Effects::default());
+            self.apply(self.applied.next(), &Value(abort.into()), &mut SlotEffects::default());
         }
-        self.accounts.named.extend(events, bucket)?;
+        self.accounts.named.apply_lost_events(events, bucket)?;
         self.accounts.named.forget_keys(forgotten);
         Ok(())
     }
@@ -211,8 +222,8 @@ impl Bank {
         if locks.peek().is_none() {
             return Vec::new();
         }
-        let settled = Event::all(events).map(|event| event.shard_settled).max().unwrap_or_default();
-        let used_keys: BTreeSet<_> = Event::all(events)
+        let settled = JournalEvent::all(events).map(|event| event.shard_settled).max().unwrap_or_default();
+        let used_keys: BTreeSet<_> = JournalEvent::all(events)
             .filter_map(|event| event.entry)
             .map(|entry| (entry.account, entry.key))
             .collect();
@@ -224,11 +235,17 @@ impl Bank {
     }
 }
 
-fn put_outcome(out: &mut Vec<u8>, id: TxnId, name: Option<Fingerprint>, commits: bool, stamp: Option<Stamp>) {
-    let range = Range::one(id);
+fn put_outcome(
+    out: &mut Vec<u8>,
+    id: TxnId,
+    fingerprint: Option<Fingerprint>,
+    commits: bool,
+    stamp: Option<Stamp>,
+) {
+    let range = TxnRange::one(id);
     let bits = command::bits([commits]);
-    match name {
-        Some(name) => command::with_client_id::put_outcome(out, range, &bits, &[name]),
+    match fingerprint {
+        Some(fingerprint) => command::with_client_id::put_outcome(out, range, &bits, &[fingerprint]),
         None if commits && stamp.is_some() => command::put_stamped_outcome(out, range, &[stamp]),
         None => command::put_outcome(out, range, &bits),
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::bank::tables::digest::{Shares, USER, bytes_share, share};
+use crate::bank::tables::digest::{DigestSum, USER, bytes_contribution, contribution};
 use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::records::Records;
 
@@ -11,16 +11,16 @@ use crate::base::types::records::Records;
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct UserRecords {
     records: Arc<Records>,
-    share: u64,
+    contribution: u64,
     image_bytes: u64,
 }
 
-pub(crate) fn records_share(records: &Records) -> u64 {
-    let shares = records.iter().map(|(key, record)| {
-        let stem = share(USER, record.version.0, record.version.1);
-        bytes_share(bytes_share(stem, key.as_bytes()), &record.value)
+pub(crate) fn records_contribution(records: &Records) -> u64 {
+    let contributions = records.iter().map(|(key, record)| {
+        let stem = contribution(USER, record.version.0, record.version.1);
+        bytes_contribution(bytes_contribution(stem, key.as_bytes()), &record.value)
     });
-    shares.collect::<Shares>().sum()
+    contributions.collect::<DigestSum>().sum()
 }
 
 impl UserRecords {
@@ -30,7 +30,7 @@ impl UserRecords {
 
     /// Returns a digest of the records. Equal records have equal digests.
     pub(crate) fn digest(&self) -> u64 {
-        self.share
+        self.contribution
     }
 
     /// Merges those of `records` that are newer than the stored ones. Returns whether there were
@@ -38,7 +38,7 @@ impl UserRecords {
     pub(crate) fn merge(&mut self, records: &Records) -> bool {
         let has_changed = Arc::make_mut(&mut self.records).merge(records);
         if has_changed {
-            self.share = records_share(&self.records);
+            self.contribution = records_contribution(&self.records);
             self.image_bytes = part_bytes(&self.records);
         }
         has_changed
@@ -49,8 +49,8 @@ impl UserRecords {
 impl StateTable for UserRecords {
     type Part = Arc<Records>;
 
-    fn share(&self) -> u64 {
-        self.share
+    fn contribution(&self) -> u64 {
+        self.contribution
     }
 
     fn image_bytes(&self, _: usize) -> u64 {

@@ -13,7 +13,7 @@
 use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{GUARDS, HEADER, Header, Range, encode};
+use super::{CommandHeader, GUARDS, HEADER, TxnRange, encode};
 use crate::base::types::{ShardId, TxnId};
 
 /// Identifies one predecessor of one transaction.
@@ -40,7 +40,7 @@ impl Guard {
 /// The guards of consecutive transactions at one shard.
 #[derive(Clone, Copy)]
 pub struct GuardBlock<'a> {
-    pub range: Range,
+    pub range: TxnRange,
     /// Whether a refused predecessor stops its successors, too (O4).
     pub needs_success: bool,
     /// Whether an undecided YES fails a guard, because the leader may withhold it (T6).
@@ -53,7 +53,7 @@ pub struct GuardBlock<'a> {
 
 impl<'a> GuardBlock<'a> {
     pub(super) fn decode(
-        range: Range,
+        range: TxnRange,
         needs_success: bool,
         needs_outcome: bool,
         body: &'a [u8],
@@ -77,7 +77,7 @@ impl<'a> GuardBlock<'a> {
     }
 
     /// Whether any guards are left, and `range` begins inside this block's range.
-    pub(crate) fn covers(&self, range: Range) -> bool {
+    pub(crate) fn covers(&self, range: TxnRange) -> bool {
         !self.guards.is_empty()
             && self.range.session == range.session
             && self.range.seqs().contains(&range.first)
@@ -118,7 +118,7 @@ impl<'a> GuardBlock<'a> {
 /// Sets [`GuardBlock::needs_outcome`] in every guard block of `blocks`, which must have passed
 /// validation.
 pub(crate) fn require_outcomes(mut blocks: &mut [u8]) {
-    while let Ok((header, _)) = Header::mut_from_prefix(blocks) {
+    while let Ok((header, _)) = CommandHeader::mut_from_prefix(blocks) {
         if header.kind == GUARDS {
             header.participants[1].set(1);
         }

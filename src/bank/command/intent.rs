@@ -16,7 +16,7 @@ pub(crate) type ShardTime = u64;
 
 /// The time limit of an attempt that may not add its key, because the shard's key table is full.
 /// The attempt only finds out whether an earlier attempt took effect.
-pub(crate) const ONLY_KNOWN: ShardTime = 0;
+pub(crate) const LOOKUP_ONLY: ShardTime = 0;
 
 /// The lifetime of a reservation, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]

@@ -48,8 +48,8 @@ pub use fingerprint::Fingerprint;
 pub(crate) use guards::require_outcomes;
 pub use guards::{Guard, GuardBlock};
 pub use intent::{Deadline, Intent, Ttl};
-pub(crate) use intent::{ONLY_KNOWN, ShardTime, hash_contents};
-pub use named::block::{Finding, put_forget, put_raise, put_stamped_outcome, put_wall_time};
+pub(crate) use intent::{LOOKUP_ONLY, ShardTime, hash_contents};
+pub use named::block::{KeyFinding, put_forget, put_raise, put_stamped_outcome, put_wall_time};
 pub use records::TransferRecords;
 use records::Widths;
 
@@ -58,7 +58,7 @@ use records::Widths;
 /// arguments.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
-struct Header {
+struct CommandHeader {
     bytes: U32,
     kind: u8,
     /// 1 if clients chose the ids of the transactions, in which case the block has their
@@ -75,7 +75,7 @@ struct Header {
 }
 
 /// The size of a block's header in bytes.
-pub(crate) const HEADER: usize = size_of::<Header>();
+pub(crate) const HEADER: usize = size_of::<CommandHeader>();
 
 /// The maximum number of transactions in a block of any kind: as many transfers as fill a slot. The
 /// limit is needed because a fence has no body that would bound it, and every transaction costs
@@ -109,8 +109,8 @@ impl From<Transfer> for TransferRecord {
 }
 
 impl From<Fingerprint> for TransferRecord {
-    fn from(name: Fingerprint) -> TransferRecord {
-        zerocopy::transmute!(name.0.map(U64::new))
+    fn from(fingerprint: Fingerprint) -> TransferRecord {
+        zerocopy::transmute!(fingerprint.0.map(U64::new))
     }
 }
 
@@ -123,16 +123,16 @@ impl TransferRecord {
 /// Consecutive transactions of one session: the sequence numbers from `first` to `first + count -
 /// 1`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Range {
+pub struct TxnRange {
     pub session: Session,
     pub first: u64,
     pub count: u32,
 }
 
-impl Range {
+impl TxnRange {
     /// Returns the range that contains only `id`.
-    pub(crate) fn one(id: TxnId) -> Range {
-        Range { session: id.session, first: id.seq, count: 1 }
+    pub(crate) fn one(id: TxnId) -> TxnRange {
+        TxnRange { session: id.session, first: id.seq, count: 1 }
     }
 
     pub(crate) fn seqs(self) -> std::ops::Range<u64> {
@@ -147,13 +147,13 @@ impl Range {
     /// Adds `id` to `ranges`: extends the last range if `id` directly follows it, and otherwise
     /// pushes a new range.
     #[inline]
-    pub fn extend(ranges: &mut Vec<Range>, id: TxnId) {
-        Range::one(id).add_to(ranges);
+    pub fn extend(ranges: &mut Vec<TxnRange>, id: TxnId) {
+        TxnRange::one(id).add_to(ranges);
     }
 
     /// Like [`TxnRange::extend`], for all transactions of this range.
     #[inline]
-    pub(crate) fn add_to(self, ranges: &mut Vec<Range>) {
+    pub(crate) fn add_to(self, ranges: &mut Vec<TxnRange>) {
         match ranges.last_mut() {
             Some(last) if last.session == self.session && last.seqs().end == self.first => {
                 last.count += self.count
@@ -166,17 +166,17 @@ impl Range {
 /// One shard's part of a transaction of numbered accounts: the transfers that concern the shard,
 /// and the list of all participants.
 #[derive(Clone, Copy)]
-pub struct Transaction<'a> {
+pub struct NumberedTransaction<'a> {
     /// In ascending order.
     participants: &'a [U16],
     records: &'a [TransferRecord],
     /// The idempotency key. It is present only in the block for the shard that stores the key.
-    pub key: Option<Keyed<'a>>,
+    pub key: Option<AttemptKey<'a>>,
 }
 
 /// The idempotency key of a transaction, with the details of one attempt to use it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Keyed<'a> {
+pub struct AttemptKey<'a> {
     /// The account to which the key belongs.
     pub account: AccountId,
     pub text: &'a [u8],
@@ -187,10 +187,10 @@ pub struct Keyed<'a> {
     pub intent: Intent<Deadline>,
 }
 
-impl Keyed<'_> {
+impl AttemptKey<'_> {
     /// Whether this attempt may add a new key to its shard's key table.
     pub(crate) fn may_take_key(&self) -> bool {
-        self.intent.takes_key() && self.until != ONLY_KNOWN
+        self.intent.takes_key() && self.until != LOOKUP_ONLY
     }
 }
 
@@ -204,7 +204,7 @@ struct KeyRecord {
     intent: [U64; 2],
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> NumberedTransaction<'a> {
     pub(crate) fn participants(&self) -> impl Iterator<Item = ShardId> + 'a {
         self.participants.iter().map(|shard| ShardId(shard.get()))
     }
@@ -242,20 +242,30 @@ pub enum Command<'a> {
     Mark { session: Session, mark: u64 },
     /// Executes transfers inside this shard. With `has_client_ids`, here and in a prepare, a client
     /// chose the ids, and each transfer is part of its transaction's identity.
-    Transfers { range: Range, records: TransferRecords<'a>, has_client_ids: bool },
+    Transfers { range: TxnRange, records: TransferRecords<'a>, has_client_ids: bool },
     /// Requests this shard's votes on transfers across two shards (T1).
-    Prepare { range: Range, participants: [ShardId; 2], records: TransferRecords<'a>, has_client_ids: bool },
+    Prepare {
+        range: TxnRange,
+        participants: [ShardId; 2],
+        records: TransferRecords<'a>,
+        has_client_ids: bool,
+    },
     /// Executes several transfers as one transaction, or requests this shard's vote on it if other
     /// shards take part, too (T1). `fingerprint` identifies the whole transaction if a client chose
     /// its id.
-    Transaction { id: TxnId, transaction: Transaction<'a>, name: Option<Fingerprint> },
+    NumberedTransaction { id: TxnId, transaction: NumberedTransaction<'a>, fingerprint: Option<Fingerprint> },
     /// Commits or aborts prepared transactions. Bit i of `commits` belongs to sequence number
     /// `first + i`. `fingerprints` is empty unless clients chose the ids, and `stamps` is empty
     /// unless the transactions are of named accounts.
-    Outcome { range: Range, commits: &'a [u8], names: &'a [TransferRecord], stamps: &'a [StampRecord] },
+    Outcome {
+        range: TxnRange,
+        commits: &'a [u8],
+        fingerprints: &'a [TransferRecord],
+        stamps: &'a [StampRecord],
+    },
     /// Sets every empty vote register of the range to NO (T1, T4). `fingerprints` is empty unless
     /// clients chose the ids.
-    Fence { range: Range, names: &'a [TransferRecord] },
+    Fence { range: TxnRange, fingerprints: &'a [TransferRecord] },
     /// Closes a session: from then on, every empty register of the session is treated as a NO (T7).
     /// The result says whether a transaction of the session is still in doubt. `added` is the
     /// number of added clusters in which the sender closes the session, too (G2).
@@ -267,7 +277,7 @@ pub enum Command<'a> {
     /// is a span around `session` in which all other sessions have already expired. Without a span,
     /// `live` has the numbers of the older sessions that have not expired, and all other older
     /// sessions are permanently treated as expired.
-    Expire { session: Session, live: &'a [U64], expired: Option<Span> },
+    Expire { session: Session, live: &'a [U64], expired: Option<SessionSpan> },
     /// Readmits a server of this shard with a new disk. From then on, only the disk `incarnation`
     /// is valid for that server (W3). Only leaders propose this.
     Rejoin { server: NodeId, incarnation: Incarnation, ballot: Ballot },
@@ -318,42 +328,42 @@ impl UsersBlock<'_> {
 
 impl<'a> Command<'a> {
     /// Returns the idempotency key of the transaction, if the block has one.
-    pub(crate) fn attempt(&self) -> Option<Keyed<'a>> {
-        if let Command::Transaction { transaction, .. } = self { transaction.key } else { None }
+    pub(crate) fn attempt(&self) -> Option<AttemptKey<'a>> {
+        if let Command::NumberedTransaction { transaction, .. } = self { transaction.key } else { None }
     }
 
     /// Returns the transactions that this block refers to, if any.
-    pub fn range(&self) -> Option<Range> {
+    pub fn range(&self) -> Option<TxnRange> {
         match self {
             Command::Transfers { range, .. }
             | Command::Prepare { range, .. }
             | Command::Outcome { range, .. }
             | Command::Fence { range, .. } => Some(*range),
-            Command::Transaction { id, .. } => Some(Range::one(*id)),
+            Command::NumberedTransaction { id, .. } => Some(TxnRange::one(*id)),
             Command::Ledger(block) => Some(block.range),
             _ => None,
         }
     }
 
     /// Returns the fingerprint of the block's transaction at index `i`, if a client chose its id.
-    pub fn name(&self, i: usize) -> Option<Fingerprint> {
-        let names: &[TransferRecord] = match self {
+    pub fn fingerprint(&self, i: usize) -> Option<Fingerprint> {
+        let fingerprints: &[TransferRecord] = match self {
             Command::Transfers { records, has_client_ids: true, .. }
             | Command::Prepare { records, has_client_ids: true, .. } => {
                 return (i < records.len()).then(|| records.get(i).into());
             }
-            Command::Outcome { names, .. } | Command::Fence { names, .. } => names,
-            Command::Transaction { name, .. } => return *name,
+            Command::Outcome { fingerprints, .. } | Command::Fence { fingerprints, .. } => fingerprints,
+            Command::NumberedTransaction { fingerprint, .. } => return *fingerprint,
             _ => &[],
         };
-        names.get(i).map(|name| name.get().into())
+        fingerprints.get(i).map(|fingerprint| fingerprint.get().into())
     }
 
     /// Returns the number of transfers or registers that this block concerns, as a measure of the
     /// work to apply it.
     fn work(&self) -> u64 {
         match self {
-            Command::Transaction { transaction, .. } => transaction.records.len() as u64,
+            Command::NumberedTransaction { transaction, .. } => transaction.records.len() as u64,
             other => other.range().map_or(0, |range| u64::from(range.count)),
         }
     }
@@ -362,13 +372,13 @@ impl<'a> Command<'a> {
     pub fn session(&self) -> Option<Session> {
         match self {
             Command::Close { session, .. } | Command::Expire { session, .. } => Some(*session),
-            other => other.used(),
+            other => other.used_session(),
         }
     }
 
     /// Returns the session that a client uses with this block. Closing or expiring a session is not
     /// a use, because leaders do that.
-    pub fn used(&self) -> Option<Session> {
+    pub fn used_session(&self) -> Option<Session> {
         match self {
             Command::Mark { session, .. } | Command::Touch { session } => Some(*session),
             other => other.range().map(|range| range.session),
@@ -411,7 +421,7 @@ pub(crate) fn rejoined(value: &Value) -> Vec<(NodeId, Rejoined)> {
     };
     // Every server calls this for every slot, so the other blocks are not decoded.
     let is_rejoin =
-        |block: &&[u8]| Header::read_from_prefix(block).is_ok_and(|(header, _)| header.kind == REJOIN);
+        |block: &&[u8]| CommandHeader::read_from_prefix(block).is_ok_and(|(header, _)| header.kind == REJOIN);
     encoded_blocks(&value.0).filter(is_rejoin).flat_map(blocks).filter_map(rejoin).collect()
 }
 
@@ -421,7 +431,7 @@ pub(crate) type Bytes = SmallVec<[u8; 16]>;
 
 /// Consecutive session numbers of one shard, from `first` to `last` inclusive.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Span {
+pub struct SessionSpan {
     pub first: u64,
     pub last: u64,
 }
@@ -453,7 +463,7 @@ pub(crate) fn bits(values: impl IntoIterator<Item = bool>) -> Bytes {
 
 /// The reason why some bytes are not a valid block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum BlockError {
+pub enum MalformedBlock {
     #[error("{0} bytes are left, a header has {HEADER}")]
     NoHeader(usize),
     #[error("length {bytes} with {left} bytes left")]
@@ -465,7 +475,7 @@ pub enum BlockError {
     #[error("session {:#x} was never issued", .0.0)]
     Session(Session),
     #[error("{count} transfers from sequence {first} on are out of range; a block has 1 to {max}")]
-    Range { first: u64, count: u32, max: usize },
+    TxnRange { first: u64, count: u32, max: usize },
 }
 
 /// The reason why a leader may not propose a value.
@@ -473,8 +483,8 @@ pub enum BlockError {
 pub enum ValueError {
     /// The number of the block, counted from 1, and its defect.
     #[error("block {0}: {1}")]
-    Block(usize, BlockError),
-    #[error("{0} sequences in all; a slot has at most {MAX_SEQUENCES}")]
+    Block(usize, MalformedBlock),
+    #[error("{0} sequence numbers in all; a slot has at most {MAX_SEQUENCES}")]
     TooManySequences(u64),
 }
 
@@ -487,7 +497,7 @@ pub fn blocks(value: &[u8]) -> Blocks<'_> {
 pub struct Blocks<'a>(&'a [u8]);
 
 impl<'a> Iterator for Blocks<'a> {
-    type Item = Result<Command<'a>, BlockError>;
+    type Item = Result<Command<'a>, MalformedBlock>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
@@ -506,7 +516,7 @@ impl<'a> Iterator for Blocks<'a> {
 pub fn encoded_blocks(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = value;
     std::iter::from_fn(move || {
-        let (header, _) = Header::read_from_prefix(rest).ok()?;
+        let (header, _) = CommandHeader::read_from_prefix(rest).ok()?;
         let block = rest.split_off(..header.bytes.get() as usize)?;
         (block.len() >= HEADER).then_some(block)
     })
@@ -515,14 +525,15 @@ pub fn encoded_blocks(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Returns how many bytes the narrow blocks of a checked value save, compared with records of full
 /// width.
 pub(crate) fn saved_bytes(value: &[u8]) -> usize {
-    let headers = encoded_blocks(value).filter_map(|block| Some(Header::ref_from_prefix(block).ok()?.0));
+    let headers =
+        encoded_blocks(value).filter_map(|block| Some(CommandHeader::ref_from_prefix(block).ok()?.0));
     let narrow = headers.filter(|header| header.widths.get() != 0);
     narrow.map(|header| transfers_bytes(header.count.get() as usize) - header.bytes.get() as usize).sum()
 }
 
 /// Counts of the contents of a value, as [`check`] returns them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
-pub struct Size {
+pub struct ValueStats {
     pub blocks: usize,
     /// The number of transactions in all blocks. A transaction of numbered accounts is counted once
     /// for each of its transfers.
@@ -540,16 +551,16 @@ pub struct Size {
 }
 
 /// Validates untrusted bytes block by block, and counts their contents.
-pub fn check(value: &[u8]) -> Result<Size, ValueError> {
-    let mut size = Size::default();
+pub fn check(value: &[u8]) -> Result<ValueStats, ValueError> {
+    let mut size = ValueStats::default();
     for block in blocks(value) {
         let block = block.map_err(|error| ValueError::Block(size.blocks + 1, error))?;
         size.blocks += 1;
         if matches!(block, Command::Ledger(block) if !block.is_valid()) {
-            return Err(ValueError::Block(size.blocks, BlockError::Fields(LEDGER)));
+            return Err(ValueError::Block(size.blocks, MalformedBlock::Fields(LEDGER)));
         }
         if matches!(block, Command::Guards(block) if !block.is_valid()) {
-            return Err(ValueError::Block(size.blocks, BlockError::Fields(GUARDS)));
+            return Err(ValueError::Block(size.blocks, MalformedBlock::Fields(GUARDS)));
         }
         size.entries += if let Command::Ledger(block) = block { block.range.count as usize } else { 0 };
         size.needs_wall_time |=
@@ -566,16 +577,20 @@ pub fn check(value: &[u8]) -> Result<Size, ValueError> {
 }
 
 /// Decodes the first block of `rest`, and advances `rest` past it.
-fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
-    let (header, _) = Header::read_from_prefix(rest).map_err(|_| BlockError::NoHeader(rest.len()))?;
+fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, MalformedBlock> {
+    let (header, _) =
+        CommandHeader::read_from_prefix(rest).map_err(|_| MalformedBlock::NoHeader(rest.len()))?;
     let bytes = header.bytes.get() as usize;
-    let body = rest.get(HEADER..bytes).ok_or(BlockError::Length { bytes, left: rest.len() })?;
+    let body = rest.get(HEADER..bytes).ok_or(MalformedBlock::Length { bytes, left: rest.len() })?;
     *rest = &rest[bytes..];
 
-    let can_be_named = matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | TRANSACTION);
+    let can_have_client_ids =
+        matches!(header.kind, OPEN | TRANSFERS | PREPARE | OUTCOME | FENCE | TRANSACTION);
     let can_be_narrow = matches!(header.kind, TRANSFERS | PREPARE);
     let command = match header.kind {
-        _ if header.has_client_ids > u8::from(can_be_named) || header.widths.get() != 0 && !can_be_narrow => {
+        _ if header.has_client_ids > u8::from(can_have_client_ids)
+            || header.widths.get() != 0 && !can_be_narrow =>
+        {
             None
         }
         TRANSFERS | PREPARE | OUTCOME | FENCE | LEDGER | STAMPED_OUTCOME | GUARDS => {
@@ -585,19 +600,19 @@ fn take<'a>(rest: &mut &'a [u8]) -> Result<Command<'a>, BlockError> {
         MARK | CLOSE | TOUCH | EXPIRE => header.session_command(header.session()?, body),
         OPEN | REJOIN | LEVEL | MORE_SESSIONS | CLOCK | GROW | WALL_TIME | RAISE | FORGET | USERS | SPLIT
         | COPY => header.shard_command(body),
-        kind => return Err(BlockError::UnknownKind(kind)),
+        kind => return Err(MalformedBlock::UnknownKind(kind)),
     };
-    command.ok_or(BlockError::Fields(header.kind))
+    command.ok_or(MalformedBlock::Fields(header.kind))
 }
 
 /// Decodes a key whose text is `bytes` long. Returns the key and the rest of `body`.
-fn take_key(body: &[u8], bytes: usize) -> Option<(Option<Keyed<'_>>, &[u8])> {
+fn take_key(body: &[u8], bytes: usize) -> Option<(Option<AttemptKey<'_>>, &[u8])> {
     let (record, rest) = KeyRecord::read_from_prefix(body).ok()?;
     let (text, rest) = rest.split_at_checked(bytes).filter(|(text, _)| text.len() <= MAX_KEY_BYTES)?;
     let account = AccountId(record.account.get());
     let until = record.until.get();
     let intent = Intent::decode(record.intent.map(|number| number.get()))?;
-    Some((Some(Keyed { account, text, contents: record.contents.get(), until, intent }), rest))
+    Some((Some(AttemptKey { account, text, contents: record.contents.get(), until, intent }), rest))
 }
 
 /// Decodes exactly `count` transfers.
@@ -607,19 +622,23 @@ fn records(bytes: &[u8], count: u32) -> Option<&[TransferRecord]> {
 
 /// Each method that returns a [`Command`] decodes a group of block kinds, and returns `None` if the
 /// fields are invalid for the kind.
-impl Header {
-    fn session(&self) -> Result<Session, BlockError> {
+impl CommandHeader {
+    fn session(&self) -> Result<Session, MalformedBlock> {
         let session = Session(self.session.get());
         let is_possible = session.shard().0 > 0 && session.number() > 0;
-        is_possible.then_some(session).ok_or(BlockError::Session(session))
+        is_possible.then_some(session).ok_or(MalformedBlock::Session(session))
     }
 
-    fn range(&self, max: usize) -> Result<Range, BlockError> {
+    fn range(&self, max: usize) -> Result<TxnRange, MalformedBlock> {
         let session = self.session()?;
         let first = self.first.get();
         let count = self.count.get();
         let fits = (1..=MAX_SEQUENCE).contains(&first) && (1..=max).contains(&(count as usize));
-        fits.then_some(Range { session, first, count }).ok_or(BlockError::Range { first, count, max })
+        fits.then_some(TxnRange { session, first, count }).ok_or(MalformedBlock::TxnRange {
+            first,
+            count,
+            max,
+        })
     }
 
     fn shard_command<'a>(&self, body: &'a [u8]) -> Option<Command<'a>> {
@@ -669,7 +688,7 @@ impl Header {
                 are_older.then_some(Command::Expire { session, live, expired: None })
             }
             (EXPIRE, first @ 1.., 0, [last]) if first <= number => {
-                let expired = Some(Span { first, last: last.get() });
+                let expired = Some(SessionSpan { first, last: last.get() });
                 let fits = (number..Session::MAX_NUMBER).contains(&last.get());
                 fits.then_some(Command::Expire { session, live: &[], expired })
             }
@@ -677,25 +696,25 @@ impl Header {
         }
     }
 
-    fn transaction<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
+    fn transaction<'a>(&self, range: TxnRange, body: &'a [u8]) -> Option<Command<'a>> {
         let [shards, key_bytes] = self.participants.map(|n| usize::from(n.get()));
         let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(body, shards).ok()?;
-        let (name, rest) =
+        let (fingerprint, rest) =
             <[TransferRecord]>::ref_from_prefix_with_elems(rest, self.has_client_ids.into()).ok()?;
         let (key, rest) = if key_bytes == 0 { (None, rest) } else { take_key(rest, key_bytes)? };
-        let transaction = Transaction { participants, records: records(rest, range.count)?, key };
+        let transaction = NumberedTransaction { participants, records: records(rest, range.count)?, key };
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
         // Only a request that pays may have several transfers.
         let fits = range.count == 1 || key.is_none_or(|key| !key.intent.is_local());
         let id = range.id(range.first);
-        let name = name.first().map(|name| name.get().into());
-        (ascends && fits).then_some(Command::Transaction { id, transaction, name })
+        let fingerprint = fingerprint.first().map(|fingerprint| fingerprint.get().into());
+        (ascends && fits).then_some(Command::NumberedTransaction { id, transaction, fingerprint })
     }
 
-    fn batch<'a>(&self, range: Range, body: &'a [u8]) -> Option<Command<'a>> {
+    fn batch<'a>(&self, range: TxnRange, body: &'a [u8]) -> Option<Command<'a>> {
         let has_client_ids = self.has_client_ids == 1;
         let participants = self.participants.map(|p| ShardId(p.get()));
-        let names = |bytes| records(bytes, if has_client_ids { range.count } else { 0 });
+        let fingerprints = |bytes| records(bytes, if has_client_ids { range.count } else { 0 });
         let transfers = || TransferRecords::decode(body, Widths::from_code(self.widths.get())?, range.count);
         Some(match self.kind {
             TRANSFERS => Command::Transfers { range, records: transfers()?, has_client_ids },
@@ -704,13 +723,13 @@ impl Header {
             }
             OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
-                Command::Outcome { range, commits, names: names(rest)?, stamps: &[] }
+                Command::Outcome { range, commits, fingerprints: fingerprints(rest)?, stamps: &[] }
             }
             STAMPED_OUTCOME => {
                 let (commits, rest) = body.split_at_checked((range.count as usize).div_ceil(8))?;
                 let stamps = <[StampRecord]>::ref_from_bytes_with_elems(rest, range.count as usize).ok()?;
                 let are_possible = stamps.iter().all(|stamp| stamp.get().nanos() <= Stamp::MAX_NANOS);
-                are_possible.then_some(Command::Outcome { range, commits, names: &[], stamps })?
+                are_possible.then_some(Command::Outcome { range, commits, fingerprints: &[], stamps })?
             }
             LEDGER => {
                 let [participant_count, range_code] = participants.map(|field| field.0);
@@ -720,7 +739,7 @@ impl Header {
                 let [needs_success, needs_outcome] = participants.map(|flag| flag.0 == 1);
                 Command::Guards(GuardBlock::decode(range, needs_success, needs_outcome, body)?)
             }
-            FENCE => Command::Fence { range, names: names(body)? },
+            FENCE => Command::Fence { range, fingerprints: fingerprints(body)? },
             _ => return None,
         })
     }

@@ -34,13 +34,13 @@ impl Widths {
 
     /// The size of one row in bytes.
     #[inline]
-    fn row(self) -> usize {
+    fn row_bytes(self) -> usize {
         self.0.into_iter().map(usize::from).sum()
     }
 
     /// Returns the size in bytes of `count` rows, including the padding after them.
     pub(super) fn bytes(self, count: usize) -> usize {
-        count * self.row() + FULL - usize::from(self.0[2])
+        count * self.row_bytes() + FULL - usize::from(self.0[2])
     }
 
     /// Appends transfers that fit these widths.
@@ -92,7 +92,7 @@ impl<'a> TransferRecords<'a> {
     /// If `index` is out of range.
     #[inline(always)]
     pub fn get(self, index: usize) -> Transfer {
-        let row = &self.bytes[index * self.widths.row()..];
+        let row = &self.bytes[index * self.widths.row_bytes()..];
         let [from, to, amount] = self.widths.0.map(usize::from);
         let number = |at: usize, width: usize| {
             let word = row[at..].first_chunk().expect("zeros follow the last row");
@@ -113,7 +113,7 @@ impl<'a> TransferRecords<'a> {
 
     /// Returns a reference to the lowest byte of the first amount, which the simulator corrupts.
     pub(crate) fn first_amount(self) -> &'a u8 {
-        &self.bytes[self.widths.row() - usize::from(self.widths.0[2])]
+        &self.bytes[self.widths.row_bytes() - usize::from(self.widths.0[2])]
     }
 }
 

@@ -15,8 +15,8 @@ const COUNT: usize = 12;
 const SESSION_AT: usize = 16;
 const FIRST: usize = 24;
 
-fn range(first: u64, count: u32) -> Range {
-    Range { session: SESSION, first, count }
+fn range(first: u64, count: u32) -> TxnRange {
+    TxnRange { session: SESSION, first, count }
 }
 
 fn transfers(count: u64) -> Vec<Transfer> {
@@ -50,7 +50,7 @@ fn samples() -> [Vec<u8>; 10] {
 fn blocks_survive_the_way_to_bytes_and_back() {
     let value = samples().concat();
     assert_eq!(check(&value).map(|size| size.blocks), Ok(10));
-    assert_eq!(check(&[]), Ok(Size::default()), "the no-op");
+    assert_eq!(check(&[]), Ok(ValueStats::default()), "the no-op");
     let all: Vec<Command> = blocks(&value).map(|b| b.expect("what was put")).collect();
     let got = |records: &TransferRecords<'_>| records.iter().collect::<Vec<_>>();
     let [Command::Open { has_client_ids: false }, Command::Mark { session: SESSION, mark: 9 }, rest @ ..] =
@@ -72,8 +72,8 @@ fn blocks_survive_the_way_to_bytes_and_back() {
     };
     assert_eq!((*b, got(prepared)), (range(4, 2), transfers(2)));
     let [
-        Command::Outcome { range: c, commits, names: [], stamps: [] },
-        Command::Fence { range: d, names: [] },
+        Command::Outcome { range: c, commits, fingerprints: [], stamps: [] },
+        Command::Fence { range: d, fingerprints: [] },
         rest @ ..,
     ] = rest
     else {
@@ -107,7 +107,7 @@ fn what_is_cut_off_is_refused() {
     }
     let [open, mark, ..] = samples();
     let error = check(&[&open[..], &mark[..31]].concat()).expect_err("half a header");
-    assert_eq!(error, ValueError::Block(2, BlockError::NoHeader(31)));
+    assert_eq!(error, ValueError::Block(2, MalformedBlock::NoHeader(31)));
     // Nothing is decoded after an error, even if a valid block follows.
     let bad = block(|out| put_mark(out, Session(0), 1));
     assert_eq!(blocks(&[&bad[..], &open[..]].concat()).count(), 1);
@@ -117,13 +117,16 @@ fn what_is_cut_off_is_refused() {
 /// accepted different bytes for the same block would diverge.
 #[test]
 fn each_wrong_field_is_refused() {
-    let [open, mark, transfers, prepare, outcome, fence, close, expire, naming, touch] = samples();
+    let [open, mark, transfers, prepare, outcome, fence, close, expire, open_for_client_ids, touch] =
+        samples();
     let longer = |sample: &[u8]| {
         let mut bytes = [sample, &[0; 8]].concat();
         bytes[BYTES] += 8;
         bytes
     };
-    for sample in [&open, &mark, &transfers, &prepare, &outcome, &fence, &close, &expire, &naming, &touch] {
+    for sample in
+        [&open, &mark, &transfers, &prepare, &outcome, &fence, &close, &expire, &open_for_client_ids, &touch]
+    {
         assert!(check(&longer(sample)).is_err(), "a longer body of kind {}", sample[KIND]);
         for (at, byte) in [
             (ZERO, 2),
@@ -183,13 +186,13 @@ fn each_wrong_field_is_refused() {
 /// sessions.
 #[test]
 fn spans_contain_their_session() {
-    let put = |first, last| block(|out| put_expire_span(out, SESSION, Span { first, last }));
+    let put = |first, last| block(|out| put_expire_span(out, SESSION, SessionSpan { first, last }));
     let span = |bytes: &[u8]| match blocks(bytes).next() {
         Some(Ok(Command::Expire { session: SESSION, live: [], expired })) => expired,
         _ => None,
     };
     for (first, last) in [(1, 7), (7, 7), (3, (1 << 48) - 2)] {
-        assert_eq!(span(&put(first, last)), Some(Span { first, last }));
+        assert_eq!(span(&put(first, last)), Some(SessionSpan { first, last }));
     }
     for (first, last) in [(0, 7), (8, 9), (3, 6), (3, (1 << 48) - 1)] {
         assert!(check(&put(first, last)).is_err(), "{first} to {last}");
@@ -211,26 +214,29 @@ fn sequences_and_marks_have_the_same_bound() {
         let mut mark = Vec::new();
         let mut fence = Vec::new();
         put_mark(&mut mark, SESSION, first);
-        put_fence(&mut fence, Range { session: SESSION, first, count: 1 });
+        put_fence(&mut fence, TxnRange { session: SESSION, first, count: 1 });
         assert_eq!((check(&mark).is_ok(), check(&fence).is_ok()), (fits, fits), "{first}");
     }
 }
 
 /// Every block of transactions with client-chosen ids has their fingerprints.
 #[test]
-fn named_blocks_carry_their_transfers() {
+fn blocks_with_client_ids_carry_their_fingerprints() {
     let two = transfers(2);
-    let names = [two[0].into(), two[1].into()];
+    let fingerprints = [two[0].into(), two[1].into()];
     let samples = [
         block(|out| with_client_id::put_transfers(out, range(1, 2), &two)),
         block(|out| with_client_id::put_prepare(out, range(1, 2), BOTH, &two)),
-        block(|out| with_client_id::put_outcome(out, range(1, 2), &[0b10], &names)),
-        block(|out| with_client_id::put_fence(out, range(1, 2), &names)),
+        block(|out| with_client_id::put_outcome(out, range(1, 2), &[0b10], &fingerprints)),
+        block(|out| with_client_id::put_fence(out, range(1, 2), &fingerprints)),
     ];
     for sample in &samples {
         assert_eq!(check(sample).map(|size| (size.blocks, size.sequences)), Ok((1, 2)));
         let command = blocks(sample).next().expect("a block").expect("what was put");
-        assert_eq!([0, 1, 2].map(|i| command.name(i)), [Some(names[0]), Some(names[1]), None]);
+        assert_eq!(
+            [0, 1, 2].map(|i| command.fingerprint(i)),
+            [Some(fingerprints[0]), Some(fingerprints[1]), None]
+        );
         for len in 1..sample.len() {
             assert!(check(&sample[..len]).is_err(), "{len} of {} bytes", sample.len());
         }
@@ -241,11 +247,11 @@ fn named_blocks_carry_their_transfers() {
     let [_, _, outcome, _] = &samples;
     assert!(matches!(blocks(outcome).next(), Some(Ok(Command::Outcome { commits: [0b10], .. }))));
     // No other block has fingerprints, and transactions without client-chosen ids have none.
-    let [_, mark, unnamed, _, outcome, fence, close, expire, _, touch] = self::samples();
+    let [_, mark, without_client_ids, _, outcome, fence, close, expire, _, touch] = self::samples();
     for mut sample in [mark, outcome, fence, close, expire, touch] {
         sample[ZERO] = 1;
         assert!(check(&sample).is_err(), "of kind {}", sample[KIND]);
     }
-    let command = blocks(&unnamed).next().expect("a block").expect("what was put");
-    assert_eq!(command.name(0), None);
+    let command = blocks(&without_client_ids).next().expect("a block").expect("what was put");
+    assert_eq!(command.fingerprint(0), None);
 }

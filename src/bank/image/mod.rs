@@ -22,26 +22,26 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::bank::apply::parts::{AnyTable, Part};
+use crate::bank::apply::parts::{AnyTable, ImagePart};
 use crate::bank::apply::{Bank, NewerRules};
-use crate::bank::numbered::accounts::Account;
+use crate::bank::numbered::accounts::PackedAccount;
 use crate::base::config::{Topology, limits};
 use crate::base::types::{ShardId, Slot, SnapshotInfo, TxnId};
 
 /// The state of a shard at one slot, to be read once, piece by piece. It shares memory with the
 /// bank that it was taken from, and releases each part once the part is encoded.
 #[derive(Clone, Debug)]
-pub struct Image {
-    cut: SnapshotInfo,
+pub struct StateImage {
+    info: SnapshotInfo,
     /// The number of pieces that have been read.
-    given: u64,
+    pieces_read: u64,
     max_part_bytes: usize,
     /// The accounts with which the bank began.
-    balances: VecDeque<Arc<[Account]>>,
+    balances: VecDeque<Arc<[PackedAccount]>>,
     /// The encoded parts that come before the added accounts.
     first: Vec<u8>,
     /// The accounts that `bank grow` has added.
-    later: VecDeque<Arc<[Account]>>,
+    later: VecDeque<Arc<[PackedAccount]>>,
     /// The digest key of the next added account.
     next_later: u64,
     tables: Vec<Box<dyn AnyTable>>,
@@ -54,17 +54,17 @@ pub struct Image {
 
 /// Compares only the snapshot's description and the read position. The digest identifies the whole
 /// state, and equal states give equal pieces.
-impl PartialEq for Image {
-    fn eq(&self, other: &Image) -> bool {
-        (self.cut, self.given) == (other.cut, other.given)
+impl PartialEq for StateImage {
+    fn eq(&self, other: &StateImage) -> bool {
+        (self.info, self.pieces_read) == (other.info, other.pieces_read)
     }
 }
 
-impl Eq for Image {}
+impl Eq for StateImage {}
 
-impl Hash for Image {
+impl Hash for StateImage {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.cut, self.given).hash(state);
+        (self.info, self.pieces_read).hash(state);
     }
 }
 
@@ -78,15 +78,15 @@ const FREED_PARTS: usize = 32;
 /// their memory.
 const MAX_PART_BYTES: usize = limits::PEER_FRAME_BYTES;
 
-impl Image {
+impl StateImage {
     pub fn info(&self) -> SnapshotInfo {
-        self.cut
+        self.info
     }
 
     /// Returns the next piece, or an empty one after the last.
     pub fn next_piece(&mut self) -> Vec<u8> {
-        let (_, size) = self.cut.piece(self.given);
-        self.given += 1;
+        let (_, size) = self.info.piece(self.pieces_read);
+        self.pieces_read += 1;
         while self.ready.len() - self.ready_from < size {
             self.ready.drain(..std::mem::take(&mut self.ready_from));
             self.encode_more();
@@ -117,15 +117,15 @@ impl Image {
             let balances: Vec<u64> = chunk.iter().map(|account| account.available()).collect();
             let first = self.next_later;
             self.next_later += balances.len() as u64;
-            Part::Balances(first, balances).encode(out);
+            ImagePart::Balances(first, balances).encode(out);
         } else {
-            let mut write = |part: Part| part.encode(out);
+            let mut write = |part: ImagePart| part.encode(out);
             for table in &mut self.tables {
                 if table.pop_parts(self.max_part_bytes, &mut write).is_some() {
                     return;
                 }
             }
-            assert!(!self.last.is_empty(), "P4: an image is as long as its cut says");
+            assert!(!self.last.is_empty(), "P4: an image is as long as its SnapshotInfo says");
             out.append(&mut self.last);
         }
     }
@@ -135,13 +135,13 @@ impl Bank {
     /// Takes an image of the current state, in pieces of `piece_bytes`, which must be a multiple of
     /// 8. This increments a reference count for every 128 accounts and for every few sessions, and
     /// copies nothing.
-    pub fn image(&self, piece_bytes: u32) -> Image {
+    pub fn image(&self, piece_bytes: u32) -> StateImage {
         self.image_with(piece_bytes, MAX_PART_BYTES)
     }
 
-    fn image_with(&self, piece_bytes: u32, max_part_bytes: usize) -> Image {
+    fn image_with(&self, piece_bytes: u32, max_part_bytes: usize) -> StateImage {
         assert!(piece_bytes > 0 && piece_bytes.is_multiple_of(8), "balances are not cut apart");
-        let cut = SnapshotInfo {
+        let info = SnapshotInfo {
             slot: self.applied(),
             digest: self.digest(),
             bytes: self.image_bytes_with(max_part_bytes),
@@ -150,9 +150,9 @@ impl Bank {
         let first = encode_all(self.first_parts());
         let last = encode_all(self.last_parts());
         let ([balances, later], next_later) = self.balances().snapshot();
-        Image {
-            cut,
-            given: 0,
+        StateImage {
+            info,
+            pieces_read: 0,
             max_part_bytes,
             balances,
             first,
@@ -177,7 +177,7 @@ impl Bank {
     }
 }
 
-fn encode_all(parts: impl Iterator<Item = Part>) -> Vec<u8> {
+fn encode_all(parts: impl Iterator<Item = ImagePart>) -> Vec<u8> {
     let mut out = Vec::new();
     for part in parts {
         part.encode(&mut out);
@@ -212,26 +212,34 @@ pub enum ImageError {
 
 /// Computes the digest of an image piece by piece, without keeping its state.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Verifier {
-    cut: SnapshotInfo,
+pub struct ImageVerifier {
+    info: SnapshotInfo,
     next_account: u64,
     /// The number of bytes still to come of the array of balances at the start of the image.
-    dense: usize,
+    balance_bytes: usize,
     /// The number of bytes still to come of the whole image.
     left: u64,
     digest: u64,
     /// The maximum size of a part that the verifier accepts.
-    part_bytes: usize,
+    max_part_bytes: usize,
     /// The beginning of a part whose end is still to come.
-    open: Vec<u8>,
+    partial_part: Vec<u8>,
 }
 
-impl Verifier {
-    pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Verifier {
+impl ImageVerifier {
+    pub fn new(info: SnapshotInfo, topology: &Topology, shard: ShardId) -> ImageVerifier {
         let (next_account, last) = topology.placement().first_accounts(shard).into_inner();
-        let dense = (last + 1 - next_account) as usize * 8;
-        let left = cut.bytes;
-        Verifier { cut, next_account, dense, left, digest: 0, part_bytes: MAX_PART_BYTES, open: Vec::new() }
+        let balance_bytes = (last + 1 - next_account) as usize * 8;
+        let left = info.bytes;
+        ImageVerifier {
+            info,
+            next_account,
+            balance_bytes,
+            left,
+            digest: 0,
+            max_part_bytes: MAX_PART_BYTES,
+            partial_part: Vec::new(),
+        }
     }
 
     /// Processes the next piece.
@@ -246,33 +254,35 @@ impl Verifier {
 
     /// Processes the next piece. Returns the balances in it as one part, followed by the parts that
     /// end in it.
-    fn decode_piece(&mut self, piece: &[u8]) -> Result<Vec<Part>, ImageError> {
-        let (dense, rest) = piece.split_at(piece.len().min(self.dense));
-        let balances = dense.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
+    fn decode_piece(&mut self, piece: &[u8]) -> Result<Vec<ImagePart>, ImageError> {
+        let (balance_bytes, rest) = piece.split_at(piece.len().min(self.balance_bytes));
+        let balances = balance_bytes.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
         let mut parts = Vec::new();
-        if self.dense > 0 {
-            parts.push(Part::Balances(self.next_account, balances.collect()));
+        if self.balance_bytes > 0 {
+            parts.push(ImagePart::Balances(self.next_account, balances.collect()));
         }
-        self.next_account += dense.len() as u64 / 8;
-        self.dense -= dense.len();
+        self.next_account += balance_bytes.len() as u64 / 8;
+        self.balance_bytes -= balance_bytes.len();
         self.left -= piece.len() as u64;
-        self.open.extend_from_slice(rest);
+        self.partial_part.extend_from_slice(rest);
         let mut at = 0;
-        while let Some((bytes, behind)) = self.open[at..].split_first_chunk::<4>() {
+        while let Some((bytes, remaining)) = self.partial_part[at..].split_first_chunk::<4>() {
             let bytes = u32::from_le_bytes(*bytes) as usize;
-            if bytes > self.part_bytes {
+            if bytes > self.max_part_bytes {
                 return Err(ImageError::PartSize(bytes));
             }
-            let Some(part) = behind.get(..bytes) else { break };
-            parts.push(Part::decode(part)?);
+            let Some(part) = remaining.get(..bytes) else { break };
+            parts.push(ImagePart::decode(part)?);
             at += 4 + bytes;
         }
-        self.open.drain(..at);
-        self.digest = parts.iter().map(Part::share).fold(self.digest, u64::wrapping_add);
-        let SnapshotInfo { slot, digest: expected, .. } = self.cut;
+        self.partial_part.drain(..at);
+        self.digest = parts.iter().map(ImagePart::contribution).fold(self.digest, u64::wrapping_add);
+        let SnapshotInfo { slot, digest: expected, .. } = self.info;
         let found = self.digest;
         match self.left {
-            0 if !self.open.is_empty() => Err(ImageError::Impossible("it ends in the middle of a part")),
+            0 if !self.partial_part.is_empty() => {
+                Err(ImageError::Impossible("it ends in the middle of a part"))
+            }
             0 if found != expected => Err(ImageError::Digest { slot, found, expected }),
             _ => Ok(parts),
         }
@@ -281,44 +291,44 @@ impl Verifier {
 
 /// An image that arrives piece by piece. Each piece is decoded into a bank immediately.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Incoming {
-    verifier: Verifier,
+pub struct IncomingImage {
+    verifier: ImageVerifier,
     bank: Bank,
     /// The number of undecided YES votes so far. Each of them needs a lock.
     undecided: usize,
     /// The first error that was found in the image, if any.
-    wrong: Option<ImageError>,
+    first_error: Option<ImageError>,
 }
 
-impl Incoming {
+impl IncomingImage {
     /// # Errors
     ///
     /// Fails if the size of the image or of its pieces is impossible for this shard.
-    pub fn new(cut: SnapshotInfo, topology: &Topology, shard: ShardId) -> Result<Incoming, ImageError> {
-        let verifier = Verifier::new(cut, topology, shard);
-        let SnapshotInfo { bytes, piece_bytes, .. } = cut;
-        if bytes <= verifier.dense as u64 || piece_bytes == 0 || !piece_bytes.is_multiple_of(8) {
-            return Err(ImageError::Size { bytes, piece_bytes, accounts: verifier.dense / 8 });
+    pub fn new(info: SnapshotInfo, topology: &Topology, shard: ShardId) -> Result<IncomingImage, ImageError> {
+        let verifier = ImageVerifier::new(info, topology, shard);
+        let SnapshotInfo { bytes, piece_bytes, .. } = info;
+        if bytes <= verifier.balance_bytes as u64 || piece_bytes == 0 || !piece_bytes.is_multiple_of(8) {
+            return Err(ImageError::Size { bytes, piece_bytes, accounts: verifier.balance_bytes / 8 });
         }
-        Ok(Incoming { verifier, bank: Bank::blank(*topology, shard), undecided: 0, wrong: None })
+        Ok(IncomingImage { verifier, bank: Bank::blank(*topology, shard), undecided: 0, first_error: None })
     }
 
     pub fn info(&self) -> SnapshotInfo {
-        self.verifier.cut
+        self.verifier.info
     }
 
     /// Returns the index of the next piece, or `None` once the image is complete.
     pub(crate) fn wanted(&self) -> Option<u64> {
-        let Verifier { cut, left, .. } = self.verifier;
-        (left > 0).then(|| (cut.bytes - left) / u64::from(cut.piece_bytes))
+        let ImageVerifier { info, left, .. } = self.verifier;
+        (left > 0).then(|| (info.bytes - left) / u64::from(info.piece_bytes))
     }
 
     /// Processes the next piece. Returns `false` if its length is wrong. [`IncomingImage::finish`]
     /// reports any other error.
     pub fn push(&mut self, piece: &[u8]) -> bool {
         let fits = self.wanted().is_some_and(|n| self.info().piece(n).1 == piece.len());
-        if fits && self.wrong.is_none() {
-            self.wrong = self.take(piece).err();
+        if fits && self.first_error.is_none() {
+            self.first_error = self.take(piece).err();
         } else if fits {
             self.verifier.left -= piece.len() as u64;
         }
@@ -327,7 +337,7 @@ impl Incoming {
 
     fn take(&mut self, piece: &[u8]) -> Result<(), ImageError> {
         for part in self.verifier.decode_piece(piece)? {
-            if let Part::Session(_, state) = &part {
+            if let ImagePart::Session(_, state) = &part {
                 self.undecided += state.undecided();
             }
             self.bank.restore(part)?;
@@ -342,17 +352,18 @@ impl Incoming {
     /// Fails if the bytes do not describe a state of this shard, or if the state's digest differs
     /// from the announced one (P4).
     pub fn finish(self) -> Result<Bank, ImageError> {
-        let Incoming { verifier: Verifier { cut, left, .. }, mut bank, undecided, wrong } = self;
+        let IncomingImage { verifier: ImageVerifier { info, left, .. }, mut bank, undecided, first_error } =
+            self;
         if left > 0 {
             return Err(ImageError::Incomplete(left));
         }
-        if let Some(error) = wrong {
+        if let Some(error) = first_error {
             return Err(error);
         }
         if undecided != bank.locks().len() {
-            return Err(ImageError::Impossible("votes of YES and their locks do not fit"));
+            return Err(ImageError::Impossible("its YES votes do not match its locks"));
         }
-        bank.complete(cut).map(|()| bank)
+        bank.complete(info).map(|()| bank)
     }
 }
 

@@ -3,12 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::bank::Effects;
-use crate::bank::command::{self, Span};
+use crate::bank::SlotEffects;
+use crate::bank::command::{self, SessionSpan};
 use crate::bank::numbered::keys::KeyEntry;
-use crate::bank::numbered::reservations::Reservation;
+use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::participant::session::SessionState;
-use crate::bank::tables::hash_table::Table;
+use crate::bank::tables::hash_table::HashTable;
 use crate::base::config::{Limits, Locks, Rules};
 use crate::base::types::{AccountId, Session, Slot, Transfer, TxnId, Value};
 
@@ -23,7 +23,7 @@ fn topology(accounts: u64) -> Topology {
 /// Applies a command to one transaction, described by its kind and two small numbers.
 fn apply(bank: &mut Bank, accounts: u64, session: Session, (kind, seq, n): (u8, u64, u64)) {
     let mut bytes = Vec::new();
-    let range = command::Range { session, first: seq, count: 1 };
+    let range = command::TxnRange { session, first: seq, count: 1 };
     let from = AccountId(n % 8 + 1);
     let to = AccountId((n + seq) % 8 + 1);
     let across = Transfer { from, to: AccountId(accounts / 2 + to.0), amount: 3 };
@@ -33,38 +33,38 @@ fn apply(bank: &mut Bank, accounts: u64, session: Session, (kind, seq, n): (u8, 
         1 => command::put_transfers(&mut bytes, range, &[Transfer { from, to, amount: 2 }]),
         2 => command::put_prepare(&mut bytes, range, BOTH, &[across]),
         3 => command::put_outcome(&mut bytes, range, &[(n % 2) as u8]),
-        4 => command::put_fence(&mut bytes, command::Range { first: seq + 70_000 * (n % 2), ..range }),
+        4 => command::put_fence(&mut bytes, command::TxnRange { first: seq + 70_000 * (n % 2), ..range }),
         5 => command::put_mark(&mut bytes, session, seq),
         7 => {
             // Only sessions of other shards leave spans, and only with rules of level 1.
             let old = Session::new(ShardId(2), 100 + 7 * seq + n % 7);
-            let span = Span { first: old.number(), last: old.number() + n % 3 };
+            let span = SessionSpan { first: old.number(), last: old.number() + n % 3 };
             command::put_close(&mut bytes, old, 0);
             command::put_expire_span(&mut bytes, old, span);
             command::put_more_sessions(&mut bytes);
         }
         8 => {
             let id = TxnId { session, seq };
-            let name = n.is_multiple_of(2).then_some(across.into());
+            let fingerprint = n.is_multiple_of(2).then_some(across.into());
             let back = Transfer { from: across.to, to: from, amount: n as i64 + 1 };
-            command::put_transaction(&mut bytes, id, &BOTH, &[across, back], name, None);
+            command::put_transaction(&mut bytes, id, &BOTH, &[across, back], fingerprint, None);
         }
         _ => {
             let locks = if n.is_multiple_of(3) { Locks::Exclusive } else { Locks::Shared };
             command::put_level(&mut bytes, Rules { level: 1 + n as u32 % 2, locks }, "");
         }
     }
-    bank.apply(bank.applied().next(), &Value(bytes.into()), &mut Effects::default());
+    bank.apply(bank.applied().next(), &Value(bytes.into()), &mut SlotEffects::default());
 }
 
-fn pieces(image: &Image) -> Vec<Vec<u8>> {
+fn pieces(image: &StateImage) -> Vec<Vec<u8>> {
     let mut image = image.clone();
     (0..image.info().pieces()).map(|_| image.next_piece()).collect()
 }
 
 /// Returns the bank that a server builds from these pieces of an image, or its error.
 fn taken(cut: SnapshotInfo, pieces: &[Vec<u8>], topology: Topology) -> Result<Bank, ImageError> {
-    let mut incoming = Incoming::new(cut, &topology, D1).expect("a likely size");
+    let mut incoming = IncomingImage::new(cut, &topology, D1).expect("a likely size");
     for (n, piece) in pieces.iter().enumerate() {
         assert_eq!(incoming.wanted(), Some(n as u64));
         assert!(incoming.push(piece), "piece {n}");
@@ -141,13 +141,13 @@ fn pieces_of_another_size_and_unlikely_images_are_refused() {
     let cut = image.info();
     let pieces = pieces(&image);
     assert!(cut.pieces() > 2);
-    let mut incoming = Incoming::new(cut, &topology, D1).expect("a likely size");
+    let mut incoming = IncomingImage::new(cut, &topology, D1).expect("a likely size");
     assert!(!incoming.push(&pieces[0][1..]) && !incoming.push(&[]));
     assert!(incoming.push(&pieces[0]) && incoming.push(&pieces[1]));
     assert_eq!(incoming.wanted(), Some(2));
     assert!(incoming.finish().is_err(), "it is not complete");
     for bytes in [0, 75_000 * 8 - 1] {
-        assert!(Incoming::new(SnapshotInfo { bytes, ..cut }, &topology, D1).is_err(), "{bytes}");
+        assert!(IncomingImage::new(SnapshotInfo { bytes, ..cut }, &topology, D1).is_err(), "{bytes}");
     }
     let other = SnapshotInfo { digest: cut.digest ^ 1, ..cut };
     assert!(
@@ -168,7 +168,7 @@ fn a_verifier_finds_what_differs_from_the_digest() {
         let image = bank.image(piece_bytes);
         let pieces = pieces(&image);
         let verify = |pieces: &[Vec<u8>]| {
-            let mut verifier = Verifier::new(image.info(), &topology(20), D1);
+            let mut verifier = ImageVerifier::new(image.info(), &topology(20), D1);
             pieces.iter().try_for_each(|piece| verifier.push(piece))
         };
         assert_eq!(verify(&pieces), Ok(()));
@@ -199,7 +199,7 @@ fn full_sessions_are_read_back() {
     let limits = Limits { session_window: 64, sessions: 3, more_sessions: 3, ..Limits::default() };
     let topology = topology(20);
     let mut bank = Bank::new(topology, D1).with_limits(&limits);
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     let mut apply = |bytes: Vec<u8>| bank.apply(bank.applied().next(), &Value(bytes.into()), &mut effects);
     let mut bytes = Vec::new();
     command::put_level(&mut bytes, Rules { level: 1, locks: Locks::Shared }, "");
@@ -212,7 +212,7 @@ fn full_sessions_are_read_back() {
             command::with_client_id::put_open(&mut bytes);
         }
         for seq in 1..=200 {
-            let range = command::Range { session, first: seq, count: 1 };
+            let range = command::TxnRange { session, first: seq, count: 1 };
             let transfer = Transfer { from: AccountId(11), to: AccountId(1), amount: 1 };
             match seq {
                 ..=64 => command::put_prepare(&mut bytes, range, BOTH, &[transfer]),
@@ -235,25 +235,28 @@ fn full_sessions_are_read_back() {
 fn no_part_comes_twice() {
     let mut bank = Bank::new(topology(20), D1);
     let session = Session::new(D1, 1);
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     let mut bytes = Vec::new();
     command::put_open(&mut bytes);
     bank.apply(Slot(1), &Value(bytes.into()), &mut effects);
-    let part = Part::Session(session, Arc::new(SessionState::new(9)));
+    let part = ImagePart::Session(session, Arc::new(SessionState::new(9)));
     let mut again = Vec::new();
     part.encode(&mut again);
     let image = bank.image(1 << 20);
     let piece = [pieces(&image).concat(), again].concat();
     let cut = image.info();
-    let cut =
-        SnapshotInfo { bytes: piece.len() as u64, digest: cut.digest.wrapping_add(part.share()), ..cut };
+    let cut = SnapshotInfo {
+        bytes: piece.len() as u64,
+        digest: cut.digest.wrapping_add(part.contribution()),
+        ..cut
+    };
     assert!(taken(cut, &[piece], topology(20)).is_err_and(|why| why.to_string().contains("twice")));
 }
 
 /// The highest bit of a balance would say that its account is locked.
 #[test]
 fn no_balance_exceeds_all_money() {
-    let part = Part::Balances(1, vec![1 << 63]);
+    let part = ImagePart::Balances(1, vec![1 << 63]);
     assert!(Bank::blank(topology(20), D1).restore(part).is_err());
 }
 
@@ -262,7 +265,7 @@ fn no_balance_exceeds_all_money() {
 fn an_image_of_a_later_release_is_not_called_damaged() {
     let mut bank = Bank::new(topology(20), D1);
     apply(&mut bank, 20, Session::new(D1, 1), (6, 0, 2));
-    let part = Part::Rules(bank.rules());
+    let part = ImagePart::Rules(bank.rules());
     let mut rules = Vec::new();
     part.encode(&mut rules);
     let image = bank.image(1 << 20);
@@ -285,10 +288,11 @@ fn crowded_bank(keys: usize, reservations: usize) -> Bank {
     let mut bank = Bank::new(topology(20), D1);
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
     let key = |n| KeyEntry { key: n as u128, contents: 7, is_done: true, since: 0 };
-    let reservation = |n| Reservation { key: (keys + n) as u128, transfer, until: 9, is_posting: false };
+    let reservation =
+        |n| NumberedReservation { key: (keys + n) as u128, transfer, until: 9, is_posting: false };
     for part in [
-        Part::Keys((0..keys).map(key).collect()),
-        Part::Reservations((0..reservations).map(reservation).collect()),
+        ImagePart::Keys((0..keys).map(key).collect()),
+        ImagePart::Reservations((0..reservations).map(reservation).collect()),
     ] {
         bank.restore(part).expect("new entries");
     }
@@ -303,16 +307,16 @@ fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
         let bank = crowded_bank(keys, reservations);
         let whole = bank.image(256);
         let split = bank.image_with(256, part_bytes);
-        let read = |image: &Image| {
-            let mut incoming = Incoming::new(image.info(), &topology(20), D1).expect("a likely size");
-            incoming.verifier.part_bytes = part_bytes;
+        let read = |image: &StateImage| {
+            let mut incoming = IncomingImage::new(image.info(), &topology(20), D1).expect("a likely size");
+            incoming.verifier.max_part_bytes = part_bytes;
             for piece in &pieces(image) {
                 assert!(incoming.push(piece));
             }
             incoming.finish()
         };
         assert_eq!(read(&split).as_ref(), Ok(&bank), "{keys} keys, {reservations} reservations");
-        assert_eq!(split.info().bytes, whole.info().bytes + more_parts * Part::Keys(Vec::new()).bytes());
+        assert_eq!(split.info().bytes, whole.info().bytes + more_parts * ImagePart::Keys(Vec::new()).bytes());
         assert_eq!(pieces(&split) == pieces(&whole), more_parts == 0);
         assert_eq!(read(&whole).is_ok(), more_parts == 0);
     }
@@ -321,7 +325,7 @@ fn a_bucket_is_split_only_if_it_exceeds_the_largest_part() {
 /// The decoder has a limit of its own, which the largest part must not exceed either.
 #[cfg_attr(feature = "full", test)]
 fn chosen_keys_cannot_make_an_image_unreadable() {
-    let bank = crowded_bank(MAX_PART_BYTES / Table::<KeyEntry>::entry_bytes() as usize + 1, 0);
+    let bank = crowded_bank(MAX_PART_BYTES / HashTable::<KeyEntry>::entry_bytes() as usize + 1, 0);
     let image = bank.image(PIECE);
     let taken = taken(image.info(), &pieces(&image), topology(20));
     assert_eq!(taken.map(|taken| taken == bank), Ok(true));

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::by_name::{ByName, hash_name};
 use crate::bank::tables::digest::{
-    NAMED_ACCOUNT, NAMED_BALANCE, Shares, bytes_share, halves, share_of, stem,
+    DigestSum, NAMED_ACCOUNT, NAMED_BALANCE, bytes_contribution, contribution_of, halves, stem,
 };
 use crate::bank::tables::prefetch::prefetch_all;
-use crate::bank::tables::{Impossible, StateTable, part_bytes};
+use crate::bank::tables::{ImpossibleState, StateTable, part_bytes};
 use crate::ledger::{Account, Limit, State};
 
 /// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the
@@ -23,12 +23,12 @@ const CHUNK: usize = 128;
 
 /// An account, or a shard's part of `world`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Row {
+pub struct AccountRow {
     pub name: Account,
     /// The balance includes reserved money. Undecided transactions have not changed it.
     pub balance: i128,
     pub limit: Limit,
-    pub(super) opening: Opening,
+    pub(super) opening: OpeningLimit,
     /// The time of the account's opening stamp, in nanoseconds since 1970.
     pub opened: u64,
     pub state: State,
@@ -36,65 +36,68 @@ pub struct Row {
 
 /// The encoded limit with which an account was opened. A retry of the `OPEN` is recognised by it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub(super) struct Opening(u64);
+pub(super) struct OpeningLimit(u64);
 
-impl Opening {
+impl OpeningLimit {
     /// The original `OPEN` was lost and a recovery has opened the account again, so the next `OPEN`
     /// sets its limit (R2). No real limit has this code or that of [`OpeningLimit::OVERRULED`].
-    pub(super) const LOST: Opening = Opening(u64::MAX - 1);
+    pub(super) const LOST: OpeningLimit = OpeningLimit(u64::MAX - 1);
     /// The original `OPEN` was lost, and a `LIMIT` has set the limit since.
-    pub(super) const OVERRULED: Opening = Opening(u64::MAX - 2);
+    pub(super) const OVERRULED: OpeningLimit = OpeningLimit(u64::MAX - 2);
 
-    pub(super) fn with(limit: Limit) -> Opening {
-        Opening(limit.code())
+    pub(super) fn with(limit: Limit) -> OpeningLimit {
+        OpeningLimit(limit.code())
     }
 
-    pub(super) fn is_repeated_by(self, limit: Limit) -> bool {
-        self == Opening::with(limit) || self == Opening::OVERRULED
+    pub(super) fn is_retried_by(self, limit: Limit) -> bool {
+        self == OpeningLimit::with(limit) || self == OpeningLimit::OVERRULED
     }
 }
 
-impl Row {
+impl AccountRow {
     pub(super) fn set_limit(&mut self, limit: Limit) {
         self.limit = limit;
-        if self.opening == Opening::LOST {
-            self.opening = Opening::OVERRULED;
+        if self.opening == OpeningLimit::LOST {
+            self.opening = OpeningLimit::OVERRULED;
         }
     }
 
-    pub(super) fn new(name: Account, limit: Limit, opened: u64) -> Row {
-        Row { name, balance: 0, limit, opening: Opening::with(limit), opened, state: State::Open }
+    pub(super) fn new(name: Account, limit: Limit, opened: u64) -> AccountRow {
+        AccountRow { name, balance: 0, limit, opening: OpeningLimit::with(limit), opened, state: State::Open }
     }
 
-    fn share(&self, position: u32) -> u64 {
+    fn contribution(&self, position: u32) -> u64 {
         let fields = [self.limit.code(), self.opening.0, self.opened, self.state as u64];
-        let named = bytes_share(stem(NAMED_ACCOUNT, position.into()), self.name.as_bytes());
-        fields.into_iter().fold(named, share_of).wrapping_add(balance_share(position, self.balance))
+        let name_hash = bytes_contribution(stem(NAMED_ACCOUNT, position.into()), self.name.as_bytes());
+        fields
+            .into_iter()
+            .fold(name_hash, contribution_of)
+            .wrapping_add(balance_contribution(position, self.balance))
     }
 }
 
-fn balance_share(position: u32, balance: i128) -> u64 {
-    halves(balance as u128).into_iter().fold(stem(NAMED_BALANCE, position.into()), share_of)
+fn balance_contribution(position: u32, balance: i128) -> u64 {
+    halves(balance as u128).into_iter().fold(stem(NAMED_BALANCE, position.into()), contribution_of)
 }
 
 /// Returns the contribution to the digest of consecutive rows that begin at the position `first`.
-pub(crate) fn rows_share(first: u32, rows: &[Row]) -> u64 {
-    let mut sum = Shares::default();
+pub(crate) fn rows_contribution(first: u32, rows: &[AccountRow]) -> u64 {
+    let mut sum = DigestSum::default();
     for (n, row) in rows.iter().enumerate() {
-        sum.add(row.share(first.wrapping_add(n as u32)));
+        sum.add(row.contribution(first.wrapping_add(n as u32)));
     }
     sum.sum()
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Accounts {
-    rows: Rows,
+pub(super) struct AccountTable {
+    rows: AccountRows,
     index: ByName,
     /// The number of rows that are parts of `world`.
     worlds: u32,
 }
 
-impl Accounts {
+impl AccountTable {
     pub(super) fn len(&self) -> u32 {
         self.rows.len
     }
@@ -104,7 +107,7 @@ impl Accounts {
         u64::from(self.len() - self.worlds)
     }
 
-    pub(super) fn rows(&self) -> &Rows {
+    pub(super) fn rows(&self) -> &AccountRows {
         &self.rows
     }
 
@@ -136,21 +139,21 @@ impl Accounts {
     }
 
     #[inline]
-    pub(super) fn get(&self, position: u32) -> &Row {
+    pub(super) fn get(&self, position: u32) -> &AccountRow {
         self.rows.get(position)
     }
 
-    fn get_mut(&mut self, position: u32) -> &mut Row {
+    fn get_mut(&mut self, position: u32) -> &mut AccountRow {
         &mut Arc::make_mut(&mut self.rows.chunks[position as usize / CHUNK])[position as usize % CHUNK]
     }
 
     /// Adds an account whose name is not taken, and returns its position.
-    pub(super) fn push(&mut self, row: Row) -> u32 {
+    pub(super) fn push(&mut self, row: AccountRow) -> u32 {
         let position = self.rows.len;
         let rows = &mut self.rows;
         self.index.insert(hash_name(row.name.as_bytes()), position);
         self.worlds += u32::from(row.name.is_world());
-        rows.shares.add(row.share(position));
+        rows.digest_sum.add(row.contribution(position));
         rows.name_bytes += row.name.as_bytes().len() as u64;
         rows.len += 1;
         match rows.chunks.back_mut().filter(|last| last.len() < CHUNK) {
@@ -165,25 +168,25 @@ impl Accounts {
         row.balance += change;
         let balance = row.balance;
         assert!(i64::try_from(balance).is_ok() || row.name.is_world(), "L1: a balance fits into 64 bits");
-        self.rows.shares.remove(balance_share(position, balance - change));
-        self.rows.shares.add(balance_share(position, balance));
+        self.rows.digest_sum.remove(balance_contribution(position, balance - change));
+        self.rows.digest_sum.add(balance_contribution(position, balance));
     }
 
     /// Changes the limit or the state of an account.
-    pub(super) fn edit(&mut self, position: u32, change: impl FnOnce(&mut Row)) {
-        self.rows.shares.remove(self.get(position).share(position));
+    pub(super) fn edit(&mut self, position: u32, change: impl FnOnce(&mut AccountRow)) {
+        self.rows.digest_sum.remove(self.get(position).contribution(position));
         change(self.get_mut(position));
-        self.rows.shares.add(self.get(position).share(position));
+        self.rows.digest_sum.add(self.get(position).contribution(position));
     }
 
     /// Adds rows from an image, which begin at the position `first`.
-    pub(super) fn restore(&mut self, first: u32, rows: &[Row]) -> Result<(), Impossible> {
+    pub(super) fn restore(&mut self, first: u32, rows: &[AccountRow]) -> Result<(), ImpossibleState> {
         if first != self.len() {
-            return Err(Impossible("its named accounts are out of order"));
+            return Err(ImpossibleState("its named accounts are out of order"));
         }
         for row in rows {
             if self.find(row.name.as_bytes()).is_some() {
-                return Err(Impossible("a named account comes twice"));
+                return Err(ImpossibleState("a named account comes twice"));
             }
             self.push(row.clone());
         }
@@ -193,38 +196,38 @@ impl Accounts {
 
 /// All rows of a shard. Only the last chunk may be shorter than [`CHUNK`].
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct Rows {
-    chunks: VecDeque<Arc<Vec<Row>>>,
+pub struct AccountRows {
+    chunks: VecDeque<Arc<Vec<AccountRow>>>,
     len: u32,
     name_bytes: u64,
-    shares: Shares,
+    digest_sum: DigestSum,
     /// The number of rows that an image has removed from the front of its clone.
     taken: u32,
 }
 
-impl Rows {
+impl AccountRows {
     #[inline]
-    pub(crate) fn get(&self, position: u32) -> &Row {
+    pub(crate) fn get(&self, position: u32) -> &AccountRow {
         &self.chunks[position as usize / CHUNK][position as usize % CHUNK]
     }
 
     /// Returns the rows from `position` on.
-    pub fn iter_from(&self, position: u32) -> impl Iterator<Item = &Row> {
+    pub fn iter_from(&self, position: u32) -> impl Iterator<Item = &AccountRow> {
         let chunks = self.chunks.iter().skip(position as usize / CHUNK);
         chunks.flat_map(|chunk| chunk.iter()).skip(position as usize % CHUNK)
     }
 }
 
-impl StateTable for Rows {
-    type Part = (u32, Arc<Vec<Row>>);
+impl StateTable for AccountRows {
+    type Part = (u32, Arc<Vec<AccountRow>>);
 
-    fn share(&self) -> u64 {
-        self.shares.sum()
+    fn contribution(&self) -> u64 {
+        self.digest_sum.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
         let Some(first) = self.chunks.front().map(|chunk| &chunk[0]) else { return 0 };
-        let part = |rows: Vec<Row>| part_bytes(&(0_u32, rows));
+        let part = |rows: Vec<AccountRow>| part_bytes(&(0_u32, rows));
         let row = part(vec![first.clone()]) - part(Vec::new()) - first.name.as_bytes().len() as u64;
         self.chunks.len() as u64 * part(Vec::new()) + u64::from(self.len) * row + self.name_bytes
     }
@@ -248,8 +251,8 @@ mod tests {
 
     #[test]
     fn a_name_with_the_hash_of_another_one_is_not_that_account() {
-        let mut accounts = Accounts::default();
-        accounts.push(Row::new("y/EUR".parse().expect("a name"), Limit::ZERO, 1));
+        let mut accounts = AccountTable::default();
+        accounts.push(AccountRow::new("y/EUR".parse().expect("a name"), Limit::ZERO, 1));
         let hash = hash_name(b"y/EUR");
         assert_eq!([&b"y/EUR"[..], b"x/JPY"].map(|name| accounts.find_hashed(name, hash)), [Some(0), None]);
     }

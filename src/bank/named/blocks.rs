@@ -5,31 +5,33 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::plan::{Plan, Refusal};
-use super::{Events, Known, Ledger, LedgerLock};
-use crate::bank::command::{Fingerprint, LedgerBlock, LedgerEntry, Range, put_stamped_outcome};
+use super::plan::{LedgerPlan, PlanRefusal};
+use super::{EventBuffer, Ledger, LedgerLock, ResolvedEntry};
+use crate::bank::command::{Fingerprint, LedgerBlock, LedgerEntry, TxnRange, put_stamped_outcome};
 use crate::bank::participant::session::Register;
-use crate::bank::participant::{Block, Decision, KeyAnswer, Lock, Locks, No, Note, Settle, Vote};
+use crate::bank::participant::{
+    Block, Decision, KeyAnswer, Lock, LocksOfKind, NoVote, ParticipantVote, Settle, VoteNote,
+};
 use crate::bank::tables::part_bytes;
 use crate::base::types::{Reason, Session, ShardId, TxnId};
 use crate::ledger::{Cause, Decline, Mention, Stamp};
 
 /// A block of transactions of named accounts, together with the ledger that it is applied to.
-pub(in crate::bank) struct Entries<'a, I> {
+pub(in crate::bank) struct EntryBlock<'a, I> {
     ledger: &'a mut Ledger,
-    events: &'a mut Events,
+    events: &'a mut EventBuffer,
     /// The number of commits that have moved money.
     commits: &'a mut u64,
     block: &'a LedgerBlock<'a>,
     /// Whether locks are exclusive, so that a locked account refuses all other transactions.
-    excludes: bool,
+    has_exclusive_locks: bool,
     /// The entries that are not decoded yet.
     rest: I,
     /// The current batch of decoded entries, by their index in the block modulo
     /// [`Ledger::LOOK_AHEAD`].
-    next: SmallVec<[LedgerEntry<'a>; Ledger::LOOK_AHEAD]>,
+    batch: SmallVec<[LedgerEntry<'a>; Ledger::LOOK_AHEAD]>,
     /// The results of the look-ahead for each entry of the batch.
-    known: [Known<'a>; Ledger::LOOK_AHEAD],
+    resolved: [ResolvedEntry<'a>; Ledger::LOOK_AHEAD],
 }
 
 impl Ledger {
@@ -38,96 +40,101 @@ impl Ledger {
     pub(in crate::bank) fn begin_block<'a>(
         &'a mut self,
         block: &'a LedgerBlock<'a>,
-        excludes: bool,
-        events: &'a mut Events,
+        has_exclusive_locks: bool,
+        events: &'a mut EventBuffer,
         commits: &'a mut u64,
-    ) -> Entries<'a, impl Iterator<Item = LedgerEntry<'a>>> {
+    ) -> EntryBlock<'a, impl Iterator<Item = LedgerEntry<'a>>> {
         self.end_overdue(block.wall, events);
-        let known = [Known::default(); Ledger::LOOK_AHEAD];
-        Entries {
+        let resolved = [ResolvedEntry::default(); Ledger::LOOK_AHEAD];
+        EntryBlock {
             ledger: self,
             events,
             commits,
             block,
-            excludes,
+            has_exclusive_locks,
             rest: block.entries(),
-            next: SmallVec::new(),
-            known,
+            batch: SmallVec::new(),
+            resolved,
         }
     }
 }
 
-impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for Entries<'a, I> {
-    type Plan = Plan;
+impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
+    type Plan = LedgerPlan;
     type Lock = Arc<LedgerLock>;
 
     const HAS_NOTES: bool = true;
 
-    fn range(&self) -> Range {
+    fn range(&self) -> TxnRange {
         self.block.range
     }
 
     #[inline(always)]
     fn advance(&mut self, index: usize) {
         if index.is_multiple_of(Ledger::LOOK_AHEAD) {
-            self.next.clear();
+            self.batch.clear();
             for entry in self.rest.by_ref().take(Ledger::LOOK_AHEAD) {
-                self.next.push(entry);
+                self.batch.push(entry);
             }
-            assert!(!self.next.is_empty(), "P4: the leader has counted the entries");
-            self.ledger.look_ahead(self.block, &self.next, &mut self.known);
+            assert!(!self.batch.is_empty(), "P4: the leader has counted the entries");
+            self.ledger.look_ahead(self.block, &self.batch, &mut self.resolved);
         }
     }
 
     #[inline(always)]
-    fn plan(&mut self, index: usize, _: &impl Locks<Arc<LedgerLock>>) -> Result<Plan, No> {
+    fn plan(&mut self, index: usize, _: &impl LocksOfKind<Arc<LedgerLock>>) -> Result<LedgerPlan, NoVote> {
         let block = self.block;
-        let entry = &self.next[index % Ledger::LOOK_AHEAD];
-        let known = &self.known[index % Ledger::LOOK_AHEAD];
+        let entry = &self.batch[index % Ledger::LOOK_AHEAD];
+        let resolved = &self.resolved[index % Ledger::LOOK_AHEAD];
         if !self.ledger.accepts(block) {
             return Err(KeyAnswer::Moved.into());
         }
-        self.ledger.end_if_overdue(block.wall, known, self.events);
-        match self.ledger.plan(block, entry, known, &block.findings[index], self.excludes) {
-            Ok(_) if entry.is_dry_run() => Err(noted(Register::No(Reason::LockContention), Note::CONSENT)),
-            Ok(plan) => Ok(plan),
-            Err(Refusal::Repeated(stamp)) => Err(noted(Register::Keyed(KeyAnswer::Done), stamp.into())),
-            Err(Refusal::Pending) => Err(KeyAnswer::Pending.into()),
-            Err(Refusal::Contended) => Err(Reason::LockContention.into()),
-            Err(Refusal::Declined(decline)) => {
-                Err(No { counts_as: reason_of(decline.cause), ..noted(Register::Declined, decline.into()) })
+        self.ledger.end_if_overdue(block.wall, resolved, self.events);
+        match self.ledger.plan(block, entry, resolved, &block.findings[index], self.has_exclusive_locks) {
+            Ok(_) if entry.is_dry_run() => {
+                Err(no_with_note(Register::No(Reason::LockContention), VoteNote::NO_OBJECTION))
             }
+            Ok(plan) => Ok(plan),
+            Err(PlanRefusal::Duplicate(stamp)) => {
+                Err(no_with_note(Register::Keyed(KeyAnswer::Done), stamp.into()))
+            }
+            Err(PlanRefusal::Pending) => Err(KeyAnswer::Pending.into()),
+            Err(PlanRefusal::Contended) => Err(Reason::LockContention.into()),
+            Err(PlanRefusal::Declined(decline)) => Err(NoVote {
+                abort_reason: reason_of(decline.cause),
+                ..no_with_note(Register::Declined, decline.into())
+            }),
         }
     }
 
     #[inline(always)]
-    fn lock_for(&self, index: usize, plan: &Plan) -> Option<Arc<LedgerLock>> {
-        let entry = &self.next[index % Ledger::LOOK_AHEAD];
+    fn lock_for(&self, index: usize, plan: &LedgerPlan) -> Option<Arc<LedgerLock>> {
+        let entry = &self.batch[index % Ledger::LOOK_AHEAD];
         (!self.block.is_local()).then(|| Arc::new(self.ledger.lock_for(self.block, entry, plan)))
     }
 
     #[inline(always)]
-    fn execute(&mut self, index: usize, plan: Plan) -> Vote {
-        let entry = &self.next[index % Ledger::LOOK_AHEAD];
+    fn execute(&mut self, index: usize, plan: LedgerPlan) -> ParticipantVote {
+        let entry = &self.batch[index % Ledger::LOOK_AHEAD];
         *self.commits += u64::from(entry.kind.pays());
         let stamp = self.ledger.commit(self.block.wall, entry, plan, self.events);
-        Vote { register: Register::Committed, note: Some(stamp.into()) }
+        ParticipantVote { register: Register::Committed, note: Some(stamp.into()) }
     }
 
     #[inline(always)]
-    fn lock(&mut self, _: Plan, lock: &Arc<LedgerLock>) -> Option<Note> {
+    fn lock(&mut self, _: LedgerPlan, lock: &Arc<LedgerLock>) -> Option<VoteNote> {
         self.ledger.lock(lock);
         Some(lock.vote.into())
     }
 
-    fn owns(&self, index: usize, lock: Option<&Arc<LedgerLock>>) -> bool {
-        lock.is_some_and(|lock| lock.entry() == self.next[index % Ledger::LOOK_AHEAD])
+    fn owns_lock(&self, index: usize, lock: Option<&Arc<LedgerLock>>) -> bool {
+        lock.is_some_and(|lock| lock.entry() == self.batch[index % Ledger::LOOK_AHEAD])
     }
 }
 
 /// Returns a NO vote with a note. The server does not count it as an abort.
-fn noted(register: Register, note: Note) -> No {
-    No { vote: Vote { register, note: Some(note) }, counts_as: None }
+fn no_with_note(register: Register, note: VoteNote) -> NoVote {
+    NoVote { vote: ParticipantVote { register, note: Some(note) }, abort_reason: None }
 }
 
 /// Returns the reason under which a server counts a refusal as an abort. Only causes that also
@@ -141,22 +148,22 @@ fn reason_of(cause: Cause) -> Option<Reason> {
 }
 
 /// Settles the locks of named accounts during a block of outcomes.
-pub(in crate::bank) struct Outcomes<'a> {
+pub(in crate::bank) struct NamedSettler<'a> {
     pub ledger: &'a mut Ledger,
-    pub events: &'a mut Events,
+    pub events: &'a mut EventBuffer,
     pub commits: &'a mut u64,
 }
 
-impl Settle<Arc<LedgerLock>> for Outcomes<'_> {
+impl Settle<Arc<LedgerLock>> for NamedSettler<'_> {
     /// A commit needs a stamp that is not earlier than this shard's vote (L3).
-    fn accepts(&self, lock: &Arc<LedgerLock>, note: Note) -> bool {
+    fn accepts(&self, lock: &Arc<LedgerLock>, note: VoteNote) -> bool {
         note.stamp().is_some_and(|stamp| stamp >= lock.vote)
     }
 
     #[inline(never)]
-    fn settle(&mut self, _: usize, lock: &Arc<LedgerLock>, decision: Decision) -> Option<Note> {
+    fn settle(&mut self, _: usize, lock: &Arc<LedgerLock>, decision: Decision) -> Option<VoteNote> {
         let note = if let Decision::Commit(note) = decision { Some(note) } else { None };
-        self.ledger.settle(lock, note.and_then(Note::stamp), self.events);
+        self.ledger.settle(lock, note.and_then(VoteNote::stamp), self.events);
         *self.commits += u64::from(note.is_some());
         note
     }
@@ -176,8 +183,8 @@ impl Lock for Arc<LedgerLock> {
         None
     }
 
-    fn share(&self, id: TxnId) -> u64 {
-        LedgerLock::share(self, id)
+    fn contribution(&self, id: TxnId) -> u64 {
+        LedgerLock::contribution(self, id)
     }
 
     #[inline]
@@ -186,38 +193,38 @@ impl Lock for Arc<LedgerLock> {
     }
 }
 
-impl Note {
+impl VoteNote {
     /// The note on the NO vote of a dry run that means that the shard has no objection (L7).
-    pub(crate) const CONSENT: Note = Note::EARLIEST;
+    pub(crate) const NO_OBJECTION: VoteNote = VoteNote::EARLIEST;
 
     /// Appends a block of outcomes for transactions with notes. `commits` has the note of each
     /// commit, and `None` for each abort.
-    pub(crate) fn put_outcome(out: &mut Vec<u8>, range: Range, commits: &[Option<Note>]) {
-        let stamps: Vec<Option<Stamp>> = commits.iter().map(|note| note.and_then(Note::stamp)).collect();
+    pub(crate) fn put_outcome(out: &mut Vec<u8>, range: TxnRange, commits: &[Option<VoteNote>]) {
+        let stamps: Vec<Option<Stamp>> = commits.iter().map(|note| note.and_then(VoteNote::stamp)).collect();
         put_stamped_outcome(out, range, &stamps);
     }
 
     pub fn stamp(self) -> Option<Stamp> {
-        if let Note::Time { nanos, shard } = self { Some(Stamp::new(nanos, shard)) } else { None }
+        if let VoteNote::Time { nanos, shard } = self { Some(Stamp::new(nanos, shard)) } else { None }
     }
 
     /// Returns the refusal that this note records, if this release knows its cause.
     pub fn decline(self) -> Option<Decline> {
-        let Note::Cause { code, detail } = self else { return None };
+        let VoteNote::Cause { code, detail } = self else { return None };
         let cause = Cause::ALL.into_iter().find(|cause| *cause as u8 == code)?;
         Some(Decline { cause, mention: Mention(detail) })
     }
 }
 
-impl From<Stamp> for Note {
+impl From<Stamp> for VoteNote {
     #[inline]
-    fn from(stamp: Stamp) -> Note {
-        Note::Time { nanos: stamp.nanos(), shard: stamp.shard() }
+    fn from(stamp: Stamp) -> VoteNote {
+        VoteNote::Time { nanos: stamp.nanos(), shard: stamp.shard() }
     }
 }
 
-impl From<Decline> for Note {
-    fn from(Decline { cause, mention }: Decline) -> Note {
-        Note::Cause { code: cause as u8, detail: mention.0 }
+impl From<Decline> for VoteNote {
+    fn from(Decline { cause, mention }: Decline) -> VoteNote {
+        VoteNote::Cause { code: cause as u8, detail: mention.0 }
     }
 }

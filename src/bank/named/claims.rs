@@ -8,14 +8,14 @@ use std::collections::HashSet;
 use std::collections::hash_map::Entry;
 use std::hash::{Hash, Hasher};
 
-use super::Leg;
+use super::NamedLeg;
 use super::votes::{AccountVotes, AllVotes};
 use crate::bank::tables::prefetch::prefetch_all;
 use crate::base::hash::DenseMap;
 
 /// The sums over the locks and reservations of one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Claim {
+pub(super) struct AccountClaim {
     pub reserved: i128,
     pub locks: u32,
     /// The money that the locks take if they commit, beyond what is reserved for them.
@@ -28,15 +28,15 @@ pub(super) struct Claim {
 
 /// The claim on an account, and the vote times of its locks.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-struct Claimed {
-    claim: Claim,
+struct ClaimAndVotes {
+    claim: AccountClaim,
     votes: AccountVotes,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Claims {
+pub(super) struct ClaimTable {
     /// By row position. Only accounts with locks or reservations have an entry.
-    accounts: DenseMap<u32, Claimed>,
+    accounts: DenseMap<u32, ClaimAndVotes>,
 
     votes: AllVotes,
     /// The hashes of the idempotency keys that undecided transactions hold. An abort frees a key.
@@ -47,15 +47,15 @@ pub(super) struct Claims {
 }
 
 /// Hashes only `lost_vote`, because the other fields are derived from the locks and reservations.
-impl Hash for Claims {
+impl Hash for ClaimTable {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.lost_vote.hash(state);
     }
 }
 
-impl Claims {
+impl ClaimTable {
     #[inline]
-    pub(super) fn of(&self, position: u32) -> Claim {
+    pub(super) fn of(&self, position: u32) -> AccountClaim {
         self.accounts.get(&position).map(|claimed| claimed.claim).unwrap_or_default()
     }
 
@@ -83,43 +83,43 @@ impl Claims {
         self.edit(position, |claimed| claimed.claim.reserved += amount);
     }
 
-    pub(super) fn lock(&mut self, vote: u64, legs: &[Leg]) {
+    pub(super) fn lock(&mut self, vote: u64, legs: &[NamedLeg]) {
         self.votes.insert(vote);
         for leg in legs {
-            self.edit(leg.position, |Claimed { claim, votes }| {
+            self.edit(leg.position, |ClaimAndVotes { claim, votes }| {
                 votes.insert(vote);
-                claim.count(leg, 1);
+                claim.apply_leg(leg, 1);
             });
         }
     }
 
-    pub(super) fn unlock(&mut self, vote: u64, legs: &[Leg]) {
+    pub(super) fn unlock(&mut self, vote: u64, legs: &[NamedLeg]) {
         self.votes.remove(vote);
         for leg in legs {
-            self.edit(leg.position, |Claimed { claim, votes }| {
+            self.edit(leg.position, |ClaimAndVotes { claim, votes }| {
                 votes.remove(vote);
-                claim.count(leg, -1);
+                claim.apply_leg(leg, -1);
             });
         }
     }
 
     #[inline]
-    fn edit(&mut self, position: u32, change: impl FnOnce(&mut Claimed)) {
+    fn edit(&mut self, position: u32, change: impl FnOnce(&mut ClaimAndVotes)) {
         let mut entry = match self.accounts.entry(position) {
             Entry::Occupied(entry) => entry,
-            Entry::Vacant(place) => place.insert_entry(Claimed::default()),
+            Entry::Vacant(vacant) => vacant.insert_entry(ClaimAndVotes::default()),
         };
         change(entry.get_mut());
-        if entry.get().claim == Claim::default() {
+        if entry.get().claim == AccountClaim::default() {
             entry.remove();
         }
     }
 }
 
-impl Claim {
+impl AccountClaim {
     /// Adds the leg of a lock to the sums if `sign` is 1, and removes it if `sign` is -1.
     #[inline]
-    fn count(&mut self, leg: &Leg, sign: i32) {
+    fn apply_leg(&mut self, leg: &NamedLeg, sign: i32) {
         self.locks = self.locks.checked_add_signed(sign).expect("T5: a lock ends once");
         self.debits += i128::from(sign) * leg.unreserved_debit();
         self.credits += i128::from(sign) * leg.change.max(0);

@@ -4,13 +4,15 @@
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::accounts::Row;
-use super::events::{Details, Events, Facts, Line, reference_hash};
-use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, short_hash};
-use super::plan::{OwnKey, Plan};
-use super::{Known, Ledger, Leg, NamedReservation};
+use super::accounts::AccountRow;
+use super::events::{EventBuffer, EventDetails, EventHeader, EventLine, reference_hash};
+use super::keys::{
+    KeyPurpose, KeyUseRecord, LOST_HOLD, contents_of, ends_reservation, reservation_end_hash, short_hash,
+};
+use super::plan::{LedgerPlan, OwnKey};
+use super::{Ledger, NamedLeg, NamedReservation, ResolvedEntry};
 use crate::bank::command::{LedgerBlock, LedgerEntry};
-use crate::bank::tables::digest::{NAMED_LOCK, fold, share, share_of};
+use crate::bank::tables::digest::{NAMED_LOCK, contribution, contribution_of, fold};
 use crate::base::hash::crc32c;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
@@ -29,7 +31,7 @@ pub struct LedgerLock {
     #[serde(deserialize_with = "crate::base::types::decode_small")]
     pub participants: SmallVec<[ShardId; 4]>,
     #[serde(deserialize_with = "crate::base::types::decode_small")]
-    pub legs: SmallVec<[Leg; 2]>,
+    pub legs: SmallVec<[NamedLeg; 2]>,
     pub(super) key: Option<OwnKey>,
     pub(super) entry: Value,
 }
@@ -39,17 +41,20 @@ impl LedgerLock {
         LedgerEntry::decode(&self.entry.0).expect("P4: a lock keeps a checked entry")
     }
 
-    pub(in crate::bank) fn share(&self, id: TxnId) -> u64 {
+    pub(in crate::bank) fn contribution(&self, id: TxnId) -> u64 {
         let both = |number: u128| fold(number as u64, (number >> u64::BITS) as u64);
         let vote = fold(self.vote.nanos(), u64::from(self.vote.shard().0) << 32 | self.legs.len() as u64);
         let key = self.key.map_or(0, |key| fold(fold(both(key.hash), both(key.contents)), key.owner.into()));
         let shards = self.participants.iter().fold(key, |all, shard| fold(all, shard.0.into()));
-        let leg = |all: u64, leg: &Leg| {
+        let leg = |all: u64, leg: &NamedLeg| {
             let account = u64::from(leg.position) << 16 | u64::from(leg.mention.0);
-            share_of(all, fold(both(leg.change as u128), fold(leg.reserved, account)))
+            contribution_of(all, fold(both(leg.change as u128), fold(leg.reserved, account)))
         };
         let facts = self.legs.iter().fold(fold(vote, shards), leg);
-        share_of(share(NAMED_LOCK, id.session.0, id.seq), fold(facts, crc32c::crc32c(&self.entry.0).into()))
+        contribution_of(
+            contribution(NAMED_LOCK, id.session.0, id.seq),
+            fold(facts, crc32c::crc32c(&self.entry.0).into()),
+        )
     }
 }
 
@@ -59,8 +64,8 @@ impl Ledger {
         &mut self,
         wall: u64,
         entry: &LedgerEntry<'_>,
-        Plan { key, mut legs }: Plan,
-        events: &mut Events,
+        LedgerPlan { key, mut legs }: LedgerPlan,
+        events: &mut EventBuffer,
     ) -> Stamp {
         if entry.blocks_key()
             && let Some(key) = key.filter(|key| self.is_reserved(key.hash))
@@ -70,10 +75,10 @@ impl Ledger {
         let stamp = self.next_stamp(wall);
         let mut until = None;
         match (entry.kind, key, legs.first().map(|leg| leg.position)) {
-            (Kind::Open(limit), _, Some(own)) => {
-                return self.repeat_lost_opening(stamp, entry, own, limit, events);
+            (Kind::Open(limit), _, Some(position)) => {
+                return self.retry_lost_opening(stamp, entry, position, limit, events);
             }
-            (Kind::Open(limit), ..) => legs.push(Leg::on(self.open(entry.account, limit, stamp))),
+            (Kind::Open(limit), ..) => legs.push(NamedLeg::on(self.open(entry.account, limit, stamp))),
             (Kind::Hold { seconds }, Some(OwnKey { hash, owner, .. }), Some(payer)) => {
                 // The deadline follows the wall time, because another shard with a wrong clock may
                 // have raised this shard's time (L4).
@@ -90,12 +95,16 @@ impl Ledger {
                 });
                 legs.remove(0);
             }
-            (Kind::Limit(limit), _, Some(own)) => self.accounts.edit(own, |row| row.set_limit(limit)),
-            (Kind::Freeze(direction), _, Some(own)) => {
-                self.accounts.edit(own, |row| row.state = row.state.frozen(direction));
+            (Kind::Limit(limit), _, Some(position)) => {
+                self.accounts.edit(position, |row| row.set_limit(limit))
             }
-            (Kind::Unfreeze, _, Some(own)) => self.accounts.edit(own, |row| row.state = State::Open),
-            (Kind::Close, _, Some(own)) => self.accounts.edit(own, |row| row.state = State::Closed),
+            (Kind::Freeze(direction), _, Some(position)) => {
+                self.accounts.edit(position, |row| row.state = row.state.frozen(direction));
+            }
+            (Kind::Unfreeze, _, Some(position)) => {
+                self.accounts.edit(position, |row| row.state = State::Open)
+            }
+            (Kind::Close, _, Some(position)) => self.accounts.edit(position, |row| row.state = State::Closed),
             _ => {}
         }
         let sets_terms = !entry.kind.needs_key();
@@ -106,7 +115,7 @@ impl Ledger {
             }
             _ => None,
         };
-        let details = Details { until, terms, ..Details::default() };
+        let details = EventDetails { until, terms, ..EventDetails::default() };
         self.take_effect(stamp, details, entry, key, &legs, events);
         stamp
     }
@@ -117,9 +126,9 @@ impl Ledger {
         let account = Account::from_bytes(name).expect("P4: the leader has checked the entry");
         let world = account.world();
         if self.accounts.find(world.as_bytes()).is_none() {
-            self.accounts.push(Row::new(world, Limit::NONE, 0));
+            self.accounts.push(AccountRow::new(world, Limit::NONE, 0));
         }
-        self.accounts.push(Row::new(account, limit, stamp.nanos()))
+        self.accounts.push(AccountRow::new(account, limit, stamp.nanos()))
     }
 
     /// Changes the balances, records the use of the idempotency key, and appends the event to the
@@ -127,23 +136,30 @@ impl Ledger {
     pub(super) fn take_effect(
         &mut self,
         stamp: Stamp,
-        mut details: Details,
+        mut details: EventDetails,
         entry: &LedgerEntry<'_>,
         key: Option<OwnKey>,
-        legs: &[Leg],
-        events: &mut Events,
+        legs: &[NamedLeg],
+        events: &mut EventBuffer,
     ) {
         for leg in legs.iter().filter(|leg| leg.change != 0) {
             self.accounts.add_to_balance(leg.position, leg.change);
         }
         if let Some(OwnKey { mut hash, mut contents, .. }) = key {
             if contents == LOST_HOLD {
-                details.is_mended = true;
-                self.keys.push(KeyUse::new(hash, LOST_HOLD, Purpose::Reserved, stamp, self.head.position));
+                details.is_stand_in = true;
+                self.keys.push(KeyUseRecord::new(
+                    hash,
+                    LOST_HOLD,
+                    KeyPurpose::Reserved,
+                    stamp,
+                    self.head.position,
+                ));
                 contents = contents_of(entry, None, None);
             }
             if ends_reservation(entry.kind) {
-                let is_unreserved = details.is_mended || entry.is_replayed_post() && !self.is_reserved(hash);
+                let is_unreserved =
+                    details.is_stand_in || entry.is_replayed_post() && !self.is_reserved(hash);
                 if !is_unreserved {
                     let reservation = self.release(hash);
                     let hold = reservation.entry();
@@ -152,12 +168,12 @@ impl Ledger {
                     details.has_held_memo =
                         !hold.reference.is_empty() && entry.memo.is_empty() && !hold.memo.is_empty();
                 }
-                hash = end_of(hash);
+                hash = reservation_end_hash(hash);
             }
-            let purpose = Purpose::of(entry);
-            self.keys.push(KeyUse::new(hash, contents, purpose, stamp, self.head.position));
+            let purpose = KeyPurpose::of(entry);
+            self.keys.push(KeyUseRecord::new(hash, contents, purpose, stamp, self.head.position));
         }
-        let details = Details { key: key.map(|key| short_hash(key.hash)), ..details };
+        let details = EventDetails { key: key.map(|key| short_hash(key.hash)), ..details };
         self.emit(stamp, details, entry.bytes, legs, events);
     }
 
@@ -166,7 +182,7 @@ impl Ledger {
         &self,
         block: &LedgerBlock<'_>,
         entry: &LedgerEntry<'_>,
-        plan: &Plan,
+        plan: &LedgerPlan,
     ) -> LedgerLock {
         let vote = self.stamp_at(block.wall);
         let participants = block.participants().collect();
@@ -212,7 +228,12 @@ impl Ledger {
     }
 
     /// Releases a lock. The transaction commits if there is a `stamp`, and aborts otherwise.
-    pub(in crate::bank) fn settle(&mut self, lock: &LedgerLock, stamp: Option<Stamp>, events: &mut Events) {
+    pub(in crate::bank) fn settle(
+        &mut self,
+        lock: &LedgerLock,
+        stamp: Option<Stamp>,
+        events: &mut EventBuffer,
+    ) {
         self.claims.unlock(lock.vote.nanos(), &lock.legs);
         let entry = lock.entry();
         if let Some(key) = lock.key {
@@ -223,7 +244,7 @@ impl Ledger {
                 // Otherwise, a transaction that spends this money could get an earlier stamp than
                 // its arrival (L3).
                 self.raise_time(stamp.nanos());
-                self.take_effect(stamp, Details::default(), &entry, key, &lock.legs, events);
+                self.take_effect(stamp, EventDetails::default(), &entry, key, &lock.legs, events);
             }
             (None, Some(key)) if entry.kind == Kind::Post && self.is_reserved(key.hash) => {
                 self.reservations.set_posting(key.hash, false)
@@ -248,13 +269,14 @@ impl Ledger {
     }
 
     /// Ends reservations that are overdue at the wall time `wall` (L4).
-    pub(in crate::bank) fn end_overdue(&mut self, wall: u64, events: &mut Events) {
+    pub(in crate::bank) fn end_overdue(&mut self, wall: u64, events: &mut EventBuffer) {
         // G1: a child ends no reservations before its cut. It copies their ends from its parent.
         if !self.has_buckets() {
             return;
         }
         for _ in 0..MAX_ENDED {
-            let Some((_, key)) = self.reservations.first_end().filter(|(until, _)| *until <= wall) else {
+            let Some((_, key)) = self.reservations.first_deadline().filter(|(until, _)| *until <= wall)
+            else {
                 break;
             };
             self.expire(wall, key, events);
@@ -263,34 +285,45 @@ impl Ledger {
 
     /// Ends the reservation under a request's key if it is overdue. [`Ledger::end_overdue`] may
     /// have left it for a later block.
-    pub(in crate::bank) fn end_if_overdue(&mut self, wall: u64, known: &Known<'_>, events: &mut Events) {
-        if self.reservations.first_end().is_some_and(|(until, _)| until <= wall)
-            && let Some(key) = known.key
+    pub(in crate::bank) fn end_if_overdue(
+        &mut self,
+        wall: u64,
+        resolved: &ResolvedEntry<'_>,
+        events: &mut EventBuffer,
+    ) {
+        if self.reservations.first_deadline().is_some_and(|(until, _)| until <= wall)
+            && let Some(key) = resolved.key
             && self.reservations.get(key).is_some_and(|held| held.until <= wall && !held.is_posting)
         {
             self.expire(wall, key, events);
         }
     }
 
-    pub(super) fn expire(&mut self, wall: u64, key: u128, events: &mut Events) {
+    pub(super) fn expire(&mut self, wall: u64, key: u128, events: &mut EventBuffer) {
         // Each expiry gets its own stamp, and none is backdated to its deadline (L3).
         let reservation = self.release(key);
         let stamp = self.next_stamp(wall);
         let NamedReservation { owner, entry, .. } = reservation;
-        self.keys.push(KeyUse::new(end_of(key), 0, Purpose::Released, stamp, self.head.position));
-        let details = Details { is_expiry: true, key: Some(short_hash(key)), ..Details::default() };
-        self.emit(stamp, details, &entry.0, &[Leg::on(owner)], events);
+        self.keys.push(KeyUseRecord::new(
+            reservation_end_hash(key),
+            0,
+            KeyPurpose::Released,
+            stamp,
+            self.head.position,
+        ));
+        let details = EventDetails { is_expiry: true, key: Some(short_hash(key)), ..EventDetails::default() };
+        self.emit(stamp, details, &entry.0, &[NamedLeg::on(owner)], events);
     }
 
     /// Begins a restored bank at `time`, which all its shards share. The shards of the copy were
     /// settled up to the time `backup` (J5). A recovery prolongs the reservations by `prolonged`
     /// nanoseconds (R5).
-    pub(in crate::bank) fn begin_anew(
+    pub(in crate::bank) fn begin_restored(
         &mut self,
         time: u64,
         backup: u64,
         prolonged: Option<u64>,
-        events: &mut Events,
+        events: &mut EventBuffer,
     ) {
         if !self.has_buckets() {
             return;
@@ -299,7 +332,7 @@ impl Ledger {
         if let Some(nanos) = prolonged {
             self.reservations.prolong(nanos);
         }
-        let details = Details { backup: Some(backup), prolonged, ..Details::default() };
+        let details = EventDetails { backup: Some(backup), prolonged, ..EventDetails::default() };
         self.emit(Stamp::new(time, ShardId(0)), details, &[], &[], events);
     }
 
@@ -307,17 +340,17 @@ impl Ledger {
     pub(super) fn emit(
         &mut self,
         stamp: Stamp,
-        details: Details,
+        details: EventDetails,
         entry: &[u8],
-        legs: &[Leg],
-        events: &mut Events,
+        legs: &[NamedLeg],
+        events: &mut EventBuffer,
     ) {
-        let line = |&Leg { mention, position, change, .. }: &Leg| {
+        let line = |&NamedLeg { mention, position, change, .. }: &NamedLeg| {
             let balance = self.accounts.get(position).balance;
             let settled = self.settled(position);
-            Line { mention, position, change, balance, settled }
+            EventLine { mention, position, change, balance, settled }
         };
-        let facts = Facts { stamp, shard_time: self.time, shard_settled: self.all_settled(), details };
+        let facts = EventHeader { stamp, shard_time: self.time, shard_settled: self.all_settled(), details };
         self.head = self.head.after(events.push(facts, entry, legs.iter().map(line)));
     }
 }

@@ -22,7 +22,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 use serde::{Deserialize, Serialize};
 
 use crate::bank::command::{EntryTransfer, LedgerEntry};
-use crate::bank::tables::varint::{self, Writer, take, take_signed};
+use crate::bank::tables::varint::{self, VarintWriter, take, take_signed};
 use crate::base::config::{Buckets, Cut};
 use crate::base::hash::{crc32c, sha256};
 use crate::base::types::ShardId;
@@ -53,7 +53,7 @@ impl Anchor {
     #[must_use]
     pub fn follow(mut self, mut bytes: &[u8], limit: u64) -> Anchor {
         while self.position < limit
-            && let Some(event) = Event::frame(bytes)
+            && let Some(event) = JournalEvent::frame(bytes)
         {
             self = self.after(event);
             bytes = &bytes[event.len()..];
@@ -64,13 +64,13 @@ impl Anchor {
 
 /// One event of a journal, decoded in place: something that has taken effect in one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Event<'a> {
+pub struct JournalEvent<'a> {
     pub stamp: Stamp,
     /// The time of the shard after the event.
     pub shard_time: u64,
     /// The time up to which all accounts of the shard were settled after the event.
     pub shard_settled: u64,
-    pub details: Details,
+    pub details: EventDetails,
     /// The request, with at least the transfers that concern this shard. For an expiry, it is the
     /// `HOLD`. A restore and a cut have no entry.
     pub entry: Option<LedgerEntry<'a>>,
@@ -81,13 +81,13 @@ pub struct Event<'a> {
 
 /// The fields that only some events have.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Details {
+pub struct EventDetails {
     /// Whether a reservation has ended because its deadline passed.
     pub is_expiry: bool,
     /// Whether the event stands in for a request that a recovery found to be lost (R2). A `POST`
     /// then also stands in for its `HOLD`, an `OPEN` for the original `OPEN`, and a `LIMIT` for a
     /// retry of that `OPEN`. A replayed `POST` may stand in for its `HOLD`, too (L9).
-    pub is_mended: bool,
+    pub is_stand_in: bool,
     /// The upper half of the hash of the idempotency key, if the key belongs to this shard.
     pub key: Option<u64>,
     /// The wall time at which the reservation ends, if the event creates a reservation.
@@ -109,7 +109,7 @@ pub struct Details {
 
 /// The effect of an event on one account of its shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Line {
+pub struct EventLine {
     /// The first mention of the account in the request.
     pub mention: Mention,
     /// The position of the account's row in its shard.
@@ -139,7 +139,7 @@ pub(super) struct CutRecord {
 const LENGTH: usize = size_of::<u32>();
 /// The maximum size of an event before its entry: the length, the flags, five times and hashes of
 /// eight bytes, and five varints.
-const MAX_FACTS_BYTES: usize = LENGTH + 1 + 5 * size_of::<u64>() + 5 * varint::MAX_BYTES;
+const MAX_HEADER_BYTES: usize = LENGTH + 1 + 5 * size_of::<u64>() + 5 * varint::MAX_BYTES;
 /// The maximum size of a line. The mention and the position together take at most eight bytes.
 const MAX_LINE_BYTES: usize = 8 + 2 * varint::MAX_WIDE_BYTES + varint::MAX_BYTES;
 const EXPIRY: u8 = 1;
@@ -147,7 +147,7 @@ const KEY: u8 = 2;
 const UNTIL: u8 = 4;
 const TERMS: u8 = 8;
 const BACKUP: u8 = 16;
-const MENDED: u8 = 32;
+const STAND_IN: u8 = 32;
 const HELD_REFERENCE: u8 = 64;
 const HELD_MEMO: u8 = 128;
 /// The flags of a cut. They are unambiguous, because a real expiry always has the `KEY` flag, too.
@@ -160,7 +160,7 @@ pub(crate) fn reference_hash(reference: &[u8]) -> Option<u64> {
     (!reference.is_empty()).then(|| sha256::truncate(sha256::of(&[reference])) as u64)
 }
 
-impl<'a> Event<'a> {
+impl<'a> JournalEvent<'a> {
     /// The size of the length and the checksum with which an event ends.
     pub const TRAILER_BYTES: usize = 2 * LENGTH;
     /// No event is larger: its entry fits into a slot, and each of its lines takes less than 64
@@ -171,43 +171,43 @@ impl<'a> Event<'a> {
     /// Returns `None` if the size is impossible.
     pub fn length(bytes: &[u8]) -> Option<usize> {
         let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
-        (LENGTH + Event::TRAILER_BYTES..=Event::MAX_BYTES).contains(&length).then_some(length)
+        (LENGTH + JournalEvent::TRAILER_BYTES..=JournalEvent::MAX_BYTES).contains(&length).then_some(length)
     }
 
     /// Returns the bytes of the event at the start of `bytes`, if it is complete and its checksum
     /// matches.
     pub fn frame(bytes: &[u8]) -> Option<&[u8]> {
-        let event = bytes.get(..Event::length(bytes)?)?;
+        let event = bytes.get(..JournalEvent::length(bytes)?)?;
         let (covered, checksum) = event.split_last_chunk()?;
         (crc32c::crc32c(covered) == u32::from_le_bytes(*checksum)).then_some(event)
     }
 
     /// Decodes the event at the start of `bytes`, if it is intact.
     #[inline(always)]
-    pub fn decode(bytes: &'a [u8]) -> Option<Event<'a>> {
-        let bytes = Event::frame(bytes)?;
-        let rest = &mut &bytes[LENGTH..bytes.len() - Event::TRAILER_BYTES];
+    pub fn decode(bytes: &'a [u8]) -> Option<JournalEvent<'a>> {
+        let bytes = JournalEvent::frame(bytes)?;
+        let rest = &mut &bytes[LENGTH..bytes.len() - JournalEvent::TRAILER_BYTES];
         let [flags] = take_bytes(rest)?;
         let stamp = Stamp::new(u64::from_le_bytes(take_bytes(rest)?), ShardId(take(rest)?));
         let shard_time = stamp.nanos().checked_add(take(rest)?)?;
         let shard_settled = shard_time.checked_sub(take(rest)?)?;
         if flags == CUT {
-            let cut = Event {
+            let cut = JournalEvent {
                 stamp,
                 shard_time,
                 shard_settled,
-                details: Details::default(),
+                details: EventDetails::default(),
                 entry: None,
                 lines: &[],
                 bytes,
             };
             return (rest.len() == size_of::<CutRecord>()).then_some(cut);
         }
-        let mut details = Details {
+        let mut details = EventDetails {
             is_expiry: flags & EXPIRY != 0,
-            is_mended: flags & MENDED != 0,
+            is_stand_in: flags & STAND_IN != 0,
             has_held_memo: flags & HELD_MEMO != 0,
-            ..Details::default()
+            ..EventDetails::default()
         };
         for (flag, field) in [
             (KEY, &mut details.key),
@@ -228,13 +228,13 @@ impl<'a> Event<'a> {
         }
         let entry = if details.backup.is_none() { Some(LedgerEntry::decode(rest)?) } else { None };
         let lines = &rest[entry.map_or(0, |entry| entry.bytes.len())..];
-        Some(Event { stamp, shard_time, shard_settled, details, entry, lines, bytes })
+        Some(JournalEvent { stamp, shard_time, shard_settled, details, entry, lines, bytes })
     }
 
     /// Decodes the events at the start of `bytes`, up to the first one that is not intact.
-    pub fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = Event<'a>> + use<'a> {
+    pub fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = JournalEvent<'a>> + use<'a> {
         std::iter::from_fn(move || {
-            let event = Event::decode(bytes)?;
+            let event = JournalEvent::decode(bytes)?;
             bytes = &bytes[event.bytes.len()..];
             Some(event)
         })
@@ -256,13 +256,13 @@ impl<'a> Event<'a> {
         if self.bytes[LENGTH] != CUT {
             return None;
         }
-        let body = &self.bytes[..self.bytes.len() - Event::TRAILER_BYTES];
+        let body = &self.bytes[..self.bytes.len() - JournalEvent::TRAILER_BYTES];
         CutRecord::read_from_suffix(body).ok().map(|(_, record)| record)
     }
 
     /// Returns one line for each account of this shard that the event concerns, in the order in
     /// which the request mentions them.
-    pub fn lines(&self) -> impl Iterator<Item = Line> + use<'a> {
+    pub fn lines(&self) -> impl Iterator<Item = EventLine> + use<'a> {
         let mut rest = self.lines;
         let time = self.shard_time;
         std::iter::from_fn(move || {
@@ -271,7 +271,7 @@ impl<'a> Event<'a> {
             let position = take(rest)?;
             let change = take_signed(rest)?;
             let balance = take_signed(rest)?;
-            Some(Line { mention, position, change, balance, settled: time.checked_sub(take(rest)?)? })
+            Some(EventLine { mention, position, change, balance, settled: time.checked_sub(take(rest)?)? })
         })
     }
 
@@ -288,10 +288,13 @@ impl<'a> Event<'a> {
     }
 
     /// Like [`JournalEvent::lines`], with the name of each account.
-    pub fn named_lines(&self) -> impl Iterator<Item = (&'a [u8], Line)> + use<'a> {
+    pub fn lines_with_accounts(&self) -> impl Iterator<Item = (&'a [u8], EventLine)> + use<'a> {
         let owner = self.entry.map(|entry| (Mention::OWNER, entry.account));
-        let sides = |one: EntryTransfer<'a>| {
-            [(Mention::sender(one.place), one.from), (Mention::receiver(one.place), one.to)]
+        let sides = |transfer: EntryTransfer<'a>| {
+            [
+                (Mention::sender(transfer.index), transfer.from),
+                (Mention::receiver(transfer.index), transfer.to),
+            ]
         };
         let others = self.entry.into_iter().flat_map(|entry| entry.transfers()).flat_map(sides);
         let mut names = owner.into_iter().chain(others);
@@ -323,7 +326,7 @@ impl<'a> Event<'a> {
     /// entry has only the transfers of that account. Returns `None` if the event is invalid.
     pub fn to_entry(&self, only: Option<&[u8]>) -> Option<Entry> {
         let kind = self.kind();
-        let Details { until, terms, backup, .. } = self.details;
+        let EventDetails { until, terms, backup, .. } = self.details;
         let mut entry = Entry { until, backup: backup.map(Stamp::last_of), ..Entry::new(self.stamp, kind) };
         match kind {
             EntryKind::Open | EntryKind::Limit => entry.limit = terms.map(|(limit, _)| limit),
@@ -350,13 +353,14 @@ impl<'a> Event<'a> {
         {
             entry.annex.direction = Some(direction);
         }
-        for one in
-            request.transfers().filter(|one| only.is_none_or(|name| one.from == name || one.to == name))
+        for transfer in request
+            .transfers()
+            .filter(|transfer| only.is_none_or(|name| transfer.from == name || transfer.to == name))
         {
-            let from = account(one.from)?;
-            let to = account(one.to)?;
-            entry.transfers.push(NamedTransfer { from, to, amount: Amount(one.amount) });
-            entry.annex.places.push(one.place);
+            let from = account(transfer.from)?;
+            let to = account(transfer.to)?;
+            entry.transfers.push(NamedTransfer { from, to, amount: Amount(transfer.amount) });
+            entry.annex.indices.push(transfer.index);
         }
         Some(entry)
     }
@@ -364,37 +368,37 @@ impl<'a> Event<'a> {
 
 /// The fields of an event that come before its entry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
+pub(super) struct EventHeader {
     pub stamp: Stamp,
     pub shard_time: u64,
     pub shard_settled: u64,
-    pub details: Details,
+    pub details: EventDetails,
 }
 
 /// The encoded events of one slot. The next slot reuses the buffer.
 #[derive(Clone, Default, Debug)]
-pub struct Events(Vec<u8>);
+pub struct EventBuffer(Vec<u8>);
 
-impl Events {
+impl EventBuffer {
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = Event<'_>> {
-        Event::all(&self.0)
+    pub fn iter(&self) -> impl Iterator<Item = JournalEvent<'_>> {
+        JournalEvent::all(&self.0)
     }
 
     /// Appends an event, and returns its bytes.
     pub(super) fn push(
         &mut self,
-        facts: Facts,
+        header: EventHeader,
         entry: &[u8],
-        lines: impl ExactSizeIterator<Item = Line>,
+        lines: impl ExactSizeIterator<Item = EventLine>,
     ) -> &[u8] {
-        let Facts { stamp, shard_time, shard_settled, details } = facts;
-        let Details {
+        let EventHeader { stamp, shard_time, shard_settled, details } = header;
+        let EventDetails {
             is_expiry,
-            is_mended,
+            is_stand_in,
             key,
             until,
             terms,
@@ -409,11 +413,11 @@ impl Events {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP), (held_reference, HELD_REFERENCE)];
         let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
-        Writer::append(out, MAX_FACTS_BYTES + entry.len() + lines.len() * MAX_LINE_BYTES, |out| {
+        VarintWriter::append(out, MAX_HEADER_BYTES + entry.len() + lines.len() * MAX_LINE_BYTES, |out| {
             out.bytes(&[0; LENGTH]);
             out.bytes(&[flags
                 | flag(is_expiry, EXPIRY)
-                | flag(is_mended, MENDED)
+                | flag(is_stand_in, STAND_IN)
                 | flag(has_held_memo, HELD_MEMO)
                 | flag(terms.is_some(), TERMS)]);
             out.bytes(&stamp.nanos().to_le_bytes());
@@ -428,7 +432,7 @@ impl Events {
                 out.number(state as u8);
             }
             out.bytes(entry);
-            for Line { mention, position, change, balance, settled } in lines {
+            for EventLine { mention, position, change, balance, settled } in lines {
                 out.number(mention.0);
                 out.number(position);
                 out.signed(change);
@@ -436,7 +440,7 @@ impl Events {
                 out.number(shard_time - settled);
             }
         });
-        let length = ((out.len() - start + Event::TRAILER_BYTES) as u32).to_le_bytes();
+        let length = ((out.len() - start + JournalEvent::TRAILER_BYTES) as u32).to_le_bytes();
         out[start..][..LENGTH].copy_from_slice(&length);
         out.extend_from_slice(&length);
         let checksum = crc32c::crc32c(&out[start..]);
@@ -446,13 +450,13 @@ impl Events {
 
     /// Appends a cut, and returns its bytes.
     pub(super) fn push_cut(&mut self, stamp: Stamp, record: CutRecord) -> &[u8] {
-        let details = Details { is_expiry: true, ..Details::default() };
-        let facts = Facts { stamp, shard_time: stamp.nanos(), shard_settled: stamp.nanos(), details };
-        self.push(facts, record.as_bytes(), std::iter::empty())
+        let details = EventDetails { is_expiry: true, ..EventDetails::default() };
+        let header = EventHeader { stamp, shard_time: stamp.nanos(), shard_settled: stamp.nanos(), details };
+        self.push(header, record.as_bytes(), std::iter::empty())
     }
 
     /// Appends an event of another journal unchanged.
-    pub(super) fn push_copy(&mut self, event: &Event<'_>) {
+    pub(super) fn push_copy(&mut self, event: &JournalEvent<'_>) {
         self.0.extend_from_slice(event.bytes);
     }
 

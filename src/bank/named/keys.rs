@@ -9,9 +9,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Event;
-use crate::bank::command::{Finding, LedgerEntry};
-use crate::bank::tables::digest::{LASTING_KEY, fold, halves, share};
+use super::JournalEvent;
+use crate::bank::command::{KeyFinding, LedgerEntry};
+use crate::bank::tables::digest::{NAMED_KEY, contribution, fold, halves};
 use crate::base::hash::sha256;
 use crate::base::types::ShardId;
 use crate::ledger::{Kind, Stamp};
@@ -73,7 +73,7 @@ pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>, hash: Opt
     let is_single_transfer = entry.kind == Kind::Transfer && !entry.is_list();
     let other = if is_single_transfer { other } else { None };
     let Some((other, only)) = other.zip(entry.transfers().next()) else {
-        return hash.unwrap_or_else(|| entry.contents()) | 1;
+        return hash.unwrap_or_else(|| entry.request_hash()) | 1;
     };
     let flags = u32::from(entry.is_forced) << 2 | u32::from(only.from == entry.account) << 1;
     u128::from(only.amount) << 64 | u128::from(other) << 32 | u128::from(flags)
@@ -89,13 +89,13 @@ pub(super) fn ends_reservation(kind: Kind) -> bool {
 }
 
 /// Returns the hash under which the end of the reservation under `key` is remembered.
-pub(super) fn end_of(key: u128) -> u128 {
+pub(super) fn reservation_end_hash(key: u128) -> u128 {
     key ^ 1
 }
 
 /// The purpose for which a key was used.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub(super) enum Purpose {
+pub(super) enum KeyPurpose {
     /// A `HOLD` made a reservation. The values begin at 1, because 0 means an unused key in a
     /// [`KeyFinding`].
     Reserved = 1,
@@ -105,29 +105,30 @@ pub(super) enum Purpose {
     Other,
 }
 
-impl Purpose {
-    const ALL: [Purpose; 4] = [Purpose::Reserved, Purpose::Released, Purpose::Cancelled, Purpose::Other];
+impl KeyPurpose {
+    const ALL: [KeyPurpose; 4] =
+        [KeyPurpose::Reserved, KeyPurpose::Released, KeyPurpose::Cancelled, KeyPurpose::Other];
 
-    pub(super) fn of(entry: &LedgerEntry<'_>) -> Purpose {
+    pub(super) fn of(entry: &LedgerEntry<'_>) -> KeyPurpose {
         match entry.kind {
-            Kind::Hold { .. } => Purpose::Reserved,
-            Kind::Void => Purpose::Released,
-            Kind::Cancel if !entry.blocks_key() => Purpose::Cancelled,
-            _ => Purpose::Other,
+            Kind::Hold { .. } => KeyPurpose::Reserved,
+            Kind::Void => KeyPurpose::Released,
+            Kind::Cancel if !entry.blocks_key() => KeyPurpose::Cancelled,
+            _ => KeyPurpose::Other,
         }
     }
 }
 
 /// An earlier use of a key, compared with the current request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Earlier {
-    pub purpose: Purpose,
+pub(super) struct EarlierUse {
+    pub purpose: KeyPurpose,
     /// Whether the current request is a retry of that use.
     pub is_same: bool,
     pub stamp: Stamp,
 }
 
-impl Finding {
+impl KeyFinding {
     const IS_SAME: u8 = 0x10;
     /// The use that was found is the end of a reservation, which implies that the key's first use
     /// made the reservation.
@@ -135,52 +136,54 @@ impl Finding {
     const IS_UNCERTAIN: u8 = 0x40;
 
     /// Returns the finding of a leader that could not read its index or its journal.
-    pub fn uncertain() -> Finding {
-        Finding { code: Finding::IS_UNCERTAIN, stamp: Stamp::ZERO.into() }
+    pub fn uncertain() -> KeyFinding {
+        KeyFinding { code: KeyFinding::IS_UNCERTAIN, stamp: Stamp::ZERO.into() }
     }
 
     /// Returns the finding that `event` gives for `request`, or `None` if the event has another key
     /// or is irrelevant to the request. If several events give a finding, the latest one applies.
-    pub fn of(request: &LedgerEntry<'_>, event: &Event<'_>) -> Option<Finding> {
+    pub fn of(request: &LedgerEntry<'_>, event: &JournalEvent<'_>) -> Option<KeyFinding> {
         let used = event.entry.filter(|used| (used.account, used.key) == (request.account, request.key))?;
         if used.blocks_key() {
-            let code = Purpose::Other as u8 | (u8::from(request.blocks_key()) * Finding::IS_SAME);
-            return Some(Finding { code, stamp: event.stamp.into() });
+            let code = KeyPurpose::Other as u8 | (u8::from(request.blocks_key()) * KeyFinding::IS_SAME);
+            return Some(KeyFinding { code, stamp: event.stamp.into() });
         }
-        if event.details.is_mended && !ends_reservation(request.kind) {
+        if event.details.is_stand_in && !ends_reservation(request.kind) {
             let is_same = matches!(request.kind, Kind::Hold { .. });
-            let code = Purpose::Reserved as u8 | (u8::from(is_same) * Finding::IS_SAME);
-            return Some(Finding { code, stamp: event.stamp.into() });
+            let code = KeyPurpose::Reserved as u8 | (u8::from(is_same) * KeyFinding::IS_SAME);
+            return Some(KeyFinding { code, stamp: event.stamp.into() });
         }
         let is_expiry = event.details.is_expiry;
         let is_end = is_expiry || ends_reservation(used.kind);
-        let purpose = if is_expiry { Purpose::Released } else { Purpose::of(&used) };
-        let is_same = !is_expiry && used.contents() == request.contents();
-        let code =
-            purpose as u8 | (u8::from(is_same) * Finding::IS_SAME) | (u8::from(is_end) * Finding::IS_END);
-        (!is_end || ends_reservation(request.kind)).then(|| Finding { code, stamp: event.stamp.into() })
+        let purpose = if is_expiry { KeyPurpose::Released } else { KeyPurpose::of(&used) };
+        let is_same = !is_expiry && used.request_hash() == request.request_hash();
+        let code = purpose as u8
+            | (u8::from(is_same) * KeyFinding::IS_SAME)
+            | (u8::from(is_end) * KeyFinding::IS_END);
+        (!is_end || ends_reservation(request.kind)).then(|| KeyFinding { code, stamp: event.stamp.into() })
     }
 
     pub(super) fn is_uncertain(&self) -> bool {
-        self.code & Finding::IS_UNCERTAIN != 0
+        self.code & KeyFinding::IS_UNCERTAIN != 0
     }
 
     /// Returns the first use of the key and the end of its reservation, as far as they were found.
-    pub(super) fn uses(&self) -> (Option<Earlier>, Option<Earlier>) {
-        let purpose = Purpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code % Finding::IS_SAME);
-        let is_same = self.code & Finding::IS_SAME != 0;
+    pub(super) fn uses(&self) -> (Option<EarlierUse>, Option<EarlierUse>) {
+        let purpose =
+            KeyPurpose::ALL.into_iter().find(|purpose| *purpose as u8 == self.code % KeyFinding::IS_SAME);
+        let is_same = self.code & KeyFinding::IS_SAME != 0;
         let stamp = self.stamp.get();
-        let found = purpose.map(|purpose| Earlier { purpose, is_same, stamp });
-        match self.code & Finding::IS_END {
+        let found = purpose.map(|purpose| EarlierUse { purpose, is_same, stamp });
+        match self.code & KeyFinding::IS_END {
             0 => (found, None),
-            _ => (found.map(|end| Earlier { purpose: Purpose::Reserved, ..end }), found),
+            _ => (found.map(|end| EarlierUse { purpose: KeyPurpose::Reserved, ..end }), found),
         }
     }
 }
 
 /// A shard's record of one use of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub(crate) struct KeyUse {
+pub(crate) struct KeyUseRecord {
     /// See [`hash_key`] and [`reservation_end_hash`].
     pub(super) key: u128,
     /// See [`contents_of`].
@@ -190,32 +193,38 @@ pub(crate) struct KeyUse {
     /// The stamp is stored as `nanos` and `shard`, which avoids padding.
     nanos: u64,
     shard: ShardId,
-    purpose: Purpose,
+    purpose: KeyPurpose,
 }
 
-impl KeyUse {
-    pub(super) fn new(key: u128, contents: u128, purpose: Purpose, stamp: Stamp, event: u64) -> KeyUse {
-        KeyUse { key, contents, event, nanos: stamp.nanos(), shard: stamp.shard(), purpose }
+impl KeyUseRecord {
+    pub(super) fn new(
+        key: u128,
+        contents: u128,
+        purpose: KeyPurpose,
+        stamp: Stamp,
+        event: u64,
+    ) -> KeyUseRecord {
+        KeyUseRecord { key, contents, event, nanos: stamp.nanos(), shard: stamp.shard(), purpose }
     }
 
     /// Whether this use ended a reservation without a payment.
     pub(super) fn is_release(&self) -> bool {
-        self.purpose == Purpose::Released
+        self.purpose == KeyPurpose::Released
     }
 
     /// Compares this use with a request that has the given `kind` and `contents`.
-    pub(super) fn earlier(&self, kind: Kind, contents: u128) -> Earlier {
+    pub(super) fn earlier(&self, kind: Kind, contents: u128) -> EarlierUse {
         let stamp = Stamp::new(self.nanos, self.shard);
         let is_same =
             self.contents == contents || self.contents == LOST_HOLD && matches!(kind, Kind::Hold { .. });
-        Earlier { purpose: self.purpose, is_same, stamp }
+        EarlierUse { purpose: self.purpose, is_same, stamp }
     }
 
     #[inline]
-    pub(in crate::bank) fn share(&self) -> u64 {
+    pub(in crate::bank) fn contribution(&self) -> u64 {
         let [key, rest] = halves(self.key);
         let [a, b] = halves(self.contents);
         let small = u64::from(self.shard.0) << 8 | self.purpose as u64;
-        share(LASTING_KEY, fold(fold(key, rest), fold(a, b)), fold(fold(self.event, self.nanos), small))
+        contribution(NAMED_KEY, fold(fold(key, rest), fold(a, b)), fold(fold(self.event, self.nanos), small))
     }
 }

@@ -13,7 +13,7 @@ use crate::ledger::{bucket_of, is_world};
 /// The results of the look-ahead for one entry. Nearly every entry needs them, and no earlier entry
 /// of the batch can change them.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Known<'a> {
+pub(crate) struct ResolvedEntry<'a> {
     /// The name and the row position of the entry's owner, and of the other account of its first
     /// transfer. An account without a position may still be in this shard.
     pub(super) accounts: [(&'a [u8], Option<u32>); 2],
@@ -23,7 +23,7 @@ pub(crate) struct Known<'a> {
     pub(super) is_foreign: [bool; 2],
     /// The hash of the request, if it is a single unforced transfer whose owner is in this shard
     /// and whose other account is in another participant.
-    pub(super) contents: Option<u128>,
+    pub(super) request_hash: Option<u128>,
 }
 
 impl Ledger {
@@ -59,18 +59,19 @@ impl Ledger {
         &self,
         block: &LedgerBlock<'_>,
         entries: &[LedgerEntry<'a>],
-        known: &mut [Known<'a>],
+        resolved: &mut [ResolvedEntry<'a>],
     ) {
-        let known = &mut known[..entries.len()];
+        let resolved = &mut resolved[..entries.len()];
         let mut hashes = [[None; 2]; Ledger::LOOK_AHEAD];
-        for ((entry, known), hashes) in entries.iter().zip(&mut *known).zip(&mut hashes) {
+        for ((entry, resolved), hashes) in entries.iter().zip(&mut *resolved).zip(&mut hashes) {
             let first = entry.transfers().next();
             let other = first.map(|first| if first.from == entry.account { first.to } else { first.from });
             let names = [entry.account, other.unwrap_or_default()];
-            *known = Known { accounts: names.map(|name| (name, None)), ..Known::default() };
+            *resolved =
+                ResolvedEntry { accounts: names.map(|name| (name, None)), ..ResolvedEntry::default() };
             for (n, name) in names.into_iter().enumerate() {
-                known.is_foreign[n] = !block.is_local() && self.is_foreign(block, name);
-                hashes[n] = (!known.is_foreign[n] && self.is_live(name)).then(|| hash_name(name));
+                resolved.is_foreign[n] = !block.is_local() && self.is_foreign(block, name);
+                hashes[n] = (!resolved.is_foreign[n] && self.is_live(name)).then(|| hash_name(name));
             }
             for hash in hashes.iter().flatten() {
                 self.accounts.index().prefetch_bucket(*hash);
@@ -79,21 +80,21 @@ impl Ledger {
         for hash in hashes[..entries.len()].as_flattened().iter().flatten() {
             self.accounts.index().prefetch(*hash);
         }
-        let accounts = known.iter_mut().flat_map(|known| &mut known.accounts);
+        let accounts = resolved.iter_mut().flat_map(|resolved| &mut resolved.accounts);
         for ((_, position), hash) in accounts.zip(hashes.as_flattened()) {
             *position = hash.and_then(|hash| self.accounts.guess(hash));
         }
         let mut owned: SmallVec<[usize; Ledger::LOOK_AHEAD]> =
-            (0..known.len()).filter(|n| known[*n].accounts[0].1.is_some()).collect();
+            (0..resolved.len()).filter(|n| resolved[*n].accounts[0].1.is_some()).collect();
         hash_keys(owned.iter().map(|n| &entries[*n]), |n, key| {
-            known[owned[n]].key = Some(key);
+            resolved[owned[n]].key = Some(key);
             self.keys.prefetch(key);
         });
-        owned.retain(|n| known[*n].is_foreign[1] && entries[*n].is_plain());
-        LedgerEntry::hash_plain(owned.iter().map(|n| &entries[*n]), |n, hash| {
-            known[owned[n]].contents = Some(hash)
+        owned.retain(|n| resolved[*n].is_foreign[1] && entries[*n].is_simple_transfer());
+        LedgerEntry::hash_simple_transfers(owned.iter().map(|n| &entries[*n]), |n, hash| {
+            resolved[owned[n]].request_hash = Some(hash)
         });
-        for (name, position) in known.iter_mut().flat_map(|known| &mut known.accounts) {
+        for (name, position) in resolved.iter_mut().flat_map(|resolved| &mut resolved.accounts) {
             *position = position.filter(|position| self.accounts.is_at(name, *position));
             if let Some(position) = *position {
                 self.claims.prefetch(position);

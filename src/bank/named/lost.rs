@@ -6,18 +6,20 @@
 
 use std::collections::BTreeMap;
 
-use super::accounts::Opening;
-use super::events::{Details, Event, Events};
-use super::keys::{KeyUse, LOST_HOLD, Purpose, contents_of, end_of, hash_key, short_hash};
+use super::accounts::OpeningLimit;
+use super::events::{EventBuffer, EventDetails, JournalEvent};
+use super::keys::{
+    KeyPurpose, KeyUseRecord, LOST_HOLD, contents_of, hash_key, reservation_end_hash, short_hash,
+};
 use super::plan::OwnKey;
-use super::replay::{CopyFault, Copying};
-use super::{Ledger, Leg};
+use super::replay::{CopyFault, CopyProgress};
+use super::{Ledger, NamedLeg};
 use crate::bank::command::{self, LedgerEntry, Parent};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::ledger::{Account, Kind, Limit, Mention, Request, Stamp, State, is_world};
 
 /// The reason why a lost side cannot be applied to a shard.
-pub(crate) enum Unadoptable {
+pub(crate) enum LostSideError {
     /// The shard's state contradicts the transaction: it is settled beyond the stamp, the key is
     /// used, or an account is closed.
     Contradicted,
@@ -35,8 +37,8 @@ fn encode(request: &Request, user: &[u8]) -> Vec<u8> {
 impl Ledger {
     /// Sets whether the shard expects lost sides. Their stamps are after the shard's current time,
     /// so the settled time stays there while `expects_lost` is set.
-    pub(in crate::bank) fn await_lost(&mut self, awaits: bool) {
-        self.claims.lost_vote = awaits.then_some(self.complete_until() + 1);
+    pub(in crate::bank) fn expect_lost_sides(&mut self, expects_lost: bool) {
+        self.claims.lost_vote = expects_lost.then_some(self.complete_until() + 1);
     }
 
     /// Returns the time up to which the shard has the event or the lock of each of its
@@ -47,8 +49,8 @@ impl Ledger {
 
     /// Applies `events` from the journal of the shard that owns `bucket`. Only the last event may
     /// be a cut (G10).
-    pub(in crate::bank) fn extend(&mut self, events: &[u8], bucket: u16) -> Result<(), CopyFault> {
-        let Some(last) = Event::all(events).last() else { return Ok(()) };
+    pub(in crate::bank) fn apply_lost_events(&mut self, events: &[u8], bucket: u16) -> Result<(), CopyFault> {
+        let Some(last) = JournalEvent::all(events).last() else { return Ok(()) };
         if !self.has_buckets() {
             // Use the token of the cut, so that this shard replaces whichever cluster the cut was
             // made for.
@@ -61,11 +63,11 @@ impl Ledger {
                 position: 0,
                 checksum: 0,
             };
-            self.growth.copying = Some(Copying::new(parent));
+            self.split_state.copying = Some(CopyProgress::new(parent));
         }
         // The votes between these events are lost, so later sides may have earlier stamps.
         self.claims.lost_vote = Some(self.complete_until().max(last.shard_settled) + 1);
-        self.replay(events, HIGHEST_LEVEL, &mut Events::default())
+        self.replay(events, HIGHEST_LEVEL, &mut EventBuffer::default())
     }
 
     fn is_home(&self, name: &[u8]) -> bool {
@@ -80,10 +82,13 @@ impl Ledger {
         entry: &LedgerEntry<'_>,
         earliest: u64,
         is_taken: impl Fn(Stamp) -> bool,
-        events: &mut Events,
+        events: &mut EventBuffer,
     ) -> Vec<Account> {
         let mut opened = Vec::new();
-        for name in [entry.account].into_iter().chain(entry.transfers().flat_map(|one| [one.from, one.to])) {
+        for name in [entry.account]
+            .into_iter()
+            .chain(entry.transfers().flat_map(|transfer| [transfer.from, transfer.to]))
+        {
             if !self.is_home(name) || self.accounts.find(name).is_some() {
                 continue;
             }
@@ -95,10 +100,13 @@ impl Ledger {
             let bytes = encode(&Request::open(&account, Limit::ZERO), b"");
             let stamp = self.next_stamp(0);
             let position = self.open(name, Limit::ZERO, stamp);
-            self.accounts.edit(position, |row| row.opening = Opening::LOST);
-            let details =
-                Details { is_mended: true, terms: Some((Limit::ZERO, State::Open)), ..Details::default() };
-            self.emit(stamp, details, &bytes, &[Leg::on(position)], events);
+            self.accounts.edit(position, |row| row.opening = OpeningLimit::LOST);
+            let details = EventDetails {
+                is_stand_in: true,
+                terms: Some((Limit::ZERO, State::Open)),
+                ..EventDetails::default()
+            };
+            self.emit(stamp, details, &bytes, &[NamedLeg::on(position)], events);
             opened.push(account);
         }
         opened
@@ -107,22 +115,23 @@ impl Ledger {
     /// Handles a retried `OPEN` of an account that [`Ledger::open_lost`] has opened: sets the
     /// limit, as a `LIMIT` would. Returns the stamp of the opening, which further retries get, too.
     #[cold]
-    pub(super) fn repeat_lost_opening(
+    pub(super) fn retry_lost_opening(
         &mut self,
         stamp: Stamp,
         entry: &LedgerEntry<'_>,
         position: u32,
         limit: Limit,
-        events: &mut Events,
+        events: &mut EventBuffer,
     ) -> Stamp {
         self.accounts.edit(position, |row| {
             row.limit = limit;
-            row.opening = Opening::with(limit);
+            row.opening = OpeningLimit::with(limit);
         });
         let request = Request { kind: Kind::Limit(limit), ..entry.to_request() };
         let info = self.info(position);
-        let details = Details { is_mended: true, terms: Some((limit, info.state)), ..Details::default() };
-        self.emit(stamp, details, &encode(&request, entry.user), &[Leg::on(position)], events);
+        let details =
+            EventDetails { is_stand_in: true, terms: Some((limit, info.state)), ..EventDetails::default() };
+        self.emit(stamp, details, &encode(&request, entry.user), &[NamedLeg::on(position)], events);
         info.opened
     }
 
@@ -133,73 +142,79 @@ impl Ledger {
         &mut self,
         partial: &LedgerEntry<'_>,
         memo: &str,
-        after: u64,
-        events: &mut Events,
+        not_before: u64,
+        events: &mut EventBuffer,
     ) {
         let hash = hash_key(partial.account, partial.key);
         if self.reservations.get(hash).is_some() {
-            self.expire(after, hash, events);
+            self.expire(not_before, hash, events);
         }
         let owner = self.accounts.find(partial.account).expect("R2: lost accounts are opened first");
         let request = Request::cancel(&String::from_utf8_lossy(partial.key), &self.accounts.get(owner).name);
-        let stamp = self.next_stamp(after);
-        self.keys.push(KeyUse::new(hash, 0, Purpose::Other, stamp, self.head.position));
-        let details = Details { key: Some(short_hash(hash)), ..Details::default() };
-        self.emit(stamp, details, &encode(&request.memo(memo).force(), b""), &[Leg::on(owner)], events);
+        let stamp = self.next_stamp(not_before);
+        self.keys.push(KeyUseRecord::new(hash, 0, KeyPurpose::Other, stamp, self.head.position));
+        let details = EventDetails { key: Some(short_hash(hash)), ..EventDetails::default() };
+        self.emit(stamp, details, &encode(&request.memo(memo).force(), b""), &[NamedLeg::on(owner)], events);
     }
 
     /// Returns the net changes that `entry` makes to this shard's accounts. A transfer with `world`
     /// uses the part of `world` in the shard of its other account.
-    fn lost_legs(&self, entry: &LedgerEntry<'_>) -> Vec<Leg> {
-        let mut legs: BTreeMap<u32, Leg> = BTreeMap::new();
-        for one in entry.transfers().filter(|one| self.is_home(one.from) || self.is_home(one.to)) {
-            let sides =
-                [(one.from, Mention::sender(one.place), -1), (one.to, Mention::receiver(one.place), 1)];
+    fn lost_legs(&self, entry: &LedgerEntry<'_>) -> Vec<NamedLeg> {
+        let mut legs: BTreeMap<u32, NamedLeg> = BTreeMap::new();
+        for transfer in
+            entry.transfers().filter(|transfer| self.is_home(transfer.from) || self.is_home(transfer.to))
+        {
+            let sides = [
+                (transfer.from, Mention::sender(transfer.index), -1),
+                (transfer.to, Mention::receiver(transfer.index), 1),
+            ];
             for (name, mention, sign) in sides {
                 let Some(position) = self.accounts.find(name).filter(|_| self.is_live(name)) else {
                     continue;
                 };
-                legs.entry(position).or_insert(Leg { mention, ..Leg::on(position) }).change +=
-                    sign * i128::from(one.amount);
+                legs.entry(position).or_insert(NamedLeg { mention, ..NamedLeg::on(position) }).change +=
+                    sign * i128::from(transfer.amount);
             }
         }
-        let mut legs: Vec<Leg> = legs.into_values().collect();
+        let mut legs: Vec<NamedLeg> = legs.into_values().collect();
         legs.sort_unstable_by_key(|leg| leg.mention);
         legs
     }
 
     /// Applies a lost side whose accounts are open. Returns whether it is a `POST` whose `HOLD` is
     /// lost, too. An error leaves the state unchanged.
-    pub(in crate::bank) fn adopt(
+    pub(in crate::bank) fn apply_lost_side(
         &mut self,
         stamp: Stamp,
         entry: &LedgerEntry<'_>,
-        events: &mut Events,
-    ) -> Result<bool, Unadoptable> {
+        events: &mut EventBuffer,
+    ) -> Result<bool, LostSideError> {
         let owner = self.accounts.find(entry.account).filter(|_| self.owns(entry.account));
         let hash = hash_key(entry.account, entry.key);
         let contents = contents_of(entry, self.other_row(entry), None);
-        let is_late = entry.is_replayed_post() && self.keys.get(end_of(hash)).is_some_and(KeyUse::is_release);
+        let is_late = entry.is_replayed_post()
+            && self.keys.get(reservation_end_hash(hash)).is_some_and(KeyUseRecord::is_release);
         let lacks_hold = owner.is_some() && entry.kind == Kind::Post && !self.is_reserved(hash) && !is_late;
         let contents = if lacks_hold { LOST_HOLD } else { contents };
         let key = owner.map(|owner| OwnKey { hash, contents, owner });
-        let used = key.map(|key| if entry.kind == Kind::Post { end_of(key.hash) } else { key.hash });
+        let used =
+            key.map(|key| if entry.kind == Kind::Post { reservation_end_hash(key.hash) } else { key.hash });
         let is_taken = |hash| self.keys.get(hash).is_some() || self.claims.keys.contains(&hash);
         if stamp.nanos() <= self.all_settled() || used.is_some_and(is_taken) && !is_late {
-            return Err(Unadoptable::Contradicted);
+            return Err(LostSideError::Contradicted);
         }
         let legs = self.lost_legs(entry);
         for leg in &legs {
             let row = self.accounts.get(leg.position);
             if row.state == State::Closed {
-                return Err(Unadoptable::Contradicted);
+                return Err(LostSideError::Contradicted);
             }
             if !row.name.is_world() && i64::try_from(row.balance + leg.change).is_err() {
-                return Err(Unadoptable::Overflow(row.name.clone()));
+                return Err(LostSideError::Overflow(row.name.clone()));
             }
         }
         self.raise_time(stamp.nanos());
-        self.take_effect(stamp, Details::default(), entry, key, &legs, events);
+        self.take_effect(stamp, EventDetails::default(), entry, key, &legs, events);
         Ok(lacks_hold)
     }
 }

@@ -43,38 +43,38 @@ mod votes;
 
 use std::collections::BTreeMap;
 
-pub(super) use accounts::rows_share;
-pub use accounts::{Row, Rows};
+pub(super) use accounts::rows_contribution;
+pub use accounts::{AccountRow, AccountRows};
 pub use commit::LedgerLock;
 pub(crate) use events::reference_hash;
-pub use events::{Anchor, Details, Event, Events, Line};
-pub(super) use keys::KeyUse;
+pub use events::{Anchor, EventBuffer, EventDetails, EventLine, JournalEvent};
+pub(super) use keys::KeyUseRecord;
 pub use keys::index_hash;
 pub(crate) use keys::index_hashes;
-pub(super) use look_ahead::Known;
-pub(crate) use lost::Unadoptable;
-pub(super) use plan::Leg;
+pub(super) use look_ahead::ResolvedEntry;
+pub(crate) use lost::LostSideError;
+pub(super) use plan::NamedLeg;
 pub use replay::CopyFault;
 pub(super) use reservations::NamedReservation;
 pub(crate) use reservations::OpenHolds;
-pub(super) use split::Growth;
+pub(super) use split::SplitState;
 pub use split::{CopyStatus, SplitStatus};
 
-use crate::bank::tables::Impossible;
-use crate::bank::tables::hash_table::Table;
+use crate::bank::tables::ImpossibleState;
+use crate::bank::tables::hash_table::HashTable;
 use crate::base::config::Placement;
 use crate::base::types::ShardId;
 use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
-use accounts::Accounts;
-use claims::Claims;
-use recent_keys::{RecentKeys, Uses};
-use reservations::Reservations;
+use accounts::AccountTable;
+use claims::ClaimTable;
+use recent_keys::{KeyUseLog, RecentKeys};
+use reservations::NamedReservationTable;
 
 /// The named accounts of one shard. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Ledger {
     shard: ShardId,
-    growth: Growth,
+    split_state: SplitState,
     /// The time of the latest stamp that this shard has issued or committed, in nanoseconds since
     /// 1970 (L3).
     time: u64,
@@ -82,26 +82,26 @@ pub struct Ledger {
     head: Anchor,
     /// The journal position before which the uses of keys are only in the journal's index (J3).
     forgotten: u64,
-    accounts: Accounts,
+    accounts: AccountTable,
     keys: RecentKeys,
-    reservations: Reservations,
+    reservations: NamedReservationTable,
     /// Derived from the locks and the reservations.
-    claims: Claims,
+    claims: ClaimTable,
 }
 
 impl Ledger {
     pub(super) fn new(placement: Placement, shard: ShardId) -> Ledger {
-        let growth = Growth::new(placement.founding_map(), shard);
+        let split_state = SplitState::new(placement.founding_map(), shard);
         Ledger {
             shard,
-            growth,
+            split_state,
             time: 0,
             head: Anchor::default(),
             forgotten: 0,
-            accounts: Accounts::default(),
+            accounts: AccountTable::default(),
             keys: RecentKeys::default(),
-            reservations: Reservations::default(),
-            claims: Claims::default(),
+            reservations: NamedReservationTable::default(),
+            claims: ClaimTable::default(),
         }
     }
 
@@ -129,13 +129,13 @@ impl Ledger {
 
     /// All accounts and parts of `world` by position, including the dead rows of accounts that a
     /// split has given to another shard (G8). A clone shares their memory.
-    pub fn rows(&self) -> &Rows {
+    pub fn rows(&self) -> &AccountRows {
         self.accounts.rows()
     }
 
     /// The number of named accounts of this shard, including closed ones.
     pub fn opened_accounts(&self) -> u64 {
-        if self.has_buckets() { self.accounts.opened() - self.growth.dead_rows } else { 0 }
+        if self.has_buckets() { self.accounts.opened() - self.split_state.dead_rows } else { 0 }
     }
 
     /// The number of recent keys in the state. A key whose reservation has ended is counted twice.
@@ -148,7 +148,7 @@ impl Ledger {
     }
 
     pub(crate) fn open_holds(&self) -> OpenHolds {
-        self.reservations.share()
+        self.reservations.snapshot()
     }
 
     /// The earliest wall time at which a reservation ends. `None` in a child before its cut, which
@@ -157,7 +157,7 @@ impl Ledger {
         if !self.has_buckets() {
             return None;
         }
-        self.reservations.first_end().map(|(until, _)| until)
+        self.reservations.first_deadline().map(|(until, _)| until)
     }
 
     /// Returns the position of an account's row, if the account belongs to this shard. The position
@@ -195,7 +195,7 @@ impl Ledger {
     }
 
     pub(crate) fn info(&self, position: u32) -> AccountInfo {
-        let Row { ref name, balance, limit, state, opened, .. } = *self.accounts.get(position);
+        let AccountRow { ref name, balance, limit, state, opened, .. } = *self.accounts.get(position);
         let opener = || self.map().home_at(opened, || bucket_of(name.as_bytes()));
         let opened = if name.is_world() { Stamp::ZERO } else { Stamp::new(opened, opener()) };
         AccountInfo { balance, reserved: self.claims.of(position).reserved, limit, state, opened }
@@ -240,7 +240,7 @@ impl Ledger {
 
     /// Returns the tables in the order in which an image stores them. All of them come before the
     /// locks.
-    pub(super) fn tables(&self) -> (&Rows, &Uses, &Table<NamedReservation>) {
+    pub(super) fn tables(&self) -> (&AccountRows, &KeyUseLog, &HashTable<NamedReservation>) {
         (self.accounts.rows(), self.keys.table(), self.reservations.table())
     }
 
@@ -252,22 +252,26 @@ impl Ledger {
         self.forgotten = forgotten;
     }
 
-    pub(super) fn restore_growth(&mut self, growth: Growth) {
-        self.growth = growth;
+    pub(super) fn restore_split_state(&mut self, split_state: SplitState) {
+        self.split_state = split_state;
     }
 
-    pub(super) fn restore_accounts(&mut self, first: u32, rows: &[Row]) -> Result<(), Impossible> {
+    pub(super) fn restore_accounts(
+        &mut self,
+        first: u32,
+        rows: &[AccountRow],
+    ) -> Result<(), ImpossibleState> {
         self.accounts.restore(first, rows)
     }
 
-    pub(super) fn restore_keys(&mut self, uses: &[KeyUse]) -> Result<(), Impossible> {
+    pub(super) fn restore_keys(&mut self, uses: &[KeyUseRecord]) -> Result<(), ImpossibleState> {
         self.keys.restore(uses)
     }
 
-    pub(super) fn restore_reservations(&mut self, all: Vec<NamedReservation>) -> Result<(), Impossible> {
+    pub(super) fn restore_reservations(&mut self, all: Vec<NamedReservation>) -> Result<(), ImpossibleState> {
         for reservation in all {
             if !reservation.is_possible(self.accounts.len()) {
-                return Err(Impossible("a reservation does not fit its accounts"));
+                return Err(ImpossibleState("a reservation does not fit its accounts"));
             }
             self.reserve(reservation);
         }

@@ -9,16 +9,18 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use super::Ledger;
-use super::accounts::Opening;
-use super::keys::{Earlier, LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, hash_key};
-use super::look_ahead::Known;
-use crate::bank::command::{EntryTransfer, Finding, LedgerBlock, LedgerEntry};
+use super::accounts::OpeningLimit;
+use super::keys::{
+    EarlierUse, KeyPurpose, LOST_HOLD, contents_of, ends_reservation, hash_key, reservation_end_hash,
+};
+use super::look_ahead::ResolvedEntry;
+use crate::bank::command::{EntryTransfer, KeyFinding, LedgerBlock, LedgerEntry};
 use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, State, bucket_of, is_world};
 
 /// The reason why the shard votes NO on a transaction, which then changes nothing.
-pub(crate) enum Refusal {
+pub(crate) enum PlanRefusal {
     /// The same request has already taken effect, with this stamp.
-    Repeated(Stamp),
+    Duplicate(Stamp),
     /// An undecided transaction has the same key, or the shard cannot determine yet whether the key
     /// is used.
     Pending,
@@ -27,15 +29,15 @@ pub(crate) enum Refusal {
     Declined(Decline),
 }
 
-impl<T: Into<Decline>> From<T> for Refusal {
-    fn from(decline: T) -> Refusal {
-        Refusal::Declined(decline.into())
+impl<T: Into<Decline>> From<T> for PlanRefusal {
+    fn from(decline: T) -> PlanRefusal {
+        PlanRefusal::Declined(decline.into())
     }
 }
 
 /// The net effect of a transaction on one account of this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Leg {
+pub struct NamedLeg {
     /// Positive for a credit, negative for a debit.
     pub(super) change: i128,
     /// The size of the reservation that the transaction spends on this account.
@@ -46,14 +48,14 @@ pub struct Leg {
     pub(super) mention: Mention,
 }
 
-impl Leg {
+impl NamedLeg {
     pub(crate) fn change(&self) -> i128 {
         self.change
     }
 
     /// Returns a leg that moves no money, on the account at `position`.
-    pub(super) fn on(position: u32) -> Leg {
-        Leg { change: 0, reserved: 0, position, mention: Mention::OWNER }
+    pub(super) fn on(position: u32) -> NamedLeg {
+        NamedLeg { change: 0, reserved: 0, position, mention: Mention::OWNER }
     }
 
     /// The part of a debit that no reservation covers.
@@ -74,19 +76,19 @@ pub(crate) struct OwnKey {
 }
 
 /// The effect of a transaction that is allowed.
-pub(crate) struct Plan {
+pub(crate) struct LedgerPlan {
     pub(super) key: Option<OwnKey>,
     /// The opening of a new account has no legs. A `HOLD` has the leg of its payer, then that of
     /// the key's owner.
-    pub(super) legs: SmallVec<[Leg; 2]>,
+    pub(super) legs: SmallVec<[NamedLeg; 2]>,
 }
 
 /// The effect that a request is allowed to have on its key.
-enum KeyUsage {
+enum KeyEffect {
     /// The request uses the key, and ends no open reservation.
     Takes,
     /// The request ends the open reservation under the key. The leg is that of the payer.
-    Ends(Leg),
+    Ends(NamedLeg),
     /// The request is a replayed `POST`, and the shard has never seen its `HOLD`.
     LacksHold,
 }
@@ -96,10 +98,10 @@ struct Planning<'a> {
     ledger: &'a Ledger,
     block: &'a LedgerBlock<'a>,
     entry: &'a LedgerEntry<'a>,
-    known: &'a Known<'a>,
-    finding: &'a Finding,
+    resolved: &'a ResolvedEntry<'a>,
+    finding: &'a KeyFinding,
     /// Whether locks are exclusive, so that a locked account refuses all other transactions.
-    excludes: bool,
+    has_exclusive_locks: bool,
 }
 
 impl Ledger {
@@ -108,22 +110,22 @@ impl Ledger {
         &self,
         block: &LedgerBlock<'_>,
         entry: &LedgerEntry<'_>,
-        known: &Known<'_>,
-        finding: &Finding,
-        excludes: bool,
-    ) -> Result<Plan, Refusal> {
-        let planning = Planning { ledger: self, block, entry, known, finding, excludes };
+        resolved: &ResolvedEntry<'_>,
+        finding: &KeyFinding,
+        has_exclusive_locks: bool,
+    ) -> Result<LedgerPlan, PlanRefusal> {
+        let planning = Planning { ledger: self, block, entry, resolved, finding, has_exclusive_locks };
         if let Kind::Open(limit) = entry.kind {
-            return planning.open(limit).map(|leg| Plan { key: None, legs: leg.into_iter().collect() });
+            return planning.open(limit).map(|leg| LedgerPlan { key: None, legs: leg.into_iter().collect() });
         }
         let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
         let mut key = if entry.key.is_empty() { None } else { owner.map(|owner| planning.key(owner)) };
         let mut spent = None;
         if let Some(key) = &mut key {
             match planning.check_key(*key)? {
-                KeyUsage::Takes => {}
-                KeyUsage::Ends(leg) => spent = Some(leg),
-                KeyUsage::LacksHold => key.contents = LOST_HOLD,
+                KeyEffect::Takes => {}
+                KeyEffect::Ends(leg) => spent = Some(leg),
+                KeyEffect::LacksHold => key.contents = LOST_HOLD,
             }
         }
         let legs = match (entry.kind, owner) {
@@ -131,12 +133,12 @@ impl Ledger {
             (_, None) => return Err(Cause::UnknownAccount.into()),
             (Kind::Hold { .. }, Some(owner)) => {
                 let payer = planning.hold()?;
-                [Leg::on(payer), Leg::on(owner)].into()
+                [NamedLeg::on(payer), NamedLeg::on(owner)].into()
             }
-            (Kind::Void, Some(owner)) => [Leg::on(owner)].into_iter().collect(),
-            (_, Some(owner)) => [planning.change(owner)?].into_iter().collect(),
+            (Kind::Void, Some(owner)) => [NamedLeg::on(owner)].into_iter().collect(),
+            (_, Some(owner)) => [planning.check_account_change(owner)?].into_iter().collect(),
         };
-        Ok(Plan { key, legs })
+        Ok(LedgerPlan { key, legs })
     }
 }
 
@@ -148,13 +150,13 @@ impl Planning<'_> {
     fn position(&self, name: &[u8], other: &[u8], mention: Mention) -> Result<Option<u32>, Decline> {
         // A position from the look-ahead is conclusive except for `world`, which has a row in every
         // shard that uses its currency.
-        let index = self.known.accounts.iter().position(|(known, _)| std::ptr::eq(*known, name));
+        let index = self.resolved.accounts.iter().position(|(resolved, _)| std::ptr::eq(*resolved, name));
         if let Some(index) = index {
-            let (_, position) = self.known.accounts[index];
+            let (_, position) = self.resolved.accounts[index];
             if position.is_some() && !is_world(name) {
                 return Ok(position);
             }
-            if self.known.is_foreign[index] {
+            if self.resolved.is_foreign[index] {
                 return Ok(None);
             }
         }
@@ -174,27 +176,27 @@ impl Planning<'_> {
     /// Returns the key of the entry. `owner` is the row position of the key's account.
     #[inline]
     fn key(&self, owner: u32) -> OwnKey {
-        let (other, _) = self.known.accounts[1];
+        let (other, _) = self.resolved.accounts[1];
         let mut other = self.position(other, self.entry.account, Mention::OWNER).unwrap_or(None);
         // G8: the first attempt may have found the other account in this shard, before a cut moved
         // it.
         if other.is_none() && self.ledger.has_dead_rows() {
             other = self.ledger.other_row(self.entry);
         }
-        let hash = self.known.key.unwrap_or_else(|| hash_key(self.entry.account, self.entry.key));
-        OwnKey { hash, contents: contents_of(self.entry, other, self.known.contents), owner }
+        let hash = self.resolved.key.unwrap_or_else(|| hash_key(self.entry.account, self.entry.key));
+        OwnKey { hash, contents: contents_of(self.entry, other, self.resolved.request_hash), owner }
     }
 
     /// Checks an `OPEN`. Returns `None` for a new account, and the account's leg if a recovery has
     /// opened it again.
-    fn open(&self, limit: Limit) -> Result<Option<Leg>, Refusal> {
+    fn open(&self, limit: Limit) -> Result<Option<NamedLeg>, PlanRefusal> {
         let accounts = &self.ledger.accounts;
         match self.position(self.entry.account, self.entry.account, Mention::OWNER) {
-            Ok(Some(position)) if accounts.get(position).opening.is_repeated_by(limit) => {
-                Err(Refusal::Repeated(self.ledger.info(position).opened))
+            Ok(Some(position)) if accounts.get(position).opening.is_retried_by(limit) => {
+                Err(PlanRefusal::Duplicate(self.ledger.info(position).opened))
             }
-            Ok(Some(position)) if accounts.get(position).opening == Opening::LOST => {
-                self.change(position).map(Some)
+            Ok(Some(position)) if accounts.get(position).opening == OpeningLimit::LOST => {
+                self.check_account_change(position).map(Some)
             }
             Ok(Some(_)) => Err(Cause::Exists.into()),
             _ if !self.ledger.owns(self.entry.account) => Err(Cause::UnknownAccount.into()),
@@ -203,19 +205,19 @@ impl Planning<'_> {
     }
 
     /// Checks that the request may use its key (L5).
-    fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<KeyUsage, Refusal> {
+    fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<KeyEffect, PlanRefusal> {
         let Planning { ledger, block, entry, finding, .. } = self;
         // The client of an undecided transaction may know its outcome already (T3).
         if ledger.claims.keys.contains(&key) {
-            return Err(Refusal::Pending);
+            return Err(PlanRefusal::Pending);
         }
         // The state has the latest uses. A use that has moved to the index after the leader's
         // search is in neither the state nor the finding (J3).
         let is_certain = block.searched >= ledger.forgotten && !finding.is_uncertain();
-        let earlier = |key, found: Option<Earlier>| match ledger.keys.get(key) {
+        let earlier = |key, found: Option<EarlierUse>| match ledger.keys.get(key) {
             Some(recent) => Ok(Some(recent.earlier(entry.kind, contents))),
             None if is_certain => Ok(found),
-            None => Err(Refusal::Pending),
+            None => Err(PlanRefusal::Pending),
         };
         let (first, end) = finding.uses();
         let ends_reservation = ends_reservation(entry.kind);
@@ -223,33 +225,33 @@ impl Planning<'_> {
             // An open reservation proves that the key is used, so the finding is wrong. A second
             // reservation would replace the first.
             if matches!(entry.kind, Kind::Hold { .. }) && ledger.reservations.get(key).is_some() {
-                return Err(Refusal::Pending);
+                return Err(PlanRefusal::Pending);
             }
             if entry.is_replayed_post() {
-                return Ok(KeyUsage::LacksHold);
+                return Ok(KeyEffect::LacksHold);
             }
-            return if ends_reservation { Err(Cause::NotReserved.into()) } else { Ok(KeyUsage::Takes) };
+            return if ends_reservation { Err(Cause::NotReserved.into()) } else { Ok(KeyEffect::Takes) };
         };
         // L9: a forced `CANCEL` blocks the key, whatever earlier use of it the recovery has kept.
         if entry.blocks_key() && !first.is_same {
             let is_posting = ledger.reservations.get(key).is_some_and(|held| held.is_posting);
-            return if is_posting { Err(Refusal::Pending) } else { Ok(KeyUsage::Takes) };
+            return if is_posting { Err(PlanRefusal::Pending) } else { Ok(KeyEffect::Takes) };
         }
-        if !ends_reservation || first.purpose != Purpose::Reserved {
+        if !ends_reservation || first.purpose != KeyPurpose::Reserved {
             return Err(self.compare(first));
         }
         let Some(reservation) = ledger.reservations.get(key) else {
-            let end = earlier(end_of(key), end)?.ok_or(Refusal::Pending)?;
+            let end = earlier(reservation_end_hash(key), end)?.ok_or(PlanRefusal::Pending)?;
             // L9: in the original bank, the `POST` paid before the reservation ended.
-            let is_late = entry.is_replayed_post() && end.purpose == Purpose::Released;
-            return if is_late { Ok(KeyUsage::Takes) } else { Err(self.compare(end)) };
+            let is_late = entry.is_replayed_post() && end.purpose == KeyPurpose::Released;
+            return if is_late { Ok(KeyEffect::Takes) } else { Err(self.compare(end)) };
         };
         if reservation.is_posting {
-            return Err(Refusal::Pending);
+            return Err(PlanRefusal::Pending);
         }
         let held = reservation.transfer();
         let is_covered = |posted: EntryTransfer<'_>| {
-            (posted.place, posted.from, posted.to) == (0, held.from, held.to) && posted.amount <= held.amount
+            (posted.index, posted.from, posted.to) == (0, held.from, held.to) && posted.amount <= held.amount
         };
         // L9: a recovery may have lost the first transfer of a `POST`.
         let are_replayed = entry.is_replayed && reservation.entry().is_replayed;
@@ -257,28 +259,28 @@ impl Planning<'_> {
         if !entry.transfers().take(1).all(|posted| is_covered(posted) || is_its_rest(posted)) {
             return Err(Cause::KeyReused.into());
         }
-        Ok(KeyUsage::Ends(Leg {
+        Ok(KeyEffect::Ends(NamedLeg {
             reserved: held.amount,
             mention: Mention::sender(0),
-            ..Leg::on(reservation.payer)
+            ..NamedLeg::on(reservation.payer)
         }))
     }
 
     /// Returns the response to a request whose key has been used before.
-    fn compare(&self, earlier: Earlier) -> Refusal {
+    fn compare(&self, earlier: EarlierUse) -> PlanRefusal {
         match (earlier.purpose, self.entry.kind) {
-            (Purpose::Released, Kind::Void) => Refusal::Repeated(earlier.stamp),
-            (Purpose::Released, _) => Cause::NotReserved.into(),
-            _ if earlier.is_same => Refusal::Repeated(earlier.stamp),
-            (Purpose::Cancelled, _) => Cause::Cancelled.into(),
+            (KeyPurpose::Released, Kind::Void) => PlanRefusal::Duplicate(earlier.stamp),
+            (KeyPurpose::Released, _) => Cause::NotReserved.into(),
+            _ if earlier.is_same => PlanRefusal::Duplicate(earlier.stamp),
+            (KeyPurpose::Cancelled, _) => Cause::Cancelled.into(),
             _ => Cause::KeyReused.into(),
         }
     }
 
     /// Computes and checks the legs of all transfers. `spent` is the leg of the reservation that
     /// the first transfer spends.
-    fn pay(&self, spent: Option<Leg>) -> Result<SmallVec<[Leg; 2]>, Refusal> {
-        let mut legs = SmallVec::<[Leg; 2]>::new();
+    fn pay(&self, spent: Option<NamedLeg>) -> Result<SmallVec<[NamedLeg; 2]>, PlanRefusal> {
+        let mut legs = SmallVec::<[NamedLeg; 2]>::new();
         let mut first = None::<Decline>;
         if let Some(leg) = spent {
             legs.push(leg);
@@ -298,7 +300,7 @@ impl Planning<'_> {
             return Err(decline.into());
         }
         if spent.is_some() || self.entry.is_list() {
-            net(&mut legs);
+            merge_legs(&mut legs);
         }
         self.check(&legs)?;
         Ok(legs)
@@ -307,10 +309,10 @@ impl Planning<'_> {
     /// Returns the leg for the sender (`Direction::Out`) or the receiver of a transfer, or `None`
     /// if that account is in another participant.
     #[inline(always)]
-    fn leg(&self, transfer: &EntryTransfer<'_>, direction: Direction) -> Result<Option<Leg>, Decline> {
-        let EntryTransfer { place, from, to, amount } = *transfer;
-        let sender = Mention::sender(place);
-        let receiver = Mention::receiver(place);
+    fn leg(&self, transfer: &EntryTransfer<'_>, direction: Direction) -> Result<Option<NamedLeg>, Decline> {
+        let EntryTransfer { index, from, to, amount } = *transfer;
+        let sender = Mention::sender(index);
+        let receiver = Mention::receiver(index);
         let (name, mention, other, other_mention, change) = match direction {
             Direction::Out => (from, sender, to, receiver, -i128::from(amount)),
             _ => (to, receiver, from, sender, i128::from(amount)),
@@ -324,13 +326,13 @@ impl Planning<'_> {
             state if state.stops(direction) && !self.entry.passes_restrictions() => {
                 Err(Decline { cause: Cause::Frozen, mention })
             }
-            _ => Ok(Some(Leg { change, reserved: 0, position, mention })),
+            _ => Ok(Some(NamedLeg { change, reserved: 0, position, mention })),
         }
     }
 
     /// Checks a `HOLD`, and returns the row position of the account that pays. A reservation is
     /// checked like a debit, and its receiver is not checked.
-    fn hold(&self) -> Result<u32, Refusal> {
+    fn hold(&self) -> Result<u32, PlanRefusal> {
         let transfer = self.entry.transfers().next().expect("P4: the leader has checked the entry");
         let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
         self.check(&[debit])?;
@@ -339,21 +341,21 @@ impl Planning<'_> {
 
     /// Checks a request that changes the limit or the state of an account, or that only cancels a
     /// key.
-    fn change(&self, position: u32) -> Result<Leg, Refusal> {
+    fn check_account_change(&self, position: u32) -> Result<NamedLeg, PlanRefusal> {
         let row = self.ledger.accounts.get(position);
         let claim = self.ledger.claims.of(position);
         match self.entry.kind {
-            Kind::Cancel => Ok(Leg::on(position)),
+            Kind::Cancel => Ok(NamedLeg::on(position)),
             _ if row.state == State::Closed => Err(Cause::Closed.into()),
-            Kind::Close if claim.locks > 0 => Err(Refusal::Contended),
+            Kind::Close if claim.locks > 0 => Err(PlanRefusal::Contended),
             Kind::Close if row.balance != 0 || claim.reserved > 0 => Err(Cause::NotEmpty.into()),
-            _ => Ok(Leg::on(position)),
+            _ => Ok(NamedLeg::on(position)),
         }
     }
 
     /// Checks that the accounts allow these legs, whatever becomes of their locks and reservations
     /// (L1). The check must hold for every case, because an outcome cannot be refused later.
-    fn check(&self, legs: &[Leg]) -> Result<(), Refusal> {
+    fn check(&self, legs: &[NamedLeg]) -> Result<(), PlanRefusal> {
         let mut first = None::<Decline>;
         let mut is_contended = false;
         for leg in legs {
@@ -365,7 +367,7 @@ impl Planning<'_> {
             let limit = if self.entry.passes_restrictions() { Limit::NONE } else { row.limit };
             let available = row.balance - claim.reserved;
             let at_worst = obstacle(leg, limit, available - claim.debits, row.balance + claim.credits);
-            is_contended |= at_worst.is_some() || self.excludes && claim.locks > 0;
+            is_contended |= at_worst.is_some() || self.has_exclusive_locks && claim.locks > 0;
             let best_available = available + claim.credits + claim.releases;
             let least_balance = row.balance - claim.debits - if claim.locks > 0 { claim.reserved } else { 0 };
             if let Some(cause) = at_worst.and(obstacle(leg, limit, best_available, least_balance)) {
@@ -376,12 +378,12 @@ impl Planning<'_> {
         if let Some(decline) = first {
             return Err(decline.into());
         }
-        if is_contended { Err(Refusal::Contended) } else { Ok(()) }
+        if is_contended { Err(PlanRefusal::Contended) } else { Ok(()) }
     }
 }
 
 /// Merges the legs into one for each account, in the order of the accounts' first mentions.
-fn net(legs: &mut SmallVec<[Leg; 2]>) {
+fn merge_legs(legs: &mut SmallVec<[NamedLeg; 2]>) {
     legs.sort_unstable_by_key(|leg| (leg.position, leg.mention));
     legs.dedup_by(|next, sum| {
         let is_same = next.position == sum.position;
@@ -396,7 +398,7 @@ fn net(legs: &mut SmallVec<[Leg; 2]>) {
 
 /// Returns the cause that prevents `leg`, if any. A debit is checked against `available`, and a
 /// credit against `balance`. Reserved money can be spent whatever the limit is.
-fn obstacle(leg: &Leg, limit: Limit, available: i128, balance: i128) -> Option<Cause> {
+fn obstacle(leg: &NamedLeg, limit: Limit, available: i128, balance: i128) -> Option<Cause> {
     let debit = leg.unreserved_debit();
     let left = available - debit;
     if debit > 0 && limit.amount().is_some_and(|limit| left < -i128::from(limit.0)) {

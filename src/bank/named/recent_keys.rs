@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::keys::KeyUse;
-use crate::bank::tables::digest::Shares;
+use super::keys::KeyUseRecord;
+use crate::bank::tables::digest::DigestSum;
 use crate::bank::tables::prefetch::prefetch;
-use crate::bank::tables::{Impossible, StateTable, part_bytes};
+use crate::bank::tables::{ImpossibleState, StateTable, part_bytes};
 
 /// The number of uses in a chunk, and in a part of an image.
 const CHUNK: usize = 512;
 /// The number of uses that one bucket of the index can list.
-const PLACES: usize = 7;
+const CELLS: usize = 7;
 /// The index is rebuilt when the average number of uses per bucket exceeds this, or falls below
 /// 1/4.
 const MAX_LOAD: usize = 3;
@@ -26,35 +26,35 @@ const PREFETCHED: usize = 16;
 /// The uses, oldest first. Each has a serial *number*, which is never reused. Its *offset* is the
 /// number of older uses that are still remembered.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Uses {
-    full: VecDeque<Arc<Vec<KeyUse>>>,
+pub(crate) struct KeyUseLog {
+    full: VecDeque<Arc<Vec<KeyUseRecord>>>,
     /// The newest uses, which do not fill a chunk yet.
-    open: Vec<KeyUse>,
+    tail: Vec<KeyUseRecord>,
     /// The number of the oldest use. Its chunk may begin with forgotten uses.
     first: u64,
     len: usize,
-    shares: Shares,
+    digest_sum: DigestSum,
 }
 
-impl Uses {
+impl KeyUseLog {
     /// Returns the use at `offset`. The oldest use has the offset 0.
     #[inline]
-    fn get(&self, age: usize) -> &KeyUse {
-        let place = self.first as usize % CHUNK + age;
-        &self.full.get(place / CHUNK).map_or(&self.open, |chunk| chunk)[place % CHUNK]
+    fn get(&self, offset: usize) -> &KeyUseRecord {
+        let index = self.first as usize % CHUNK + offset;
+        &self.full.get(index / CHUNK).map_or(&self.tail, |chunk| chunk)[index % CHUNK]
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &KeyUse> {
-        (0..self.len).map(|age| self.get(age))
+    pub(super) fn iter(&self) -> impl Iterator<Item = &KeyUseRecord> {
+        (0..self.len).map(|offset| self.get(offset))
     }
 
     #[inline]
-    fn push(&mut self, used: KeyUse) {
-        self.shares.add(used.share());
-        self.open.push(used);
+    fn push(&mut self, used: KeyUseRecord) {
+        self.digest_sum.add(used.contribution());
+        self.tail.push(used);
         self.len += 1;
-        if self.open.len() == CHUNK {
-            self.full.push_back(Arc::new(std::mem::replace(&mut self.open, Vec::with_capacity(CHUNK))));
+        if self.tail.len() == CHUNK {
+            self.full.push_back(Arc::new(std::mem::replace(&mut self.tail, Vec::with_capacity(CHUNK))));
         }
     }
 
@@ -68,8 +68,8 @@ impl Uses {
     /// Returns the offset of the use whose number has the low 32 bits `number`, if that use is
     /// still remembered.
     #[inline]
-    fn age(&self, number: u32) -> Option<usize> {
-        Some(number.wrapping_sub(self.first as u32) as usize).filter(|age| *age < self.len)
+    fn offset(&self, number: u32) -> Option<usize> {
+        Some(number.wrapping_sub(self.first as u32) as usize).filter(|offset| *offset < self.len)
     }
 }
 
@@ -77,20 +77,20 @@ impl Uses {
 /// have to touch the index.
 #[derive(Clone, Copy, Debug)]
 #[repr(align(64))]
-struct Bucket {
+struct IndexBucket {
     /// For each cell, the low 32 bits of the key's hash.
-    tags: [u32; PLACES],
+    tags: [u32; CELLS],
     /// For each cell, the low 32 bits of the use's number.
-    numbers: [u32; PLACES],
+    numbers: [u32; CELLS],
     /// The low 32 bits of the number of the latest use that found no free cell.
     spilled: u32,
 }
 
 #[derive(Clone, Default, Debug)]
 pub(super) struct RecentKeys {
-    uses: Uses,
+    uses: KeyUseLog,
     /// The number of buckets is 0 or a power of two.
-    buckets: Vec<Bucket>,
+    buckets: Vec<IndexBucket>,
     /// The numbers of the uses that found no free cell, by the hash of their key. The hash is not
     /// secret, so a client can choose keys that all fall into one bucket.
     spilled: BTreeMap<u128, u64>,
@@ -120,58 +120,59 @@ impl RecentKeys {
         self.uses.len
     }
 
-    pub(super) fn table(&self) -> &Uses {
+    pub(super) fn table(&self) -> &KeyUseLog {
         &self.uses
     }
 
     #[inline]
-    fn place_of(&self, key: u128) -> usize {
+    fn bucket_of(&self, key: u128) -> usize {
         (key >> u64::BITS) as usize & self.buckets.len().wrapping_sub(1)
     }
 
     /// Prefetches the memory that finding or adding `key` will need.
     #[inline]
     pub(super) fn prefetch(&self, key: u128) {
-        prefetch(self.buckets.as_ptr().wrapping_add(self.place_of(key)));
+        prefetch(self.buckets.as_ptr().wrapping_add(self.bucket_of(key)));
     }
 
     /// Returns the latest use of a key.
     #[inline]
-    pub(super) fn get(&self, key: u128) -> Option<&KeyUse> {
-        let bucket = self.buckets.get(self.place_of(key))?;
+    pub(super) fn get(&self, key: u128) -> Option<&KeyUseRecord> {
+        let bucket = self.buckets.get(self.bucket_of(key))?;
         let uses = &self.uses;
         // This check rejects nearly every new key, without a branch to mispredict.
         let has_tag = bucket.tags.iter().fold(false, |has_tag, tag| has_tag | (*tag == key as u32));
-        let has_spilled = uses.age(bucket.spilled).is_some();
+        let has_spilled = uses.offset(bucket.spilled).is_some();
         if !(has_tag | has_spilled) {
             return None;
         }
         let tagged = bucket.numbers.into_iter().zip(bucket.tags).filter(|(_, tag)| *tag == key as u32);
         let spilled = self.spilled.get(&key).map(|number| *number as u32);
-        let ages = tagged.map(|(number, _)| number).chain(spilled).filter_map(|number| uses.age(number));
-        ages.filter(|age| uses.get(*age).key == key).max().map(|age| uses.get(age))
+        let offsets =
+            tagged.map(|(number, _)| number).chain(spilled).filter_map(|number| uses.offset(number));
+        offsets.filter(|offset| uses.get(*offset).key == key).max().map(|offset| uses.get(offset))
     }
 
     /// Adds a use whose event comes after those of all other uses.
     #[inline]
-    pub(super) fn push(&mut self, used: KeyUse) {
+    pub(super) fn push(&mut self, used: KeyUseRecord) {
         self.uses.push(used);
         if self.len() > MAX_LOAD * self.buckets.len() {
             self.build_index();
         } else {
-            self.list(used.key, self.len() - 1);
+            self.add_to_index(used.key, self.len() - 1);
         }
     }
 
     #[inline]
-    fn list(&mut self, key: u128, age: usize) {
-        let number = self.uses.first + age as u64;
-        let place = self.place_of(key);
-        let bucket = &mut self.buckets[place];
-        let is_free = |number: &u32| u32::from(self.uses.age(*number).is_none());
+    fn add_to_index(&mut self, key: u128, offset: usize) {
+        let number = self.uses.first + offset as u64;
+        let index = self.bucket_of(key);
+        let bucket = &mut self.buckets[index];
+        let is_free = |number: &u32| u32::from(self.uses.offset(*number).is_none());
         let free = bucket.numbers.iter().rfold(0, |free, number| free << 1 | is_free(number));
         match free.trailing_zeros() as usize {
-            at @ ..PLACES => {
+            at @ ..CELLS => {
                 bucket.tags[at] = key as u32;
                 bucket.numbers[at] = number as u32;
             }
@@ -185,12 +186,12 @@ impl RecentKeys {
     #[cold]
     fn build_index(&mut self) {
         let forgotten = self.uses.first.wrapping_sub(1) as u32;
-        let empty = Bucket { tags: [0; PLACES], numbers: [forgotten; PLACES], spilled: forgotten };
+        let empty = IndexBucket { tags: [0; CELLS], numbers: [forgotten; CELLS], spilled: forgotten };
         self.buckets = vec![empty; self.len().div_ceil(MAX_LOAD).next_power_of_two()];
         self.spilled.clear();
-        for age in 0..self.len() {
-            self.prefetch(self.uses.get((age + PREFETCHED).min(self.len() - 1)).key);
-            self.list(self.uses.get(age).key, age);
+        for offset in 0..self.len() {
+            self.prefetch(self.uses.get((offset + PREFETCHED).min(self.len() - 1)).key);
+            self.add_to_index(self.uses.get(offset).key, offset);
         }
     }
 
@@ -198,12 +199,12 @@ impl RecentKeys {
     pub(super) fn forget(&mut self, position: u64) {
         let old = self.uses.iter().take_while(|used| used.event < position);
         let mut count = 0;
-        let mut shares = Shares::default();
+        let mut digest_sum = DigestSum::default();
         for used in old {
-            shares.add(used.share());
+            digest_sum.add(used.contribution());
             count += 1;
         }
-        self.uses.shares.remove(shares.sum());
+        self.uses.digest_sum.remove(digest_sum.sum());
         self.uses.skip(count);
         self.spilled.retain(|_, number| *number >= self.uses.first);
         if 4 * self.len() < self.buckets.len() {
@@ -212,10 +213,10 @@ impl RecentKeys {
     }
 
     /// Adds the uses from one part of an image.
-    pub(super) fn restore(&mut self, uses: &[KeyUse]) -> Result<(), Impossible> {
+    pub(super) fn restore(&mut self, uses: &[KeyUseRecord]) -> Result<(), ImpossibleState> {
         for used in uses {
             if self.len().checked_sub(1).is_some_and(|last| self.uses.get(last).event > used.event) {
-                return Err(Impossible("its keys are out of order"));
+                return Err(ImpossibleState("its keys are out of order"));
             }
             self.push(*used);
         }
@@ -223,22 +224,22 @@ impl RecentKeys {
     }
 }
 
-impl StateTable for Uses {
-    type Part = Vec<KeyUse>;
+impl StateTable for KeyUseLog {
+    type Part = Vec<KeyUseRecord>;
 
-    fn share(&self) -> u64 {
-        self.shares.sum()
+    fn contribution(&self) -> u64 {
+        self.digest_sum.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
         let Some(first) = self.iter().next() else { return 0 };
-        let empty = part_bytes(&Vec::<KeyUse>::new());
+        let empty = part_bytes(&Vec::<KeyUseRecord>::new());
         let one = part_bytes(&vec![*first]);
         self.len.div_ceil(CHUNK) as u64 * empty + self.len as u64 * (one - empty)
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
-        let part: Vec<KeyUse> = self.iter().take(CHUNK).copied().collect();
+        let part: Vec<KeyUseRecord> = self.iter().take(CHUNK).copied().collect();
         self.skip(part.len());
         if part.is_empty() {
             return None;
@@ -256,11 +257,11 @@ impl StateTable for Uses {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::keys::Purpose;
+    use super::super::keys::KeyPurpose;
     use super::*;
     use crate::ledger::Stamp;
 
-    fn image(keys: &RecentKeys) -> Vec<Vec<KeyUse>> {
+    fn image(keys: &RecentKeys) -> Vec<Vec<KeyUseRecord>> {
         let mut table = keys.table().clone();
         let mut parts = Vec::new();
         while table.pop_parts(0, &mut |part| parts.push(part)).is_some() {}
@@ -282,21 +283,21 @@ mod tests {
                 let spread = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 u128::from(spread >> 40 & buckets) << 64 | u128::from(n) << 32 | u128::from(spread as u32 & tags)
             };
-            let mut keys = RecentKeys { uses: Uses { first, ..Uses::default() }, ..RecentKeys::default() };
+            let mut keys = RecentKeys { uses: KeyUseLog { first, ..KeyUseLog::default() }, ..RecentKeys::default() };
             let (mut model, mut events) = (VecDeque::new(), 0..);
             for (added, kept) in steps {
                 for event in events.by_ref().take(added) {
-                    model.push_back(KeyUse::new(key(event % 1100), 0, Purpose::Other, Stamp::ZERO, event));
+                    model.push_back(KeyUseRecord::new(key(event % 1100), 0, KeyPurpose::Other, Stamp::ZERO, event));
                     keys.push(model[model.len() - 1]);
                 }
                 model.drain(..model.len().saturating_sub(kept));
                 keys.forget(model.front().map_or(u64::MAX, |used| used.event));
-                let latest: BTreeMap<u128, &KeyUse> = model.iter().map(|used| (used.key, used)).collect();
+                let latest: BTreeMap<u128, &KeyUseRecord> = model.iter().map(|used| (used.key, used)).collect();
                 prop_assert!((0..1200).map(key).all(|key| keys.get(key) == latest.get(&key).copied()));
             }
             let (parts, mut restored) = (image(&keys), RecentKeys::default());
             prop_assert_eq!(parts.iter().map(part_bytes).sum::<u64>(), keys.table().image_bytes(0));
-            prop_assert_eq!(parts.iter().flatten().map(KeyUse::share).collect::<Shares>().sum(), keys.table().share());
+            prop_assert_eq!(parts.iter().flatten().map(KeyUseRecord::contribution).collect::<DigestSum>().sum(), keys.table().contribution());
             for part in &parts {
                 let uses = part;
                 prop_assert!(restored.restore(uses).is_ok());

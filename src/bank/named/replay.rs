@@ -7,11 +7,11 @@
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use super::accounts::Opening;
-use super::keys::{LOST_HOLD, Purpose, contents_of, end_of, ends_reservation, hash_keys};
-use super::{Anchor, CopyStatus, Event, Events, KeyUse, Ledger, NamedReservation};
+use super::accounts::OpeningLimit;
+use super::keys::{KeyPurpose, LOST_HOLD, contents_of, ends_reservation, hash_keys, reservation_end_hash};
+use super::{Anchor, CopyStatus, EventBuffer, JournalEvent, KeyUseRecord, Ledger, NamedReservation};
 use crate::bank::command::{LedgerEntry, Parent};
-use crate::bank::participant::Status;
+use crate::bank::participant::TxnStatus;
 use crate::bank::tables::prefetch::prefetch_all;
 use crate::base::config::Cut;
 use crate::base::config::rules::Feature;
@@ -29,16 +29,16 @@ pub enum CopyFault {
 
 /// The state of a child while it copies its parent.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub(super) struct Copying {
+pub(super) struct CopyProgress {
     parent: Parent,
     /// The bytes received so far of the next event, which may be larger than a slot.
     unfinished: Value,
     fault: Option<CopyFault>,
 }
 
-impl Copying {
-    pub(super) fn new(parent: Parent) -> Copying {
-        Copying { parent, unfinished: Value::noop(), fault: None }
+impl CopyProgress {
+    pub(super) fn new(parent: Parent) -> CopyProgress {
+        CopyProgress { parent, unfinished: Value::noop(), fault: None }
     }
 
     pub(super) fn status(&self, head: Anchor) -> CopyStatus {
@@ -58,22 +58,24 @@ impl Ledger {
         position: u64,
         bytes: &[u8],
         level: u32,
-        events: &mut Events,
-    ) -> Status {
+        events: &mut EventBuffer,
+    ) -> TxnStatus {
         let continues =
-            |copying: &&Copying| copying.fault.is_none() && copying.status(self.head).next == position;
-        let Some(copying) = self.growth.copying.as_ref().filter(continues) else { return Status::Invalid };
+            |copying: &&CopyProgress| copying.fault.is_none() && copying.status(self.head).next == position;
+        let Some(copying) = self.split_state.copying.as_ref().filter(continues) else {
+            return TxnStatus::Invalid;
+        };
         let bytes = [&copying.unfinished.0, bytes].concat();
         let start = self.head.position;
         let fault = self.replay(&bytes, level, events).err();
-        let Some(copying) = &mut self.growth.copying else { return Status::Done };
+        let Some(copying) = &mut self.split_state.copying else { return TxnStatus::Done };
         let rest = &bytes[(self.head.position - start) as usize..];
         // A damaged event is dropped, so that the leader fetches it again.
         let is_unfinished =
-            Event::length(rest).map_or(rest.len() < size_of::<u32>(), |length| rest.len() < length);
+            JournalEvent::length(rest).map_or(rest.len() < size_of::<u32>(), |length| rest.len() < length);
         copying.unfinished = Value::from_slice(if is_unfinished { rest } else { &[] });
         copying.fault = fault;
-        if is_unfinished && fault.is_none() { Status::Done } else { Status::Invalid }
+        if is_unfinished && fault.is_none() { TxnStatus::Done } else { TxnStatus::Invalid }
     }
 
     /// Applies the intact events at the start of `bytes`, up to a cut of which this shard is the
@@ -90,14 +92,14 @@ impl Ledger {
         &mut self,
         bytes: &[u8],
         level: u32,
-        events: &mut Events,
+        events: &mut EventBuffer,
     ) -> Result<(), CopyFault> {
-        let is_known = |event: &Event<'_>| {
+        let is_known = |event: &JournalEvent<'_>| {
             Feature::Replays.is_in(level) || event.entry.is_none_or(|entry| !entry.is_replayed)
         };
-        let mut all = Event::all(bytes).take_while(is_known).fuse().peekable();
+        let mut all = JournalEvent::all(bytes).take_while(is_known).fuse().peekable();
         while all.peek().is_some() {
-            let next: SmallVec<[Event<'_>; Ledger::LOOK_AHEAD]> =
+            let next: SmallVec<[JournalEvent<'_>; Ledger::LOOK_AHEAD]> =
                 all.by_ref().take(Ledger::LOOK_AHEAD).collect();
             let mut keys = self.look_ahead_at_events(&next).into_iter();
             for event in &next {
@@ -115,8 +117,8 @@ impl Ledger {
                 self.time = self.time.max(event.shard_time);
                 self.head = self.head.after(event.bytes);
                 events.push_copy(event);
-                match &self.growth.copying {
-                    Some(Copying { parent, .. })
+                match &self.split_state.copying {
+                    Some(CopyProgress { parent, .. })
                         if (start + 1..=self.head.position).contains(&parent.position)
                             && parent.checksum != self.checksum() =>
                     {
@@ -132,9 +134,11 @@ impl Ledger {
 
     /// Prefetches the memory that `events` need. Returns the hashes of the keys that they use, in
     /// order, skipping events without a key.
-    fn look_ahead_at_events(&self, events: &[Event<'_>]) -> [u128; Ledger::LOOK_AHEAD] {
-        let positions =
-            events.iter().flat_map(Event::positions).filter(|position| *position < self.accounts.len());
+    fn look_ahead_at_events(&self, events: &[JournalEvent<'_>]) -> [u128; Ledger::LOOK_AHEAD] {
+        let positions = events
+            .iter()
+            .flat_map(JournalEvent::positions)
+            .filter(|position| *position < self.accounts.len());
         for position in positions {
             prefetch_all(self.accounts.get(position));
         }
@@ -146,7 +150,7 @@ impl Ledger {
         keys
     }
 
-    fn replay_cut(&mut self, event: &Event<'_>, cut: Cut) -> Result<(), CopyFault> {
+    fn replay_cut(&mut self, event: &JournalEvent<'_>, cut: Cut) -> Result<(), CopyFault> {
         let record = event.cut_record().filter(|record| record.checksum == self.checksum_at_cut());
         let token = record.ok_or(CopyFault::Differs)?.token.get();
         let side = match self.copy_status().map(|copy| copy.parent) {
@@ -157,7 +161,7 @@ impl Ledger {
             _ => cut.parent,
         };
         if side == self.shard {
-            self.growth.copying = None;
+            self.split_state.copying = None;
         }
         self.divide(cut, side);
         Ok(())
@@ -165,7 +169,12 @@ impl Ledger {
 
     /// Applies an event that has an entry. `key` is the hash of its key, if it uses one. Returns
     /// `None` if the event is inconsistent with this ledger.
-    fn replay_entry(&mut self, event: &Event<'_>, entry: &LedgerEntry<'_>, key: Option<u128>) -> Option<()> {
+    fn replay_entry(
+        &mut self,
+        event: &JournalEvent<'_>,
+        entry: &LedgerEntry<'_>,
+        key: Option<u128>,
+    ) -> Option<()> {
         if let Kind::Open(limit) = entry.kind {
             let account = Account::from_bytes(entry.account).ok()?;
             if account.is_world() || self.accounts.find(entry.account).is_some() {
@@ -189,9 +198,9 @@ impl Ledger {
         }
         if let Some((limit, state)) = event.details.terms {
             self.accounts.edit(event.positions().next()?, |row| {
-                match (entry.kind, event.details.is_mended) {
-                    (Kind::Open(_), true) => row.opening = Opening::LOST,
-                    (Kind::Limit(_), true) => row.opening = Opening::with(limit),
+                match (entry.kind, event.details.is_stand_in) {
+                    (Kind::Open(_), true) => row.opening = OpeningLimit::LOST,
+                    (Kind::Limit(_), true) => row.opening = OpeningLimit::with(limit),
                     (Kind::Limit(_), false) => row.set_limit(limit),
                     _ => {}
                 }
@@ -207,15 +216,15 @@ impl Ledger {
     /// inconsistent with this ledger.
     fn replay_key(
         &mut self,
-        event: &Event<'_>,
+        event: &JournalEvent<'_>,
         entry: &LedgerEntry<'_>,
         key: u128,
         other: Option<u32>,
     ) -> Option<()> {
         let position = self.head.position;
         let ends = event.details.is_expiry || ends_reservation(entry.kind);
-        if event.details.is_mended {
-            self.keys.push(KeyUse::new(key, LOST_HOLD, Purpose::Reserved, event.stamp, position));
+        if event.details.is_stand_in {
+            self.keys.push(KeyUseRecord::new(key, LOST_HOLD, KeyPurpose::Reserved, event.stamp, position));
         } else if ends {
             if self.is_reserved(key) {
                 self.release(key);
@@ -232,12 +241,12 @@ impl Ledger {
             self.reserve(NamedReservation { key, owner, payer, until, is_posting: false, entry });
         }
         let (contents, purpose) = if event.details.is_expiry {
-            (0, Purpose::Released)
+            (0, KeyPurpose::Released)
         } else {
-            (contents_of(entry, other.or_else(|| self.other_row(entry)), None), Purpose::of(entry))
+            (contents_of(entry, other.or_else(|| self.other_row(entry)), None), KeyPurpose::of(entry))
         };
-        self.keys.push(KeyUse::new(
-            if ends { end_of(key) } else { key },
+        self.keys.push(KeyUseRecord::new(
+            if ends { reservation_end_hash(key) } else { key },
             contents,
             purpose,
             event.stamp,

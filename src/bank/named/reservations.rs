@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::hash_key;
 use crate::bank::command::{EntryTransfer, LedgerEntry, MAX_SINGLE_ENTRY_BYTES};
-use crate::bank::tables::digest::{NAMED_RESERVATION, bytes_share, halves, share_of, stem};
-use crate::bank::tables::hash_table::{Entry, Stored, Table, bucket_of};
+use crate::bank::tables::digest::{NAMED_RESERVATION, bytes_contribution, contribution_of, halves, stem};
+use crate::bank::tables::hash_table::{HashTable, StoredEntry, TableEntry, bucket_of};
 use crate::base::types::Value;
 use crate::ledger::Kind;
 
@@ -45,15 +45,18 @@ impl NamedReservation {
     }
 }
 
-impl Entry for NamedReservation {
+impl TableEntry for NamedReservation {
     fn key(&self) -> u128 {
         self.key
     }
 
-    fn share(&self) -> u64 {
+    fn contribution(&self) -> u64 {
         let [key, rest] = halves(self.key);
         let fields = [rest, self.owner.into(), self.payer.into(), self.until, self.is_posting.into()];
-        bytes_share(fields.into_iter().fold(stem(NAMED_RESERVATION, key), share_of), &self.entry.0)
+        bytes_contribution(
+            fields.into_iter().fold(stem(NAMED_RESERVATION, key), contribution_of),
+            &self.entry.0,
+        )
     }
 
     fn tail_bytes(&self) -> u64 {
@@ -61,7 +64,7 @@ impl Entry for NamedReservation {
     }
 }
 
-impl Stored for NamedReservation {
+impl StoredEntry for NamedReservation {
     const MAX_TAIL_BYTES: u64 = MAX_SINGLE_ENTRY_BYTES as u64;
 
     fn sample() -> NamedReservation {
@@ -70,18 +73,18 @@ impl Stored for NamedReservation {
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Reservations {
-    table: Table<NamedReservation>,
+pub(super) struct NamedReservationTable {
+    table: HashTable<NamedReservation>,
     /// The deadline and the key hash of each reservation that no transaction in doubt spends.
-    ends: BTreeSet<(u64, u128)>,
+    deadlines: BTreeSet<(u64, u128)>,
 }
 
-impl Reservations {
-    pub(super) fn table(&self) -> &Table<NamedReservation> {
+impl NamedReservationTable {
+    pub(super) fn table(&self) -> &HashTable<NamedReservation> {
         &self.table
     }
 
-    pub(super) fn share(&self) -> OpenHolds {
+    pub(super) fn snapshot(&self) -> OpenHolds {
         OpenHolds(self.table.clone())
     }
 
@@ -90,20 +93,20 @@ impl Reservations {
     }
 
     /// Returns the deadline and the key hash of the reservation that ends first.
-    pub(super) fn first_end(&self) -> Option<(u64, u128)> {
-        self.ends.first().copied()
+    pub(super) fn first_deadline(&self) -> Option<(u64, u128)> {
+        self.deadlines.first().copied()
     }
 
     pub(super) fn insert(&mut self, reservation: NamedReservation) {
         if !reservation.is_posting {
-            self.ends.insert((reservation.until, reservation.key));
+            self.deadlines.insert((reservation.until, reservation.key));
         }
         self.table.insert(reservation);
     }
 
     pub(super) fn remove(&mut self, key: u128) -> NamedReservation {
         let reservation = self.table.remove(key).expect("L2: reserved money leaves once");
-        self.ends.remove(&(reservation.until, key));
+        self.deadlines.remove(&(reservation.until, key));
         reservation
     }
 
@@ -119,14 +122,14 @@ impl Reservations {
 
     pub(super) fn set_posting(&mut self, key: u128, is_posting: bool) {
         let reservation = self.get(key).expect("L5: a lock keeps its reservation").clone();
-        self.ends.remove(&(reservation.until, key));
+        self.deadlines.remove(&(reservation.until, key));
         self.insert(NamedReservation { is_posting, ..reservation });
     }
 }
 
 /// A snapshot of the reservations, for a reader. It shares its memory with the live state.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct OpenHolds(Table<NamedReservation>);
+pub(crate) struct OpenHolds(HashTable<NamedReservation>);
 
 impl OpenHolds {
     /// Returns the hash of a reservation's key.
@@ -141,7 +144,7 @@ impl OpenHolds {
     }
 
     /// Returns the wall time at which the reservation with the key hash `key` ends.
-    pub(crate) fn end_of(&self, key: u128) -> Option<u64> {
+    pub(crate) fn deadline_of(&self, key: u128) -> Option<u64> {
         self.0.get(key).map(|reservation| reservation.until)
     }
 

@@ -8,27 +8,27 @@
 use serde::{Deserialize, Serialize};
 
 use super::events::CutRecord;
-use super::replay::{CopyFault, Copying};
-use super::{Events, Ledger};
+use super::replay::{CopyFault, CopyProgress};
+use super::{EventBuffer, Ledger};
 use crate::bank::command::{LedgerBlock, LedgerEntry, Parent, SplitStep};
-use crate::bank::participant::Status;
+use crate::bank::participant::TxnStatus;
 use crate::bank::tables::StateTable;
-use crate::bank::tables::digest::{GROWTH, bytes_share, share_of, stem};
+use crate::bank::tables::digest::{SPLIT_STATE, bytes_contribution, contribution_of, stem};
 use crate::base::codec;
 use crate::base::config::{BucketMap, Buckets, Cut, Placement};
 use crate::base::types::ShardId;
 use crate::ledger::{bucket_of, is_world};
 
 /// The nanoseconds for which a parent takes no new locks, so that it can cut (G3).
-const PAUSE: u64 = 700_000_000;
+const LOCK_PAUSE_NANOS: u64 = 700_000_000;
 
 /// The minimum nanoseconds between two pauses. They are spaced out because a lock that waits for an
 /// unavailable shard outlasts every pause.
-const BETWEEN_PAUSES: u64 = 3_000_000_000;
+const NANOS_BETWEEN_PAUSES: u64 = 3_000_000_000;
 
 /// A shard's state concerning splits and added clusters.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub(crate) struct Growth {
+pub(crate) struct SplitState {
     /// The number of clusters that have joined the bank, including the founding ones (G2).
     clusters: u16,
     /// The owners of the buckets, according to the cuts in this shard's journal.
@@ -38,19 +38,19 @@ pub(crate) struct Growth {
     pub(super) dead_rows: u64,
     /// The wall time at which the last pause ends.
     paused_until: u64,
-    pub(super) copying: Option<Copying>,
+    pub(super) copying: Option<CopyProgress>,
 }
 
-impl Growth {
-    pub(super) fn new(map: BucketMap, shard: ShardId) -> Growth {
+impl SplitState {
+    pub(super) fn new(map: BucketMap, shard: ShardId) -> SplitState {
         let buckets = map.buckets(shard);
-        Growth { clusters: map.founders(), map, buckets, dead_rows: 0, paused_until: 0, copying: None }
+        SplitState { clusters: map.founders(), map, buckets, dead_rows: 0, paused_until: 0, copying: None }
     }
 
-    pub(in crate::bank) fn share(&self) -> u64 {
+    pub(in crate::bank) fn contribution(&self) -> u64 {
         let mut bytes = Vec::new();
         codec::encode(self, &mut bytes);
-        bytes_share(stem(GROWTH, 0), &bytes)
+        bytes_contribution(stem(SPLIT_STATE, 0), &bytes)
     }
 }
 
@@ -86,13 +86,13 @@ impl Ledger {
     /// split since.
     #[inline]
     pub fn map(&self) -> &BucketMap {
-        &self.growth.map
+        &self.split_state.map
     }
 
     /// Whether the shard serves named accounts. An added shard does so from its cut on.
     #[inline]
     pub fn has_buckets(&self) -> bool {
-        !self.growth.buckets.is_empty()
+        !self.split_state.buckets.is_empty()
     }
 
     /// Whether `range_code`, which a sender has assumed, is the [range of
@@ -100,34 +100,34 @@ impl Ledger {
     #[inline]
     pub fn has_range(&self, range_code: u16) -> bool {
         self.has_buckets()
-            && range_code == if self.map().cuts().is_empty() { 0 } else { self.growth.buckets.end }
+            && range_code == if self.map().cuts().is_empty() { 0 } else { self.split_state.buckets.end }
     }
 
     /// The number of clusters that have joined the bank according to this shard, including the
     /// founding ones (G2).
-    pub fn counted_clusters(&self) -> u16 {
-        self.growth.clusters
+    pub fn joined_clusters(&self) -> u16 {
+        self.split_state.clusters
     }
 
     /// The number of joined clusters that were added after the creation of the bank.
     pub fn added_clusters(&self) -> u16 {
-        self.growth.clusters - self.map().founders()
+        self.split_state.clusters - self.map().founders()
     }
 
     /// Sets the number of joined clusters for a restored bank, in which it may be lower than before
     /// (G10).
-    pub(in crate::bank) fn set_counted_clusters(&mut self, clusters: u16) {
-        self.growth.clusters = clusters;
+    pub(in crate::bank) fn set_joined_clusters(&mut self, clusters: u16) {
+        self.split_state.clusters = clusters;
     }
 
     pub fn copy_status(&self) -> Option<CopyStatus> {
-        self.growth.copying.as_ref().map(|copying| copying.status(self.head))
+        self.split_state.copying.as_ref().map(|copying| copying.status(self.head))
     }
 
     pub(in crate::bank) fn split_status(&self, restoration: u64) -> SplitStatus {
         SplitStatus {
             restoration,
-            clusters: self.growth.clusters,
+            clusters: self.split_state.clusters,
             map: self.map().clone(),
             position: self.head.position,
             checksum: self.checksum(),
@@ -138,12 +138,12 @@ impl Ledger {
     /// Whether an account other than `world` belongs to this shard.
     #[inline]
     pub(crate) fn owns(&self, name: &[u8]) -> bool {
-        self.growth.buckets.contains(bucket_of(name))
+        self.split_state.buckets.contains(bucket_of(name))
     }
 
     #[inline]
     pub(super) fn has_dead_rows(&self) -> bool {
-        self.growth.dead_rows > 0
+        self.split_state.dead_rows > 0
     }
 
     /// Whether the row with this name, if there is one, is an account of this shard and not a dead
@@ -174,58 +174,67 @@ impl Ledger {
     #[inline]
     pub(in crate::bank) fn accepts(&self, block: &LedgerBlock<'_>) -> bool {
         // A wall time that has jumped back does not prolong the pause.
-        let is_paused = (1..=PAUSE).contains(&self.growth.paused_until.saturating_sub(block.wall));
+        let is_paused =
+            (1..=LOCK_PAUSE_NANOS).contains(&self.split_state.paused_until.saturating_sub(block.wall));
         self.has_range(block.range_code) && (block.is_local() || !is_paused)
     }
 
     /// Returns a checksum of the state that is derived from the journal. It is valid even while
     /// transactions are undecided.
     pub(super) fn checksum(&self) -> u64 {
-        bytes_share(share_of(self.rows().share(), self.open_reservations() as u64), &self.head.hash)
+        bytes_contribution(
+            contribution_of(self.rows().contribution(), self.open_reservations() as u64),
+            &self.head.hash,
+        )
     }
 
     /// Like [`Ledger::checksum`], but also covers the contents of the reservations. They are fully
     /// derived from the journal only in a ledger without locks.
     pub(super) fn checksum_at_cut(&self) -> u64 {
-        share_of(self.checksum(), self.reservations.table().share())
+        contribution_of(self.checksum(), self.reservations.table().contribution())
     }
 
     /// Returns the state for an image, or `None` if the bank has never begun to split.
-    pub(in crate::bank) fn growth_part(&self) -> Option<Growth> {
-        (self.added_clusters() > 0 || self.growth.copying.is_some()).then(|| self.growth.clone())
+    pub(in crate::bank) fn split_state_part(&self) -> Option<SplitState> {
+        (self.added_clusters() > 0 || self.split_state.copying.is_some()).then(|| self.split_state.clone())
     }
 
-    pub(in crate::bank) fn split(&mut self, wall: u64, step: SplitStep, events: &mut Events) -> Status {
+    pub(in crate::bank) fn split(
+        &mut self,
+        wall: u64,
+        step: SplitStep,
+        events: &mut EventBuffer,
+    ) -> TxnStatus {
         match step {
-            SplitStep::Follow(_) if self.has_buckets() || self.growth.copying.is_some() => {
-                return Status::Invalid;
+            SplitStep::Follow(_) if self.has_buckets() || self.split_state.copying.is_some() => {
+                return TxnStatus::Invalid;
             }
             SplitStep::Follow(parent)
                 if !(1..self.shard.0).contains(&parent.shard.0)
                     || parent.first_bucket >= Placement::BUCKETS =>
             {
-                return Status::Invalid;
+                return TxnStatus::Invalid;
             }
-            SplitStep::Follow(parent) => self.growth.copying = Some(Copying::new(parent)),
-            SplitStep::Count(clusters) => self.growth.clusters = self.growth.clusters.max(clusters),
+            SplitStep::Follow(parent) => self.split_state.copying = Some(CopyProgress::new(parent)),
+            SplitStep::Count(clusters) => self.split_state.clusters = self.split_state.clusters.max(clusters),
             SplitStep::Cut { child, token } => return self.cut(wall, child, token, events),
         }
-        Status::Done
+        TxnStatus::Done
     }
 
     /// Performs the cut. If there are locks, returns `Busy` and pauses new locks, so that a later
     /// attempt can succeed (G3).
-    fn cut(&mut self, wall: u64, child: ShardId, token: u64, events: &mut Events) -> Status {
-        let buckets = self.growth.buckets.upper_half();
-        let is_newest = child.0 == self.growth.clusters && self.added_clusters() > 0;
+    fn cut(&mut self, wall: u64, child: ShardId, token: u64, events: &mut EventBuffer) -> TxnStatus {
+        let buckets = self.split_state.buckets.upper_half();
+        let is_newest = child.0 == self.split_state.clusters && self.added_clusters() > 0;
         if !is_newest || self.map().cut_for(child).is_some() || buckets.is_empty() {
-            return Status::Invalid;
+            return TxnStatus::Invalid;
         }
         if self.claims.first_vote().is_some() {
-            if wall.abs_diff(self.growth.paused_until) >= BETWEEN_PAUSES {
-                self.growth.paused_until = wall + PAUSE;
+            if wall.abs_diff(self.split_state.paused_until) >= NANOS_BETWEEN_PAUSES {
+                self.split_state.paused_until = wall + LOCK_PAUSE_NANOS;
             }
-            return Status::Busy;
+            return TxnStatus::Busy;
         }
         let record = CutRecord {
             child: child.0.into(),
@@ -237,26 +246,26 @@ impl Ledger {
         let stamp = self.next_stamp(wall);
         self.head = self.head.after(events.push_cut(stamp, record));
         self.divide(Cut { nanos: stamp.nanos(), parent: self.shard, child, buckets }, self.shard);
-        Status::Done
+        TxnStatus::Done
     }
 
     /// Applies a cut, and keeps what belongs to `side`, which is the cut's parent or child (G5). A
     /// child that copies an earlier cut takes the side from which its own parent descends.
     pub(super) fn divide(&mut self, cut: Cut, side: ShardId) {
-        self.growth.map.learn(&[cut]);
-        self.growth.buckets = self.map().buckets(self.shard);
-        self.growth.clusters = self.growth.clusters.max(cut.child.0);
-        self.growth.paused_until = 0;
+        self.split_state.map.learn(&[cut]);
+        self.split_state.buckets = self.map().buckets(self.shard);
+        self.split_state.clusters = self.split_state.clusters.max(cut.child.0);
+        self.split_state.paused_until = 0;
         let kept = self.map().buckets(side);
         let is_dead = |name: &[u8]| !is_world(name) && !kept.contains(bucket_of(name));
         let dropped = self.reservations.table().iter().filter(|held| is_dead(held.entry().account));
         for key in dropped.map(|held| held.key).collect::<Vec<_>>() {
             self.release(key);
         }
-        self.growth.dead_rows = 0;
+        self.split_state.dead_rows = 0;
         for position in 0..self.accounts.len() {
             let name = self.accounts.get(position).name.as_bytes();
-            self.growth.dead_rows += u64::from(is_dead(name));
+            self.split_state.dead_rows += u64::from(is_dead(name));
             if side == cut.child && is_world(name) {
                 self.accounts.edit(position, |row| row.balance = 0);
             }

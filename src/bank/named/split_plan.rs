@@ -15,7 +15,7 @@ const MAX_LAG_BYTES: u64 = 1 << 20;
 
 /// The next step of a split.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Next {
+pub enum NextStep {
     /// The leader of this shard has to propose a step.
     Propose(ShardId, SplitStep),
     /// The child has copied `copied` of the `total` bytes of the parent's journal.
@@ -33,7 +33,7 @@ pub enum Next {
 pub enum SplitError {
     #[error("C{} has named accounts of its own; `bank add` makes a cluster that can take some", .0.0)]
     HasBuckets(ShardId),
-    #[error("C{} has no accounts yet, and clusters get theirs in order; split into that one first", .0.0)]
+    #[error("C{} has no accounts yet, and clusters get their accounts in order; split into that cluster first", .0.0)]
     OutOfOrder(ShardId),
     #[error("C{} has nothing to give away, because it owns fewer than two buckets", .0.0)]
     TooSmall(ShardId),
@@ -41,7 +41,7 @@ pub enum SplitError {
     OtherParent { child: ShardId, parent: ShardId },
     #[error("C{} began its copy before the bank was restored; stop its servers, and give them the directories of the restore or new ones", .0.0)]
     Outdated(ShardId),
-    #[error("C{} cannot go on: {fault}", child.0)]
+    #[error("C{} cannot continue: {fault}", child.0)]
     Failed { child: ShardId, fault: CopyFault },
 }
 
@@ -51,14 +51,15 @@ pub enum SplitError {
 /// # Errors
 ///
 /// Fails if the split can never finish.
-pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next, SplitError> {
+pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextStep, SplitError> {
     let child = ShardId(shards.len() as u16);
-    let buckets =
-        |shard: ShardId| shards.get(shard.index()).map(|own| own.map.buckets(shard)).unwrap_or_default();
-    let young = &shards[child.index()];
+    let buckets = |shard: ShardId| {
+        shards.get(shard.index()).map(|status| status.map.buckets(shard)).unwrap_or_default()
+    };
+    let child_status = &shards[child.index()];
     if !buckets(child).is_empty() {
-        let is_done = young.map.cut_for(child).is_some_and(|cut| cut.parent == parent);
-        return if is_done { Ok(Next::Done) } else { Err(SplitError::HasBuckets(child)) };
+        let is_done = child_status.map.cut_for(child).is_some_and(|cut| cut.parent == parent);
+        return if is_done { Ok(NextStep::Done) } else { Err(SplitError::HasBuckets(child)) };
     }
     if let Some(earlier) = (1..child.0).map(ShardId).find(|shard| buckets(*shard).is_empty()) {
         return Err(SplitError::OutOfOrder(earlier));
@@ -67,7 +68,7 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next,
     if !is_cut && buckets(parent).upper_half().is_empty() {
         return Err(SplitError::TooSmall(parent));
     }
-    let Some(copy) = young.copy else {
+    let Some(copy) = child_status.copy else {
         if is_cut {
             return Err(SplitError::Failed { child, fault: CopyFault::FoundedAgain });
         }
@@ -80,7 +81,7 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next,
             checksum,
             restoration,
         };
-        return Ok(Next::Propose(child, SplitStep::Follow(parent)));
+        return Ok(NextStep::Propose(child, SplitStep::Follow(parent)));
     };
     if copy.parent.shard != parent {
         return Err(SplitError::OtherParent { child, parent: copy.parent.shard });
@@ -93,16 +94,16 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next,
     }
     let total = shards[parent.index()].position;
     // G2: the parent cuts only after every shard has recorded that the child has joined.
-    let uncounted = (1..=child.0).map(ShardId).find(|shard| shards[shard.index()].clusters < child.0);
-    Ok(match uncounted {
-        _ if is_cut => Next::Finishing,
+    let unaware = (1..=child.0).map(ShardId).find(|shard| shards[shard.index()].clusters < child.0);
+    Ok(match unaware {
+        _ if is_cut => NextStep::Finishing,
         // Once D1 has recorded that, the others follow at once, because sessions cannot expire
         // while the shards disagree on the number of clusters.
-        Some(shard) if shards[0].clusters >= child.0 => Next::Propose(shard, SplitStep::Count(child.0)),
-        _ if young.position < copy.parent.position.max(total.saturating_sub(MAX_LAG_BYTES)) => {
-            Next::Copying { copied: young.position, total }
+        Some(shard) if shards[0].clusters >= child.0 => NextStep::Propose(shard, SplitStep::Count(child.0)),
+        _ if child_status.position < copy.parent.position.max(total.saturating_sub(MAX_LAG_BYTES)) => {
+            NextStep::Copying { copied: child_status.position, total }
         }
-        Some(shard) => Next::Propose(shard, SplitStep::Count(child.0)),
-        None => Next::Propose(parent, SplitStep::Cut { child, token: copy.parent.token }),
+        Some(shard) => NextStep::Propose(shard, SplitStep::Count(child.0)),
+        None => NextStep::Propose(parent, SplitStep::Cut { child, token: copy.parent.token }),
     })
 }

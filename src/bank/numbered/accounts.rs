@@ -20,13 +20,13 @@ const CHUNK: usize = 128;
 /// into one word. Among millions of accounts nearly every access is a cache miss, and code that
 /// reads one of the two values needs the other next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Account(u64);
+pub(crate) struct PackedAccount(u64);
 
 /// The bit that marks an account as locked. The sum of all balances is less than its value
 /// ([`Topology::validate`](crate::base::config::Topology::validate)).
 const LOCKED: u64 = 1 << 63;
 
-impl Account {
+impl PackedAccount {
     pub(crate) const MAX_BALANCE: u64 = LOCKED - 1;
 
     #[inline]
@@ -42,8 +42,8 @@ impl Account {
 
 /// A dense array of accounts. Cloning it shares every chunk.
 #[derive(Default, Debug)]
-pub(crate) struct Accounts {
-    chunks: Vec<Arc<[Account]>>,
+pub(crate) struct AccountArray {
+    chunks: Vec<Arc<[PackedAccount]>>,
     len: usize,
     /// Whether this array was cloned since `shared` was last updated.
     cloned: AtomicBool,
@@ -52,31 +52,31 @@ pub(crate) struct Accounts {
     shared: Vec<u64>,
 }
 
-impl Clone for Accounts {
-    fn clone(&self) -> Accounts {
+impl Clone for AccountArray {
+    fn clone(&self) -> AccountArray {
         self.cloned.store(true, Ordering::Relaxed);
-        Accounts::of(self.chunks.clone(), self.len)
+        AccountArray::of(self.chunks.clone(), self.len)
     }
 }
 
-impl PartialEq for Accounts {
-    fn eq(&self, other: &Accounts) -> bool {
+impl PartialEq for AccountArray {
+    fn eq(&self, other: &AccountArray) -> bool {
         self.chunks == other.chunks
     }
 }
 
-impl Eq for Accounts {}
+impl Eq for AccountArray {}
 
-impl Hash for Accounts {
+impl Hash for AccountArray {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.chunks.hash(state);
     }
 }
 
-impl Accounts {
-    fn of(chunks: Vec<Arc<[Account]>>, len: usize) -> Accounts {
+impl AccountArray {
+    fn of(chunks: Vec<Arc<[PackedAccount]>>, len: usize) -> AccountArray {
         let shared = vec![!0; chunks.len().div_ceil(64)];
-        Accounts { chunks, len, cloned: AtomicBool::new(false), shared }
+        AccountArray { chunks, len, cloned: AtomicBool::new(false), shared }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -90,7 +90,7 @@ impl Accounts {
         let mut open = chunks.pop_if(|last| last.len() < CHUNK).map_or(Vec::new(), |last| last.to_vec());
         for balance in balances {
             assert!(balance < LOCKED, "B2: all money together fits");
-            open.push(Account(balance));
+            open.push(PackedAccount(balance));
             self.len += 1;
             if open.len() == CHUNK {
                 chunks.push(open.drain(..).collect());
@@ -99,14 +99,14 @@ impl Accounts {
         if !open.is_empty() {
             chunks.push(open.into());
         }
-        *self = Accounts::of(chunks, self.len);
+        *self = AccountArray::of(chunks, self.len);
     }
 
     /// # Panics
     ///
     /// If `index` is out of range.
     #[inline]
-    pub(crate) fn get(&self, index: usize) -> Account {
+    pub(crate) fn get(&self, index: usize) -> PackedAccount {
         self.chunks[index / CHUNK][index % CHUNK]
     }
 
@@ -122,7 +122,7 @@ impl Accounts {
         assert!(balance < LOCKED, "B2: all money together fits");
         let account = self.get_mut(index);
         let before = *account;
-        *account = Account(balance | (before.0 & LOCKED));
+        *account = PackedAccount(balance | (before.0 & LOCKED));
         before.available()
     }
 
@@ -134,7 +134,7 @@ impl Accounts {
     }
 
     #[inline(always)]
-    fn get_mut(&mut self, index: usize) -> &mut Account {
+    fn get_mut(&mut self, index: usize) -> &mut PackedAccount {
         let chunk = index / CHUNK;
         if *self.cloned.get_mut() || self.shared[chunk / 64] & (1 << (chunk % 64)) != 0 {
             self.make_unique(chunk);
@@ -163,24 +163,24 @@ impl Accounts {
         self.shared[chunk / 64] &= !(1 << (chunk % 64));
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Account> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = PackedAccount> + '_ {
         self.chunks.iter().flat_map(|chunk| chunk.iter().copied())
     }
 
     /// Returns the chunks of the accounts before the index `at`, and the chunks of the other
     /// accounts. The chunks stay shared with clones, except for one that `at` divides.
-    pub(crate) fn into_chunks(mut self, at: usize) -> [VecDeque<Arc<[Account]>>; 2] {
-        let mut behind = VecDeque::from(self.chunks.split_off((at / CHUNK).min(self.chunks.len())));
-        if let Some(first) = behind.pop_front() {
+    pub(crate) fn into_chunks(mut self, at: usize) -> [VecDeque<Arc<[PackedAccount]>>; 2] {
+        let mut later_chunks = VecDeque::from(self.chunks.split_off((at / CHUNK).min(self.chunks.len())));
+        if let Some(first) = later_chunks.pop_front() {
             let (before, after) = first.split_at((at % CHUNK).min(first.len()));
             if !before.is_empty() {
                 self.chunks.push(Arc::from(before));
             }
             if !after.is_empty() {
-                behind.push_front(Arc::from(after));
+                later_chunks.push_front(Arc::from(after));
             }
         }
-        [self.chunks.into(), behind]
+        [self.chunks.into(), later_chunks]
     }
 
     /// Returns the number of chunks that [`AccountArray::into_chunks`] gives for the accounts from
@@ -194,9 +194,9 @@ impl Accounts {
 mod tests {
     use super::*;
 
-    impl Accounts {
-        fn new(len: usize, initial: u64) -> Accounts {
-            let mut accounts = Accounts::default();
+    impl AccountArray {
+        fn new(len: usize, initial: u64) -> AccountArray {
+            let mut accounts = AccountArray::default();
             accounts.extend(std::iter::repeat_n(initial, len));
             accounts
         }
@@ -205,22 +205,22 @@ mod tests {
     #[test]
     fn a_clone_keeps_what_the_other_changes() {
         for len in [1, CHUNK - 1, CHUNK, CHUNK + 1, 3 * CHUNK + 7] {
-            let mut accounts = Accounts::new(len, 10);
+            let mut accounts = AccountArray::new(len, 10);
             for round in 1..4 {
                 let cut = accounts.clone();
-                let before: Vec<Account> = cut.iter().collect();
+                let before: Vec<PackedAccount> = cut.iter().collect();
                 for index in [0, len / 2, len - 1] {
                     let balance = 1000 * round + index as u64;
                     accounts.set_balance(index, balance);
                     accounts.set_locked(index, true);
-                    assert_eq!(accounts.get(index), Account(balance | LOCKED));
+                    assert_eq!(accounts.get(index), PackedAccount(balance | LOCKED));
                     accounts.set_locked(index, false);
                 }
                 assert!(cut.iter().eq(before), "round {round}");
             }
             assert_eq!((accounts.len(), accounts.iter().count()), (len, len));
-            let mut again = Accounts::default();
-            let mut balances = accounts.iter().map(Account::available);
+            let mut again = AccountArray::default();
+            let mut balances = accounts.iter().map(PackedAccount::available);
             again.extend(balances.by_ref().take(len / 3));
             again.extend(balances);
             assert_eq!(again, accounts);
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn more_accounts_leave_clones_alone() {
         for len in [1, CHUNK - 1, CHUNK, CHUNK + 1] {
-            let mut accounts = Accounts::new(len, 10);
+            let mut accounts = AccountArray::new(len, 10);
             accounts.set_locked(len - 1, true);
             let before = accounts.clone();
             for more in [0, 1, CHUNK, 2 * CHUNK + 3] {
@@ -246,20 +246,20 @@ mod tests {
                 assert_eq!((accounts.len(), accounts.iter().count()), (known + more, known + more));
             }
             accounts.set_balance(len, 5);
-            assert!(accounts.iter().take(len).eq(before.iter()) && accounts.get(len) == Account(5));
+            assert!(accounts.iter().take(len).eq(before.iter()) && accounts.get(len) == PackedAccount(5));
             assert!(accounts.get(len - 1).is_locked() && before.len() == len);
         }
     }
 
     #[test]
     fn an_account_is_locked_whatever_its_balance() {
-        let mut accounts = Accounts::new(130, 5);
+        let mut accounts = AccountArray::new(130, 5);
         for index in [0, 63, 64, 129] {
             assert!(!accounts.get(index).is_locked());
             accounts.set_locked(index, true);
             assert!(accounts.get(index).is_locked());
             assert_eq!(accounts.set_balance(index, LOCKED - 1), 5);
-            assert_eq!(accounts.get(index), Account(LOCKED | (LOCKED - 1)));
+            assert_eq!(accounts.get(index), PackedAccount(LOCKED | (LOCKED - 1)));
         }
         assert_eq!(accounts.iter().filter(|account| account.is_locked()).count(), 4);
         for index in [129, 0, 64, 63] {
@@ -267,19 +267,19 @@ mod tests {
             assert!(!accounts.get(index).is_locked());
             assert_eq!(accounts.set_balance(index, 5), LOCKED - 1);
         }
-        assert_eq!(accounts, Accounts::new(130, 5));
+        assert_eq!(accounts, AccountArray::new(130, 5));
     }
 
     /// A larger balance would set the lock bit.
     #[test]
     #[should_panic(expected = "B2")]
     fn no_account_has_more_than_all_money_together() {
-        Accounts::new(1, LOCKED - 1).set_balance(0, LOCKED);
+        AccountArray::new(1, LOCKED - 1).set_balance(0, LOCKED);
     }
 
     #[test]
     fn only_chunks_that_change_are_copied() {
-        let mut accounts = Accounts::new(3 * CHUNK, 1);
+        let mut accounts = AccountArray::new(3 * CHUNK, 1);
         let cut = accounts.clone();
         accounts.set_balance(CHUNK, 2);
         let shared: Vec<bool> =

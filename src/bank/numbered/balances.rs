@@ -9,16 +9,16 @@ use std::collections::VecDeque;
 use std::iter::repeat_n;
 use std::sync::Arc;
 
-use super::accounts::{Account, Accounts};
-use crate::bank::tables::digest::{BALANCE, Shares, digest_balances, share_of, stem, vectorised};
-use crate::bank::tables::{Impossible, part_bytes};
+use super::accounts::{AccountArray, PackedAccount};
+use crate::bank::tables::digest::{BALANCE, DigestSum, contribution_of, digest_balances, stem, vectorised};
+use crate::bank::tables::{ImpossibleState, part_bytes};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, ShardId};
 
 /// The numbered accounts of one shard. The *index* of an account is its position in the array,
 /// which has the first accounts followed by the later ones.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Balances {
+pub(crate) struct NumberedBalances {
     topology: Topology,
     shard: ShardId,
     first_account: u64,
@@ -26,8 +26,8 @@ pub(crate) struct Balances {
     first_count: usize,
     /// The number of accounts in the whole bank, according to this shard's log.
     total: u64,
-    accounts: Accounts,
-    shares: Shares,
+    accounts: AccountArray,
+    digest_sum: DigestSum,
     /// The changes that are not in `digest_sum` yet. Each consists of the account's digest key, its
     /// old balance and its new balance. The list is empty between two slots.
     changes: Vec<[u64; 3]>,
@@ -35,38 +35,38 @@ pub(crate) struct Balances {
 
 /// The number of changes whose contributions to the digest are computed in one batch, which is
 /// several times as fast as one by one.
-const CHANGES: usize = 128;
+const CHANGE_BATCH: usize = 128;
 
 /// Returns the wrapping amount by which `changes` move the digest.
-fn share_of_changes(changes: &[[u64; 3]]) -> u64 {
+fn contribution_of_changes(changes: &[[u64; 3]]) -> u64 {
     vectorised(|| {
         changes.iter().fold(0, |sum: u64, &[key, before, after]| {
             let stem = stem(BALANCE, key);
-            sum.wrapping_add(share_of(stem, after).wrapping_sub(share_of(stem, before)))
+            sum.wrapping_add(contribution_of(stem, after).wrapping_sub(contribution_of(stem, before)))
         })
     })
 }
 
-impl Balances {
+impl NumberedBalances {
     /// Creates the balances of a shard that has none of its accounts yet.
-    pub(in crate::bank) fn empty(topology: Topology, shard: ShardId) -> Balances {
+    pub(in crate::bank) fn empty(topology: Topology, shard: ShardId) -> NumberedBalances {
         let (first_account, last) = topology.placement().first_accounts(shard).into_inner();
         let first_count = (last + 1 - first_account) as usize;
         let total = topology.accounts;
 
-        Balances {
+        NumberedBalances {
             topology,
             shard,
             first_account,
             first_count,
             total,
-            accounts: Accounts::default(),
-            shares: Shares::default(),
+            accounts: AccountArray::default(),
+            digest_sum: DigestSum::default(),
             changes: Vec::new(),
         }
     }
 
-    pub(crate) fn accounts(&self) -> &Accounts {
+    pub(crate) fn accounts(&self) -> &AccountArray {
         &self.accounts
     }
 
@@ -103,13 +103,13 @@ impl Balances {
 
     #[cold]
     fn later_index(&self, account: AccountId) -> Option<usize> {
-        let (home, place) = self.topology.placement().later_place(account)?;
-        let index = self.first_count + place as usize;
+        let (home, offset) = self.topology.placement().later_place(account)?;
+        let index = self.first_count + offset as usize;
         (home == self.shard && index < self.accounts.len()).then_some(index)
     }
 
     #[inline]
-    pub(in crate::bank) fn get(&self, index: usize) -> Account {
+    pub(in crate::bank) fn get(&self, index: usize) -> PackedAccount {
         self.accounts.get(index)
     }
 
@@ -118,7 +118,7 @@ impl Balances {
     pub(in crate::bank) fn set(&mut self, index: usize, balance: u64) {
         let before = self.accounts.set_balance(index, balance);
         self.changes.push([self.digest_key(index), before, balance]);
-        if self.changes.len() >= CHANGES {
+        if self.changes.len() >= CHANGE_BATCH {
             self.flush();
         }
     }
@@ -130,7 +130,7 @@ impl Balances {
         let debit = [self.digest_key(from), self.accounts.set_balance(from, debited), debited];
         let credit = [self.digest_key(to), self.accounts.set_balance(to, credited), credited];
         self.changes.extend_from_slice(&[debit, credit]);
-        if self.changes.len() >= CHANGES {
+        if self.changes.len() >= CHANGE_BATCH {
             self.flush();
         }
     }
@@ -138,7 +138,7 @@ impl Balances {
     /// Adds the pending changes to the digest. Until then, equal balances may compare as different.
     #[inline(never)]
     pub(in crate::bank) fn flush(&mut self) {
-        self.shares.add(share_of_changes(&self.changes));
+        self.digest_sum.add(contribution_of_changes(&self.changes));
         self.changes.clear();
     }
 
@@ -172,7 +172,7 @@ impl Balances {
     }
 
     fn append(&mut self, balances: impl Iterator<Item = u64> + Clone) {
-        self.shares.add(digest_balances(self.digest_key(self.accounts.len()), balances.clone()));
+        self.digest_sum.add(digest_balances(self.digest_key(self.accounts.len()), balances.clone()));
         self.accounts.extend(balances);
     }
 
@@ -183,8 +183,8 @@ impl Balances {
     }
 
     /// Returns the contribution of all balances to the digest.
-    pub(in crate::bank) fn share(&self) -> u64 {
-        self.shares.sum().wrapping_add(share_of_changes(&self.changes))
+    pub(in crate::bank) fn contribution(&self) -> u64 {
+        self.digest_sum.sum().wrapping_add(contribution_of_changes(&self.changes))
     }
 
     /// The number of accounts in the bank, if it has grown.
@@ -201,7 +201,7 @@ impl Balances {
 
     /// Returns the chunks of the first accounts and of the later accounts, which an image shares
     /// with the live state, and the digest key of the first later account.
-    pub(in crate::bank) fn snapshot(&self) -> ([VecDeque<Arc<[Account]>>; 2], u64) {
+    pub(in crate::bank) fn snapshot(&self) -> ([VecDeque<Arc<[PackedAccount]>>; 2], u64) {
         (self.accounts.clone().into_chunks(self.first_count), self.digest_key(self.first_count))
     }
 
@@ -210,9 +210,9 @@ impl Balances {
     }
 
     /// Appends balances from an image.
-    pub(in crate::bank) fn restore(&mut self, balances: &[u64]) -> Result<(), Impossible> {
-        if balances.iter().any(|balance| *balance > Account::MAX_BALANCE) {
-            return Err(Impossible("a balance exceeds all money"));
+    pub(in crate::bank) fn restore(&mut self, balances: &[u64]) -> Result<(), ImpossibleState> {
+        if balances.iter().any(|balance| *balance > PackedAccount::MAX_BALANCE) {
+            return Err(ImpossibleState("a balance exceeds all money"));
         }
         self.append(balances.iter().copied());
         Ok(())

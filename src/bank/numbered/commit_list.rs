@@ -23,7 +23,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::command::{self, BlockError, Command, Fingerprint, bit};
+use crate::bank::command::{self, Command, Fingerprint, MalformedBlock, bit};
 use crate::base::types::{AccountId, Slot, Transfer, TxnId, Value};
 
 /// One transfer of a transaction that took effect in this shard.
@@ -46,7 +46,7 @@ pub(crate) struct BlockCommits {
     /// One bit for each transaction of the block, set if it committed.
     bits: Vec<u8>,
     /// The committed transfers across shards, in order.
-    across: Vec<Transfer>,
+    cross_shard: Vec<Transfer>,
     /// For each committed transaction of several transfers: its index in the block, and the number
     /// of its transfers.
     sizes: Vec<(u32, u16)>,
@@ -57,7 +57,7 @@ impl BlockCommits {
     pub(crate) fn begin(&mut self, count: usize) {
         self.bits.clear();
         self.bits.resize(count.div_ceil(8), 0);
-        self.across.clear();
+        self.cross_shard.clear();
         self.sizes.clear();
     }
 
@@ -71,15 +71,15 @@ impl BlockCommits {
     /// effect.
     #[inline]
     pub(crate) fn add_locals(&mut self, all: Range<usize>) {
-        let whole = all.start.next_multiple_of(8).min(all.end)..(all.end / 8 * 8).max(all.start);
-        if whole.start >= whole.end {
+        let full_bytes = all.start.next_multiple_of(8).min(all.end)..(all.end / 8 * 8).max(all.start);
+        if full_bytes.start >= full_bytes.end {
             for i in all {
                 self.add_local(i);
             }
             return;
         }
-        self.bits[whole.start / 8..whole.end / 8].fill(!0);
-        for i in (all.start..whole.start).chain(whole.end..all.end) {
+        self.bits[full_bytes.start / 8..full_bytes.end / 8].fill(!0);
+        for i in (all.start..full_bytes.start).chain(full_bytes.end..all.end) {
             self.add_local(i);
         }
     }
@@ -89,13 +89,13 @@ impl BlockCommits {
     #[inline]
     pub(crate) fn add_cross_shard(&mut self, i: usize, transfer: Transfer) {
         self.add_local(i);
-        self.across.push(transfer);
+        self.cross_shard.push(transfer);
     }
 
     /// Like [`BlockCommits::add_cross_shard`], for a transaction of several transfers.
     pub(crate) fn add_transaction(&mut self, i: usize, transfers: &[Transfer]) {
         self.add_local(i);
-        self.across.extend_from_slice(transfers);
+        self.cross_shard.extend_from_slice(transfers);
         self.sizes.push((i as u32, transfers.len() as u16));
     }
 
@@ -105,18 +105,21 @@ impl BlockCommits {
     }
 
     /// The number of committed plain cross-shard transfers.
-    pub(crate) fn singles_across(&self) -> u64 {
-        (self.across.len() - self.sizes.iter().map(|(_, count)| usize::from(*count)).sum::<usize>()) as u64
+    pub(crate) fn plain_cross_shard_commits(&self) -> u64 {
+        (self.cross_shard.len() - self.sizes.iter().map(|(_, count)| usize::from(*count)).sum::<usize>())
+            as u64
     }
 
     /// Appends the history of this block.
     pub(crate) fn put(&self, out: &mut Vec<u8>, command: &Command<'_>) {
         match command {
             Command::Transfers { .. } => out.extend(&self.bits),
-            Command::Transaction { transaction, .. } if transaction.is_local() => out.extend(&self.bits),
+            Command::NumberedTransaction { transaction, .. } if transaction.is_local() => {
+                out.extend(&self.bits)
+            }
             Command::Outcome { .. } => {
                 out.extend(&self.bits);
-                put_transfers(out, self.across.iter().copied(), &self.sizes);
+                put_transfers(out, self.cross_shard.iter().copied(), &self.sizes);
             }
             _ => {}
         }
@@ -158,7 +161,7 @@ fn put_transfers(
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HistoryError {
     #[error(transparent)]
-    Block(#[from] BlockError),
+    Block(#[from] MalformedBlock),
     #[error("the history of a slot is too long")]
     TooLong,
     #[error("the history of a slot is too short")]
@@ -181,15 +184,15 @@ pub fn decode(first: Slot, values: &[Value], bytes: &[u8]) -> Result<Vec<Committ
 /// A committed transfer, and the fingerprint in the outcome that committed it. Only a cross-shard
 /// transaction with a client-chosen id has a fingerprint here. The state forgets that fingerprint
 /// together with the transaction's register.
-pub(crate) type WithName = (Committed, Option<Fingerprint>);
+pub(crate) type WithFingerprint = (Committed, Option<Fingerprint>);
 
 /// Like [`decode`], for a reader that must distinguish transactions with the same id.
-pub(crate) fn decode_with_names(
+pub(crate) fn decode_with_fingerprints(
     first: Slot,
     values: &[Value],
     bytes: &[u8],
-) -> Result<Vec<WithName>, HistoryError> {
-    decode_as(first, values, bytes, |committed, name| (committed, name))
+) -> Result<Vec<WithFingerprint>, HistoryError> {
+    decode_as(first, values, bytes, |committed, fingerprint| (committed, fingerprint))
 }
 
 fn decode_as<T>(
@@ -199,21 +202,22 @@ fn decode_as<T>(
     entry: impl Fn(Committed, Option<Fingerprint>) -> T,
 ) -> Result<Vec<T>, HistoryError> {
     let mut committed = Vec::new();
-    let mut rest = Rest(bytes);
+    let mut reader = HistoryReader(bytes);
     for (slot, value) in (first.0..).map(Slot).zip(values) {
-        let mut add = |id, transfer, name| committed.push(entry(Committed { slot, id, transfer }, name));
+        let mut add =
+            |id, transfer, fingerprint| committed.push(entry(Committed { slot, id, transfer }, fingerprint));
         for block in command::blocks(&value.0) {
             match block? {
                 Command::Transfers { range, records, .. } => {
-                    let bits = rest.take((range.count as usize).div_ceil(8))?;
+                    let bits = reader.take((range.count as usize).div_ceil(8))?;
                     for (i, (seq, transfer)) in range.seqs().zip(records.iter()).enumerate() {
                         if bit(bits, i) {
                             add(range.id(seq), transfer, None);
                         }
                     }
                 }
-                Command::Transaction { id, transaction, .. } if transaction.is_local() => {
-                    let has_committed = bit(rest.take(1)?, 0);
+                Command::NumberedTransaction { id, transaction, .. } if transaction.is_local() => {
+                    let has_committed = bit(reader.take(1)?, 0);
                     if has_committed {
                         for transfer in transaction.transfers() {
                             add(id, transfer, None);
@@ -221,11 +225,11 @@ fn decode_as<T>(
                     }
                 }
                 outcome @ Command::Outcome { range, .. } => {
-                    let bits = rest.take((range.count as usize).div_ceil(8))?;
-                    let (widths, sizes) = rest.columns()?;
+                    let bits = reader.take((range.count as usize).div_ceil(8))?;
+                    let (widths, sizes) = reader.columns()?;
                     for (i, seq) in range.seqs().enumerate().filter(|(i, _)| bit(bits, *i)) {
                         for _ in 0..sizes.get(&(i as u32)).copied().unwrap_or(1) {
-                            add(range.id(seq), rest.transfer(widths)?, outcome.name(i));
+                            add(range.id(seq), reader.transfer(widths)?, outcome.fingerprint(i));
                         }
                     }
                 }
@@ -233,16 +237,16 @@ fn decode_as<T>(
             }
         }
     }
-    if rest.0.is_empty() { Ok(committed) } else { Err(HistoryError::TooLong) }
+    if reader.0.is_empty() { Ok(committed) } else { Err(HistoryError::TooLong) }
 }
 
 /// Reads a history. It holds the bytes that have not been read yet.
-struct Rest<'a>(&'a [u8]);
+struct HistoryReader<'a>(&'a [u8]);
 
-impl<'a> Rest<'a> {
+impl<'a> HistoryReader<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], HistoryError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(HistoryError::TooShort)?;
-        self.0 = rest;
+        let (taken, reader) = self.0.split_at_checked(len).ok_or(HistoryError::TooShort)?;
+        self.0 = reader;
         Ok(taken)
     }
 
@@ -282,11 +286,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::bank::command::{Range, bits};
+    use crate::bank::command::{TxnRange, bits};
     use crate::base::types::{Session, ShardId, TxnId};
 
     fn outcome(count: usize) -> Value {
-        let range = Range { session: Session::new(ShardId(1), 1), first: 5, count: count as u32 };
+        let range = TxnRange { session: Session::new(ShardId(1), 1), first: 5, count: count as u32 };
         let mut bytes = Vec::new();
         command::put_outcome(&mut bytes, range, &bits(std::iter::repeat_n(true, count)));
         Value(bytes.into())

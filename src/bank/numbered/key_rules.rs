@@ -10,11 +10,11 @@
 //! ordinary entry is stored, so that a late duplicate of any request finds it.
 
 use super::NumberedAccounts;
-use crate::bank::command::{Deadline, Intent, Keyed, ShardTime, hash_contents};
+use crate::bank::command::{AttemptKey, Deadline, Intent, ShardTime, hash_contents};
 use crate::bank::numbered::keys::KeyEntry;
-use crate::bank::numbered::reservations::Reservation;
+use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::numbered::transaction::check_form;
-use crate::bank::participant::{KeyAnswer, No, Status};
+use crate::bank::participant::{KeyAnswer, NoVote, TxnStatus};
 use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
 
@@ -31,11 +31,11 @@ const MAX_ENDED: usize = 4096;
 pub(in crate::bank) enum KeyChange {
     /// Takes the key, and stores this undecided entry.
     Pay(KeyEntry),
-    Reserve(Reservation),
+    Reserve(NumberedReservation),
     /// Spends the reservation on the given transfer. The last field is the hash of all transfers if
     /// the transaction has further ones, in this or other shards.
-    Post(Reservation, Transfer, Option<u128>),
-    Void(Reservation),
+    Post(NumberedReservation, Transfer, Option<u128>),
+    Void(NumberedReservation),
     Cancel(u128),
 }
 
@@ -52,16 +52,16 @@ impl KeyChange {
 }
 
 /// An attempt with a key, together with the shard's state for that key.
-pub(in crate::bank) struct Attempt<'a> {
-    keyed: Keyed<'a>,
+pub(in crate::bank) struct AttemptContext<'a> {
+    keyed: AttemptKey<'a>,
     key: u128,
     entry: Option<KeyEntry>,
-    reservation: Option<Reservation>,
+    reservation: Option<NumberedReservation>,
     now: ShardTime,
     level: u32,
 }
 
-impl Attempt<'_> {
+impl AttemptContext<'_> {
     pub(crate) fn intent(&self) -> Intent<Deadline> {
         self.keyed.intent
     }
@@ -92,7 +92,11 @@ impl Attempt<'_> {
     }
 
     /// Checks a `HOLD`, and returns the reservation that it makes.
-    pub(crate) fn reserve(&self, transfer: Transfer, until: ShardTime) -> Result<Reservation, KeyAnswer> {
+    pub(crate) fn reserve(
+        &self,
+        transfer: Transfer,
+        until: ShardTime,
+    ) -> Result<NumberedReservation, KeyAnswer> {
         if let Some(known) = self.reservation {
             return Err(if known.transfer == transfer { KeyAnswer::Done } else { KeyAnswer::Taken });
         }
@@ -101,19 +105,19 @@ impl Attempt<'_> {
             Err(KeyAnswer::Done) => Err(KeyAnswer::Taken),
             Err(answer) => Err(answer),
             Ok(_) if until <= self.now => Err(KeyAnswer::Late),
-            Ok(_) => Ok(Reservation { key: self.key, transfer, until, is_posting: false }),
+            Ok(_) => Ok(NumberedReservation { key: self.key, transfer, until, is_posting: false }),
         }
     }
 
     /// Returns the hash of all transfers, if the transaction has others besides `transfer`.
-    pub(crate) fn contents_beyond(&self, transfer: Transfer) -> Option<u128> {
+    pub(crate) fn hash_if_several(&self, transfer: Transfer) -> Option<u128> {
         let all = self.keyed.contents;
         let has_others = Feature::PostLists.is_in(self.level) && all != hash_contents(&[transfer]);
         has_others.then_some(all)
     }
 
     /// Checks a `POST`, and returns the reservation that `transfer` spends.
-    pub(crate) fn post(&self, transfer: &Transfer) -> Result<Reservation, No> {
+    pub(crate) fn post(&self, transfer: &Transfer) -> Result<NumberedReservation, NoVote> {
         let reservation = self.find_reservation(self.keyed.contents)?;
         check_form(transfer)?;
         if !reservation.covers(transfer) {
@@ -123,13 +127,13 @@ impl Attempt<'_> {
     }
 
     /// Checks a `VOID`, and returns the reservation that it releases.
-    pub(crate) fn void(&self) -> Result<Reservation, KeyAnswer> {
+    pub(crate) fn void(&self) -> Result<NumberedReservation, KeyAnswer> {
         self.may_end(self.find_reservation(RELEASED)?)
     }
 
     /// Returns the open reservation under the key, or the response if there is none. `contents` is
     /// the value that the attempt would store in the key's entry, by which a retry is recognised.
-    fn find_reservation(&self, contents: u128) -> Result<Reservation, KeyAnswer> {
+    fn find_reservation(&self, contents: u128) -> Result<NumberedReservation, KeyAnswer> {
         self.reservation.ok_or(match self.entry {
             Some(known) if !known.is_done => KeyAnswer::Pending,
             Some(known) if known.contents == contents => KeyAnswer::Done,
@@ -141,7 +145,7 @@ impl Attempt<'_> {
         })
     }
 
-    fn may_end(&self, reservation: Reservation) -> Result<Reservation, KeyAnswer> {
+    fn may_end(&self, reservation: NumberedReservation) -> Result<NumberedReservation, KeyAnswer> {
         if self.is_late() {
             // The attempt was meant for an earlier reservation, whose key is forgotten.
             return Err(KeyAnswer::Late);
@@ -162,10 +166,10 @@ impl Attempt<'_> {
 
 impl NumberedAccounts {
     /// Looks up the state for an attempt's key. `key` is the hash of that key.
-    pub(in crate::bank) fn attempt<'a>(&self, keyed: Keyed<'a>, key: u128) -> Attempt<'a> {
+    pub(in crate::bank) fn attempt<'a>(&self, keyed: AttemptKey<'a>, key: u128) -> AttemptContext<'a> {
         let entry = self.keys.get(key).copied();
         let reservation = self.reservations.get(key).copied();
-        Attempt { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
+        AttemptContext { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
     }
 
     /// Applies the change of a key permanently.
@@ -187,7 +191,7 @@ impl NumberedAccounts {
         match change {
             KeyChange::Pay(entry) => _ = self.keys.table.insert(entry),
             KeyChange::Post(reservation, _, contents) => {
-                self.reservations.insert(Reservation { is_posting: true, ..reservation });
+                self.reservations.insert(NumberedReservation { is_posting: true, ..reservation });
                 // The lock has only this shard's transfers, so an undecided entry keeps the hash of
                 // all of them.
                 let key = reservation.key;
@@ -223,7 +227,7 @@ impl NumberedAccounts {
             }
             (Some(reservation), false) if reservation.until <= self.keys.clock().now => self.release(key),
             (Some(reservation), false) => {
-                self.reservations.insert(Reservation { is_posting: false, ..reservation });
+                self.reservations.insert(NumberedReservation { is_posting: false, ..reservation });
             }
         }
     }
@@ -235,7 +239,7 @@ impl NumberedAccounts {
 
     /// Ends a reservation, and returns its money to the payer's available balance.
     fn release(&mut self, key: u128) {
-        let Reservation { transfer, .. } =
+        let NumberedReservation { transfer, .. } =
             self.reservations.remove(key).expect("B2: reserved money leaves once");
         let index = self.balances.index(transfer.from).expect("T5: a reservation is of this shard");
         self.balances.change(index, transfer.amount);
@@ -243,12 +247,12 @@ impl NumberedAccounts {
     }
 
     /// Advances the shard's clock, and releases overdue reservations.
-    pub(in crate::bank) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> Status {
+    pub(in crate::bank) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> TxnStatus {
         self.keys.tick(now, forgotten);
         for _ in 0..MAX_ENDED {
-            let Some(key) = self.reservations.ended(self.keys.clock().now) else { break };
+            let Some(key) = self.reservations.first_overdue(self.keys.clock().now) else { break };
             self.release(key);
         }
-        Status::Done
+        TxnStatus::Done
     }
 }

@@ -10,8 +10,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::bank::command::ShardTime;
-use crate::bank::tables::digest::{CLOCK, KEY, halves, share_of, stem};
-use crate::bank::tables::hash_table::{Entry, Stored, Table};
+use crate::bank::tables::digest::{CLOCK, KEY, contribution_of, halves, stem};
+use crate::bank::tables::hash_table::{HashTable, StoredEntry, TableEntry};
 use crate::base::hash::sha256;
 use crate::base::types::AccountId;
 
@@ -31,20 +31,20 @@ pub struct KeyEntry {
     pub since: ShardTime,
 }
 
-impl Entry for KeyEntry {
+impl TableEntry for KeyEntry {
     fn key(&self) -> u128 {
         self.key
     }
 
-    fn share(&self) -> u64 {
+    fn contribution(&self) -> u64 {
         let KeyEntry { key, contents, is_done, since } = *self;
         let [key, rest] = halves(key);
         let [a, b] = halves(contents);
-        [rest, a, b, u64::from(is_done), since].into_iter().fold(stem(KEY, key), share_of)
+        [rest, a, b, u64::from(is_done), since].into_iter().fold(stem(KEY, key), contribution_of)
     }
 }
 
-impl Stored for KeyEntry {
+impl StoredEntry for KeyEntry {
     fn sample() -> KeyEntry {
         KeyEntry { key: 0, contents: 0, is_done: false, since: 0 }
     }
@@ -65,16 +65,16 @@ pub(crate) fn hash_key(account: AccountId, key: &[u8]) -> u128 {
 
 /// All keys of one shard.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub struct Keys {
+pub struct NumberedKeys {
     /// The table may still hold forgotten entries, which [`NumberedKeys::get`] skips.
-    pub table: Table<KeyEntry>,
-    clock: Clock,
+    pub table: HashTable<KeyEntry>,
+    clock: ExpiryClock,
 }
 
 /// The clock by which the keys and reservations of numbered accounts expire. Only the log advances
 /// it.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Clock {
+pub struct ExpiryClock {
     pub now: ShardTime,
     /// Keys of transactions before this time are forgotten.
     pub forgotten: ShardTime,
@@ -82,19 +82,19 @@ pub struct Clock {
     pub ticks: u64,
 }
 
-impl Clock {
+impl ExpiryClock {
     /// The clock's contribution to the digest.
-    pub(in crate::bank) fn share(self) -> u64 {
-        [self.now, self.forgotten, self.ticks].into_iter().fold(stem(CLOCK, 0), share_of)
+    pub(in crate::bank) fn contribution(self) -> u64 {
+        [self.now, self.forgotten, self.ticks].into_iter().fold(stem(CLOCK, 0), contribution_of)
     }
 }
 
-impl Keys {
-    pub(crate) fn clock(&self) -> Clock {
+impl NumberedKeys {
+    pub(crate) fn clock(&self) -> ExpiryClock {
         self.clock
     }
 
-    pub(in crate::bank) fn restore_clock(&mut self, clock: Clock) {
+    pub(in crate::bank) fn restore_clock(&mut self, clock: ExpiryClock) {
         self.clock = clock;
     }
 
@@ -104,11 +104,11 @@ impl Keys {
 
     /// Advances the clock, and removes some of the forgotten keys.
     pub fn tick(&mut self, now: ShardTime, forgotten: ShardTime) {
-        let Clock { now: before, forgotten: limit, ticks } = self.clock;
+        let ExpiryClock { now: before, forgotten: limit, ticks } = self.clock;
         // Neither time ever decreases, because a leader of an earlier ballot may have proposed
         // these values.
         let limit = limit.max(forgotten);
-        self.clock = Clock { now: before.max(now), forgotten: limit, ticks: ticks + 1 };
+        self.clock = ExpiryClock { now: before.max(now), forgotten: limit, ticks: ticks + 1 };
         self.table.sweep(ticks as usize % SWEEP, SWEEP, |entry| entry.is_older(limit));
     }
 }
@@ -128,7 +128,7 @@ mod tests {
         fn keys_are_a_map_that_forgets(
             steps in prop::collection::vec((0u8..5, 0u64..30, 0u64..40), 1..200)
         ) {
-            let (mut keys, mut model) = (Keys::default(), BTreeMap::new());
+            let (mut keys, mut model) = (NumberedKeys::default(), BTreeMap::new());
             let (mut snapshot, mut forgotten) = ((keys.clone(), 0), 0);
             for (kind, n, time) in steps {
                 // Some keys share a bucket.
@@ -157,7 +157,7 @@ mod tests {
             }
             prop_assert_eq!(keys.table.iter().count(), keys.table.len());
             prop_assert_eq!(snapshot.0.table.iter().count(), snapshot.1);
-            let mut anew = Keys { clock: keys.clock(), ..Keys::default() };
+            let mut anew = NumberedKeys { clock: keys.clock(), ..NumberedKeys::default() };
             for entry in model.values().rev() {
                 anew.table.insert(*entry);
             }

@@ -7,21 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::bank::command::Fingerprint;
 use crate::bank::participant::Lock;
-use crate::bank::participant::locks::plain_share;
-use crate::bank::tables::digest::{GENERAL_LOCK, LOCK, fold, halves, share, share_of, stem};
+use crate::bank::participant::locks::plain_contribution;
+use crate::bank::tables::digest::{GENERAL_LOCK, LOCK, contribution, contribution_of, fold, halves, stem};
 use crate::bank::tables::part_bytes;
 use crate::base::types::{Session, ShardId, Transfer, TxnId};
 
 /// The net effect of a transaction on one numbered account of this shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Leg {
+pub struct NumberedLeg {
     /// The index of the account in the shard's array.
     pub index: usize,
     /// Positive for a credit, negative for a debit. It is never `i64::MIN`.
     pub change: i64,
 }
 
-impl Leg {
+impl NumberedLeg {
     #[inline]
     pub(crate) fn is_debit(self) -> bool {
         self.change < 0
@@ -38,8 +38,8 @@ impl Leg {
 /// transfer without an idempotency key), and a general record for all other transactions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum NumberedLock {
-    Plain(PlainRecord, Leg),
-    General(Arc<GeneralRecord>, Arc<[Leg]>),
+    Plain(PlainRecord, NumberedLeg),
+    General(Arc<GeneralRecord>, Arc<[NumberedLeg]>),
 }
 
 /// The stored form of a lock for a plain transfer.
@@ -58,14 +58,14 @@ pub struct GeneralRecord {
     pub transfers: Vec<Transfer>,
     pub participants: Vec<ShardId>,
     /// The fingerprint of the whole transaction, if a client chose the id.
-    pub name: Option<Fingerprint>,
+    pub fingerprint: Option<Fingerprint>,
     /// The hash of the transaction's idempotency key, if the key belongs to this shard.
     pub key: Option<u128>,
 }
 
 impl PlainRecord {
-    pub(crate) fn share(&self, id: TxnId) -> u64 {
-        plain_share(stem(LOCK, id.session.0), id.seq, self.hash())
+    pub(crate) fn contribution(&self, id: TxnId) -> u64 {
+        plain_contribution(stem(LOCK, id.session.0), id.seq, self.hash())
     }
 
     #[inline]
@@ -79,20 +79,21 @@ impl PlainRecord {
 }
 
 impl GeneralRecord {
-    pub(crate) fn share(&self, id: TxnId) -> u64 {
-        let GeneralRecord { transfers, participants, name, key } = self;
-        let numbers = transfers.iter().map(|t| Fingerprint::from(*t)).chain(*name).flat_map(|three| three.0);
+    pub(crate) fn contribution(&self, id: TxnId) -> u64 {
+        let GeneralRecord { transfers, participants, fingerprint, key } = self;
+        let numbers =
+            transfers.iter().map(|t| Fingerprint::from(*t)).chain(*fingerprint).flat_map(|three| three.0);
         let sizes = [transfers.len() as u64, participants.len() as u64];
         let key = key.iter().flat_map(|key| halves(*key));
         let shards = participants.iter().map(|shard| u64::from(shard.0));
         let fields = sizes.into_iter().chain(key).chain(shards).chain(numbers);
-        fields.fold(share(GENERAL_LOCK, id.session.0, id.seq), share_of)
+        fields.fold(contribution(GENERAL_LOCK, id.session.0, id.seq), contribution_of)
     }
 }
 
 impl NumberedLock {
     #[inline]
-    pub(in crate::bank) fn legs(&self) -> &[Leg] {
+    pub(in crate::bank) fn legs(&self) -> &[NumberedLeg] {
         match self {
             NumberedLock::Plain(_, leg) => slice::from_ref(leg),
             NumberedLock::General(_, legs) => legs,
@@ -126,7 +127,7 @@ impl Lock for NumberedLock {
     fn fingerprint(&self) -> Option<Fingerprint> {
         match self {
             NumberedLock::Plain(record, _) => record.has_client_id.then_some(record.transfer.into()),
-            NumberedLock::General(record, _) => record.name,
+            NumberedLock::General(record, _) => record.fingerprint,
         }
     }
 
@@ -135,10 +136,10 @@ impl Lock for NumberedLock {
         if let NumberedLock::Plain(record, _) = self { Some(record.hash()) } else { None }
     }
 
-    fn share(&self, id: TxnId) -> u64 {
+    fn contribution(&self, id: TxnId) -> u64 {
         match self {
-            NumberedLock::Plain(record, _) => record.share(id),
-            NumberedLock::General(record, _) => record.share(id),
+            NumberedLock::Plain(record, _) => record.contribution(id),
+            NumberedLock::General(record, _) => record.contribution(id),
         }
     }
 

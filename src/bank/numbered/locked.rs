@@ -15,14 +15,14 @@ use std::collections::hash_map::Entry;
 use std::hash::{Hash, Hasher};
 use std::sync::OnceLock;
 
-use crate::bank::numbered::lock::Leg;
+use crate::bank::numbered::lock::NumberedLeg;
 use crate::base::hash::DenseMap;
 
-type Table<T> = DenseMap<usize, T>;
+type ByAccount<T> = DenseMap<usize, T>;
 
 /// The sums over all undecided transactions on one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Sums {
+pub(crate) struct LockSums {
     locks: u32,
     /// The money that they take from the account if they commit.
     pub debits: u64,
@@ -34,13 +34,13 @@ pub(crate) struct Sums {
 /// The sums of each account that has any locks.
 #[derive(Clone, Debug)]
 struct SumTable {
-    accounts: Table<Sums>,
+    accounts: ByAccount<LockSums>,
     /// The number of further changes after which this table is dropped.
     changes_left: usize,
 }
 
 impl SumTable {
-    fn add(&mut self, leg: Leg) {
+    fn add(&mut self, leg: NumberedLeg) {
         let sums = self.accounts.entry(leg.index).or_default();
         sums.locks += 1;
         if leg.is_debit() {
@@ -50,7 +50,7 @@ impl SumTable {
         }
     }
 
-    fn remove(&mut self, leg: Leg) {
+    fn remove(&mut self, leg: NumberedLeg) {
         let Entry::Occupied(mut entry) = self.accounts.entry(leg.index) else {
             unreachable!("T5: a lock ends once");
         };
@@ -75,7 +75,7 @@ const MIN_KEPT: usize = 4096;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LockedAccounts {
     /// For each account with several locks, the number of locks beyond the first one.
-    more: Table<u32>,
+    extra_locks: ByAccount<u32>,
     /// Empty unless sums were requested recently.
     sums: OnceLock<SumTable>,
 }
@@ -96,9 +96,9 @@ impl Hash for LockedAccounts {
 impl LockedAccounts {
     /// Adds a leg of a lock. `was_locked` says whether the leg's account has another lock already.
     #[inline]
-    pub(crate) fn add(&mut self, leg: Leg, was_locked: bool) {
+    pub(crate) fn add(&mut self, leg: NumberedLeg, was_locked: bool) {
         if was_locked {
-            *self.more.entry(leg.index).or_default() += 1;
+            *self.extra_locks.entry(leg.index).or_default() += 1;
         }
         if let Some(sums) = self.sums_to_change() {
             sums.add(leg);
@@ -107,17 +107,17 @@ impl LockedAccounts {
 
     /// Removes a leg of a lock, and returns whether it was the last one on its account.
     #[inline]
-    pub(crate) fn remove(&mut self, leg: Leg) -> bool {
+    pub(crate) fn remove(&mut self, leg: NumberedLeg) -> bool {
         if let Some(sums) = self.sums_to_change() {
             sums.remove(leg);
         }
-        if self.more.is_empty() {
+        if self.extra_locks.is_empty() {
             return true;
         }
-        let Some(more) = self.more.get_mut(&leg.index) else { return true };
+        let Some(more) = self.extra_locks.get_mut(&leg.index) else { return true };
         *more -= 1;
         if *more == 0 {
-            self.more.remove(&leg.index);
+            self.extra_locks.remove(&leg.index);
         }
         false
     }
@@ -134,14 +134,14 @@ impl LockedAccounts {
 
     /// Returns the number of locks on the account at `index`, which must be locked.
     pub(crate) fn count(&self, index: usize) -> u32 {
-        1 + self.more.get(&index).copied().unwrap_or_default()
+        1 + self.extra_locks.get(&index).copied().unwrap_or_default()
     }
 
     /// Returns the sums of all locks on the account at `index`. `all` yields the legs of all locks,
     /// and is consumed only if the sums have to be recomputed.
-    pub(crate) fn sums(&self, index: usize, all: impl Iterator<Item = Leg>) -> Sums {
+    pub(crate) fn sums(&self, index: usize, all: impl Iterator<Item = NumberedLeg>) -> LockSums {
         let compute = || {
-            let mut sums = SumTable { accounts: Table::default(), changes_left: MIN_KEPT };
+            let mut sums = SumTable { accounts: ByAccount::default(), changes_left: MIN_KEPT };
             for leg in all {
                 sums.add(leg);
                 sums.changes_left += KEPT_PER_LEG;
@@ -156,12 +156,12 @@ impl LockedAccounts {
 mod tests {
     use super::*;
 
-    fn leg(index: usize, change: i64) -> Leg {
-        Leg { index, change }
+    fn leg(index: usize, change: i64) -> NumberedLeg {
+        NumberedLeg { index, change }
     }
 
     /// A list of legs that must not be read.
-    fn unread() -> impl Iterator<Item = Leg> {
+    fn unread() -> impl Iterator<Item = NumberedLeg> {
         std::iter::from_fn(|| panic!("this looks at all locks"))
     }
 
@@ -179,17 +179,20 @@ mod tests {
                 locked.add(*leg, leg.index == 7);
             }
             let credits = i64::MAX as u128;
-            assert_eq!(locked.sums(7, legs.into_iter()), Sums { locks: 4, debits: 5, credits: 3 * credits });
+            assert_eq!(
+                locked.sums(7, legs.into_iter()),
+                LockSums { locks: 4, debits: 5, credits: 3 * credits }
+            );
             assert!(legs[..3].iter().all(|leg| !locked.remove(*leg)));
-            assert_eq!(locked.sums(7, unread()), Sums { locks: 1, debits: 0, credits });
+            assert_eq!(locked.sums(7, unread()), LockSums { locks: 1, debits: 0, credits });
             assert!(legs[3..].iter().all(|leg| locked.remove(*leg)));
             let is_empty = locked.sums.get().is_some_and(|sums| sums.accounts.is_empty());
-            assert!(is_empty && locked.more.is_empty(), "no account stays without a lock");
+            assert!(is_empty && locked.extra_locks.is_empty(), "no account stays without a lock");
         }
     }
 
     #[test]
-    fn one_question_does_not_slow_down_locks_for_ever() {
+    fn one_query_does_not_slow_down_locks_forever() {
         let mut locked = LockedAccounts::default();
         locked.add(leg(7, -5), false);
         locked.sums(7, [leg(7, -5)].into_iter());

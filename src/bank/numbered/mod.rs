@@ -20,15 +20,15 @@ pub(crate) mod statement;
 pub(crate) mod transaction;
 pub(super) mod transfers;
 
-use crate::bank::participant::Locks;
+use crate::bank::participant::LocksOfKind;
 use crate::base::config::rules::Feature;
 use crate::base::config::{Rules, Topology};
 use crate::base::types::{AccountId, ShardId};
-use balances::Balances;
-use keys::Keys;
-use lock::{Leg, NumberedLock};
-use locked::{LockedAccounts, Sums};
-use reservations::Reservations;
+use balances::NumberedBalances;
+use keys::NumberedKeys;
+use lock::{NumberedLeg, NumberedLock};
+use locked::{LockSums, LockedAccounts};
+use reservations::ReservationTable;
 
 /// The numbered accounts of one shard.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -38,12 +38,12 @@ pub(in crate::bank) struct NumberedAccounts {
     /// A copy of the rules of the shard.
     pub rules: Rules,
     /// The available balances. An account is locked exactly while a lock has a leg on it.
-    pub balances: Balances,
+    pub balances: NumberedBalances,
     locked: LockedAccounts,
     /// The idempotency keys of the transactions that accounts of this shard pay.
-    pub keys: Keys,
+    pub keys: NumberedKeys,
     /// The money that `HOLD` requests have taken out of the available balances.
-    pub reservations: Reservations,
+    pub reservations: ReservationTable,
 }
 
 impl NumberedAccounts {
@@ -53,16 +53,16 @@ impl NumberedAccounts {
             topology,
             shard,
             rules: Rules::FIRST,
-            balances: Balances::empty(topology, shard),
+            balances: NumberedBalances::empty(topology, shard),
             locked: LockedAccounts::default(),
-            keys: Keys::default(),
-            reservations: Reservations::default(),
+            keys: NumberedKeys::default(),
+            reservations: ReservationTable::default(),
         }
     }
 
     /// Changes the rules. If the new rules introduce [`Feature::DebitsAtVote`], the debits that are
     /// already prepared are subtracted from the available balances.
-    pub(in crate::bank) fn set_rules(&mut self, rules: Rules, locks: &impl Locks<NumberedLock>) {
+    pub(in crate::bank) fn set_rules(&mut self, rules: Rules, locks: &impl LocksOfKind<NumberedLock>) {
         if rules.has(Feature::DebitsAtVote) && !self.rules.has(Feature::DebitsAtVote) {
             for leg in legs(locks).filter(|leg| leg.is_debit()) {
                 self.balances.change(leg.index, leg.change);
@@ -72,7 +72,11 @@ impl NumberedAccounts {
     }
 
     /// See [`Bank::balance`](crate::bank::Bank::balance).
-    pub(in crate::bank) fn balance(&self, id: AccountId, locks: &impl Locks<NumberedLock>) -> Option<u64> {
+    pub(in crate::bank) fn balance(
+        &self,
+        id: AccountId,
+        locks: &impl LocksOfKind<NumberedLock>,
+    ) -> Option<u64> {
         let index = self.balances.index(id)?;
         let debits =
             if self.rules.has(Feature::DebitsAtVote) { self.undecided(index, locks).debits } else { 0 };
@@ -86,22 +90,22 @@ impl NumberedAccounts {
     }
 
     /// Returns the sum of all balances and reservations.
-    pub(in crate::bank) fn total(&self, locks: &impl Locks<NumberedLock>) -> u128 {
+    pub(in crate::bank) fn total(&self, locks: &impl LocksOfKind<NumberedLock>) -> u128 {
         let accounts = self.balances.accounts().iter();
         let available: u128 = accounts.map(|account| u128::from(account.available())).sum();
-        let debits = legs(locks).filter(|leg| self.is_made_at_vote(*leg));
+        let debits = legs(locks).filter(|leg| self.is_applied_at_vote(*leg));
         available + debits.map(|leg| u128::from(leg.amount())).sum::<u128>() + self.reservations.total()
     }
 
     /// Returns the sums of all undecided transactions on the account at `index`.
-    fn undecided(&self, index: usize, locks: &impl Locks<NumberedLock>) -> Sums {
+    fn undecided(&self, index: usize, locks: &impl LocksOfKind<NumberedLock>) -> LockSums {
         if !self.balances.get(index).is_locked() {
-            return Sums::default();
+            return LockSums::default();
         }
         self.locked.sums(index, legs(locks))
     }
 }
 
-fn legs(locks: &impl Locks<NumberedLock>) -> impl Iterator<Item = Leg> {
+fn legs(locks: &impl LocksOfKind<NumberedLock>) -> impl Iterator<Item = NumberedLeg> {
     locks.all().flat_map(NumberedLock::legs).copied()
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use super::NumberedAccounts;
 use super::commit_list::BlockCommits;
-use super::lock::{GeneralRecord, Leg, NumberedLock, PlainRecord};
-use crate::bank::command::{Deadline, Fingerprint, Intent, Range, Transaction};
-use crate::bank::numbered::key_rules::{Attempt, KeyChange};
-use crate::bank::numbered::reservations::Reservation;
+use super::lock::{GeneralRecord, NumberedLeg, NumberedLock, PlainRecord};
+use crate::bank::command::{Deadline, Fingerprint, Intent, NumberedTransaction, TxnRange};
+use crate::bank::numbered::key_rules::{AttemptContext, KeyChange};
+use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::numbered::transaction::check_form;
 use crate::bank::participant::session::Register;
-use crate::bank::participant::{Block, KeyAnswer, Locks, No, Note, Vote};
+use crate::bank::participant::{Block, KeyAnswer, LocksOfKind, NoVote, ParticipantVote, VoteNote};
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer, TxnId};
 
@@ -29,13 +29,13 @@ pub(in crate::bank) struct Partner {
 }
 
 /// A block with one general transaction, together with the accounts that it is applied to.
-pub(in crate::bank) struct General<'a> {
+pub(in crate::bank) struct GeneralBlock<'a> {
     pub accounts: &'a mut NumberedAccounts,
     pub commits: &'a mut BlockCommits,
     /// A reusable buffer for the legs of the plan.
-    pub legs: &'a mut Vec<Leg>,
+    pub legs: &'a mut Vec<NumberedLeg>,
     pub id: TxnId,
-    pub transaction: &'a Transaction<'a>,
+    pub transaction: &'a NumberedTransaction<'a>,
     pub fingerprint: Option<Fingerprint>,
     /// The hash of the transaction's idempotency key, if the key belongs to this shard.
     pub key: Option<u128>,
@@ -51,19 +51,23 @@ fn is_post(change: &Option<KeyChange>) -> bool {
     matches!(change, Some(KeyChange::Post(..)))
 }
 
-impl Block for General<'_> {
+impl Block for GeneralBlock<'_> {
     type Plan = Option<KeyChange>;
     type Lock = NumberedLock;
 
-    fn range(&self) -> Range {
-        Range::one(self.id)
+    fn range(&self) -> TxnRange {
+        TxnRange::one(self.id)
     }
 
     fn fingerprint(&self, _: usize) -> Option<Fingerprint> {
         self.fingerprint
     }
 
-    fn plan(&mut self, _: usize, locks: &impl Locks<NumberedLock>) -> Result<Option<KeyChange>, No> {
+    fn plan(
+        &mut self,
+        _: usize,
+        locks: &impl LocksOfKind<NumberedLock>,
+    ) -> Result<Option<KeyChange>, NoVote> {
         let attempt =
             self.transaction.key.zip(self.key).map(|(keyed, key)| self.accounts.attempt(keyed, key));
         self.legs.clear();
@@ -79,13 +83,13 @@ impl Block for General<'_> {
         let record = GeneralRecord {
             transfers: self.transaction.transfers().collect(),
             participants: self.transaction.participants().collect(),
-            name: if is_post(change) { None } else { self.fingerprint },
+            fingerprint: if is_post(change) { None } else { self.fingerprint },
             key: change.map(KeyChange::key),
         };
         Some(NumberedLock::General(Arc::new(record), self.legs[..].into()))
     }
 
-    fn execute(&mut self, _: usize, change: Option<KeyChange>) -> Vote {
+    fn execute(&mut self, _: usize, change: Option<KeyChange>) -> ParticipantVote {
         for leg in self.legs.iter() {
             self.accounts.balances.change(leg.index, leg.change);
         }
@@ -93,13 +97,13 @@ impl Block for General<'_> {
             self.accounts.commit_key(change);
         }
         if pays(&change) {
-            Vote::COMMITTED
+            ParticipantVote::COMMITTED
         } else {
-            Vote { register: Register::Keyed(KeyAnswer::Done), note: None }
+            ParticipantVote { register: Register::Keyed(KeyAnswer::Done), note: None }
         }
     }
 
-    fn lock(&mut self, change: Option<KeyChange>, lock: &NumberedLock) -> Option<Note> {
+    fn lock(&mut self, change: Option<KeyChange>, lock: &NumberedLock) -> Option<VoteNote> {
         if let Some(change) = change {
             self.accounts.lock_key(change);
         }
@@ -109,11 +113,11 @@ impl Block for General<'_> {
 
     /// A lock that only spends a reservation is exempt, because the limit on reservations already
     /// bounds the number of such locks.
-    fn needs_room(&self, change: &Option<KeyChange>) -> bool {
+    fn needs_capacity(&self, change: &Option<KeyChange>) -> bool {
         !is_post(change) || self.transaction.transfers().len() > 1
     }
 
-    fn owns(&self, _: usize, lock: Option<&NumberedLock>) -> bool {
+    fn owns_lock(&self, _: usize, lock: Option<&NumberedLock>) -> bool {
         let Some(NumberedLock::General(record, _)) = lock else { return false };
         record.transfers.iter().copied().eq(self.transaction.transfers())
     }
@@ -125,7 +129,7 @@ impl Block for General<'_> {
 
 impl NumberedAccounts {
     /// Whether the shard's rules have the feature that `transaction` needs.
-    pub(in crate::bank) fn supports(&self, transaction: &Transaction<'_>) -> bool {
+    pub(in crate::bank) fn supports(&self, transaction: &NumberedTransaction<'_>) -> bool {
         self.rules.has(match transaction.feature() {
             Feature::Transactions => Feature::AppliesTransactions,
             later => later,
@@ -167,10 +171,10 @@ impl NumberedAccounts {
     /// one.
     fn plan(
         &self,
-        transaction: &Transaction<'_>,
-        attempt: Option<Attempt<'_>>,
-        legs: &mut Vec<Leg>,
-    ) -> Result<Option<KeyChange>, No> {
+        transaction: &NumberedTransaction<'_>,
+        attempt: Option<AttemptContext<'_>>,
+        legs: &mut Vec<NumberedLeg>,
+    ) -> Result<Option<KeyChange>, NoVote> {
         let takes_part = |account| self.takes_part(account, |shard| transaction.includes(shard));
         let Some(attempt) = attempt else {
             self.net_legs(transaction.transfers(), takes_part, legs)?;
@@ -193,7 +197,7 @@ impl NumberedAccounts {
             Intent::Post => {
                 let reservation = attempt.post(&transfer)?;
                 self.post_legs(&reservation, transaction.transfers(), takes_part, legs)?;
-                KeyChange::Post(reservation, transfer, attempt.contents_beyond(transfer))
+                KeyChange::Post(reservation, transfer, attempt.hash_if_several(transfer))
             }
             // There is no leg: the money is released as it is at the deadline, which no lock
             // prevents.
@@ -214,7 +218,7 @@ impl NumberedAccounts {
         &self,
         transfer: &Transfer,
         partner: &Partner,
-    ) -> Result<Leg, Reason> {
+    ) -> Result<NumberedLeg, Reason> {
         let leg = self.cross_shard_leg(transfer)?;
         let other = if leg.is_debit() { transfer.to } else { transfer.from };
         let is_known = partner.first_accounts.contains(&other.0)
@@ -227,7 +231,7 @@ impl NumberedAccounts {
         &self,
         transfers: impl Iterator<Item = Transfer>,
         takes_part: impl Fn(AccountId) -> bool,
-        legs: &mut Vec<Leg>,
+        legs: &mut Vec<NumberedLeg>,
     ) -> Result<(), Reason> {
         let mut add = |transfer: Transfer| {
             check_form(&transfer)?;
@@ -254,10 +258,10 @@ impl NumberedAccounts {
     /// money has already left the payer's available balance, so it is credited back first.
     pub(in crate::bank) fn post_legs(
         &self,
-        reservation: &Reservation,
+        reservation: &NumberedReservation,
         transfers: impl Iterator<Item = Transfer>,
         takes_part: impl Fn(AccountId) -> bool,
-        legs: &mut Vec<Leg>,
+        legs: &mut Vec<NumberedLeg>,
     ) -> Result<(), Reason> {
         legs.extend(self.leg(reservation.transfer.from, reservation.transfer.amount));
         self.net_legs(transfers, takes_part, legs)
@@ -265,7 +269,7 @@ impl NumberedAccounts {
 
     /// Returns the leg of a transfer that has one account in this shard.
     #[inline]
-    pub(in crate::bank) fn cross_shard_leg(&self, transfer: &Transfer) -> Result<Leg, Reason> {
+    pub(in crate::bank) fn cross_shard_leg(&self, transfer: &Transfer) -> Result<NumberedLeg, Reason> {
         check_form(transfer)?;
         let Transfer { from, to, amount } = *transfer;
         self.leg(from, -amount).or_else(|| self.leg(to, amount)).ok_or(Reason::UnknownAccount)
@@ -273,8 +277,8 @@ impl NumberedAccounts {
 
     /// Returns the leg for an account, if the account is in this shard.
     #[inline]
-    fn leg(&self, account: AccountId, change: i64) -> Option<Leg> {
-        Some(Leg { index: self.balances.index(account)?, change })
+    fn leg(&self, account: AccountId, change: i64) -> Option<NumberedLeg> {
+        Some(NumberedLeg { index: self.balances.index(account)?, change })
     }
 
     /// Whether this shard is one of the two `participants`, and `account` is a later account (B5)
@@ -316,7 +320,7 @@ impl NumberedAccounts {
 }
 
 /// Replaces all legs of each account by their sum, in place.
-fn add_up(legs: &mut Vec<Leg>) -> Result<(), Reason> {
+fn add_up(legs: &mut Vec<NumberedLeg>) -> Result<(), Reason> {
     legs.sort_unstable_by_key(|leg| leg.index);
     let mut read = 0;
     let mut written = 0;
@@ -328,7 +332,7 @@ fn add_up(legs: &mut Vec<Leg>) -> Result<(), Reason> {
             return Err(Reason::InsufficientBalance);
         }
         read += same.len();
-        legs[written] = Leg { index: same[0].index, change: sum as i64 };
+        legs[written] = NumberedLeg { index: same[0].index, change: sum as i64 };
         written += 1;
     }
     legs.truncate(written);

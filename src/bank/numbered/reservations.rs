@@ -10,15 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::bank::command::ShardTime;
-use crate::bank::numbered::balances::Balances;
-use crate::bank::tables::Impossible;
-use crate::bank::tables::digest::{RESERVATION, halves, share_of, stem};
-use crate::bank::tables::hash_table::{Entry, Stored, Table};
+use crate::bank::numbered::balances::NumberedBalances;
+use crate::bank::tables::ImpossibleState;
+use crate::bank::tables::digest::{RESERVATION, contribution_of, halves, stem};
+use crate::bank::tables::hash_table::{HashTable, StoredEntry, TableEntry};
 use crate::base::types::{AccountId, Transfer};
 
 /// The money that one `HOLD` request has reserved.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Reservation {
+pub struct NumberedReservation {
     /// A hash of the account and the key.
     pub key: u128,
     pub transfer: Transfer,
@@ -28,27 +28,27 @@ pub struct Reservation {
     pub is_posting: bool,
 }
 
-impl Entry for Reservation {
+impl TableEntry for NumberedReservation {
     fn key(&self) -> u128 {
         self.key
     }
 
-    fn share(&self) -> u64 {
-        let Reservation { key, transfer: Transfer { from, to, amount }, until, is_posting } = *self;
+    fn contribution(&self) -> u64 {
+        let NumberedReservation { key, transfer: Transfer { from, to, amount }, until, is_posting } = *self;
         let [key, rest] = halves(key);
         let fields = [rest, from.0, to.0, amount as u64, until, u64::from(is_posting)];
-        fields.into_iter().fold(stem(RESERVATION, key), share_of)
+        fields.into_iter().fold(stem(RESERVATION, key), contribution_of)
     }
 }
 
-impl Stored for Reservation {
-    fn sample() -> Reservation {
+impl StoredEntry for NumberedReservation {
+    fn sample() -> NumberedReservation {
         let transfer = Transfer { from: AccountId(0), to: AccountId(0), amount: 0 };
-        Reservation { key: 0, transfer, until: 0, is_posting: false }
+        NumberedReservation { key: 0, transfer, until: 0, is_posting: false }
     }
 }
 
-impl Reservation {
+impl NumberedReservation {
     pub(crate) fn amount(&self) -> u64 {
         self.transfer.amount.unsigned_abs()
     }
@@ -63,28 +63,28 @@ impl Reservation {
 
 /// All reservations of one shard.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Reservations {
-    table: Table<Reservation>,
+pub(crate) struct ReservationTable {
+    table: HashTable<NumberedReservation>,
     /// The deadline and the key hash of each reservation that no transaction in doubt spends.
-    ends: BTreeSet<(ShardTime, u128)>,
+    deadlines: BTreeSet<(ShardTime, u128)>,
     /// The reserved money of each account that has a reservation.
     sums: BTreeMap<AccountId, u64>,
 }
 
-impl Reservations {
-    pub(crate) fn table(&self) -> &Table<Reservation> {
+impl ReservationTable {
+    pub(crate) fn table(&self) -> &HashTable<NumberedReservation> {
         &self.table
     }
 
-    pub(crate) fn get(&self, key: u128) -> Option<&Reservation> {
+    pub(crate) fn get(&self, key: u128) -> Option<&NumberedReservation> {
         self.table.get(key)
     }
 
     /// Adds a reservation, or replaces the one with the same key.
-    pub(crate) fn insert(&mut self, reservation: Reservation) {
+    pub(crate) fn insert(&mut self, reservation: NumberedReservation) {
         self.remove(reservation.key);
         if !reservation.is_posting {
-            self.ends.insert((reservation.until, reservation.key));
+            self.deadlines.insert((reservation.until, reservation.key));
         }
         *self.sums.entry(reservation.transfer.from).or_default() += reservation.amount();
         self.table.insert(reservation);
@@ -93,11 +93,11 @@ impl Reservations {
     /// Adds reservations from an image.
     pub(in crate::bank) fn restore(
         &mut self,
-        all: &[Reservation],
-        balances: &Balances,
-    ) -> Result<(), Impossible> {
+        all: &[NumberedReservation],
+        balances: &NumberedBalances,
+    ) -> Result<(), ImpossibleState> {
         if all.iter().any(|one| balances.index(one.transfer.from).is_none()) {
-            return Err(Impossible("it reserves money of another shard"));
+            return Err(ImpossibleState("it reserves money of another shard"));
         }
         for one in all {
             self.insert(*one);
@@ -105,9 +105,9 @@ impl Reservations {
         Ok(())
     }
 
-    pub(crate) fn remove(&mut self, key: u128) -> Option<Reservation> {
+    pub(crate) fn remove(&mut self, key: u128) -> Option<NumberedReservation> {
         let reservation = self.table.remove(key)?;
-        self.ends.remove(&(reservation.until, key));
+        self.deadlines.remove(&(reservation.until, key));
         let from = reservation.transfer.from;
         let left = self.sums[&from] - reservation.amount();
         if left == 0 {
@@ -120,8 +120,8 @@ impl Reservations {
 
     /// Returns the key hash of the reservation with the earliest deadline, if it is overdue at
     /// `now`.
-    pub(crate) fn ended(&self, now: ShardTime) -> Option<u128> {
-        self.ends.first().filter(|(until, _)| *until <= now).map(|(_, key)| *key)
+    pub(crate) fn first_overdue(&self, now: ShardTime) -> Option<u128> {
+        self.deadlines.first().filter(|(until, _)| *until <= now).map(|(_, key)| *key)
     }
 
     /// The reserved money of an account.

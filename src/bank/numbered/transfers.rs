@@ -8,16 +8,16 @@
 use std::ops;
 
 use super::NumberedAccounts;
-use super::accounts::Account;
+use super::accounts::PackedAccount;
 use super::commit_list::BlockCommits;
-use super::lock::{Leg, NumberedLock, PlainRecord};
-use super::locked::Sums;
+use super::lock::{NumberedLeg, NumberedLock, PlainRecord};
+use super::locked::LockSums;
 use super::plan::Partner;
 use super::prefetch::TransfersAhead;
 use super::transaction::check_form;
-use crate::bank::command::{Fingerprint, Range, TransferRecords};
+use crate::bank::command::{Fingerprint, TransferRecords, TxnRange};
 use crate::bank::participant::session::Register;
-use crate::bank::participant::{Block, Decision, Locks, No, Note, Settle, Vote};
+use crate::bank::participant::{Block, Decision, LocksOfKind, NoVote, ParticipantVote, Settle, VoteNote};
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId};
 
@@ -25,7 +25,7 @@ use crate::base::types::{Reason, ShardId};
 pub(in crate::bank) struct LocalTransfers<'a> {
     accounts: &'a mut NumberedAccounts,
     commits: &'a mut BlockCommits,
-    range: Range,
+    range: TxnRange,
     transfers: TransfersAhead<'a>,
     has_client_ids: bool,
 }
@@ -35,7 +35,7 @@ impl<'a> LocalTransfers<'a> {
     pub(in crate::bank) fn new(
         accounts: &'a mut NumberedAccounts,
         commits: &'a mut BlockCommits,
-        range: Range,
+        range: TxnRange,
         records: TransferRecords<'a>,
         has_client_ids: bool,
     ) -> LocalTransfers<'a> {
@@ -48,7 +48,7 @@ impl Block for LocalTransfers<'_> {
     type Plan = [(usize, u64); 2];
     type Lock = NumberedLock;
 
-    fn range(&self) -> Range {
+    fn range(&self) -> TxnRange {
         self.range
     }
 
@@ -64,7 +64,7 @@ impl Block for LocalTransfers<'_> {
     /// Leaders refuse transfers that were sent to the wrong shard, so an account that is not in
     /// this shard does not exist.
     #[inline(always)]
-    fn plan(&mut self, index: usize, locks: &impl Locks<NumberedLock>) -> Result<Self::Plan, No> {
+    fn plan(&mut self, index: usize, locks: &impl LocksOfKind<NumberedLock>) -> Result<Self::Plan, NoVote> {
         let accounts = &*self.accounts;
         let transfer = self.transfers.get(index);
         check_form(&transfer)?;
@@ -89,18 +89,18 @@ impl Block for LocalTransfers<'_> {
     }
 
     #[inline(always)]
-    fn execute(&mut self, _: usize, plan: Self::Plan) -> Vote {
+    fn execute(&mut self, _: usize, plan: Self::Plan) -> ParticipantVote {
         self.accounts.balances.set_both(plan);
-        Vote::COMMITTED
+        ParticipantVote::COMMITTED
     }
 
-    fn lock(&mut self, _: Self::Plan, _: &NumberedLock) -> Option<Note> {
+    fn lock(&mut self, _: Self::Plan, _: &NumberedLock) -> Option<VoteNote> {
         unreachable!("a transfer inside a shard takes no lock")
     }
 
     /// Always true. The coordinator of a transfer inside a shard never expects a YES, so it
     /// recognises by itself that a YES belongs to another transaction.
-    fn owns(&self, _: usize, _: Option<&NumberedLock>) -> bool {
+    fn owns_lock(&self, _: usize, _: Option<&NumberedLock>) -> bool {
         true
     }
 
@@ -118,7 +118,7 @@ impl Block for LocalTransfers<'_> {
 pub(in crate::bank) struct Prepares<'a> {
     accounts: &'a mut NumberedAccounts,
     partner: Partner,
-    range: Range,
+    range: TxnRange,
     transfers: TransfersAhead<'a>,
     has_client_ids: bool,
 }
@@ -128,7 +128,7 @@ impl<'a> Prepares<'a> {
     pub(in crate::bank) fn new(
         accounts: &'a mut NumberedAccounts,
         participants: [ShardId; 2],
-        range: Range,
+        range: TxnRange,
         records: TransferRecords<'a>,
         has_client_ids: bool,
     ) -> Prepares<'a> {
@@ -138,10 +138,10 @@ impl<'a> Prepares<'a> {
 }
 
 impl Block for Prepares<'_> {
-    type Plan = Leg;
+    type Plan = NumberedLeg;
     type Lock = NumberedLock;
 
-    fn range(&self) -> Range {
+    fn range(&self) -> TxnRange {
         self.range
     }
 
@@ -155,14 +155,14 @@ impl Block for Prepares<'_> {
     }
 
     #[inline(always)]
-    fn plan(&mut self, index: usize, locks: &impl Locks<NumberedLock>) -> Result<Leg, No> {
+    fn plan(&mut self, index: usize, locks: &impl LocksOfKind<NumberedLock>) -> Result<NumberedLeg, NoVote> {
         let leg = self.accounts.plan_prepare(&self.transfers.get(index), &self.partner)?;
         self.accounts.check(&[leg], locks)?;
         Ok(leg)
     }
 
     #[inline(always)]
-    fn lock_for(&self, index: usize, leg: &Leg) -> Option<NumberedLock> {
+    fn lock_for(&self, index: usize, leg: &NumberedLeg) -> Option<NumberedLock> {
         let transfer = self.transfers.get(index);
         let record = PlainRecord {
             transfer,
@@ -172,22 +172,22 @@ impl Block for Prepares<'_> {
         Some(NumberedLock::Plain(record, *leg))
     }
 
-    fn execute(&mut self, _: usize, _: Leg) -> Vote {
+    fn execute(&mut self, _: usize, _: NumberedLeg) -> ParticipantVote {
         unreachable!("T2: a transfer across shards waits for its outcome")
     }
 
     #[inline(always)]
-    fn lock(&mut self, leg: Leg, _: &NumberedLock) -> Option<Note> {
+    fn lock(&mut self, leg: NumberedLeg, _: &NumberedLock) -> Option<VoteNote> {
         self.accounts.lock(&[leg]);
         None
     }
 
     /// These locks are exempt, because the window of a session already limits their number.
-    fn needs_room(&self, _: &Leg) -> bool {
+    fn needs_capacity(&self, _: &NumberedLeg) -> bool {
         false
     }
 
-    fn owns(&self, index: usize, lock: Option<&NumberedLock>) -> bool {
+    fn owns_lock(&self, index: usize, lock: Option<&NumberedLock>) -> bool {
         matches!(lock, Some(NumberedLock::Plain(record, _)) if record.transfer == self.transfers.get(index))
     }
 
@@ -197,16 +197,16 @@ impl Block for Prepares<'_> {
 }
 
 /// Settles the locks of numbered accounts during a block of outcomes.
-pub(in crate::bank) struct Outcomes<'a> {
+pub(in crate::bank) struct NumberedSettler<'a> {
     pub accounts: &'a mut NumberedAccounts,
     pub commits: &'a mut BlockCommits,
 }
 
-impl Settle<NumberedLock> for Outcomes<'_> {
+impl Settle<NumberedLock> for NumberedSettler<'_> {
     /// A commit applies the legs that were not applied at the vote. An abort undoes the legs that
     /// were.
     #[inline(always)]
-    fn settle(&mut self, index: usize, lock: &NumberedLock, decision: Decision) -> Option<Note> {
+    fn settle(&mut self, index: usize, lock: &NumberedLock, decision: Decision) -> Option<VoteNote> {
         let accounts = &mut *self.accounts;
         let commit = decision != Decision::Abort;
         for &leg in lock.legs() {
@@ -214,7 +214,7 @@ impl Settle<NumberedLock> for Outcomes<'_> {
             if accounts.locked.remove(leg) {
                 accounts.balances.set_locked(leg.index, false);
             }
-            match (commit, accounts.is_made_at_vote(leg)) {
+            match (commit, accounts.is_applied_at_vote(leg)) {
                 (true, false) => accounts.balances.change(leg.index, leg.change),
                 (false, true) => accounts.balances.change(leg.index, -leg.change),
                 (true, true) | (false, false) => {}
@@ -235,12 +235,18 @@ impl Settle<NumberedLock> for Outcomes<'_> {
 impl NumberedAccounts {
     /// Checks that the accounts currently allow these legs (B1, T5).
     #[inline(always)]
-    pub(super) fn check(&self, legs: &[Leg], locks: &impl Locks<NumberedLock>) -> Result<(), Reason> {
+    pub(super) fn check(
+        &self,
+        legs: &[NumberedLeg],
+        locks: &impl LocksOfKind<NumberedLock>,
+    ) -> Result<(), Reason> {
         if legs.iter().any(|leg| self.excludes_others(self.balances.get(leg.index))) {
             return Err(Reason::LockContention);
         }
-        let lacks = |leg: &&Leg| leg.is_debit() && self.balances.get(leg.index).available() < leg.amount();
-        let reasons = legs.iter().filter(lacks).map(|leg| self.shortage(leg.index, leg.amount(), locks));
+        let exceeds_available =
+            |leg: &&NumberedLeg| leg.is_debit() && self.balances.get(leg.index).available() < leg.amount();
+        let reasons =
+            legs.iter().filter(exceeds_available).map(|leg| self.shortage(leg.index, leg.amount(), locks));
         match reasons.min() {
             Some(reason) => Err(reason),
             None => Ok(()),
@@ -249,7 +255,7 @@ impl NumberedAccounts {
 
     /// Whether `account` has an exclusive lock, which keeps all other transactions away (T5).
     #[inline]
-    fn excludes_others(&self, account: Account) -> bool {
+    fn excludes_others(&self, account: PackedAccount) -> bool {
         account.is_locked() && self.rules.excludes()
     }
 
@@ -257,25 +263,25 @@ impl NumberedAccounts {
     /// `LockContention` if the outcomes of undecided transactions may still provide enough money,
     /// and `InsufficientBalance` otherwise.
     #[cold]
-    fn shortage(&self, index: usize, amount: u64, locks: &impl Locks<NumberedLock>) -> Reason {
-        let Sums { debits, credits, .. } = self.undecided(index, locks);
+    fn shortage(&self, index: usize, amount: u64, locks: &impl LocksOfKind<NumberedLock>) -> Reason {
+        let LockSums { debits, credits, .. } = self.undecided(index, locks);
         let most = u128::from(self.balances.get(index).available()) + u128::from(debits) + credits;
         if u128::from(amount) <= most { Reason::LockContention } else { Reason::InsufficientBalance }
     }
 
     /// Locks the accounts of these legs until the outcome is applied (T5).
     #[inline(always)]
-    pub(super) fn lock(&mut self, legs: &[Leg]) {
+    pub(super) fn lock(&mut self, legs: &[NumberedLeg]) {
         for &leg in legs {
             self.mark_locked(leg);
-            if self.is_made_at_vote(leg) {
+            if self.is_applied_at_vote(leg) {
                 self.balances.change(leg.index, leg.change);
             }
         }
     }
 
     #[inline(always)]
-    pub(super) fn mark_locked(&mut self, leg: Leg) {
+    pub(super) fn mark_locked(&mut self, leg: NumberedLeg) {
         self.locked.add(leg, self.balances.get(leg.index).is_locked());
         self.balances.set_locked(leg.index, true);
     }
@@ -283,7 +289,7 @@ impl NumberedAccounts {
     /// Whether a leg changes the available balance at the vote, and not at the commit. A debit
     /// does, unless the shard has the rules of level 0, which rely on the lock alone.
     #[inline]
-    pub(super) fn is_made_at_vote(&self, leg: Leg) -> bool {
+    pub(super) fn is_applied_at_vote(&self, leg: NumberedLeg) -> bool {
         leg.is_debit() && self.rules.has(Feature::DebitsAtVote)
     }
 }

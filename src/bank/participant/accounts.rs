@@ -9,8 +9,8 @@ use std::fmt::Debug;
 use std::ops;
 
 use super::session::Register;
-use super::{KeyAnswer, LockTable, Note};
-use crate::bank::command::{Fingerprint, Range};
+use super::{KeyAnswer, LockTable, VoteNote};
+use crate::bank::command::{Fingerprint, TxnRange};
 use crate::base::types::{Reason, ShardId, TxnId};
 
 /// A block that requests votes, together with the accounts that it concerns.
@@ -23,7 +23,7 @@ pub(crate) trait Block {
     const HAS_NOTES: bool = false;
 
     /// The ids of the transactions.
-    fn range(&self) -> Range;
+    fn range(&self) -> TxnRange;
 
     /// The fingerprint of the transaction, if a client chose its id.
     fn fingerprint(&self, _index: usize) -> Option<Fingerprint> {
@@ -36,28 +36,28 @@ pub(crate) trait Block {
 
     /// Checks a new transaction against the accounts and their locks, and returns its plan or a NO
     /// vote. This changes no balance.
-    fn plan(&mut self, index: usize, locks: &impl Locks<Self::Lock>) -> Result<Self::Plan, No>;
+    fn plan(&mut self, index: usize, locks: &impl LocksOfKind<Self::Lock>) -> Result<Self::Plan, NoVote>;
 
     /// Builds the lock that the plan needs, or returns `None` if no other shard has to vote.
     fn lock_for(&self, index: usize, plan: &Self::Plan) -> Option<Self::Lock>;
 
     /// Executes a plan that needs no lock.
-    fn execute(&mut self, index: usize, plan: Self::Plan) -> Vote;
+    fn execute(&mut self, index: usize, plan: Self::Plan) -> ParticipantVote;
 
     /// Claims the money of a plan, so that it can commit whatever happens meanwhile. Returns the
     /// note of the YES vote.
-    fn lock(&mut self, plan: Self::Plan, lock: &Self::Lock) -> Option<Note>;
+    fn lock(&mut self, plan: Self::Plan, lock: &Self::Lock) -> Option<VoteNote>;
 
     /// Whether the lock is subject to the capacity of the lock table, and is refused if the table
     /// is full.
-    fn needs_room(&self, _plan: &Self::Plan) -> bool {
+    fn needs_capacity(&self, _plan: &Self::Plan) -> bool {
         true
     }
 
     /// Whether `lock`, which is stored under this transaction's id, belongs to this transaction. It
     /// may not, because two clients may have a session with the same number (T2). `lock` is `None`
     /// if it is a lock of another kind of accounts.
-    fn owns(&self, index: usize, lock: Option<&Self::Lock>) -> bool;
+    fn owns_lock(&self, index: usize, lock: Option<&Self::Lock>) -> bool;
 
     /// Is called with the indices of the transactions that have committed without a lock.
     fn committed(&mut self, _indices: ops::Range<usize>) {}
@@ -77,20 +77,20 @@ pub(crate) trait Settle<L> {
     fn advance(&mut self, _index: usize, _locks: &mut LockTable<L>) {}
 
     /// Whether this shard's vote allows a commit with `note`.
-    fn accepts(&self, _lock: &L, _note: Note) -> bool {
+    fn accepts(&self, _lock: &L, _note: VoteNote) -> bool {
         true
     }
 
     /// Releases a lock, and moves its money if the transaction commits. Returns the note to store
     /// with the register.
-    fn settle(&mut self, index: usize, lock: &L, decision: Decision) -> Option<Note>;
+    fn settle(&mut self, index: usize, lock: &L, decision: Decision) -> Option<VoteNote>;
 }
 
 /// The outcome of a transaction across shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
     /// All votes were YES. The note is the highest of their notes, or [`VoteNote::EARLIEST`].
-    Commit(Note),
+    Commit(VoteNote),
     Abort,
 }
 
@@ -108,50 +108,54 @@ pub trait Lock: Clone + Debug + Send + Sync + 'static {
     fn plain_hash(&self) -> Option<u64>;
 
     /// The lock's contribution to the digest (P4).
-    fn share(&self, id: TxnId) -> u64;
+    fn contribution(&self, id: TxnId) -> u64;
 
     /// The lock's size in a snapshot image, in bytes.
     fn image_bytes(&self) -> u64;
 }
 
 /// A lock for any kind of accounts, which may wrap a lock of the kind `K`.
-pub(crate) trait Holds<K>: From<K> {
+pub(crate) trait WrapsLock<K>: From<K> {
     fn as_kind(&self) -> Option<&K>;
 }
 
 /// Read access to all current locks of the kind `K`.
-pub(crate) trait Locks<K: 'static> {
+pub(crate) trait LocksOfKind<K: 'static> {
     fn all(&self) -> impl Iterator<Item = &K>;
 }
 
 /// A shard's vote on one transaction: the value of its register, and the note that is stored with
 /// it.
-pub(crate) struct Vote {
+pub(crate) struct ParticipantVote {
     pub register: Register,
-    pub note: Option<Note>,
+    pub note: Option<VoteNote>,
 }
 
-impl Vote {
-    pub(crate) const COMMITTED: Vote = Vote { register: Register::Committed, note: None };
+impl ParticipantVote {
+    pub(crate) const COMMITTED: ParticipantVote =
+        ParticipantVote { register: Register::Committed, note: None };
 }
 
 /// A NO vote. The transaction changes nothing.
-pub(crate) struct No {
-    pub vote: Vote,
+pub(crate) struct NoVote {
+    pub vote: ParticipantVote,
     /// The reason under which the server counts the transaction as an abort, or `None` if it is not
     /// counted.
-    pub counts_as: Option<Reason>,
+    pub abort_reason: Option<Reason>,
 }
 
-impl From<Reason> for No {
+impl From<Reason> for NoVote {
     #[inline]
-    fn from(reason: Reason) -> No {
-        No { vote: Vote { register: Register::No(reason), note: None }, counts_as: Some(reason) }
+    fn from(reason: Reason) -> NoVote {
+        NoVote {
+            vote: ParticipantVote { register: Register::No(reason), note: None },
+            abort_reason: Some(reason),
+        }
     }
 }
 
-impl From<KeyAnswer> for No {
-    fn from(answer: KeyAnswer) -> No {
-        No { vote: Vote { register: Register::Keyed(answer), note: None }, counts_as: None }
+impl From<KeyAnswer> for NoVote {
+    fn from(answer: KeyAnswer) -> NoVote {
+        NoVote { vote: ParticipantVote { register: Register::Keyed(answer), note: None }, abort_reason: None }
     }
 }

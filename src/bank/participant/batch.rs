@@ -4,13 +4,13 @@
 //! None of these transfers can have a stored vote in its register, so the loop only moves money.
 //! Each sequence of successful transfers then gets its registers and statuses in one step.
 
-use super::accounts::{Block, Holds, Lock};
+use super::accounts::{Block, Lock, WrapsLock};
 use super::guards::{PUT_OFF, guards_hold};
 use super::session::Register;
 use super::session_table::ActiveSession;
 use super::vote::{TxnRef, vote_no};
-use super::{Participant, Status, Tally};
-use crate::bank::command::{GuardBlock, Range};
+use super::{Participant, SlotTally, TxnStatus};
+use crate::bank::command::{GuardBlock, TxnRange};
 use crate::base::types::Reason;
 
 impl<L: Lock> Participant<L> {
@@ -24,9 +24,9 @@ impl<L: Lock> Participant<L> {
         success: Register,
         mut guards: Option<GuardBlock<'_>>,
         session: &mut ActiveSession,
-        tally: &mut Tally,
+        tally: &mut SlotTally,
     ) where
-        L: Holds<B::Lock>,
+        L: WrapsLock<B::Lock>,
     {
         let range = block.range();
         for (index, seq) in range.seqs().enumerate() {
@@ -36,7 +36,7 @@ impl<L: Lock> Participant<L> {
             if !guards_hold(&mut guards, session, id, unrecorded, success) {
                 record_successes(block, index, success, session, tally);
                 session.record(id, None, PUT_OFF);
-                tally.statuses.push(self.for_client(Status::Aborted(Reason::LockContention)));
+                tally.statuses.push(self.for_client(TxnStatus::Aborted(Reason::LockContention)));
                 continue;
             }
             match block.plan(index, &self.locks) {
@@ -66,16 +66,16 @@ fn record_successes(
     end: usize,
     success: Register,
     session: &mut ActiveSession,
-    tally: &mut Tally,
+    tally: &mut SlotTally,
 ) {
     let start = tally.statuses.len();
     let range = block.range();
-    let run = Range { first: range.first + start as u64, count: (end - start) as u32, ..range };
-    session.record_all(run.seqs(), success);
+    let successes = TxnRange { first: range.first + start as u64, count: (end - start) as u32, ..range };
+    session.record_all(successes.seqs(), success);
     tally.statuses.resize(end, success.status().expect("a success is recorded"));
     if success == Register::Committed {
         block.committed(start..end);
     } else if start < end {
-        run.add_to(&mut tally.prepared);
+        successes.add_to(&mut tally.prepared);
     }
 }

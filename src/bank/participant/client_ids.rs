@@ -15,7 +15,7 @@ use crate::bank::command::Fingerprint;
 
 /// The number of cells in a table: one for each sequence number that a client may choose, unless
 /// the session's low-water mark has moved.
-const PLACES: u64 = 4096;
+const CELLS: u64 = 4096;
 /// The number of cells in the first row of a table. The second row has as many, and each further
 /// row twice as many as the one before.
 const FIRST_ROW: usize = 32;
@@ -23,34 +23,34 @@ const FIRST_ROW: usize = 32;
 /// A map from sequence numbers to fingerprints. A clone is cheap, and is independent of the
 /// original.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Names {
+pub(crate) struct FingerprintMap {
     len: usize,
     /// `None` until the first fingerprint is inserted.
-    listed: Option<Box<Listed>>,
+    storage: Option<Box<FingerprintStorage>>,
 }
 
 #[derive(Clone, Default, Debug)]
-struct Listed {
+struct FingerprintStorage {
     /// One bit for each cell of the table, set if the cell's fingerprint belongs to this clone.
-    own: Vec<u64>,
-    table: Arc<Table>,
+    owned_bits: Vec<u64>,
+    table: Arc<SharedTable>,
     /// The fingerprints whose sequence numbers have no cell in the table.
-    beyond: BTreeMap<u64, Fingerprint>,
+    overflow: BTreeMap<u64, Fingerprint>,
 }
 
 /// Rows of cells. Each row is allocated when it is first written.
 #[derive(Default, Debug)]
-struct Table([OnceLock<Box<[Place]>>; 8]);
+struct SharedTable([OnceLock<Box<[FingerprintCell]>>; 8]);
 
 /// The storage for one fingerprint. The clone that takes a cell writes its fingerprint. Only that
 /// clone and its later clones read the cell, so relaxed accesses are enough.
 #[derive(Default, Debug)]
-struct Place {
+struct FingerprintCell {
     taken: AtomicBool,
     numbers: [AtomicU64; 3],
 }
 
-impl Table {
+impl SharedTable {
     /// Returns the row and the column of the cell with the index `at`.
     fn row(at: u64) -> (usize, usize) {
         let at = at as usize;
@@ -62,62 +62,62 @@ impl Table {
 
     /// Writes a fingerprint into the cell with the index `at`. Returns `false` if the cell is taken
     /// already.
-    fn write(&self, at: u64, name: Fingerprint) -> bool {
-        let (row, column) = Table::row(at);
+    fn write(&self, at: u64, fingerprint: Fingerprint) -> bool {
+        let (row, column) = SharedTable::row(at);
         let size = FIRST_ROW << row.saturating_sub(1);
-        let places = self.0[row].get_or_init(|| (0..size).map(|_| Place::default()).collect());
-        let place = &places[column];
-        if place.taken.swap(true, Relaxed) {
+        let cells = self.0[row].get_or_init(|| (0..size).map(|_| FingerprintCell::default()).collect());
+        let cell = &cells[column];
+        if cell.taken.swap(true, Relaxed) {
             return false;
         }
-        for (place, number) in place.numbers.iter().zip(name.0) {
-            place.store(number, Relaxed);
+        for (cell, number) in cell.numbers.iter().zip(fingerprint.0) {
+            cell.store(number, Relaxed);
         }
         true
     }
 
     fn read(&self, at: u64) -> Fingerprint {
-        let (row, column) = Table::row(at);
-        let place = &self.0[row].get().expect("a row exists before its first name")[column];
-        Fingerprint(place.numbers.each_ref().map(|number| number.load(Relaxed)))
+        let (row, column) = SharedTable::row(at);
+        let cell = &self.0[row].get().expect("a row exists before its first fingerprint")[column];
+        Fingerprint(cell.numbers.each_ref().map(|number| number.load(Relaxed)))
     }
 }
 
 /// Returns the index of the cell for a sequence number, if the table has one.
-fn place(seq: u64) -> Option<u64> {
-    seq.checked_sub(1).filter(|at| *at < PLACES)
+fn cell(seq: u64) -> Option<u64> {
+    seq.checked_sub(1).filter(|at| *at < CELLS)
 }
 
-impl Listed {
+impl FingerprintStorage {
     fn owns(&self, at: u64) -> bool {
-        self.own.get((at / 64) as usize).is_some_and(|bits| bits & (1 << (at % 64)) != 0)
+        self.owned_bits.get((at / 64) as usize).is_some_and(|bits| bits & (1 << (at % 64)) != 0)
     }
 
-    fn places(&self) -> impl Iterator<Item = u64> + '_ {
+    fn cells(&self) -> impl Iterator<Item = u64> + '_ {
         let bits_of = |word: usize| (0..64).map(move |bit| word as u64 * 64 + bit);
-        (0..self.own.len()).flat_map(bits_of).filter(|at| self.owns(*at))
+        (0..self.owned_bits.len()).flat_map(bits_of).filter(|at| self.owns(*at))
     }
 
-    fn write(&mut self, at: u64, name: Fingerprint) {
-        if !self.table.write(at, name) {
+    fn write(&mut self, at: u64, fingerprint: Fingerprint) {
+        if !self.table.write(at, fingerprint) {
             // Another clone has written this cell, or this sequence number had another fingerprint
             // before. This clone needs a table of its own.
-            let table = Table::default();
-            for own in self.places().filter(|own| *own != at) {
+            let table = SharedTable::default();
+            for own in self.cells().filter(|own| *own != at) {
                 table.write(own, self.table.read(own));
             }
-            table.write(at, name);
+            table.write(at, fingerprint);
             self.table = Arc::new(table);
         }
         let word = (at / 64) as usize;
-        if word >= self.own.len() {
-            self.own.resize(word + 1, 0);
+        if word >= self.owned_bits.len() {
+            self.owned_bits.resize(word + 1, 0);
         }
-        self.own[word] |= 1 << (at % 64);
+        self.owned_bits[word] |= 1 << (at % 64);
     }
 }
 
-impl Names {
+impl FingerprintMap {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -127,69 +127,69 @@ impl Names {
     }
 
     pub(crate) fn get(&self, seq: u64) -> Option<Fingerprint> {
-        let listed = self.listed.as_ref()?;
-        match place(seq) {
-            Some(at) => listed.owns(at).then(|| listed.table.read(at)),
-            None => listed.beyond.get(&seq).copied(),
+        let storage = self.storage.as_ref()?;
+        match cell(seq) {
+            Some(at) => storage.owns(at).then(|| storage.table.read(at)),
+            None => storage.overflow.get(&seq).copied(),
         }
     }
 
     /// Sets the fingerprint of `seq`, and replaces any earlier one.
-    pub(crate) fn insert(&mut self, seq: u64, name: Fingerprint) {
-        let listed = self.listed.get_or_insert_default();
-        let known = match place(seq) {
+    pub(crate) fn insert(&mut self, seq: u64, fingerprint: Fingerprint) {
+        let storage = self.storage.get_or_insert_default();
+        let known = match cell(seq) {
             Some(at) => {
-                let known = listed.owns(at);
-                listed.write(at, name);
+                let known = storage.owns(at);
+                storage.write(at, fingerprint);
                 known
             }
-            None => listed.beyond.insert(seq, name).is_some(),
+            None => storage.overflow.insert(seq, fingerprint).is_some(),
         };
         self.len += usize::from(!known);
     }
 
     pub(crate) fn remove(&mut self, seq: u64) -> Option<Fingerprint> {
-        let name = self.get(seq)?;
-        let listed = self.listed.as_mut()?;
-        match place(seq) {
-            Some(at) => listed.own[(at / 64) as usize] &= !(1 << (at % 64)),
-            None => _ = listed.beyond.remove(&seq),
+        let fingerprint = self.get(seq)?;
+        let storage = self.storage.as_mut()?;
+        match cell(seq) {
+            Some(at) => storage.owned_bits[(at / 64) as usize] &= !(1 << (at % 64)),
+            None => _ = storage.overflow.remove(&seq),
         }
         self.len -= 1;
-        Some(name)
+        Some(fingerprint)
     }
 
     /// Returns all fingerprints, in order of sequence numbers.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Fingerprint)> + '_ {
-        self.listed.iter().flat_map(|listed| {
-            let in_table = listed.places().map(|at| (at + 1, listed.table.read(at)));
-            in_table.chain(listed.beyond.iter().map(|(seq, name)| (*seq, *name)))
+        self.storage.iter().flat_map(|storage| {
+            let in_table = storage.cells().map(|at| (at + 1, storage.table.read(at)));
+            in_table.chain(storage.overflow.iter().map(|(seq, fingerprint)| (*seq, *fingerprint)))
         })
     }
 }
 
-impl PartialEq for Names {
-    fn eq(&self, other: &Names) -> bool {
+impl PartialEq for FingerprintMap {
+    fn eq(&self, other: &FingerprintMap) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
 }
 
-impl Eq for Names {}
+impl Eq for FingerprintMap {}
 
-impl Hash for Names {
+impl Hash for FingerprintMap {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len.hash(state);
-        for name in self.iter() {
-            name.hash(state);
+        for fingerprint in self.iter() {
+            fingerprint.hash(state);
         }
     }
 }
 
-impl FromIterator<(u64, Fingerprint)> for Names {
-    fn from_iter<I: IntoIterator<Item = (u64, Fingerprint)>>(names: I) -> Names {
-        let mut all = Names::default();
-        for (seq, name) in names {
-            all.insert(seq, name);
+impl FromIterator<(u64, Fingerprint)> for FingerprintMap {
+    fn from_iter<I: IntoIterator<Item = (u64, Fingerprint)>>(fingerprints: I) -> FingerprintMap {
+        let mut all = FingerprintMap::default();
+        for (seq, fingerprint) in fingerprints {
+            all.insert(seq, fingerprint);
         }
         all
     }
@@ -203,12 +203,12 @@ mod tests {
 
     /// Sequence numbers in the first rows of a table, and around its end.
     fn seq() -> impl Strategy<Value = u64> {
-        prop_oneof![1u64..100, PLACES - 3..PLACES + 4, Just(u64::MAX)]
+        prop_oneof![1u64..100, CELLS - 3..CELLS + 4, Just(u64::MAX)]
     }
 
     #[test]
-    fn every_place_is_in_a_row() {
-        let rows: Vec<(usize, usize)> = (0..PLACES).map(Table::row).collect();
+    fn every_cell_is_in_a_row() {
+        let rows: Vec<(usize, usize)> = (0..CELLS).map(SharedTable::row).collect();
         assert_eq!(rows[31..33], [(0, 31), (1, 0)]);
         assert!(rows.is_sorted() && rows.windows(2).all(|two| two[0] != two[1]));
         assert_eq!(rows.last(), Some(&(7, 2047)));
@@ -218,32 +218,32 @@ mod tests {
         /// The fingerprints behave like a map after any operations, and clones stay independent of
         /// each other.
         #[cfg_attr(feature = "full", test)]
-        fn names_are_a_map(
+        fn fingerprints_are_a_map(
             steps in prop::collection::vec((0usize..3, seq(), prop::option::weighted(0.7, 1u64..9)), 0..300),
         ) {
-            let name = |amount| Fingerprint([1, 2, amount]);
-            let mut maps = vec![(Names::default(), BTreeMap::new())];
+            let fingerprint = |amount| Fingerprint([1, 2, amount]);
+            let mut maps = vec![(FingerprintMap::default(), BTreeMap::new())];
             for (step, (which, seq, amount)) in steps.into_iter().enumerate() {
                 if step % 50 == 0 {
                     maps.push(maps[which % maps.len()].clone());
                 }
                 let which = which % maps.len();
-                let (names, model) = &mut maps[which];
-                match amount.map(name) {
-                    Some(name) => {
-                        names.insert(seq, name);
-                        model.insert(seq, name);
+                let (fingerprints, model) = &mut maps[which];
+                match amount.map(fingerprint) {
+                    Some(fingerprint) => {
+                        fingerprints.insert(seq, fingerprint);
+                        model.insert(seq, fingerprint);
                     }
-                    None => prop_assert_eq!(names.remove(seq), model.remove(&seq)),
+                    None => prop_assert_eq!(fingerprints.remove(seq), model.remove(&seq)),
                 }
-                prop_assert_eq!((names.len(), names.is_empty()), (model.len(), model.is_empty()));
-                for (names, model) in &maps {
-                    prop_assert_eq!(names.get(seq), model.get(&seq).copied());
+                prop_assert_eq!((fingerprints.len(), fingerprints.is_empty()), (model.len(), model.is_empty()));
+                for (fingerprints, model) in &maps {
+                    prop_assert_eq!(fingerprints.get(seq), model.get(&seq).copied());
                 }
             }
-            for (names, model) in maps {
-                prop_assert!(names.iter().eq(model.clone()));
-                prop_assert_eq!(model.into_iter().rev().collect::<Names>(), names);
+            for (fingerprints, model) in maps {
+                prop_assert!(fingerprints.iter().eq(model.clone()));
+                prop_assert_eq!(model.into_iter().rev().collect::<FingerprintMap>(), fingerprints);
             }
         }
     }

@@ -6,19 +6,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::tables::digest::{EXPIRED, Shares, share};
+use crate::bank::tables::digest::{DigestSum, EXPIRED, contribution};
 use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::{Session, ShardId};
 
 /// A set of sessions, stored as a map from the first to the last session of each span. No two spans
 /// touch, so equal contents have equal representations.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Expired {
+pub(crate) struct ExpiredSessions {
     spans: BTreeMap<Session, Session>,
-    shares: Shares,
+    digest_sum: DigestSum,
 }
 
-impl Expired {
+impl ExpiredSessions {
     /// The number of spans.
     pub(crate) fn len(&self) -> usize {
         self.spans.len()
@@ -44,27 +44,27 @@ impl Expired {
         // No session has the number 0, so spans of different shards never touch.
         while let Some((start, end)) = self.touched(first, last) {
             self.spans.remove(&start);
-            self.shares.remove(span_share(start, end));
+            self.digest_sum.remove(span_contribution(start, end));
             first = first.min(start);
             last = last.max(end);
         }
         self.spans.insert(first, last);
-        self.shares.add(span_share(first, last));
+        self.digest_sum.add(span_contribution(first, last));
     }
 
     /// Removes all spans of the sessions that `issuer` has issued.
     pub(crate) fn remove_all(&mut self, issuer: ShardId) {
         for (first, last) in self.spans.extract_if(.., |first, _| first.shard() == issuer) {
-            self.shares.remove(span_share(first, last));
+            self.digest_sum.remove(span_contribution(first, last));
         }
     }
 }
 
-impl StateTable for Expired {
+impl StateTable for ExpiredSessions {
     type Part = (Session, Session);
 
-    fn share(&self) -> u64 {
-        self.shares.sum()
+    fn contribution(&self) -> u64 {
+        self.digest_sum.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
@@ -81,8 +81,8 @@ impl StateTable for Expired {
 }
 
 /// Returns the contribution to the digest of the span of expired sessions from `first` to `last`.
-pub(crate) fn span_share(first: Session, last: Session) -> u64 {
-    share(EXPIRED, first.0, last.0)
+pub(crate) fn span_contribution(first: Session, last: Session) -> u64 {
+    contribution(EXPIRED, first.0, last.0)
 }
 
 #[cfg(test)]
@@ -96,15 +96,15 @@ mod tests {
     proptest! {
         #[test]
         fn spans_are_a_set(steps in prop::collection::vec((1u16..3, 1u64..40, 0u64..6), 1..40)) {
-            let (mut expired, mut model) = (Expired::default(), BTreeSet::new());
+            let (mut expired, mut model) = (ExpiredSessions::default(), BTreeSet::new());
             for (shard, first, more) in steps {
                 let session = |number| Session::new(ShardId(shard), number);
                 let touches = (first - 1..=first + more + 1).any(|number| model.contains(&session(number)));
                 model.extend((first..=first + more).map(session));
                 prop_assert_eq!(expired.touched(session(first), session(first + more)).is_some(), touches);
                 expired.insert(session(first), session(first + more));
-                let shares = expired.iter().map(|(first, last)| span_share(first, last));
-                prop_assert_eq!(expired.shares, shares.collect());
+                let shares = expired.iter().map(|(first, last)| span_contribution(first, last));
+                prop_assert_eq!(expired.digest_sum, shares.collect());
                 for number in 1..50 {
                     prop_assert_eq!(expired.contains(session(number)), model.contains(&session(number)));
                 }

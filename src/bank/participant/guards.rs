@@ -4,7 +4,7 @@
 
 use super::vote::{TxnRef, existing_answer};
 use crate::bank::command::GuardBlock;
-use crate::bank::participant::Status;
+use crate::bank::participant::TxnStatus;
 use crate::bank::participant::session::Register;
 use crate::bank::participant::session_table::ActiveSession;
 use crate::base::types::{Reason, TxnId};
@@ -36,7 +36,8 @@ pub(super) fn guards_hold(
 ) -> bool {
     let Some(block) = block else { return true };
     let GuardBlock { needs_success, needs_outcome, .. } = *block;
-    let is_enough = |vote: Status| vote.is_firm(needs_success) && !(needs_outcome && vote == Status::Yes);
+    let is_enough =
+        |vote: TxnStatus| vote.is_firm(needs_success) && !(needs_outcome && vote == TxnStatus::Yes);
     let state = session.state();
     block.take(id).iter().all(|guard| {
         let seq = id.seq.saturating_sub(guard.distance().into());

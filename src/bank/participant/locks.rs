@@ -9,9 +9,9 @@ use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{Holds, Lock, Locks};
+use super::{Lock, LocksOfKind, WrapsLock};
 use crate::bank::tables::StateTable;
-use crate::bank::tables::digest::{LOCK, Shares, share_of, stem};
+use crate::bank::tables::digest::{DigestSum, LOCK, contribution_of, stem};
 use crate::bank::tables::seq_map::SeqMap;
 use crate::base::config::limits::LOCK_BYTES;
 use crate::base::types::{Session, TxnId};
@@ -24,28 +24,28 @@ pub struct LockTable<L> {
     sessions: BTreeMap<Session, Arc<SeqMap<L>>>,
     /// The plain locks of the session that was accessed last. They stay out of `sessions` until
     /// [`LockTable::flush`].
-    active: Option<Active<L>>,
+    active: Option<ActiveLocks<L>>,
     plain_len: usize,
     /// The general locks of each session that has at least one.
-    general: BTreeMap<Session, SeqMap<General<L>>>,
+    general: BTreeMap<Session, SeqMap<GeneralLockEntry<L>>>,
     general_len: usize,
     /// The size of all general locks in an image.
     general_bytes: u64,
     /// The same bytes as `general_bytes`, divided up by [`quota_key`].
     quota_bytes: BTreeMap<u64, u64>,
-    shares: Shares,
+    digest_sum: DigestSum,
 }
 
 /// A general lock, with its contribution to the digest and its size in an image.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct General<L> {
+struct GeneralLockEntry<L> {
     lock: L,
-    share: u64,
+    contribution: u64,
     bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Active<L> {
+struct ActiveLocks<L> {
     session: Session,
     locks: SeqMap<L>,
     /// The digest stem of this session's plain locks.
@@ -66,21 +66,21 @@ impl<L> Default for LockTable<L> {
             general_len: 0,
             general_bytes: 0,
             quota_bytes: BTreeMap::new(),
-            shares: Shares::default(),
+            digest_sum: DigestSum::default(),
         }
     }
 }
 
 /// Returns the key of the quota that a lock is charged to. Each set of participants has one quota.
-fn quota(lock: &impl Lock) -> u64 {
-    lock.participants().iter().fold(0, |all, shard| share_of(all, shard.0.into()))
+fn quota_key(lock: &impl Lock) -> u64 {
+    lock.participants().iter().fold(0, |all, shard| contribution_of(all, shard.0.into()))
 }
 
 /// Returns the contribution to the digest of a plain lock with the given `hash`. `stem` is the
 /// digest stem of its session.
 #[inline]
-pub(crate) fn plain_share(stem: u64, seq: u64, hash: u64) -> u64 {
-    share_of(share_of(stem, seq), hash)
+pub(crate) fn plain_contribution(stem: u64, seq: u64, hash: u64) -> u64 {
+    contribution_of(contribution_of(stem, seq), hash)
 }
 
 impl<L: Lock> LockTable<L> {
@@ -114,7 +114,7 @@ impl<L: Lock> LockTable<L> {
     }
 
     /// Whether the general locks stay within [`LOCK_BYTES`] if `lock` is added.
-    pub(crate) fn has_room(&self, lock: &L) -> bool {
+    pub(crate) fn has_capacity_for(&self, lock: &L) -> bool {
         self.general_bytes + lock.image_bytes() <= LOCK_BYTES
     }
 
@@ -122,7 +122,7 @@ impl<L: Lock> LockTable<L> {
     /// stays free in a table of `table_bytes` (Q3). The locks that wait for one shard thus leave
     /// half of the table to the others.
     pub(crate) fn is_within_quota(&self, lock: &L, table_bytes: u64) -> bool {
-        let own = self.quota_bytes.get(&quota(lock)).copied().unwrap_or_default();
+        let own = self.quota_bytes.get(&quota_key(lock)).copied().unwrap_or_default();
         self.general_bytes + own + 2 * lock.image_bytes() <= table_bytes
     }
 
@@ -130,45 +130,45 @@ impl<L: Lock> LockTable<L> {
     #[inline(always)]
     pub(crate) fn insert(&mut self, id: TxnId, lock: L) {
         let Some(hash) = lock.plain_hash() else { return self.insert_general(id, lock) };
-        let Active { locks, stem, cursor, .. } = self.activate(id.session);
-        let share = plain_share(*stem, id.seq, hash);
+        let ActiveLocks { locks, stem, cursor, .. } = self.activate(id.session);
+        let contribution = plain_contribution(*stem, id.seq, hash);
         locks.insert(id.seq, cursor, || lock);
-        self.shares.add(share);
+        self.digest_sum.add(contribution);
         self.plain_len += 1;
     }
 
     fn insert_general(&mut self, id: TxnId, lock: L) {
-        let share = lock.share(id);
+        let contribution = lock.contribution(id);
         let bytes = lock.image_bytes();
-        self.shares.add(share);
+        self.digest_sum.add(contribution);
         self.general_bytes += bytes;
-        *self.quota_bytes.entry(quota(&lock)).or_default() += bytes;
+        *self.quota_bytes.entry(quota_key(&lock)).or_default() += bytes;
         self.general_len += 1;
         let locks = self.general.entry(id.session).or_default();
-        locks.insert(id.seq, &mut locks.last_cursor(), || General { lock, share, bytes });
+        locks.insert(id.seq, &mut locks.last_cursor(), || GeneralLockEntry { lock, contribution, bytes });
     }
 
     #[inline(always)]
     pub(crate) fn remove(&mut self, id: TxnId) -> Option<L> {
-        let Active { locks, stem, cursor, .. } = self.activate(id.session);
+        let ActiveLocks { locks, stem, cursor, .. } = self.activate(id.session);
         let Some(lock) = locks.remove(id.seq, cursor) else { return self.remove_general(id) };
         let hash = lock.plain_hash().expect("other locks are kept apart");
-        let share = plain_share(*stem, id.seq, hash);
-        self.shares.remove(share);
+        let contribution = plain_contribution(*stem, id.seq, hash);
+        self.digest_sum.remove(contribution);
         self.plain_len -= 1;
         Some(lock)
     }
 
     fn remove_general(&mut self, id: TxnId) -> Option<L> {
         let locks = self.general.get_mut(&id.session)?;
-        let General { lock, share, bytes } = locks.remove(id.seq, &mut 0)?;
+        let GeneralLockEntry { lock, contribution, bytes } = locks.remove(id.seq, &mut 0)?;
         if locks.is_empty() {
             self.general.remove(&id.session);
         }
         self.general_len -= 1;
-        self.shares.remove(share);
+        self.digest_sum.remove(contribution);
         self.general_bytes -= bytes;
-        if let Entry::Occupied(mut own) = self.quota_bytes.entry(quota(&lock)) {
+        if let Entry::Occupied(mut own) = self.quota_bytes.entry(quota_key(&lock)) {
             *own.get_mut() -= bytes;
             if *own.get() == 0 {
                 own.remove();
@@ -193,14 +193,14 @@ impl<L: Lock> LockTable<L> {
     /// Returns the plain lock of `id`, if it has one. This is fast for consecutive ids.
     #[inline]
     pub(crate) fn peek(&mut self, id: TxnId) -> Option<&L> {
-        let Active { locks, peek_cursor, .. } = self.activate(id.session);
+        let ActiveLocks { locks, peek_cursor, .. } = self.activate(id.session);
         locks.get(id.seq, peek_cursor)
     }
 
     /// Returns the active session's locks to the table after a series of changes. Until then, equal
     /// tables may compare as different.
     pub(crate) fn flush(&mut self) {
-        if let Some(Active { session, locks, .. }) = self.active.take()
+        if let Some(ActiveLocks { session, locks, .. }) = self.active.take()
             && !locks.is_empty()
         {
             self.sessions.insert(session, Arc::new(locks));
@@ -215,7 +215,7 @@ impl<L: Lock> LockTable<L> {
     }
 
     #[inline]
-    fn activate(&mut self, session: Session) -> &mut Active<L> {
+    fn activate(&mut self, session: Session) -> &mut ActiveLocks<L> {
         if self.active.as_ref().is_none_or(|active| active.session != session) {
             self.switch_to(session);
         }
@@ -226,15 +226,16 @@ impl<L: Lock> LockTable<L> {
     fn switch_to(&mut self, session: Session) {
         self.flush();
         let locks = self.sessions.remove(&session).map(Arc::unwrap_or_clone).unwrap_or_default();
-        self.active = Some(Active { session, locks, stem: stem(LOCK, session.0), cursor: 0, peek_cursor: 0 });
+        self.active =
+            Some(ActiveLocks { session, locks, stem: stem(LOCK, session.0), cursor: 0, peek_cursor: 0 });
     }
 }
 
 impl<L: Lock> StateTable for LockTable<L> {
     type Part = (TxnId, L);
 
-    fn share(&self) -> u64 {
-        self.shares.sum()
+    fn contribution(&self) -> u64 {
+        self.digest_sum.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
@@ -261,7 +262,7 @@ impl<L: Lock> StateTable for LockTable<L> {
     }
 }
 
-impl<K: 'static, L: Lock + Holds<K>> Locks<K> for LockTable<L> {
+impl<K: 'static, L: Lock + WrapsLock<K>> LocksOfKind<K> for LockTable<L> {
     fn all(&self) -> impl Iterator<Item = &K> {
         self.iter().filter_map(|(_, lock)| lock.as_kind())
     }

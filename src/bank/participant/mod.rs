@@ -30,17 +30,17 @@ mod vote;
 
 use smallvec::SmallVec;
 
-use crate::bank::command::Range;
+use crate::bank::command::TxnRange;
 use crate::base::config::Rules;
 use crate::base::config::limits::LOCK_BYTES;
 use crate::base::types::{Reason, ShardId, TxnId};
 pub(crate) use accounts::Lock;
-pub(crate) use accounts::{Block, Decision, Holds, Locks, No, Settle, Vote};
+pub(crate) use accounts::{Block, Decision, LocksOfKind, NoVote, ParticipantVote, Settle, WrapsLock};
 pub(crate) use locks::LockTable;
-pub use notes::Note;
 use notes::Notes;
-pub use sessions::Sessions;
-pub use status::{BlockResult, KeyAnswer, Status};
+pub use notes::VoteNote;
+pub use sessions::ShardSessions;
+pub use status::{BlockResult, KeyAnswer, TxnStatus};
 
 /// The registers and the locks of one shard. `L` is the type of a lock.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -48,7 +48,7 @@ pub(in crate::bank) struct Participant<L> {
     pub rules: Rules,
     /// The capacity of the lock table in bytes, under rules with a lock quota (Q3).
     pub lock_bytes: u64,
-    pub sessions: Sessions,
+    pub sessions: ShardSessions,
     pub locks: LockTable<L>,
     pub notes: Notes,
 }
@@ -58,7 +58,7 @@ impl<L> Participant<L> {
         Participant {
             rules: Rules::FIRST,
             lock_bytes: LOCK_BYTES,
-            sessions: Sessions::new(shard, founders),
+            sessions: ShardSessions::new(shard, founders),
             locks: LockTable::default(),
             notes: Notes::default(),
         }
@@ -67,11 +67,11 @@ impl<L> Participant<L> {
 
 /// A record of what the participant did in one slot.
 #[derive(Clone, Default, Debug)]
-pub struct Tally {
+pub struct SlotTally {
     /// The transactions that became in doubt. Consecutive transactions form one range.
-    pub prepared: Vec<Range>,
+    pub prepared: Vec<TxnRange>,
     /// The transactions in doubt whose outcome was applied, also as ranges.
-    pub settled: Vec<Range>,
+    pub resolved: Vec<TxnRange>,
     /// One entry for each transaction that aborted in this shard: this shard's reason, or `None` if
     /// another shard voted NO.
     pub aborted: Vec<Option<Reason>>,
@@ -79,27 +79,27 @@ pub struct Tally {
     /// participants.
     pub transactions: Vec<(TxnId, SmallVec<[ShardId; 4]>)>,
     /// The results for the current block so far.
-    statuses: Vec<Status>,
+    statuses: Vec<TxnStatus>,
     /// Either empty, or one element for each of `statuses`.
-    notes: Vec<Option<Note>>,
+    notes: Vec<Option<VoteNote>>,
 }
 
-impl Tally {
+impl SlotTally {
     pub(in crate::bank) fn clear(&mut self) {
         self.prepared.clear();
-        self.settled.clear();
+        self.resolved.clear();
         self.aborted.clear();
         self.transactions.clear();
     }
 
     /// Gives `status` to all transactions of a block, none of which had an effect.
-    pub(in crate::bank) fn answer_all(&mut self, range: Range, status: Status) {
+    pub(in crate::bank) fn answer_all(&mut self, range: TxnRange, status: TxnStatus) {
         self.statuses.resize(range.count as usize, status);
     }
 
     /// Removes and returns the results for the current block. `usual` is the status that most of
     /// its transactions have.
-    pub(in crate::bank) fn take_result(&mut self, usual: Status) -> BlockResult {
+    pub(in crate::bank) fn take_result(&mut self, usual: TxnStatus) -> BlockResult {
         let result = match self.notes.is_empty() {
             true => BlockResult::pack(usual, &self.statuses),
             false => {

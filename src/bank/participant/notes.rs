@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::tables::digest::{NOTE, Shares, fold, share_of, stem};
-use crate::bank::tables::{Impossible, StateTable, part_bytes};
+use crate::bank::tables::digest::{DigestSum, NOTE, contribution_of, fold, stem};
+use crate::bank::tables::{ImpossibleState, StateTable, part_bytes};
 use crate::base::types::{Session, ShardId, TxnId};
 
 /// Additional data for a [`TxnStatus`](super::TxnStatus). The participant only stores it, and the
 /// accounts give it its meaning.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-#[serde(into = "Fields", from = "Fields")]
-pub enum Note {
+#[serde(into = "NoteFields", from = "NoteFields")]
+pub enum VoteNote {
     /// The timestamp of the vote while the transaction is undecided, and afterwards the timestamp
     /// of the transaction. A retry under an idempotency key has the timestamp of the first request.
     Time { nanos: u64, shard: ShardId },
@@ -26,47 +26,47 @@ pub enum Note {
 }
 
 /// The serialized form of a note, which has the same size for all variants.
-type Fields = (u64, u16, u8);
+type NoteFields = (u64, u16, u8);
 
-impl From<Note> for Fields {
-    fn from(note: Note) -> Fields {
+impl From<VoteNote> for NoteFields {
+    fn from(note: VoteNote) -> NoteFields {
         match note {
-            Note::Time { nanos, shard } => (nanos, shard.0, 0),
-            Note::Cause { code, detail } => (0, detail, code),
+            VoteNote::Time { nanos, shard } => (nanos, shard.0, 0),
+            VoteNote::Cause { code, detail } => (0, detail, code),
         }
     }
 }
 
-impl From<Fields> for Note {
-    fn from((nanos, number, code): Fields) -> Note {
+impl From<NoteFields> for VoteNote {
+    fn from((nanos, number, code): NoteFields) -> VoteNote {
         match code {
-            0 => Note::Time { nanos, shard: ShardId(number) },
-            _ => Note::Cause { code, detail: number },
+            0 => VoteNote::Time { nanos, shard: ShardId(number) },
+            _ => VoteNote::Cause { code, detail: number },
         }
     }
 }
 
-impl Note {
+impl VoteNote {
     /// The timestamp before all others.
-    pub(crate) const EARLIEST: Note = Note::Time { nanos: 0, shard: ShardId(0) };
+    pub(crate) const EARLIEST: VoteNote = VoteNote::Time { nanos: 0, shard: ShardId(0) };
 
     /// Returns the nanoseconds, if this note is a timestamp.
     pub(crate) fn nanos(self) -> Option<u64> {
-        if let Note::Time { nanos, .. } = self { Some(nanos) } else { None }
+        if let VoteNote::Time { nanos, .. } = self { Some(nanos) } else { None }
     }
 }
 
 /// The notes of one session, in order of sequence numbers.
-pub(crate) type SessionNotes = VecDeque<(u64, Note)>;
+pub(crate) type SessionNotes = VecDeque<(u64, VoteNote)>;
 
 #[inline]
-fn note_share(session: Session, seq: u64, note: Note) -> u64 {
+fn note_contribution(session: Session, seq: u64, note: VoteNote) -> u64 {
     let (nanos, number, code) = note.into();
-    share_of(stem(NOTE, session.0), fold(fold(seq, nanos), u64::from(number) << 8 | u64::from(code)))
+    contribution_of(stem(NOTE, session.0), fold(fold(seq, nanos), u64::from(number) << 8 | u64::from(code)))
 }
 
-pub(crate) fn notes_share(session: Session, notes: &SessionNotes) -> u64 {
-    notes.iter().map(|&(seq, note)| note_share(session, seq, note)).collect::<Shares>().sum()
+pub(crate) fn notes_contribution(session: Session, notes: &SessionNotes) -> u64 {
+    notes.iter().map(|&(seq, note)| note_contribution(session, seq, note)).collect::<DigestSum>().sum()
 }
 
 /// All notes of a shard. Snapshots share each session's notes until they change.
@@ -75,7 +75,7 @@ pub(crate) struct Notes {
     /// Only sessions with notes have an entry.
     sessions: BTreeMap<Session, Arc<SessionNotes>>,
     len: usize,
-    shares: Shares,
+    digest_sum: DigestSum,
 }
 
 impl Notes {
@@ -83,7 +83,7 @@ impl Notes {
         self.sessions.contains_key(&session)
     }
 
-    pub(crate) fn get(&self, id: TxnId) -> Option<Note> {
+    pub(crate) fn get(&self, id: TxnId) -> Option<VoteNote> {
         let notes = self.sessions.get(&id.session)?;
         notes.binary_search_by_key(&id.seq, |(seq, _)| *seq).ok().map(|at| notes[at].1)
     }
@@ -91,7 +91,7 @@ impl Notes {
     /// Sets notes of `session` by sequence number, and replaces any earlier notes of these
     /// transactions.
     #[inline]
-    pub(crate) fn set_all(&mut self, session: Session, new: impl Iterator<Item = (u64, Note)>) {
+    pub(crate) fn set_all(&mut self, session: Session, new: impl Iterator<Item = (u64, VoteNote)>) {
         let mut new = new.peekable();
         if new.peek().is_none() {
             return;
@@ -99,7 +99,7 @@ impl Notes {
         let notes = Arc::make_mut(self.sessions.entry(session).or_default());
         let mut next = 0;
         for (seq, note) in new {
-            self.shares.add(note_share(session, seq, note));
+            self.digest_sum.add(note_contribution(session, seq, note));
             // Most sequence numbers are used in ascending order.
             if notes.back().is_none_or(|(last, _)| *last < seq) {
                 notes.push_back((seq, note));
@@ -112,7 +112,7 @@ impl Notes {
                 Ok(at) => {
                     next = at + 1;
                     let (_, old) = std::mem::replace(&mut notes[at], (seq, note));
-                    self.shares.remove(note_share(session, seq, old));
+                    self.digest_sum.remove(note_contribution(session, seq, old));
                 }
                 Err(at) => {
                     notes.insert(at, (seq, note));
@@ -127,7 +127,7 @@ impl Notes {
     pub(crate) fn forget(&mut self, session: Session, mark: Option<u64>) {
         let Some(notes) = self.sessions.get_mut(&session).map(Arc::make_mut) else { return };
         while let Some((seq, note)) = notes.pop_front_if(|(seq, _)| mark.is_none_or(|mark| *seq < mark)) {
-            self.shares.remove(note_share(session, seq, note));
+            self.digest_sum.remove(note_contribution(session, seq, note));
             self.len -= 1;
         }
         if notes.is_empty() {
@@ -140,9 +140,9 @@ impl Notes {
     }
 
     /// Adds the notes of a session from an image.
-    pub(crate) fn restore(&mut self, session: Session, notes: &SessionNotes) -> Result<(), Impossible> {
+    pub(crate) fn restore(&mut self, session: Session, notes: &SessionNotes) -> Result<(), ImpossibleState> {
         if !notes.iter().is_sorted_by(|one, next| one.0 < next.0) {
-            return Err(Impossible("its stamps are out of order"));
+            return Err(ImpossibleState("its stamps are out of order"));
         }
         self.set_all(session, notes.iter().copied());
         Ok(())
@@ -152,13 +152,13 @@ impl Notes {
 impl StateTable for Notes {
     type Part = (Session, Arc<SessionNotes>);
 
-    fn share(&self) -> u64 {
-        self.shares.sum()
+    fn contribution(&self) -> u64 {
+        self.digest_sum.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
-        let part = |notes: &[(u64, Note)]| part_bytes(&(Session(0), notes));
-        let note = part(&[(0, Note::EARLIEST)]) - part(&[]);
+        let part = |notes: &[(u64, VoteNote)]| part_bytes(&(Session(0), notes));
+        let note = part(&[(0, VoteNote::EARLIEST)]) - part(&[]);
         self.sessions.len() as u64 * part(&[]) + self.len as u64 * note
     }
 

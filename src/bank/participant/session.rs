@@ -12,9 +12,9 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::bank::command::Fingerprint;
-use crate::bank::participant::client_ids::Names;
-use crate::bank::participant::{KeyAnswer, Status};
-use crate::bank::tables::digest::{NAME, REGISTER, share, stem};
+use crate::bank::participant::client_ids::FingerprintMap;
+use crate::bank::participant::{KeyAnswer, TxnStatus};
+use crate::bank::tables::digest::{FINGERPRINT, REGISTER, contribution, stem};
 use crate::base::config::limits::SESSION_WINDOW;
 use crate::base::types::{Reason, Session, TxnId, Value};
 
@@ -45,7 +45,7 @@ pub(crate) enum Register {
 impl Register {
     #[inline]
     pub(crate) fn code(self) -> u8 {
-        self.status().map_or(0, Status::code)
+        self.status().map_or(0, TxnStatus::code)
     }
 
     #[inline]
@@ -71,16 +71,16 @@ impl Register {
 
     /// Returns the response to a retry, or `None` if the register is empty.
     #[inline]
-    pub(crate) fn status(self) -> Option<Status> {
+    pub(crate) fn status(self) -> Option<TxnStatus> {
         Some(match self {
             Register::Empty => return None,
-            Register::Committed => Status::Committed,
-            Register::No(reason) => Status::Aborted(reason),
-            Register::Yes => Status::Yes,
-            Register::YesCommitted => Status::YesCommitted,
-            Register::YesAborted => Status::YesAborted,
-            Register::Keyed(answer) => Status::Keyed(answer),
-            Register::Declined => Status::Declined,
+            Register::Committed => TxnStatus::Committed,
+            Register::No(reason) => TxnStatus::Aborted(reason),
+            Register::Yes => TxnStatus::Yes,
+            Register::YesCommitted => TxnStatus::YesCommitted,
+            Register::YesAborted => TxnStatus::YesAborted,
+            Register::Keyed(answer) => TxnStatus::Keyed(answer),
+            Register::Declined => TxnStatus::Declined,
         })
     }
 }
@@ -97,7 +97,7 @@ pub(crate) struct SessionState {
     ring: VecDeque<u8>,
     /// The fingerprints of the transactions with client-chosen ids. The register of such a
     /// transaction belongs to its id together with its fingerprint.
-    names: Names,
+    fingerprints: FingerprintMap,
     /// The registers beyond the window, at most `window` of them. Only fences and outcomes may set
     /// them.
     overflow: BTreeMap<u64, u8>,
@@ -106,7 +106,7 @@ pub(crate) struct SessionState {
     closed: bool,
     /// Whether clients choose the ids of all transactions in this session. It is set only in the
     /// shard that issued the session.
-    naming: bool,
+    has_client_ids: bool,
 }
 
 /// A snapshot shares a session until a slot changes it, and that slot has to wait for the copy.
@@ -119,24 +119,29 @@ impl Clone for SessionState {
         let mut ring = VecDeque::with_capacity(self.ring.len() + 32);
         ring.extend(front);
         ring.extend(back);
-        SessionState { ring, names: self.names.clone(), overflow: self.overflow.clone(), ..*self }
+        SessionState {
+            ring,
+            fingerprints: self.fingerprints.clone(),
+            overflow: self.overflow.clone(),
+            ..*self
+        }
     }
 }
 
 impl SessionState {
     pub(crate) fn new(window: u64) -> SessionState {
         let ring = VecDeque::new();
-        let names = Names::default();
+        let fingerprints = FingerprintMap::default();
         let overflow = BTreeMap::new();
-        SessionState { mark: 1, window, ring, names, overflow, closed: false, naming: false }
+        SessionState { mark: 1, window, ring, fingerprints, overflow, closed: false, has_client_ids: false }
     }
 
-    pub(crate) fn is_naming(&self) -> bool {
-        self.naming
+    pub(crate) fn has_client_ids(&self) -> bool {
+        self.has_client_ids
     }
 
-    pub(crate) fn set_naming(&mut self) {
-        self.naming = true;
+    pub(crate) fn set_has_client_ids(&mut self) {
+        self.has_client_ids = true;
     }
 
     #[inline]
@@ -173,24 +178,24 @@ impl SessionState {
     }
 
     /// The fingerprint of the transaction to which a register belongs, if a client chose its id.
-    pub(crate) fn name(&self, seq: u64) -> Option<Fingerprint> {
-        self.names.get(seq)
+    pub(crate) fn fingerprint(&self, seq: u64) -> Option<Fingerprint> {
+        self.fingerprints.get(seq)
     }
 
-    pub(crate) fn names(&self) -> impl Iterator<Item = (u64, Fingerprint)> + '_ {
-        self.names.iter()
+    pub(crate) fn fingerprints(&self) -> impl Iterator<Item = (u64, Fingerprint)> + '_ {
+        self.fingerprints.iter()
     }
 
     /// Binds the register of `seq` to the transaction with the given fingerprint.
-    pub(crate) fn set_name(&mut self, seq: u64, name: Fingerprint) {
-        self.names.insert(seq, name);
+    pub(crate) fn set_fingerprint(&mut self, seq: u64, fingerprint: Fingerprint) {
+        self.fingerprints.insert(seq, fingerprint);
     }
 
     /// Whether a fence or an outcome may set the register of this sequence number. No request waits
     /// forever for a free register beyond the window: the client's oldest transaction is always
     /// inside the window, and a closed session needs no registers.
     #[inline]
-    pub(crate) fn has_room(&self, seq: u64) -> bool {
+    pub(crate) fn has_space_for(&self, seq: u64) -> bool {
         self.in_window(seq) || (self.overflow.len() as u64) < self.window
     }
 
@@ -255,9 +260,9 @@ impl SessionState {
     /// Returns the size in bytes of this session in an image, minus the size of a session without
     /// registers.
     pub(crate) fn image_bytes(&self) -> usize {
-        let name = size_of::<(u64, Fingerprint)>();
+        let fingerprint = size_of::<(u64, Fingerprint)>();
         let overflow = size_of::<u64>() + 1;
-        self.ring.len() + name * self.names.len() + overflow * self.overflow.len()
+        self.ring.len() + fingerprint * self.fingerprints.len() + overflow * self.overflow.len()
     }
 
     /// Moves the mark up to `mark`, but never past an undecided YES (T7). Calls `forget` for the
@@ -276,11 +281,11 @@ impl SessionState {
             let mut passed = 0;
             while let Some(&code) = codes.get(passed).filter(|code| **code != Register::Yes.code()) {
                 let seq = self.mark + passed as u64;
-                let (count, name) = match self.names.is_empty() {
+                let (count, fingerprint) = match self.fingerprints.is_empty() {
                     true => (equal_codes(&codes[passed..]), None),
-                    false => (1, self.names.remove(seq)),
+                    false => (1, self.fingerprints.remove(seq)),
                 };
-                forget(seq..seq + count as u64, Register::from_code(code), name);
+                forget(seq..seq + count as u64, Register::from_code(code), fingerprint);
                 passed += count;
             }
             let is_undecided = passed < codes.len();
@@ -302,7 +307,7 @@ impl SessionState {
                 }
                 Some((seq, register)) if seq < mark => {
                     self.overflow.pop_first();
-                    forget(seq..seq + 1, register, self.names.remove(seq));
+                    forget(seq..seq + 1, register, self.fingerprints.remove(seq));
                     self.mark = seq + 1;
                 }
                 _ => self.mark = mark,
@@ -335,8 +340,8 @@ impl SessionState {
 /// Returns the number of codes at the front that equal the first one. It compares eight bytes at a
 /// time.
 fn equal_codes(codes: &[u8]) -> usize {
-    let whole = 8 * codes.as_chunks().0.iter().take_while(|word| **word == [codes[0]; 8]).count();
-    whole + codes[whole..].iter().take_while(|code| **code == codes[0]).count()
+    let in_words = 8 * codes.as_chunks().0.iter().take_while(|word| **word == [codes[0]; 8]).count();
+    in_words + codes[in_words..].iter().take_while(|code| **code == codes[0]).count()
 }
 
 /// The serialized form of a session. It omits the window, which each server configures.
@@ -344,19 +349,20 @@ fn equal_codes(codes: &[u8]) -> usize {
 struct SessionImage {
     mark: u64,
     ring: Value,
-    names: Vec<(u64, Fingerprint)>,
+    fingerprints: Vec<(u64, Fingerprint)>,
     overflow: Vec<(u64, u8)>,
     closed: bool,
-    naming: bool,
+    has_client_ids: bool,
 }
 
 impl Serialize for SessionState {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let ring: Vec<u8> = self.ring.iter().copied().collect();
         let overflow = self.overflow.iter().map(|(seq, code)| (*seq, *code)).collect();
-        let SessionState { mark, closed, naming, .. } = *self;
-        let names = self.names.iter().collect();
-        SessionImage { mark, ring: Value(ring.into()), names, overflow, closed, naming }.serialize(serializer)
+        let SessionState { mark, closed, has_client_ids, .. } = *self;
+        let fingerprints = self.fingerprints.iter().collect();
+        SessionImage { mark, ring: Value(ring.into()), fingerprints, overflow, closed, has_client_ids }
+            .serialize(serializer)
     }
 }
 
@@ -369,7 +375,7 @@ impl TryFrom<SessionImage> for SessionState {
     type Error = &'static str;
 
     fn try_from(image: SessionImage) -> Result<SessionState, &'static str> {
-        let SessionImage { mark, ring, names, overflow, closed, naming } = image;
+        let SessionImage { mark, ring, fingerprints, overflow, closed, has_client_ids } = image;
         let known = |code: &u8| Register::try_from_code(*code).is_some();
         let beyond = |seq: &u64| *seq >= mark + ring.len() as u64;
         if mark == 0 || mark > 1 << 63 || !ring.0.iter().all(known) {
@@ -380,10 +386,18 @@ impl TryFrom<SessionImage> for SessionState {
         }
         let ring = ring.0.iter().copied().collect();
         let overflow = overflow.into_iter().collect();
-        let names = names.into_iter().collect();
-        let state = SessionState { mark, window: SESSION_WINDOW, ring, names, overflow, closed, naming };
-        if state.names.iter().any(|(seq, _)| seq < mark || state.get(seq) == Register::Empty) {
-            return Err("a name without a register");
+        let fingerprints = fingerprints.into_iter().collect();
+        let state = SessionState {
+            mark,
+            window: SESSION_WINDOW,
+            ring,
+            fingerprints,
+            overflow,
+            closed,
+            has_client_ids,
+        };
+        if state.fingerprints.iter().any(|(seq, _)| seq < mark || state.get(seq) == Register::Empty) {
+            return Err("a fingerprint without a register");
         }
         Ok(state)
     }
@@ -393,9 +407,9 @@ pub(crate) fn register_stem(session: Session, register: Register) -> u64 {
     stem(REGISTER | u64::from(register.code()) << 8, session.0)
 }
 
-pub(crate) fn name_share(id: TxnId, Fingerprint([a, b, c]): Fingerprint) -> u64 {
-    let whose = share(NAME, id.session.0, id.seq);
-    share(whose, share(NAME, a, b), c)
+pub(crate) fn fingerprint_contribution(id: TxnId, Fingerprint([a, b, c]): Fingerprint) -> u64 {
+    let whose = contribution(FINGERPRINT, id.session.0, id.seq);
+    contribution(whose, contribution(FINGERPRINT, a, b), c)
 }
 
 #[cfg(test)]

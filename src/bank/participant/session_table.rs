@@ -11,8 +11,10 @@ use std::sync::Arc;
 
 use super::session::{Register, SessionState};
 use crate::bank::command::Fingerprint;
-use crate::bank::participant::session::{name_share, register_stem};
-use crate::bank::tables::digest::{CLOSED, MARK, NAMING, Shares, run_share, share, share_of};
+use crate::bank::participant::session::{fingerprint_contribution, register_stem};
+use crate::bank::tables::digest::{
+    CLIENT_IDS, CLOSED, DigestSum, MARK, contribution, contribution_of, range_contribution,
+};
 use crate::bank::tables::{StateTable, part_bytes};
 use crate::base::types::{Session, ShardId, TxnId};
 
@@ -20,11 +22,11 @@ use crate::base::types::{Session, ShardId, TxnId};
 const CHUNK_BITS: u32 = 4;
 
 /// At least one session, in order.
-type Chunk = Vec<(Session, Arc<SessionState>)>;
+type SessionChunk = Vec<(Session, Arc<SessionState>)>;
 
 /// The number and the size of all known sessions that one shard issued.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Totals {
+pub(crate) struct SessionTotals {
     pub sessions: usize,
     /// The bytes that an image needs for their registers.
     pub bytes: usize,
@@ -33,17 +35,17 @@ pub(crate) struct Totals {
 /// All known sessions, in order. Equal contents have equal representations in memory.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SessionTable {
-    chunks: BTreeMap<u64, Arc<Chunk>>,
+    chunks: BTreeMap<u64, Arc<SessionChunk>>,
     /// The totals of each issuer that has a known session.
-    totals: BTreeMap<ShardId, Totals>,
-    shares: Shares,
+    totals: BTreeMap<ShardId, SessionTotals>,
+    digest_sum: DigestSum,
 }
 
 fn chunk_of(session: Session) -> u64 {
     session.0 >> CHUNK_BITS
 }
 
-fn position(chunk: &Chunk, session: Session) -> Result<usize, usize> {
+fn position(chunk: &SessionChunk, session: Session) -> Result<usize, usize> {
     chunk.binary_search_by_key(&session, |(session, _)| *session)
 }
 
@@ -52,7 +54,7 @@ impl SessionTable {
         self.totals.values().map(|totals| totals.sessions).sum()
     }
 
-    pub(crate) fn totals(&self, issuer: ShardId) -> Totals {
+    pub(crate) fn totals(&self, issuer: ShardId) -> SessionTotals {
         self.totals.get(&issuer).copied().unwrap_or_default()
     }
 
@@ -88,13 +90,13 @@ impl SessionTable {
         let totals = self.totals.entry(session.shard()).or_default();
         totals.sessions += 1;
         totals.bytes += state.image_bytes();
-        self.shares.add(session_share(session, &state));
+        self.digest_sum.add(session_contribution(session, &state));
         chunk.insert(at, (session, state));
     }
 
     pub(crate) fn remove(&mut self, session: Session) -> Option<Arc<SessionState>> {
         let state = self.detach(session)?;
-        self.shares.remove(session_share(session, &state));
+        self.digest_sum.remove(session_contribution(session, &state));
         Some(state)
     }
 
@@ -139,23 +141,26 @@ impl SessionTable {
     /// Closes a known session that is open.
     pub(crate) fn close(&mut self, session: Session) {
         self.edit(session, |active| active.state.close());
-        self.shares.add(share(CLOSED, session.0, 0));
+        self.digest_sum.add(contribution(CLOSED, session.0, 0));
     }
 
     /// Moves the low-water mark of a known session. See [`SessionState::advance`].
     pub(crate) fn advance(&mut self, session: Session, mark: u64) {
         self.edit(session, |ActiveSession { state, stems, change, .. }| {
             let before = state.mark();
-            state.advance(mark, |seqs, register, name| {
+            state.advance(mark, |seqs, register, fingerprint| {
                 if register != Register::Empty {
-                    if let Some(name) = name {
-                        change.remove(name_share(TxnId { session, seq: seqs.start }, name));
+                    if let Some(fingerprint) = fingerprint {
+                        change.remove(fingerprint_contribution(
+                            TxnId { session, seq: seqs.start },
+                            fingerprint,
+                        ));
                     }
-                    change.remove(run_share(stems.of(session, register), seqs));
+                    change.remove(range_contribution(stems.of(session, register), seqs));
                 }
             });
-            change.remove(share(MARK, session.0, before));
-            change.add(share(MARK, session.0, state.mark()));
+            change.remove(contribution(MARK, session.0, before));
+            change.add(contribution(MARK, session.0, state.mark()));
         });
     }
 
@@ -165,7 +170,7 @@ impl SessionTable {
         let state = self.state(id).expect("B3: the session was admitted");
         let state = std::mem::replace(state, SessionState::new(0));
         let stems = Stems::new(id);
-        let change = Shares::default();
+        let change = DigestSum::default();
         ActiveSession { id, image_bytes: state.image_bytes(), state, stems, change }
     }
 
@@ -173,7 +178,7 @@ impl SessionTable {
         if let Some(totals) = self.totals.get_mut(&id.shard()) {
             totals.bytes = totals.bytes - image_bytes + state.image_bytes();
         }
-        self.shares.add(change.sum());
+        self.digest_sum.add(change.sum());
         *self.state(id).expect("B3: the session was taken out before") = state;
     }
 
@@ -187,8 +192,8 @@ impl SessionTable {
 impl StateTable for SessionTable {
     type Part = (Session, Arc<SessionState>);
 
-    fn share(&self) -> u64 {
-        self.shares.sum()
+    fn contribution(&self) -> u64 {
+        self.digest_sum.sum()
     }
 
     fn image_bytes(&self, _: usize) -> u64 {
@@ -207,22 +212,22 @@ impl StateTable for SessionTable {
 }
 
 /// Returns the contribution to the digest of a session's whole state, except its locks.
-pub(crate) fn session_share(session: Session, state: &SessionState) -> u64 {
+pub(crate) fn session_contribution(session: Session, state: &SessionState) -> u64 {
     let stems = Stems::new(session);
     let id = |seq| TxnId { session, seq };
-    let mut sum = Shares::default();
+    let mut sum = DigestSum::default();
     if state.is_closed() {
-        sum.add(share(CLOSED, session.0, 0));
+        sum.add(contribution(CLOSED, session.0, 0));
     }
-    if state.is_naming() {
-        sum.add(share(NAMING, session.0, 0));
+    if state.has_client_ids() {
+        sum.add(contribution(CLIENT_IDS, session.0, 0));
     }
-    sum.add(share(MARK, session.0, state.mark()));
+    sum.add(contribution(MARK, session.0, state.mark()));
     for (seq, register) in state.registers() {
-        sum.add(stems.register_share(id(seq), register));
+        sum.add(stems.register_contribution(id(seq), register));
     }
-    for (seq, name) in state.names() {
-        sum.add(name_share(id(seq), name));
+    for (seq, fingerprint) in state.fingerprints() {
+        sum.add(fingerprint_contribution(id(seq), fingerprint));
     }
     sum.sum()
 }
@@ -235,7 +240,7 @@ pub(crate) struct ActiveSession {
     image_bytes: usize,
     stems: Stems,
     /// The change of the session's contribution to the digest since it was taken out.
-    change: Shares,
+    change: DigestSum,
 }
 
 impl ActiveSession {
@@ -251,21 +256,21 @@ impl ActiveSession {
     /// Sets an empty register, or turns an undecided YES into its outcome. Nothing else is ever
     /// written (T1).
     #[inline(always)]
-    pub(crate) fn record(&mut self, id: TxnId, name: Option<Fingerprint>, register: Register) {
+    pub(crate) fn record(&mut self, id: TxnId, fingerprint: Option<Fingerprint>, register: Register) {
         let before = self.state.set(id.seq, register);
         match (before, register) {
             (Register::Empty, _) => {
-                if let Some(name) = name {
-                    self.state.set_name(id.seq, name);
-                    self.change.add(name_share(id, name));
+                if let Some(fingerprint) = fingerprint {
+                    self.state.set_fingerprint(id.seq, fingerprint);
+                    self.change.add(fingerprint_contribution(id, fingerprint));
                 }
             }
             (Register::Yes, Register::YesCommitted | Register::YesAborted) => {
-                self.change.remove(self.stems.register_share(id, before));
+                self.change.remove(self.stems.register_contribution(id, before));
             }
             _ => panic!("T1: the register of {id} is {before:?} and would become {register:?}"),
         }
-        self.change.add(self.stems.register_share(id, register));
+        self.change.add(self.stems.register_contribution(id, register));
     }
 
     /// Sets the registers of `seqs`, which must be [unused](SessionState::is_unused). The range may
@@ -274,7 +279,7 @@ impl ActiveSession {
     pub(crate) fn record_all(&mut self, seqs: Range<u64>, register: Register) {
         if !seqs.is_empty() {
             self.state.append(&seqs, register);
-            self.change.add(run_share(self.stems.of(self.id, register), seqs));
+            self.change.add(range_contribution(self.stems.of(self.id, register), seqs));
         }
     }
 }
@@ -300,8 +305,8 @@ impl Stems {
     }
 
     #[inline]
-    fn register_share(&self, id: TxnId, register: Register) -> u64 {
-        share_of(self.of(id.session, register), id.seq)
+    fn register_contribution(&self, id: TxnId, register: Register) -> u64 {
+        contribution_of(self.of(id.session, register), id.seq)
     }
 }
 
@@ -344,12 +349,12 @@ mod tests {
                 for (table, model) in [(&table, &model), (&snapshot.0, &snapshot.1)] {
                     prop_assert!(table.iter().map(|(s, state)| (s, &**state)).eq(model.iter().map(|(s, state)| (*s, state))));
                     prop_assert_eq!(table.len(), model.len());
-                    prop_assert_eq!(table.shares, model.iter().map(|(s, state)| session_share(*s, state)).collect());
+                    prop_assert_eq!(table.digest_sum, model.iter().map(|(s, state)| session_contribution(*s, state)).collect());
                     for shard in [ShardId(1), ShardId(2)] {
                         let of = |(s, _): &(&Session, &SessionState)| s.shard() == shard;
                         let all: Vec<_> = model.iter().filter(of).collect();
                         let bytes = all.iter().map(|(_, state)| state.image_bytes()).sum();
-                        prop_assert_eq!(table.totals(shard), Totals { sessions: all.len(), bytes });
+                        prop_assert_eq!(table.totals(shard), SessionTotals { sessions: all.len(), bytes });
                         let (first, last) = (Session::new(shard, 5), Session::new(shard, 20));
                         let range = all.iter().map(|(s, _)| **s).filter(|s| (first..=last).contains(s));
                         prop_assert!(table.range(first, last).map(|(s, _)| s).eq(range));

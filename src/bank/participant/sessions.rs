@@ -34,35 +34,35 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::expired_sessions::Expired;
+use super::expired_sessions::ExpiredSessions;
 use super::session::SessionState;
-use super::session_table::{ActiveSession, SessionTable, Totals};
+use super::session_table::{ActiveSession, SessionTable, SessionTotals};
 use super::{Lock, LockTable};
-use crate::bank::command::{Fingerprint, Span};
-use crate::bank::participant::Status;
-use crate::bank::tables::Impossible;
+use crate::bank::command::{Fingerprint, SessionSpan};
+use crate::bank::participant::TxnStatus;
+use crate::bank::tables::ImpossibleState;
 use crate::base::config::Limits;
-use crate::base::config::limits::{MORE_SESSIONS, SESSION_PLACE_BYTES, SESSION_WINDOW, SESSIONS};
+use crate::base::config::limits::{MORE_SESSIONS, SESSION_UNIT_BYTES, SESSION_WINDOW, SESSIONS};
 use crate::base::config::rules::Feature;
 use crate::base::types::{Session, ShardId, TxnId};
 
 /// More sessions than any shard opens in a second.
-const IN_A_SECOND: u64 = 1 << 14;
+const NUMBERS_PER_SECOND: u64 = 1 << 14;
 
 /// The highest session number that is derived from a clock. The upper half of all numbers is left
 /// for banks that are restored from restored banks.
-const BY_THE_CLOCK: u64 = 1 << 47;
+const MAX_CLOCK_NUMBER: u64 = 1 << 47;
 
 /// Returns a session number above those of all sessions that were opened before `seconds` since
 /// 1970.
 pub(crate) fn first_number_of(seconds: u64) -> u64 {
-    seconds.saturating_mul(IN_A_SECOND).min(BY_THE_CLOCK)
+    seconds.saturating_mul(NUMBERS_PER_SECOND).min(MAX_CLOCK_NUMBER)
 }
 
 /// All state that one shard keeps for sessions, except their locks. The `level` parameter of a
 /// method is the level of the shard's rules.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Sessions {
+pub struct ShardSessions {
     shard: ShardId,
     /// The number of founding shards.
     founders: u16,
@@ -71,18 +71,18 @@ pub struct Sessions {
     /// a floor for itself only in a restored bank, whose own session numbers begin there.
     floors: BTreeMap<ShardId, u64>,
     /// Further expired sessions, as spans. Shards with rules of level 0 have only floors.
-    expired: Expired,
+    expired: ExpiredSessions,
     /// The number of the next session that this shard issues.
     next_number: u64,
     /// Whether this shard uses `extended_capacity` for its sessions, instead of `initial_capacity`.
     issues_more: bool,
-    first_places: usize,
-    more_places: usize,
+    initial_capacity: usize,
+    extended_capacity: usize,
     window: u64,
 }
 
 /// Queries.
-impl Sessions {
+impl ShardSessions {
     /// The number of known sessions of all shards.
     pub fn count(&self) -> usize {
         self.known.len()
@@ -152,17 +152,17 @@ impl Sessions {
     /// Whether this shard opened `session` for client-chosen ids, and still knows it. Any other
     /// session has a low-water mark that passes its transactions, so one shard could forget a
     /// transaction with a client-chosen id that another shard still remembers.
-    pub(crate) fn is_naming(&self, session: Session) -> bool {
-        session.shard() == self.shard && self.known.get(session).is_some_and(|state| state.is_naming())
+    pub(crate) fn has_client_ids(&self, session: Session) -> bool {
+        session.shard() == self.shard && self.known.get(session).is_some_and(|state| state.has_client_ids())
     }
 
     /// Returns the status of a transaction, if this shard remembers one. Unlike a block, this query
     /// never makes a session known.
-    pub fn status(&self, id: TxnId) -> Option<Status> {
+    pub fn status(&self, id: TxnId) -> Option<TxnStatus> {
         let Some(state) = self.known.get(id.session) else {
-            return self.is_expired(id.session).then_some(Status::Expired);
+            return self.is_expired(id.session).then_some(TxnStatus::Expired);
         };
-        if id.seq < state.mark() { Some(Status::Finished) } else { state.get(id.seq).status() }
+        if id.seq < state.mark() { Some(TxnStatus::Finished) } else { state.get(id.seq).status() }
     }
 
     /// Returns the status for a client that looks up how a transaction ended. It differs from
@@ -173,23 +173,23 @@ impl Sessions {
     /// In a restored bank, the issuer of a session of the copied bank does not answer *closed*. The
     /// copied bank may have executed the transfer after the copy, and *aborted* would contradict
     /// the response that its client got.
-    pub(crate) fn lookup(&self, id: TxnId) -> Option<Status> {
+    pub(crate) fn lookup(&self, id: TxnId) -> Option<TxnStatus> {
         if id.session.shard() == self.shard && !self.has_opened(id.session) {
             return None;
         }
         let closed = self.is_closed(id.session);
-        self.status(id).or((closed && !self.is_restored(id.session)).then_some(Status::Closed))
+        self.status(id).or((closed && !self.is_restored(id.session)).then_some(TxnStatus::Closed))
     }
 
     /// The fingerprint of a transaction, if a client chose its id and this shard remembers it.
-    pub fn name(&self, id: TxnId) -> Option<Fingerprint> {
-        self.known.get(id.session).and_then(|state| state.name(id.seq))
+    pub fn fingerprint(&self, id: TxnId) -> Option<Fingerprint> {
+        self.known.get(id.session).and_then(|state| state.fingerprint(id.seq))
     }
 
     /// Whether this shard has voted YES on the transaction with this id and fingerprint, and has
     /// not applied its outcome.
-    pub(crate) fn is_undecided(&self, id: TxnId, name: Option<Fingerprint>) -> bool {
-        self.status(id) == Some(Status::Yes) && self.name(id) == name
+    pub(crate) fn is_undecided(&self, id: TxnId, fingerprint: Option<Fingerprint>) -> bool {
+        self.status(id) == Some(TxnStatus::Yes) && self.fingerprint(id) == fingerprint
     }
 
     /// Whether this shard has switched to the extended capacity for its sessions. It then uses
@@ -199,29 +199,29 @@ impl Sessions {
     }
 
     /// The capacity for the sessions that this shard issues. A small session uses one unit of it.
-    pub(crate) fn places(&self) -> usize {
-        if self.issues_more { self.more_places } else { self.first_places }
+    pub(crate) fn capacity(&self) -> usize {
+        if self.issues_more { self.extended_capacity } else { self.initial_capacity }
     }
 
     /// The units of [`ShardSessions::capacity`] that are in use.
-    pub(crate) fn taken_places(&self) -> usize {
-        let Totals { sessions, bytes } = self.known.totals(self.shard);
-        sessions + if self.issues_more { bytes / SESSION_PLACE_BYTES } else { 0 }
+    pub(crate) fn used_capacity(&self) -> usize {
+        let SessionTotals { sessions, bytes } = self.known.totals(self.shard);
+        sessions + if self.issues_more { bytes / SESSION_UNIT_BYTES } else { 0 }
     }
 
     /// Returns the units of capacity that become free when `session` expires.
-    pub(crate) fn places_of(&self, session: Session) -> usize {
+    pub(crate) fn capacity_used_by(&self, session: Session) -> usize {
         let bytes = self.known.get(session).map_or(0, SessionState::image_bytes);
-        1 + if self.issues_more { bytes / SESSION_PLACE_BYTES } else { 0 }
+        1 + if self.issues_more { bytes / SESSION_UNIT_BYTES } else { 0 }
     }
 
     /// Returns the span around a session of this shard in which all other sessions have expired.
     /// Expired sessions are never reopened, so the result stays valid.
-    pub(crate) fn expired_around(&self, session: Session) -> Span {
+    pub(crate) fn expired_around(&self, session: Session) -> SessionSpan {
         let [first, last] = [0, Session::MAX_NUMBER].map(|number| Session::new(self.shard, number));
         let before = self.known.range(first, Session(session.0 - 1)).next_back();
         let after = self.known.range(Session(session.0 + 1), last).next();
-        Span {
+        SessionSpan {
             first: before.map_or(1, |(before, _)| before.number() + 1),
             last: after.map_or(self.next_number, |(after, _)| after.number()) - 1,
         }
@@ -229,25 +229,25 @@ impl Sessions {
 }
 
 /// The operations that commands of the log perform.
-impl Sessions {
-    pub(crate) fn new(shard: ShardId, founders: u16) -> Sessions {
-        Sessions {
+impl ShardSessions {
+    pub(crate) fn new(shard: ShardId, founders: u16) -> ShardSessions {
+        ShardSessions {
             shard,
             founders,
             known: SessionTable::default(),
             floors: BTreeMap::new(),
-            expired: Expired::default(),
+            expired: ExpiredSessions::default(),
             next_number: 1,
             issues_more: false,
-            first_places: SESSIONS,
-            more_places: MORE_SESSIONS,
+            initial_capacity: SESSIONS,
+            extended_capacity: MORE_SESSIONS,
             window: SESSION_WINDOW,
         }
     }
 
     pub(crate) fn set_limits(&mut self, limits: &Limits) {
-        self.first_places = limits.sessions;
-        self.more_places = limits.more_sessions;
+        self.initial_capacity = limits.sessions;
+        self.extended_capacity = limits.more_sessions;
         if self.window != limits.session_window {
             self.window = limits.session_window;
             self.known.set_window(self.window);
@@ -256,24 +256,25 @@ impl Sessions {
 
     /// Switches this shard to the extended capacity for its sessions. The leader proposes this only
     /// once all other shards permanently have rules of level 1 or higher.
-    pub(crate) fn issue_more(&mut self) -> Status {
+    pub(crate) fn issue_more(&mut self) -> TxnStatus {
         self.issues_more = true;
-        Status::Done
+        TxnStatus::Done
     }
 
     /// Issues a new session, or returns `None` if this shard has no capacity for another one.
-    pub(crate) fn open(&mut self, naming: bool) -> Option<Session> {
+    pub(crate) fn open(&mut self, has_client_ids: bool) -> Option<Session> {
         // The size of the registers limits only sessions for client-chosen ids, so that these
         // cannot use up the capacity that coordinators need.
-        let taken = if naming { self.taken_places() } else { self.known.totals(self.shard).sessions };
-        if taken >= self.places() {
+        let taken =
+            if has_client_ids { self.used_capacity() } else { self.known.totals(self.shard).sessions };
+        if taken >= self.capacity() {
             return None;
         }
         let session = Session::new(self.shard, self.next_number);
         self.next_number += 1;
         let mut state = SessionState::new(self.window);
-        if naming {
-            state.set_naming();
+        if has_client_ids {
+            state.set_has_client_ids();
         }
         self.known.insert(session, Arc::new(state));
         Some(session)
@@ -287,17 +288,18 @@ impl Sessions {
     /// Makes a session known, or returns the status with which its block is refused. A session of
     /// another shard becomes known by its first use. A session of this shard becomes known only
     /// through `open`, because its number would otherwise be issued twice.
-    fn admit(&mut self, session: Session, level: u32) -> Result<(), Status> {
+    fn admit(&mut self, session: Session, level: u32) -> Result<(), TxnStatus> {
         if self.known.contains(session) {
             return Ok(());
         }
         if self.is_expired(session) {
-            return Err(Status::Expired);
+            return Err(TxnStatus::Expired);
         }
         // Only clients that invent session numbers reach this limit.
-        let max = if Feature::MoreSessions.is_in(level) { self.more_places } else { self.first_places };
+        let max =
+            if Feature::MoreSessions.is_in(level) { self.extended_capacity } else { self.initial_capacity };
         if self.known.totals(session.shard()).sessions >= max {
-            return Err(Status::Busy);
+            return Err(TxnStatus::Busy);
         }
         self.known.insert(session, Arc::new(SessionState::new(self.window)));
         Ok(())
@@ -305,7 +307,7 @@ impl Sessions {
 
     /// Takes the state of a session out of the table while its blocks are applied.
     /// [`ShardSessions::put_back`] returns it.
-    pub(crate) fn take(&mut self, session: Session, level: u32) -> Result<ActiveSession, Status> {
+    pub(crate) fn take(&mut self, session: Session, level: u32) -> Result<ActiveSession, TxnStatus> {
         self.admit(session, level).map(|()| self.known.take(session))
     }
 
@@ -313,24 +315,24 @@ impl Sessions {
         self.known.put_back(session);
     }
 
-    pub(crate) fn advance_mark(&mut self, session: Session, mark: u64, level: u32) -> Status {
+    pub(crate) fn advance_mark(&mut self, session: Session, mark: u64, level: u32) -> TxnStatus {
         if let Err(status) = self.admit(session, level) {
             return status;
         }
         self.known.advance(session, mark);
-        Status::Done
+        TxnStatus::Done
     }
 
     /// Closes a session. Returns `Done` if none of its transactions is in doubt in this shard or
     /// ever can be, and `Yes` if one still is.
-    pub(crate) fn close(&mut self, session: Session, locks: &LockTable<impl Lock>, level: u32) -> Status {
+    pub(crate) fn close(&mut self, session: Session, locks: &LockTable<impl Lock>, level: u32) -> TxnStatus {
         if let Err(status) = self.admit(session, level) {
             return status;
         }
         if !self.is_closed(session) {
             self.known.close(session);
         }
-        if locks.has(session) { Status::Yes } else { Status::Done }
+        if locks.has(session) { TxnStatus::Yes } else { TxnStatus::Done }
     }
 
     /// Forgets a closed session without undecided transactions, and returns `Done` if the session
@@ -341,18 +343,18 @@ impl Sessions {
     pub(crate) fn expire(
         &mut self,
         session: Session,
-        span: Option<Span>,
+        span: Option<SessionSpan>,
         live: impl Iterator<Item = u64>,
         locks: &LockTable<impl Lock>,
         level: u32,
         issuers: u16,
-    ) -> Status {
+    ) -> TxnStatus {
         if self.is_expired(session) {
-            return Status::Done;
+            return TxnStatus::Done;
         }
         let closed = self.is_closed(session);
         if !closed || locks.has(session) {
-            return if closed { Status::Yes } else { Status::Invalid };
+            return if closed { TxnStatus::Yes } else { TxnStatus::Invalid };
         }
         let issuer = session.shard();
         match span {
@@ -371,26 +373,26 @@ impl Sessions {
                 if self.expired.len() >= self.max_spans(issuers)
                     && self.expired.touched(first, last).is_none()
                 {
-                    return Status::Busy;
+                    return TxnStatus::Busy;
                 }
                 self.expired.insert(first, last);
             }
         }
         self.known.remove(session);
-        Status::Done
+        TxnStatus::Done
     }
 
     /// Returns the limit on the number of spans. Only clients that invent expiries reach it. There
     /// are fewer spans than sessions, because two spans remain apart only while a session between
     /// them is alive, or soon after it was forgotten.
     fn max_spans(&self, issuers: u16) -> usize {
-        usize::from(issuers) * (2 * self.more_places + 64)
+        usize::from(issuers) * (2 * self.extended_capacity + 64)
     }
 }
 
 /// Support for snapshot images, and for banks that are restored from a copy.
-impl Sessions {
-    pub(crate) fn tables(&self) -> (&Expired, &SessionTable) {
+impl ShardSessions {
+    pub(crate) fn tables(&self) -> (&ExpiredSessions, &SessionTable) {
         (&self.expired, &self.known)
     }
 
@@ -400,9 +402,9 @@ impl Sessions {
 
     /// Sets the number of the next session from an image. The other `restore_*` methods read the
     /// image's other parts.
-    pub(crate) fn restore_next_number(&mut self, number: u64) -> Result<(), Impossible> {
+    pub(crate) fn restore_next_number(&mut self, number: u64) -> Result<(), ImpossibleState> {
         self.next_number = number;
-        if number == 0 { Err(Impossible("no session has the number 0")) } else { Ok(()) }
+        if number == 0 { Err(ImpossibleState("no session has the number 0")) } else { Ok(()) }
     }
 
     pub(crate) fn restore_more_sessions(&mut self) {
@@ -442,7 +444,7 @@ impl Sessions {
     /// In the issuer itself, the floor only marks which sessions are those of the copied bank.
     /// Otherwise, a leader would mistake them for closed sessions whose expiry has begun, and their
     /// outcomes would be forgotten after 75 s.
-    pub(crate) fn follow(&mut self, issuer: &Sessions, level: u32) {
+    pub(crate) fn align_with(&mut self, issuer: &ShardSessions, level: u32) {
         // This shard was copied before it applied the expiry of these sessions, and the issuer
         // would not send it again.
         let known = self.known_of(issuer.shard).map(|(session, _)| session);
@@ -460,12 +462,12 @@ impl Sessions {
 }
 
 #[cfg(test)]
-impl Sessions {
+impl ShardSessions {
     pub(crate) fn table(&self) -> &SessionTable {
         &self.known
     }
 
-    pub(crate) fn expired(&self) -> &Expired {
+    pub(crate) fn expired(&self) -> &ExpiredSessions {
         &self.expired
     }
 }

@@ -4,12 +4,12 @@
 use serde::{Deserialize, Serialize};
 
 use crate::bank::command::Bytes;
-use crate::bank::participant::Note;
+use crate::bank::participant::VoteNote;
 use crate::base::types::{Reason, Session};
 
 /// The state of one transaction at one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Status {
+pub enum TxnStatus {
     /// The transfer inside the shard was executed.
     Committed,
     /// The vote is YES, and no outcome is applied yet. The account is locked.
@@ -47,15 +47,18 @@ pub enum Status {
     Declined,
 }
 
-impl Status {
+impl TxnStatus {
     /// Whether this vote is *firm*: it gives its coordinator no cause for a retry, so a successor
     /// in a pipeline may rely on it (O2). With `needs_success`, it must not be a refusal either
     /// (O4).
     #[inline]
     pub(crate) fn is_firm(self, needs_success: bool) -> bool {
         match self {
-            Status::Committed | Status::Yes | Status::YesCommitted | Status::Keyed(KeyAnswer::Done) => true,
-            Status::Aborted(_) | Status::Keyed(_) | Status::Declined => {
+            TxnStatus::Committed
+            | TxnStatus::Yes
+            | TxnStatus::YesCommitted
+            | TxnStatus::Keyed(KeyAnswer::Done) => true,
+            TxnStatus::Aborted(_) | TxnStatus::Keyed(_) | TxnStatus::Declined => {
                 !needs_success && !self.is_transient()
             }
             _ => false,
@@ -67,49 +70,49 @@ impl Status {
     pub(crate) fn is_transient(self) -> bool {
         matches!(
             self,
-            Status::Contended
-                | Status::Closed
-                | Status::Aborted(Reason::LockContention | Reason::NoQuorum)
-                | Status::Keyed(KeyAnswer::Pending | KeyAnswer::Late | KeyAnswer::Moved)
+            TxnStatus::Contended
+                | TxnStatus::Closed
+                | TxnStatus::Aborted(Reason::LockContention | Reason::NoQuorum)
+                | TxnStatus::Keyed(KeyAnswer::Pending | KeyAnswer::Late | KeyAnswer::Moved)
         )
     }
 
     pub fn code(self) -> u8 {
         match self {
-            Status::Aborted(reason) => reason as u8,
-            Status::Committed => 0x40,
-            Status::Yes => 0x41,
-            Status::YesCommitted => 0x42,
-            Status::YesAborted => 0x43,
-            Status::Done => 0x44,
-            Status::Finished => 0x45,
-            Status::Expired => 0x46,
-            Status::Busy => 0x47,
-            Status::Invalid => 0x48,
-            Status::Closed => 0x49,
-            Status::Contended => 0x4a,
-            Status::Declined => 0x4b,
-            Status::Keyed(answer) => answer as u8,
+            TxnStatus::Aborted(reason) => reason as u8,
+            TxnStatus::Committed => 0x40,
+            TxnStatus::Yes => 0x41,
+            TxnStatus::YesCommitted => 0x42,
+            TxnStatus::YesAborted => 0x43,
+            TxnStatus::Done => 0x44,
+            TxnStatus::Finished => 0x45,
+            TxnStatus::Expired => 0x46,
+            TxnStatus::Busy => 0x47,
+            TxnStatus::Invalid => 0x48,
+            TxnStatus::Closed => 0x49,
+            TxnStatus::Contended => 0x4a,
+            TxnStatus::Declined => 0x4b,
+            TxnStatus::Keyed(answer) => answer as u8,
         }
     }
 
-    pub fn from_code(code: u8) -> Option<Status> {
+    pub fn from_code(code: u8) -> Option<TxnStatus> {
         Some(match code {
-            0x40 => Status::Committed,
-            0x41 => Status::Yes,
-            0x42 => Status::YesCommitted,
-            0x43 => Status::YesAborted,
-            0x44 => Status::Done,
-            0x45 => Status::Finished,
-            0x46 => Status::Expired,
-            0x47 => Status::Busy,
-            0x48 => Status::Invalid,
-            0x49 => Status::Closed,
-            0x4a => Status::Contended,
-            0x4b => Status::Declined,
+            0x40 => TxnStatus::Committed,
+            0x41 => TxnStatus::Yes,
+            0x42 => TxnStatus::YesCommitted,
+            0x43 => TxnStatus::YesAborted,
+            0x44 => TxnStatus::Done,
+            0x45 => TxnStatus::Finished,
+            0x46 => TxnStatus::Expired,
+            0x47 => TxnStatus::Busy,
+            0x48 => TxnStatus::Invalid,
+            0x49 => TxnStatus::Closed,
+            0x4a => TxnStatus::Contended,
+            0x4b => TxnStatus::Declined,
             _ => match KeyAnswer::from_code(code) {
-                Some(answer) => Status::Keyed(answer),
-                None => Status::Aborted(Reason::from_code(code)?),
+                Some(answer) => TxnStatus::Keyed(answer),
+                None => TxnStatus::Aborted(Reason::from_code(code)?),
             },
         })
     }
@@ -132,7 +135,7 @@ pub enum BlockResult {
         rest: Bytes,
     },
     /// The status code and the note of each transaction, for accounts that use notes.
-    Noted(Vec<(u8, Option<Note>)>),
+    Noted(Vec<(u8, Option<VoteNote>)>),
 }
 
 impl BlockResult {
@@ -140,7 +143,7 @@ impl BlockResult {
     pub(crate) const NOTED_BYTES: usize = 13;
 
     /// Packs statuses. `common` is the one that most of them have.
-    pub(crate) fn pack(common: Status, statuses: &[Status]) -> BlockResult {
+    pub(crate) fn pack(common: TxnStatus, statuses: &[TxnStatus]) -> BlockResult {
         let mut bits = Bytes::from_elem(!0, statuses.len().div_ceil(8));
         let mut rest = Bytes::new();
         if let Some(last) = bits.last_mut() {
@@ -156,17 +159,19 @@ impl BlockResult {
     /// The number of transactions that the block executed or voted on.
     pub(crate) fn transactions(&self) -> u64 {
         match self {
-            BlockResult::Statuses { count, common, .. } if *common == Status::Committed.code() => {
+            BlockResult::Statuses { count, common, .. } if *common == TxnStatus::Committed.code() => {
                 u64::from(*count)
             }
-            BlockResult::Statuses { count, common, .. } if *common == Status::Yes.code() => u64::from(*count),
+            BlockResult::Statuses { count, common, .. } if *common == TxnStatus::Yes.code() => {
+                u64::from(*count)
+            }
             BlockResult::Noted(all) => all.len() as u64,
             _ => 0,
         }
     }
 
     /// Whether any transaction has `status`.
-    pub(crate) fn has(&self, status: Status) -> bool {
+    pub(crate) fn has(&self, status: TxnStatus) -> bool {
         let code = status.code();
         match self {
             BlockResult::Opened(_) => false,
@@ -178,27 +183,27 @@ impl BlockResult {
     }
 
     /// Returns the note of each transaction in order, or nothing if the result has no notes.
-    pub fn notes(&self) -> impl Iterator<Item = Option<Note>> + '_ {
+    pub fn notes(&self) -> impl Iterator<Item = Option<VoteNote>> + '_ {
         let all = if let BlockResult::Noted(all) = self { &all[..] } else { &[] };
         all.iter().map(|(_, note)| *note)
     }
 
     /// Returns the statuses in order, or `None` if this result has no statuses or is malformed.
-    pub fn unpack(&self) -> Option<Vec<Status>> {
+    pub fn unpack(&self) -> Option<Vec<TxnStatus>> {
         if let BlockResult::Noted(all) = self {
-            return all.iter().map(|(code, _)| Status::from_code(*code)).collect();
+            return all.iter().map(|(code, _)| TxnStatus::from_code(*code)).collect();
         }
         let BlockResult::Statuses { count, common, bits, rest } = self else { return None };
         let count = *count as usize;
         if bits.len() != count.div_ceil(8) {
             return None;
         }
-        let common = Status::from_code(*common)?;
+        let common = TxnStatus::from_code(*common)?;
         let mut rest = rest.iter();
         let mut statuses = vec![common; count];
         for (eight, byte) in statuses.chunks_mut(8).zip(bits).filter(|(_, byte)| **byte != !0) {
             for (_, status) in eight.iter_mut().enumerate().filter(|(i, _)| byte & (1 << i) == 0) {
-                *status = Status::from_code(*rest.next()?)?;
+                *status = TxnStatus::from_code(*rest.next()?)?;
             }
         }
         rest.next().is_none().then_some(statuses)
@@ -247,31 +252,32 @@ mod tests {
 
     #[test]
     fn transactions_are_counted_where_they_are_executed_or_voted_on() {
-        let no = Status::Aborted(Reason::LockContention);
+        let no = TxnStatus::Aborted(Reason::LockContention);
         let count = |common| BlockResult::pack(common, &[common, no, common]).transactions();
-        assert_eq!([Status::Committed, Status::Yes, Status::Done].map(count), [3, 3, 0]);
+        assert_eq!([TxnStatus::Committed, TxnStatus::Yes, TxnStatus::Done].map(count), [3, 3, 0]);
         assert_eq!(BlockResult::Opened(Session::new(crate::base::types::ShardId(1), 1)).transactions(), 0);
     }
 
     #[test]
     fn a_status_is_found_whether_it_is_common_or_rare() {
-        let result = BlockResult::pack(Status::Yes, &[Status::Yes, Status::Busy]);
-        assert!(result.has(Status::Yes) && result.has(Status::Busy) && !result.has(Status::Done));
-        assert!(!BlockResult::pack(Status::Yes, &[Status::Busy]).has(Status::Yes));
+        let result = BlockResult::pack(TxnStatus::Yes, &[TxnStatus::Yes, TxnStatus::Busy]);
+        assert!(result.has(TxnStatus::Yes) && result.has(TxnStatus::Busy) && !result.has(TxnStatus::Done));
+        assert!(!BlockResult::pack(TxnStatus::Yes, &[TxnStatus::Busy]).has(TxnStatus::Yes));
     }
 
     /// Without this check, a client could misread part of a result that another version has packed.
     #[test]
     fn results_that_do_not_add_up_are_none() {
-        let statuses = [Status::Yes; 9];
-        let BlockResult::Statuses { count, common, bits, rest } = BlockResult::pack(Status::Yes, &statuses)
+        let statuses = [TxnStatus::Yes; 9];
+        let BlockResult::Statuses { count, common, bits, rest } =
+            BlockResult::pack(TxnStatus::Yes, &statuses)
         else {
             panic!("statuses are packed as such")
         };
         let result = |count, common, bits: &[u8], rest: &[u8]| {
             BlockResult::Statuses { count, common, bits: bits.into(), rest: rest.into() }.unpack()
         };
-        let no = Status::Aborted(Reason::NoQuorum).code();
+        let no = TxnStatus::Aborted(Reason::NoQuorum).code();
         assert_eq!(result(count, common, &bits, &rest), Some(statuses.to_vec()));
         assert_eq!(result(count, common, &bits[..1], &rest), None, "a byte of bits is missing");
         assert_eq!(

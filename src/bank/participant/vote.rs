@@ -2,11 +2,11 @@
 //! an outcome. Each of them first reads the transaction's register, which stores the vote and is
 //! written once. So a request may arrive twice or late.
 
-use super::accounts::{Block, Decision, Holds, Lock, No, Settle, Vote};
+use super::accounts::{Block, Decision, Lock, NoVote, ParticipantVote, Settle, WrapsLock};
 use super::session::Register;
 use super::session_table::ActiveSession;
-use super::{Note, Participant, Status, Tally, guards};
-use crate::bank::command::{Command, Fingerprint, GuardBlock, Range};
+use super::{Participant, SlotTally, TxnStatus, VoteNote, guards};
+use crate::bank::command::{Command, Fingerprint, GuardBlock, TxnRange};
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, TxnId};
 
@@ -27,11 +27,11 @@ pub(super) struct TxnRef {
 }
 
 /// Returns the transactions of a fence or of a block of outcomes.
-fn transactions<'a>(range: Range, command: &'a Command<'_>) -> impl Iterator<Item = TxnRef> + 'a {
+fn transactions<'a>(range: TxnRange, command: &'a Command<'_>) -> impl Iterator<Item = TxnRef> + 'a {
     range.seqs().enumerate().map(move |(index, seq)| TxnRef {
         index,
         id: range.id(seq),
-        fingerprint: command.name(index),
+        fingerprint: command.fingerprint(index),
     })
 }
 
@@ -45,9 +45,9 @@ impl<L: Lock> Participant<L> {
         block: &mut B,
         guards: &mut Option<GuardBlock<'_>>,
         session: &mut ActiveSession,
-        tally: &mut Tally,
+        tally: &mut SlotTally,
     ) where
-        L: Holds<B::Lock>,
+        L: WrapsLock<B::Lock>,
     {
         let range = block.range();
         if let Some(success) = block.batch_register()
@@ -60,7 +60,7 @@ impl<L: Lock> Participant<L> {
             let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
             guards::check(guards, session, txn);
             let (status, note) = match existing_answer(session, txn, true) {
-                Some(status) => self.repeat_vote(block, txn, status),
+                Some(status) => self.stored_vote(block, txn, status),
                 None => self.first_vote(block, txn, session, tally),
             };
             tally.statuses.push(self.for_client(status));
@@ -79,10 +79,10 @@ impl<L: Lock> Participant<L> {
         block: &mut B,
         txn: TxnRef,
         session: &mut ActiveSession,
-        tally: &mut Tally,
-    ) -> (Status, Option<Note>)
+        tally: &mut SlotTally,
+    ) -> (TxnStatus, Option<VoteNote>)
     where
-        L: Holds<B::Lock>,
+        L: WrapsLock<B::Lock>,
     {
         let plan = match block.plan(txn.index, &self.locks) {
             Ok(plan) => plan,
@@ -95,30 +95,35 @@ impl<L: Lock> Participant<L> {
             }
             return record(session, txn, vote);
         };
-        if block.needs_room(&plan) && !self.has_room(&lock) {
+        if block.needs_capacity(&plan) && !self.has_capacity_for(&lock) {
             // *Busy* makes a coordinator resend the transaction again and again, which delays
             // others. Rules with a lock quota therefore vote NO (Q3).
             return match self.rules.has(Feature::LockQuota) {
                 true => vote_no(session, txn, Reason::LockContention.into(), tally),
-                false => (Status::Busy, None),
+                false => (TxnStatus::Busy, None),
             };
         }
         // T5: from here on, the shard can commit, and keeps that promise until the outcome arrives.
         let note = block.lock(plan, lock.as_kind().expect("the block has made this lock"));
         self.locks.insert(txn.id, lock);
-        Range::extend(&mut tally.prepared, txn.id);
-        record(session, txn, Vote { register: Register::Yes, note })
+        TxnRange::extend(&mut tally.prepared, txn.id);
+        record(session, txn, ParticipantVote { register: Register::Yes, note })
     }
 
     /// Answers a duplicate request for a vote. An undecided YES is valid only for the transaction
     /// that got it (T2).
-    fn repeat_vote<B: Block>(&self, block: &B, txn: TxnRef, status: Status) -> (Status, Option<Note>)
+    fn stored_vote<B: Block>(
+        &self,
+        block: &B,
+        txn: TxnRef,
+        status: TxnStatus,
+    ) -> (TxnStatus, Option<VoteNote>)
     where
-        L: Holds<B::Lock>,
+        L: WrapsLock<B::Lock>,
     {
-        let is_taken =
-            status == Status::Yes && !block.owns(txn.index, self.locks.get(&txn.id).and_then(L::as_kind));
-        let status = if is_taken { Status::Aborted(Reason::IdReused) } else { status };
+        let is_taken = status == TxnStatus::Yes
+            && !block.owns_lock(txn.index, self.locks.get(&txn.id).and_then(L::as_kind));
+        let status = if is_taken { TxnStatus::Aborted(Reason::IdReused) } else { status };
         (status, self.notes.get(txn.id))
     }
 
@@ -127,10 +132,10 @@ impl<L: Lock> Participant<L> {
     /// which is used for any request that has not reached its shard in time.
     pub(in crate::bank) fn fence(
         &self,
-        range: Range,
+        range: TxnRange,
         command: &Command<'_>,
         session: &mut ActiveSession,
-        tally: &mut Tally,
+        tally: &mut SlotTally,
     ) {
         for txn in transactions(range, command) {
             let status = existing_answer(session, txn, false)
@@ -146,18 +151,18 @@ impl<L: Lock> Participant<L> {
     /// Applies a block of outcomes. `decision` returns the outcome of the transaction at an index.
     pub(in crate::bank) fn apply_outcomes(
         &mut self,
-        range: Range,
+        range: TxnRange,
         command: &Command<'_>,
         decision: impl Fn(usize) -> Decision,
         accounts: &mut impl Settle<L>,
         session: &mut ActiveSession,
-        tally: &mut Tally,
+        tally: &mut SlotTally,
     ) {
         let mut notes = Vec::new();
         for txn in transactions(range, command) {
             accounts.advance(txn.index, &mut self.locks);
             let status = match (existing_answer(session, txn, false), decision(txn.index)) {
-                (Some(Status::Yes), decision) => {
+                (Some(TxnStatus::Yes), decision) => {
                     let (status, note) = self.settle(txn, decision, accounts, session, tally);
                     if let Some(note) = note {
                         notes.push((txn.id.seq, note));
@@ -168,21 +173,21 @@ impl<L: Lock> Participant<L> {
                 (None, Decision::Abort) => {
                     session.record(txn.id, txn.fingerprint, Register::No(Reason::NoQuorum));
                     tally.aborted.push(None);
-                    Status::Done
+                    TxnStatus::Done
                 }
                 // L3: a duplicate commit must have the same note as the first.
-                (Some(Status::YesCommitted), Decision::Commit(note))
+                (Some(TxnStatus::YesCommitted), Decision::Commit(note))
                     if self.notes.get(txn.id).is_none_or(|first| first == note) =>
                 {
-                    Status::Done
+                    TxnStatus::Done
                 }
-                (Some(Status::YesAborted | Status::Declined), Decision::Abort)
-                | (Some(Status::Aborted(_) | Status::Closed | Status::Keyed(_)), Decision::Abort) => {
-                    Status::Done
+                (Some(TxnStatus::YesAborted | TxnStatus::Declined), Decision::Abort)
+                | (Some(TxnStatus::Aborted(_) | TxnStatus::Closed | TxnStatus::Keyed(_)), Decision::Abort) => {
+                    TxnStatus::Done
                 }
-                (Some(status @ (Status::Finished | Status::Expired | Status::Busy)), _) => status,
+                (Some(status @ (TxnStatus::Finished | TxnStatus::Expired | TxnStatus::Busy)), _) => status,
                 // T2: no commit without this shard's YES, and no second, different decision.
-                (None, Decision::Commit(_)) | (Some(_), _) => Status::Invalid,
+                (None, Decision::Commit(_)) | (Some(_), _) => TxnStatus::Invalid,
             };
             tally.statuses.push(status);
         }
@@ -197,12 +202,12 @@ impl<L: Lock> Participant<L> {
         decision: Decision,
         accounts: &mut impl Settle<L>,
         session: &mut ActiveSession,
-        tally: &mut Tally,
-    ) -> (Status, Option<Note>) {
+        tally: &mut SlotTally,
+    ) -> (TxnStatus, Option<VoteNote>) {
         let lock = self.locks.remove(txn.id).expect("T5: an undecided YES has its lock");
         if matches!(decision, Decision::Commit(note) if !accounts.accepts(&lock, note)) {
             self.locks.insert(txn.id, lock);
-            return (Status::Invalid, None);
+            return (TxnStatus::Invalid, None);
         }
         let note = accounts.settle(txn.index, &lock, decision);
         if decision == Decision::Abort {
@@ -213,24 +218,24 @@ impl<L: Lock> Participant<L> {
         let register =
             if decision == Decision::Abort { Register::YesAborted } else { Register::YesCommitted };
         session.record(txn.id, txn.fingerprint, register);
-        Range::extend(&mut tally.settled, txn.id);
-        (Status::Done, note)
+        TxnRange::extend(&mut tally.resolved, txn.id);
+        (TxnStatus::Done, note)
     }
 
     /// Whether a lock fits into the table.
-    fn has_room(&self, lock: &L) -> bool {
+    fn has_capacity_for(&self, lock: &L) -> bool {
         match self.rules.has(Feature::LockQuota) {
             true => self.locks.is_within_quota(lock, self.lock_bytes),
-            false => self.locks.has_room(lock),
+            false => self.locks.has_capacity_for(lock),
         }
     }
 
     /// Returns the status to report to the client. With shared locks, lock contention becomes
     /// `Contended`, which says that the transfer may succeed under another id.
     #[inline]
-    pub(super) fn for_client(&self, status: Status) -> Status {
-        let may_succeed = status == Status::Aborted(Reason::LockContention) && !self.rules.excludes();
-        if may_succeed { Status::Contended } else { status }
+    pub(super) fn for_client(&self, status: TxnStatus) -> TxnStatus {
+        let may_succeed = status == TxnStatus::Aborted(Reason::LockContention) && !self.rules.excludes();
+        if may_succeed { TxnStatus::Contended } else { status }
     }
 }
 
@@ -240,29 +245,33 @@ impl<L: Lock> Participant<L> {
 /// `within_window` is set for requests for a vote. Outcomes and fences may also set registers
 /// beyond the window.
 #[inline(always)]
-pub(super) fn existing_answer(session: &ActiveSession, txn: TxnRef, within_window: bool) -> Option<Status> {
+pub(super) fn existing_answer(
+    session: &ActiveSession,
+    txn: TxnRef,
+    within_window: bool,
+) -> Option<TxnStatus> {
     let id = txn.id;
     let state = session.state();
     if id.seq < state.mark() {
-        return Some(Status::Finished);
+        return Some(TxnStatus::Finished);
     }
     let register = state.get(id.seq).status();
-    if register.is_some() && state.name(id.seq) != txn.fingerprint {
-        return Some(Status::Aborted(Reason::IdReused));
+    if register.is_some() && state.fingerprint(id.seq) != txn.fingerprint {
+        return Some(TxnStatus::Aborted(Reason::IdReused));
     }
     if state.is_closed() {
-        return register.or(Some(Status::Closed));
+        return register.or(Some(TxnStatus::Closed));
     }
     let fits = state.in_window(id.seq) && (txn.fingerprint.is_none() || state.in_client_id_window(id.seq));
     if within_window && !fits {
-        return Some(Status::Busy);
+        return Some(TxnStatus::Busy);
     }
-    register.or_else(|| (!state.has_room(id.seq)).then_some(Status::Busy))
+    register.or_else(|| (!state.has_space_for(id.seq)).then_some(TxnStatus::Busy))
 }
 
 /// Writes a vote into its empty register, and returns the response.
 #[inline(always)]
-fn record(session: &mut ActiveSession, txn: TxnRef, vote: Vote) -> (Status, Option<Note>) {
+fn record(session: &mut ActiveSession, txn: TxnRef, vote: ParticipantVote) -> (TxnStatus, Option<VoteNote>) {
     session.record(txn.id, txn.fingerprint, vote.register);
     (vote.register.status().expect("a vote fills its register"), vote.note)
 }
@@ -270,10 +279,10 @@ fn record(session: &mut ActiveSession, txn: TxnRef, vote: Vote) -> (Status, Opti
 pub(super) fn vote_no(
     session: &mut ActiveSession,
     txn: TxnRef,
-    no: No,
-    tally: &mut Tally,
-) -> (Status, Option<Note>) {
-    if let Some(reason) = no.counts_as {
+    no: NoVote,
+    tally: &mut SlotTally,
+) -> (TxnStatus, Option<VoteNote>) {
+    if let Some(reason) = no.abort_reason {
         tally.aborted.push(Some(reason));
     }
     record(session, txn, no.vote)

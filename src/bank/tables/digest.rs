@@ -24,11 +24,11 @@ pub(crate) const ISSUED: u64 = 5;
 pub(crate) const FLOOR: u64 = 6;
 pub(crate) const CLOSED: u64 = 7;
 pub(crate) const MEMBER: u64 = 8;
-pub(crate) const TRAIL: u64 = 9;
+pub(crate) const HISTORY_HASH: u64 = 9;
 /// The fingerprint of a transaction with a client-chosen id.
-pub(crate) const NAME: u64 = 10;
+pub(crate) const FINGERPRINT: u64 = 10;
 /// The flag of a session in which clients choose the ids.
-pub(crate) const NAMING: u64 = 11;
+pub(crate) const CLIENT_IDS: u64 = 11;
 pub(crate) const RULES: u64 = 12;
 /// A span of expired sessions of another shard.
 pub(crate) const EXPIRED: u64 = 13;
@@ -46,15 +46,15 @@ pub(crate) const NAMED_ACCOUNT: u64 = 21;
 pub(crate) const NAMED_BALANCE: u64 = 22;
 pub(crate) const NAMED_RESERVATION: u64 = 23;
 /// The use of an idempotency key of a named account.
-pub(crate) const LASTING_KEY: u64 = 24;
+pub(crate) const NAMED_KEY: u64 = 24;
 pub(crate) const NAMED_LOCK: u64 = 25;
 pub(crate) const NOTE: u64 = 26;
 pub(crate) const USER: u64 = 27;
-pub(crate) const GROWTH: u64 = 28;
+pub(crate) const SPLIT_STATE: u64 = 28;
 
 #[inline]
-pub(crate) fn share(tag: u64, key: u64, value: u64) -> u64 {
-    share_of(stem(tag, key), value)
+pub(crate) fn contribution(tag: u64, key: u64, value: u64) -> u64 {
+    contribution_of(stem(tag, key), value)
 }
 
 #[inline]
@@ -63,16 +63,16 @@ pub(crate) fn stem(tag: u64, key: u64) -> u64 {
 }
 
 #[inline]
-pub(crate) fn share_of(stem: u64, value: u64) -> u64 {
+pub(crate) fn contribution_of(stem: u64, value: u64) -> u64 {
     mix(stem.wrapping_add(value))
 }
 
 /// Like [`contribution_of`], for a value of any length.
-pub(crate) fn bytes_share(stem: u64, bytes: &[u8]) -> u64 {
+pub(crate) fn bytes_contribution(stem: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     let last = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
     let words = words.iter().map(|word| u64::from_le_bytes(*word));
-    words.chain([last, bytes.len() as u64]).fold(stem, share_of)
+    words.chain([last, bytes.len() as u64]).fold(stem, contribution_of)
 }
 
 /// The finaliser of SplitMix64: every input bit affects every output bit.
@@ -110,14 +110,15 @@ pub(crate) fn vectorised(sum: impl FnOnce() -> u64) -> u64 {
 
 /// Returns the sum of the contributions of consecutive values under one stem.
 #[inline]
-pub(crate) fn run_share(stem: u64, values: Range<u64>) -> u64 {
-    vectorised(|| values.fold(0, |sum, value| sum.wrapping_add(share_of(stem, value))))
+pub(crate) fn range_contribution(stem: u64, values: Range<u64>) -> u64 {
+    vectorised(|| values.fold(0, |sum, value| sum.wrapping_add(contribution_of(stem, value))))
 }
 
 /// Returns the sum of the contributions of consecutive accounts, whose keys begin with `first`.
 pub(crate) fn digest_balances(first: u64, balances: impl Iterator<Item = u64>) -> u64 {
-    let shares = (first..).zip(balances).map(|(account, balance)| share(BALANCE, account, balance));
-    shares.fold(0, u64::wrapping_add)
+    let contributions =
+        (first..).zip(balances).map(|(account, balance)| contribution(BALANCE, account, balance));
+    contributions.fold(0, u64::wrapping_add)
 }
 
 /// Splits a 128-bit number into its low and its high half, for the fields of a contribution.
@@ -125,25 +126,25 @@ pub(crate) fn halves(number: u128) -> [u64; 2] {
     [number as u64, (number >> 64) as u64]
 }
 
-pub(crate) fn member_share(server: NodeId, member: &Rejoined) -> u64 {
+pub(crate) fn member_contribution(server: NodeId, member: &Rejoined) -> u64 {
     let Rejoined { incarnation: Incarnation(i), ballot } = member;
-    let whose = share(MEMBER, u64::from(server.0), (i >> 64) as u64);
-    share(whose, *i as u64, share(MEMBER, ballot.round, u64::from(ballot.server)))
+    let whose = contribution(MEMBER, u64::from(server.0), (i >> 64) as u64);
+    contribution(whose, *i as u64, contribution(MEMBER, ballot.round, u64::from(ballot.server)))
 }
 
 /// A wrapping sum of contributions to the digest.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Shares(u64);
+pub(crate) struct DigestSum(u64);
 
-impl Shares {
+impl DigestSum {
     #[inline]
-    pub(crate) fn add(&mut self, share: u64) {
-        self.0 = self.0.wrapping_add(share);
+    pub(crate) fn add(&mut self, contribution: u64) {
+        self.0 = self.0.wrapping_add(contribution);
     }
 
     #[inline]
-    pub(crate) fn remove(&mut self, share: u64) {
-        self.0 = self.0.wrapping_sub(share);
+    pub(crate) fn remove(&mut self, contribution: u64) {
+        self.0 = self.0.wrapping_sub(contribution);
     }
 
     pub(crate) fn sum(self) -> u64 {
@@ -151,8 +152,8 @@ impl Shares {
     }
 }
 
-impl FromIterator<u64> for Shares {
-    fn from_iter<I: IntoIterator<Item = u64>>(shares: I) -> Shares {
-        Shares(shares.into_iter().fold(0, u64::wrapping_add))
+impl FromIterator<u64> for DigestSum {
+    fn from_iter<I: IntoIterator<Item = u64>>(contributions: I) -> DigestSum {
+        DigestSum(contributions.into_iter().fold(0, u64::wrapping_add))
     }
 }

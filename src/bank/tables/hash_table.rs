@@ -13,7 +13,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::PART_LENGTH_BYTES;
-use crate::bank::tables::digest::Shares;
+use crate::bank::tables::digest::DigestSum;
 use crate::bank::tables::prefetch::{CACHE_LINE, prefetch};
 use crate::bank::tables::{StateTable, part_bytes};
 
@@ -21,7 +21,7 @@ const MAX_CHUNK_ENTRIES: usize = 1024;
 /// The minimum number of entries by which the capacity of a full chunk grows.
 const MIN_GROWTH: usize = 16;
 
-pub trait Entry: Clone + Debug + Send + Sync + 'static {
+pub trait TableEntry: Clone + Debug + Send + Sync + 'static {
     /// The number of buckets. A snapshot increments one reference count for each.
     const BUCKETS: usize = 1 << 14;
 
@@ -29,7 +29,7 @@ pub trait Entry: Clone + Debug + Send + Sync + 'static {
     fn key(&self) -> u128;
 
     /// The entry's contribution to the digest.
-    fn share(&self) -> u64;
+    fn contribution(&self) -> u64;
 
     /// The number of bytes by which the entry's encoding exceeds that of [`StoredEntry::sample`].
     fn tail_bytes(&self) -> u64 {
@@ -38,7 +38,7 @@ pub trait Entry: Clone + Debug + Send + Sync + 'static {
 }
 
 /// An entry of a table that is part of the image.
-pub trait Stored: Entry + Serialize {
+pub trait StoredEntry: TableEntry + Serialize {
     const MAX_TAIL_BYTES: u64 = 0;
 
     /// Returns an entry with the shortest encoding.
@@ -49,14 +49,14 @@ pub trait Stored: Entry + Serialize {
 /// sorted by key. A search therefore reads few cache lines, and an insertion moves no entry. The
 /// *rank* of an entry is its position in that index.
 #[derive(Clone, Debug)]
-struct Chunk<E> {
+struct BucketChunk<E> {
     entries: Vec<E>,
     /// One item for each entry, sorted by key.
-    index: Vec<Place>,
+    index: Vec<IndexItem>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct IndexItem {
     /// The highest bits of the key. They decide nearly all comparisons.
     prefix: u16,
     /// The position of the entry in the chunk's `entries`.
@@ -67,11 +67,11 @@ fn prefix_of(key: u128) -> u16 {
     (key >> (u128::BITS - u16::BITS)) as u16
 }
 
-impl<E: Entry> Chunk<E> {
+impl<E: TableEntry> BucketChunk<E> {
     /// Creates a chunk from `entries`, which must be sorted by key.
-    fn new(entries: Vec<E>) -> Chunk<E> {
-        let index = (0..).zip(&entries).map(|(entry, e)| Place { prefix: prefix_of(e.key()), entry });
-        Chunk { index: index.collect(), entries }
+    fn new(entries: Vec<E>) -> BucketChunk<E> {
+        let index = (0..).zip(&entries).map(|(entry, e)| IndexItem { prefix: prefix_of(e.key()), entry });
+        BucketChunk { index: index.collect(), entries }
     }
 
     fn len(&self) -> usize {
@@ -90,10 +90,10 @@ impl<E: Entry> Chunk<E> {
     /// Returns `Ok` with the rank of `key`, or `Err` with the rank at which it would be inserted.
     fn find(&self, key: u128) -> Result<usize, usize> {
         // This search has no branch to mispredict, and it rejects nearly every new key.
-        let first = self.index.partition_point(|place| place.prefix < prefix_of(key));
+        let first = self.index.partition_point(|item| item.prefix < prefix_of(key));
         let rest = &self.index[first..];
-        let alike = &rest[..rest.iter().take_while(|place| place.prefix == prefix_of(key)).count()];
-        let found = alike.binary_search_by_key(&key, |place| self.entries[usize::from(place.entry)].key());
+        let alike = &rest[..rest.iter().take_while(|item| item.prefix == prefix_of(key)).count()];
+        let found = alike.binary_search_by_key(&key, |item| self.entries[usize::from(item.entry)].key());
         found.map(|rank| first + rank).map_err(|rank| first + rank)
     }
 
@@ -109,7 +109,7 @@ impl<E: Entry> Chunk<E> {
             self.entries.reserve_exact(more);
             self.index.reserve(more);
         }
-        self.index.insert(rank, Place { prefix: prefix_of(entry.key()), entry: self.len() as u16 });
+        self.index.insert(rank, IndexItem { prefix: prefix_of(entry.key()), entry: self.len() as u16 });
         self.entries.push(entry);
     }
 
@@ -124,9 +124,9 @@ impl<E: Entry> Chunk<E> {
             new_positions.push(position);
             position.is_some()
         });
-        self.index.retain_mut(|place| {
-            let Some(position) = new_positions[usize::from(place.entry)] else { return false };
-            place.entry = position;
+        self.index.retain_mut(|item| {
+            let Some(position) = new_positions[usize::from(item.entry)] else { return false };
+            item.entry = position;
             true
         });
         if self.entries.capacity() > 2 * (new_positions.len() + MIN_GROWTH) {
@@ -138,7 +138,7 @@ impl<E: Entry> Chunk<E> {
     /// Removes an entry, and moves the last one into its gap.
     fn remove(&mut self, rank: usize) -> E {
         let gap = self.index[rank].entry;
-        let last = self.find(self.entries[self.len() - 1].key()).expect("every entry has a place");
+        let last = self.find(self.entries[self.len() - 1].key()).expect("every entry is in the index");
         self.index[last].entry = gap;
         self.index.remove(rank);
         self.entries.swap_remove(gap.into())
@@ -146,27 +146,29 @@ impl<E: Entry> Chunk<E> {
 }
 
 #[derive(Clone, Debug)]
-enum Bucket<E> {
+enum HashBucket<E> {
     /// The chunk may be empty.
-    Small(Arc<Chunk<E>>),
+    Small(Arc<BucketChunk<E>>),
     /// At least two chunks, in order. None of them is empty.
-    Large(Arc<[Arc<Chunk<E>>]>),
+    Large(Arc<[Arc<BucketChunk<E>>]>),
 }
 
-impl<E: Entry> Bucket<E> {
+impl<E: TableEntry> HashBucket<E> {
     /// Creates a bucket from `chunks`, which must be in order. Empty chunks are dropped.
-    fn new(mut chunks: Vec<Arc<Chunk<E>>>) -> Bucket<E> {
+    fn new(mut chunks: Vec<Arc<BucketChunk<E>>>) -> HashBucket<E> {
         chunks.retain(|chunk| chunk.len() > 0);
         match chunks.len() {
-            0 | 1 => Bucket::Small(chunks.pop().unwrap_or_else(|| Arc::new(Chunk::new(Vec::new())))),
-            _ => Bucket::Large(chunks.into()),
+            0 | 1 => {
+                HashBucket::Small(chunks.pop().unwrap_or_else(|| Arc::new(BucketChunk::new(Vec::new()))))
+            }
+            _ => HashBucket::Large(chunks.into()),
         }
     }
 
-    fn chunks(&self) -> &[Arc<Chunk<E>>] {
+    fn chunks(&self) -> &[Arc<BucketChunk<E>>] {
         match self {
-            Bucket::Small(chunk) => std::slice::from_ref(chunk),
-            Bucket::Large(chunks) => chunks,
+            HashBucket::Small(chunk) => std::slice::from_ref(chunk),
+            HashBucket::Large(chunks) => chunks,
         }
     }
 
@@ -183,64 +185,64 @@ impl<E: Entry> Bucket<E> {
     }
 
     /// Returns chunk `n` for writing. It is copied first if a snapshot shares it.
-    fn chunk_mut(&mut self, n: usize) -> &mut Chunk<E> {
+    fn chunk_mut(&mut self, n: usize) -> &mut BucketChunk<E> {
         Arc::make_mut(match self {
-            Bucket::Small(chunk) => chunk,
-            Bucket::Large(chunks) => &mut Arc::make_mut(chunks)[n],
+            HashBucket::Small(chunk) => chunk,
+            HashBucket::Large(chunks) => &mut Arc::make_mut(chunks)[n],
         })
     }
 
     /// Replaces chunk `n` with one chunk for each of `lists` that is not empty.
     fn replace<const N: usize>(&mut self, n: usize, lists: [Vec<E>; N]) {
         let mut chunks = self.chunks().to_vec();
-        chunks.splice(n..=n, lists.map(|entries| Arc::new(Chunk::new(entries))));
-        *self = Bucket::new(chunks);
+        chunks.splice(n..=n, lists.map(|entries| Arc::new(BucketChunk::new(entries))));
+        *self = HashBucket::new(chunks);
     }
 }
 
 #[derive(Clone, Debug)]
-pub struct Table<E> {
+pub struct HashTable<E> {
     /// Empty while there are no entries.
-    buckets: Vec<Bucket<E>>,
+    buckets: Vec<HashBucket<E>>,
     len: usize,
-    totals: Totals,
+    totals: EntryTotals,
 }
 
 /// The sums over all entries of a table.
 #[derive(Clone, Copy, Default, Debug)]
-struct Totals {
-    shares: Shares,
+struct EntryTotals {
+    digest_sum: DigestSum,
     tail_bytes: u64,
 }
 
-impl Totals {
-    fn add(&mut self, entry: &impl Entry) {
-        self.shares.add(entry.share());
+impl EntryTotals {
+    fn add(&mut self, entry: &impl TableEntry) {
+        self.digest_sum.add(entry.contribution());
         self.tail_bytes += entry.tail_bytes();
     }
 
-    fn remove(&mut self, entry: &impl Entry) {
-        self.shares.remove(entry.share());
+    fn remove(&mut self, entry: &impl TableEntry) {
+        self.digest_sum.remove(entry.contribution());
         self.tail_bytes -= entry.tail_bytes();
     }
 }
 
-impl<E> Default for Table<E> {
-    fn default() -> Table<E> {
-        Table { buckets: Vec::new(), len: 0, totals: Totals::default() }
+impl<E> Default for HashTable<E> {
+    fn default() -> HashTable<E> {
+        HashTable { buckets: Vec::new(), len: 0, totals: EntryTotals::default() }
     }
 }
 
 /// Ignores the chunk boundaries, which depend on the order of changes.
-impl<E: Entry + PartialEq> PartialEq for Table<E> {
-    fn eq(&self, other: &Table<E>) -> bool {
+impl<E: TableEntry + PartialEq> PartialEq for HashTable<E> {
+    fn eq(&self, other: &HashTable<E>) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl<E: Entry + Eq> Eq for Table<E> {}
+impl<E: TableEntry + Eq> Eq for HashTable<E> {}
 
-impl<E: Entry + Hash> Hash for Table<E> {
+impl<E: TableEntry + Hash> Hash for HashTable<E> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.len.hash(state);
         for entry in self.iter() {
@@ -249,11 +251,11 @@ impl<E: Entry + Hash> Hash for Table<E> {
     }
 }
 
-pub(crate) fn bucket_of<E: Entry>(key: u128) -> usize {
+pub(crate) fn bucket_of<E: TableEntry>(key: u128) -> usize {
     (key >> 64) as usize % E::BUCKETS
 }
 
-impl<E: Entry> Table<E> {
+impl<E: TableEntry> HashTable<E> {
     pub fn len(&self) -> usize {
         self.len
     }
@@ -285,7 +287,7 @@ impl<E: Entry> Table<E> {
         for chunk in chunks() {
             let index = chunk.index.as_ptr_range();
             let free = chunk.entries.as_ptr_range().end;
-            let lines = (0..chunk.len()).step_by(CACHE_LINE / size_of::<Place>());
+            let lines = (0..chunk.len()).step_by(CACHE_LINE / size_of::<IndexItem>());
             for line in lines.map(|rank| index.start.wrapping_add(rank)).chain([index.end]) {
                 prefetch(line);
             }
@@ -297,7 +299,7 @@ impl<E: Entry> Table<E> {
     /// Adds an entry, and returns the one that it replaces.
     pub fn insert(&mut self, entry: E) -> Option<E> {
         if self.buckets.is_empty() {
-            self.buckets = vec![Bucket::new(Vec::new()); E::BUCKETS];
+            self.buckets = vec![HashBucket::new(Vec::new()); E::BUCKETS];
         }
         let bucket = &mut self.buckets[bucket_of::<E>(entry.key())];
         let (n, rank) = bucket.find(entry.key());
@@ -370,13 +372,14 @@ impl<E: Entry> Table<E> {
 
     /// Returns all entries, sorted by bucket and then by key.
     pub fn iter(&self) -> impl Iterator<Item = &E> {
-        self.buckets.iter().flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter())
+        self.buckets.iter().flat_map(HashBucket::chunks).flat_map(|chunk| chunk.iter())
     }
 
     /// Like [`HashTable::iter`], but begins at the position that `key` has or would get.
     pub(crate) fn iter_from(&self, key: u128) -> impl Iterator<Item = &E> {
         let first = bucket_of::<E>(key);
-        let entries = self.buckets.iter().skip(first).flat_map(Bucket::chunks).flat_map(|chunk| chunk.iter());
+        let entries =
+            self.buckets.iter().skip(first).flat_map(HashBucket::chunks).flat_map(|chunk| chunk.iter());
         entries.skip_while(move |entry| bucket_of::<E>(entry.key()) == first && entry.key() < key)
     }
 
@@ -400,18 +403,18 @@ impl<E: Entry> Table<E> {
             if taken == 0 {
                 left.push(chunk.clone());
             } else if taken < chunk.len() {
-                left.push(Arc::new(Chunk::new(chunk.iter().skip(taken).cloned().collect())));
+                left.push(Arc::new(BucketChunk::new(chunk.iter().skip(taken).cloned().collect())));
             }
         }
         if !left.is_empty() {
-            self.buckets.push(Bucket::new(left));
+            self.buckets.push(HashBucket::new(left));
         }
         self.len -= part.len();
         Some(part)
     }
 }
 
-impl<E: Stored> Table<E> {
+impl<E: StoredEntry> HashTable<E> {
     /// Returns the encoded size of one entry without its [tail](TableEntry::tail_bytes).
     pub(crate) fn entry_bytes() -> u64 {
         part_bytes(&vec![E::sample()]) - part_bytes(&Vec::<E>::new())
@@ -421,16 +424,16 @@ impl<E: Stored> Table<E> {
     /// into one bucket, which then takes several parts. A bucket that fits is never split, so every
     /// release makes the same image of it.
     fn part_capacity(max_part_bytes: usize) -> usize {
-        let room = (PART_LENGTH_BYTES + max_part_bytes) as u64 - part_bytes(&Vec::<E>::new());
-        (room / (Self::entry_bytes() + E::MAX_TAIL_BYTES)) as usize
+        let space = (PART_LENGTH_BYTES + max_part_bytes) as u64 - part_bytes(&Vec::<E>::new());
+        (space / (Self::entry_bytes() + E::MAX_TAIL_BYTES)) as usize
     }
 }
 
-impl<E: Stored> StateTable for Table<E> {
+impl<E: StoredEntry> StateTable for HashTable<E> {
     type Part = Vec<E>;
 
-    fn share(&self) -> u64 {
-        self.totals.shares.sum()
+    fn contribution(&self) -> u64 {
+        self.totals.digest_sum.sum()
     }
 
     fn image_bytes(&self, max_part_bytes: usize) -> u64 {
@@ -446,8 +449,8 @@ impl<E: Stored> StateTable for Table<E> {
     }
 
     fn free_some(&mut self) -> Option<()> {
-        if let Bucket::Large(chunks) = self.buckets.pop()? {
-            self.buckets.push(Bucket::new(chunks[1..].to_vec()));
+        if let HashBucket::Large(chunks) = self.buckets.pop()? {
+            self.buckets.push(HashBucket::new(chunks[1..].to_vec()));
         }
         Some(())
     }
@@ -459,8 +462,8 @@ mod tests {
 
     use super::*;
 
-    impl Entry for u128 {
-        fn share(&self) -> u64 {
+    impl TableEntry for u128 {
+        fn contribution(&self) -> u64 {
             *self as u64
         }
 
@@ -475,8 +478,8 @@ mod tests {
         (0..10 * MAX_CHUNK_ENTRIES as u64).map(key)
     }
 
-    fn table_of(keys: impl Iterator<Item = u128>) -> Table<u128> {
-        let mut table = Table::default();
+    fn table_of(keys: impl Iterator<Item = u128>) -> HashTable<u128> {
+        let mut table = HashTable::default();
         for key in keys {
             assert_eq!(table.insert(key), None);
         }
@@ -506,7 +509,7 @@ mod tests {
         table.sweep(0, 64, is_old);
         model.retain(|key| !is_old(key));
         assert!(table.iter().eq(&model));
-        assert_eq!(table.totals.shares, model.iter().map(Entry::share).collect());
+        assert_eq!(table.totals.digest_sum, model.iter().map(TableEntry::contribution).collect());
         assert!(chosen_keys().all(|key| table.get(key) == model.get(&key)));
         assert_eq!(table.len(), model.len());
 

@@ -26,7 +26,7 @@ pub(crate) trait StateTable: Clone + Debug + Send + Sync + 'static {
 
     /// The table's contribution to the digest, which is the sum over all its parts. The table
     /// updates it with every change.
-    fn share(&self) -> u64;
+    fn contribution(&self) -> u64;
 
     /// Returns the encoded size of all parts of the table, if no part may exceed `max_part_bytes`.
     fn image_bytes(&self, max_part_bytes: usize) -> u64;
@@ -49,4 +49,4 @@ pub(crate) fn part_bytes(fields: &impl Serialize) -> u64 {
 
 /// The error for a part of an image that no valid state can have, with the reason.
 #[derive(Debug)]
-pub(crate) struct Impossible(pub &'static str);
+pub(crate) struct ImpossibleState(pub &'static str);

@@ -16,11 +16,11 @@ const CHUNK: u64 = 16;
 pub(crate) struct SeqMap<T> {
     /// The chunks in ascending order, each with its first sequence number divided by [`CHUNK`]. No
     /// chunk is empty.
-    chunks: VecDeque<(u64, Box<Chunk<T>>)>,
+    chunks: VecDeque<(u64, Box<SeqChunk<T>>)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Chunk<T> {
+struct SeqChunk<T> {
     len: usize,
     values: [Option<T>; CHUNK as usize],
 }
@@ -61,13 +61,13 @@ impl<T> SeqMap<T> {
     #[inline(always)]
     pub(crate) fn insert(&mut self, seq: u64, cursor: &mut usize, value: impl FnOnce() -> T) {
         let at = self.find(seq, cursor).unwrap_or_else(|at| {
-            self.chunks.insert(at, (seq / CHUNK, Box::new(Chunk { len: 0, values: Default::default() })));
+            self.chunks.insert(at, (seq / CHUNK, Box::new(SeqChunk { len: 0, values: Default::default() })));
             at
         });
         let (_, chunk) = &mut self.chunks[at];
-        let place = &mut chunk.values[(seq % CHUNK) as usize];
-        assert!(place.is_none(), "T1: a transaction gets one vote");
-        *place = Some(value());
+        let cell = &mut chunk.values[(seq % CHUNK) as usize];
+        assert!(cell.is_none(), "T1: a transaction gets one vote");
+        *cell = Some(value());
         chunk.len += 1;
     }
 

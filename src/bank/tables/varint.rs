@@ -6,18 +6,18 @@ pub(crate) const MAX_BYTES: usize = 10;
 pub(crate) const MAX_WIDE_BYTES: usize = 19;
 
 /// Writes to the end of a vector, into space that was allocated in advance.
-pub(crate) struct Writer<'a> {
-    room: &'a mut [u8],
+pub(crate) struct VarintWriter<'a> {
+    buffer: &'a mut [u8],
     used: usize,
 }
 
-impl Writer<'_> {
+impl VarintWriter<'_> {
     /// Lets `write` append at most `max_bytes` to `out`.
     #[inline]
-    pub(crate) fn append(out: &mut Vec<u8>, most: usize, write: impl FnOnce(&mut Writer<'_>)) {
+    pub(crate) fn append(out: &mut Vec<u8>, max_bytes: usize, write: impl FnOnce(&mut VarintWriter<'_>)) {
         let start = out.len();
-        out.resize(start + most, 0);
-        let mut writer = Writer { room: &mut out[start..], used: 0 };
+        out.resize(start + max_bytes, 0);
+        let mut writer = VarintWriter { buffer: &mut out[start..], used: 0 };
         write(&mut writer);
         let end = start + writer.used;
         out.truncate(end);
@@ -25,7 +25,7 @@ impl Writer<'_> {
 
     #[inline]
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        self.room[self.used..][..bytes.len()].copy_from_slice(bytes);
+        self.buffer[self.used..][..bytes.len()].copy_from_slice(bytes);
         self.used += bytes.len();
     }
 
@@ -96,7 +96,7 @@ mod tests {
             (0..64).flat_map(|bits| [(1 << bits) - 1, 1 << bits, 0x9e37_79b9_7f4a_7c15_u64 >> bits]);
         let mut bytes = Vec::new();
         for number in numbers.clone() {
-            Writer::append(&mut bytes, MAX_BYTES, |out| out.number(number));
+            VarintWriter::append(&mut bytes, MAX_BYTES, |out| out.number(number));
         }
         let rest = &mut &bytes[..];
         assert!(std::iter::from_fn(|| take::<u64>(rest)).eq(numbers));
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn the_largest_numbers_fit_their_room_and_come_back() {
         let mut bytes = vec![7];
-        Writer::append(&mut bytes, MAX_BYTES + 3 * MAX_WIDE_BYTES, |out| {
+        VarintWriter::append(&mut bytes, MAX_BYTES + 3 * MAX_WIDE_BYTES, |out| {
             out.number(u64::MAX);
             for number in [i128::MIN, i128::MAX, -1] {
                 out.signed(number);

@@ -38,7 +38,7 @@ pub const MORE_SESSIONS: usize = 65_536;
 /// Bytes of state, in the shard that issued a session, for which the session counts once more
 /// against [`MORE_SESSIONS`]. The limit on sessions with full windows, or with all ids used up, is
 /// then about the same as at level 0.
-pub(crate) const SESSION_PLACE_BYTES: usize = 2048;
+pub(crate) const SESSION_UNIT_BYTES: usize = 2048;
 /// The largest configurable number of idempotency keys that a shard remembers.
 pub(crate) const MAX_KEYS: u32 = 100_000_000;
 /// Milliseconds after which an attempt with a key is refused, because its client gave up long ago.
@@ -62,7 +62,7 @@ pub(crate) const LOCK_BYTES: u64 = 64 * 1024 * 1024;
 /// Default number of connections of clients and operators at one server.
 pub(crate) const CONNECTIONS: u32 = 4096;
 /// Smallest configurable number of connections.
-pub(crate) const CONNECTIONS_LEAST: u32 = 16;
+pub(crate) const MIN_CONNECTIONS: u32 = 16;
 /// Largest configurable number of connections.
 pub(crate) const MAX_CONNECTIONS: u32 = 1_000_000;
 /// Number of slots between two comparisons of digests. It equals the window of a leader, so

@@ -64,7 +64,7 @@ impl Placement {
         }
         let shard = match index.checked_sub(self.larger * (self.share + 1)) {
             None => index / (self.share + 1),
-            Some(behind_larger) => self.larger + behind_larger / self.share,
+            Some(after_larger) => self.larger + after_larger / self.share,
         };
         Some(ShardId(shard as u16 + 1))
     }
@@ -94,8 +94,8 @@ impl Placement {
     pub fn later_place(&self, account: AccountId) -> Option<(ShardId, u64)> {
         let number = account.0.checked_sub(self.first + 1).filter(|_| account.0 <= Topology::MAX_ACCOUNTS)?;
         let block = number / Self::BLOCK;
-        let place = number % Self::BLOCK;
-        Some((ShardId((block % self.shards) as u16 + 1), block / self.shards * Self::BLOCK + place))
+        let offset = number % Self::BLOCK;
+        Some((ShardId((block % self.shards) as u16 + 1), block / self.shards * Self::BLOCK + offset))
     }
 
     /// Returns the number of later accounts that a shard has once the bank has `total` accounts.
@@ -171,9 +171,9 @@ mod tests {
                     (1..=clusters).map(ShardId).map(|shard| t.later_accounts(shard, total)).collect();
                 assert_eq!(known, counts, "{total}");
                 let account = AccountId(total + 1);
-                let (shard, place) = t.later_place(account).expect("a possible account");
+                let (shard, offset) = t.later_place(account).expect("a possible account");
                 assert_eq!(
-                    (t.home_of(account), t.first_home_of(account), place),
+                    (t.home_of(account), t.first_home_of(account), offset),
                     (Some(shard), None, counts[shard.index()])
                 );
                 counts[shard.index()] += 1;

@@ -15,11 +15,11 @@ const INITIAL: [u32; 8] =
 /// Returns the hash of the concatenation of `parts`.
 #[inline]
 pub(crate) fn of(parts: &[&[u8]]) -> [u8; 32] {
-    if lacks_instructions() { by_ring(parts) } else { by_blocks(parts) }
+    if lacks_sha_instructions() { by_ring(parts) } else { by_blocks(parts) }
 }
 
 #[inline]
-fn lacks_instructions() -> bool {
+fn lacks_sha_instructions() -> bool {
     #[cfg(target_arch = "x86_64")]
     return !std::arch::is_x86_feature_detected!("sha");
     #[cfg(not(target_arch = "x86_64"))]
@@ -50,18 +50,18 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
     mut take: impl FnMut(usize, [u8; 32]),
 ) {
     let mut blocks = SmallVec::<[_; 32]>::new();
-    let mut places = SmallVec::<[_; 32]>::new();
+    let mut ranges = SmallVec::<[_; 32]>::new();
     for parts in messages {
         let start = blocks.len();
         pad(&parts, &mut blocks);
-        places.push(start..blocks.len());
+        ranges.push(start..blocks.len());
     }
     #[cfg(target_arch = "x86_64")]
-    if lacks_instructions() && places.len() > 1 && side_by_side(&blocks, &places, &mut take) {
+    if lacks_sha_instructions() && ranges.len() > 1 && side_by_side(&blocks, &ranges, &mut take) {
         return;
     }
-    for (n, place) in places.iter().enumerate() {
-        take(n, compress(&blocks[place.clone()]));
+    for (n, range) in ranges.iter().enumerate() {
+        take(n, compress(&blocks[range.clone()]));
     }
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
 #[cfg(target_arch = "x86_64")]
 fn side_by_side(
     blocks: &[[u8; BLOCK]],
-    places: &[std::ops::Range<usize>],
+    ranges: &[std::ops::Range<usize>],
     take: &mut impl FnMut(usize, [u8; 32]),
 ) -> bool {
     use super::sha256_avx2::{WIDTH, compress};
@@ -78,20 +78,20 @@ fn side_by_side(
     if !std::arch::is_x86_feature_detected!("avx2") {
         return false;
     }
-    for (first, places) in (0..).step_by(WIDTH).zip(places.chunks(WIDTH)) {
+    for (first, ranges) in (0..).step_by(WIDTH).zip(ranges.chunks(WIDTH)) {
         let mut state = INITIAL.map(|word| [word; WIDTH]);
         let mut hashes = [[0; 32]; WIDTH];
-        for step in 0..places.iter().map(ExactSizeIterator::len).max().unwrap_or(0) {
+        for step in 0..ranges.iter().map(ExactSizeIterator::len).max().unwrap_or(0) {
             // Any block will do for a message that has ended.
             let next =
-                |n: usize| &blocks[places.get(n).and_then(|place| place.clone().nth(step)).unwrap_or(0)];
+                |n: usize| &blocks[ranges.get(n).and_then(|range| range.clone().nth(step)).unwrap_or(0)];
             // SAFETY: the CPU has AVX2.
             unsafe { compress(&mut state, std::array::from_fn(next)) };
-            for n in (0..places.len()).filter(|n| places[*n].len() == step + 1) {
+            for n in (0..ranges.len()).filter(|n| ranges[*n].len() == step + 1) {
                 hashes[n] = zerocopy::transmute!(state.each_ref().map(|words| words[n].to_be_bytes()));
             }
         }
-        for (n, hash) in (first..).zip(&hashes[..places.len()]) {
+        for (n, hash) in (first..).zip(&hashes[..ranges.len()]) {
             take(n, *hash);
         }
     }
@@ -157,14 +157,14 @@ mod tests {
         let messages: Vec<Vec<u8>> =
             (0..43).map(|n| (n..=u8::MAX).take(usize::from(n) * 37 % 200).collect()).collect();
         let mut blocks = SmallVec::<[_; 1]>::new();
-        let mut places = Vec::new();
+        let mut ranges = Vec::new();
         for message in &messages {
             let start = blocks.len();
             pad(&[message], &mut blocks);
-            places.push(start..blocks.len());
+            ranges.push(start..blocks.len());
         }
         let mut all = Vec::new();
-        if side_by_side(&blocks, &places, &mut |n, hash| all.insert(n, hash)) {
+        if side_by_side(&blocks, &ranges, &mut |n, hash| all.insert(n, hash)) {
             assert!(all.into_iter().eq(messages.iter().map(|message| by_ring(&[message]))));
         }
     }

@@ -24,7 +24,7 @@ pub(crate) const WIDTH: usize = 80;
 /// Marks an empty cell.
 pub(crate) const NONE: &str = "—";
 /// The separator between clusters that are printed side by side.
-pub(crate) const RULE: &str = " │ ";
+pub(crate) const SEPARATOR: &str = " │ ";
 
 /// The meaning of a text, which determines its colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,28 +71,28 @@ impl Tone {
 
 /// A cell of a [`Grid`].
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct GridCell {
     text: String,
     tone: Tone,
 }
 
-impl Entry {
-    pub fn new(text: impl fmt::Display, tone: Tone) -> Entry {
-        Entry { text: text.to_string(), tone }
+impl GridCell {
+    pub fn new(text: impl fmt::Display, tone: Tone) -> GridCell {
+        GridCell { text: text.to_string(), tone }
     }
 }
 
-impl<T: fmt::Display> From<T> for Entry {
-    fn from(text: T) -> Entry {
-        Entry::new(text, Tone::Plain)
+impl<T: fmt::Display> From<T> for GridCell {
+    fn from(text: T) -> GridCell {
+        GridCell::new(text, Tone::Plain)
     }
 }
 
 /// A table. If it is too wide, its last columns continue below, with the first column repeated.
 #[derive(Clone, Debug)]
 pub(crate) struct Grid {
-    header: Vec<Entry>,
-    rows: Vec<Vec<Entry>>,
+    header: Vec<GridCell>,
+    rows: Vec<Vec<GridCell>>,
     /// The columns that are aligned to the right.
     right: BTreeSet<usize>,
     wraps: bool,
@@ -100,7 +100,7 @@ pub(crate) struct Grid {
 }
 
 impl Grid {
-    pub(crate) fn new(header: impl IntoIterator<Item = impl Into<Entry>>) -> Grid {
+    pub(crate) fn new(header: impl IntoIterator<Item = impl Into<GridCell>>) -> Grid {
         let header = header.into_iter().map(Into::into).collect();
         Grid { header, rows: Vec::new(), right: BTreeSet::new(), wraps: false, has_borders: true }
     }
@@ -124,15 +124,15 @@ impl Grid {
     }
 
     /// Adds a row, which may have fewer cells than the header.
-    pub(crate) fn add(&mut self, row: impl IntoIterator<Item = impl Into<Entry>>) {
+    pub(crate) fn add(&mut self, row: impl IntoIterator<Item = impl Into<GridCell>>) {
         self.rows.push(row.into_iter().map(Into::into).collect());
     }
 
     /// Renders `columns` as a table with borders.
     fn table(&self, columns: &[usize]) -> Table {
-        let pick = |row: &[Entry]| -> Vec<Cell> {
+        let pick = |row: &[GridCell]| -> Vec<Cell> {
             let cell = |column: &usize| {
-                let Entry { text, tone } = row.get(*column).cloned().unwrap_or_else(|| "".into());
+                let GridCell { text, tone } = row.get(*column).cloned().unwrap_or_else(|| "".into());
                 tone.style(Cell::new(text))
             };
             columns.iter().map(cell).collect()
@@ -151,7 +151,7 @@ impl Grid {
 
     /// Renders `columns` as lines without borders.
     fn bare_table(&self, columns: &[usize], widths: &[usize]) -> String {
-        let line = |row: &Vec<Entry>| {
+        let line = |row: &Vec<GridCell>| {
             let cells = columns.iter().filter_map(|column| {
                 let entry = row.get(*column)?;
                 let width = widths[*column];
@@ -168,14 +168,14 @@ impl Grid {
     /// content.
     fn parts(&self, widths: &[usize]) -> Vec<Vec<usize>> {
         // A table has one border more than columns, or one gap less.
-        let (between, room) =
+        let (between, available) =
             if self.has_borders { (BORDER, WIDTH - 1) } else { (GAP.len(), WIDTH + GAP.len()) };
         let cost = |column: usize| widths[column] + between;
         let mut parts = vec![vec![0]];
         let mut used = cost(0);
         for column in 1..widths.len() {
             let part = parts.last_mut().expect("there is a first part");
-            if !self.wraps && part.len() > 1 && used + cost(column) > room {
+            if !self.wraps && part.len() > 1 && used + cost(column) > available {
                 parts.push(vec![0, column]);
                 used = cost(0) + cost(column);
             } else {

@@ -67,13 +67,13 @@ pub(crate) fn json_record(level: Level, module: Option<&str>, message: impl Disp
 pub(crate) fn line(text: impl Display) -> io::Result<()> {
     let text = format!("{text}\n");
     let mut out = io::stdout().lock();
-    out.write_all(seen(&text, &out).as_bytes())?;
+    out.write_all(for_stream(&text, &out).as_bytes())?;
     out.flush()
 }
 
 /// Whether a user at a terminal would see a question, and could type an answer.
 pub(crate) fn is_interactive() -> bool {
-    io::stdin().is_terminal() && notes_are_seen()
+    io::stdin().is_terminal() && notes_go_to_terminal()
 }
 
 /// Asks a question, and returns whether the next line of standard input says yes.
@@ -97,7 +97,7 @@ pub fn obey_dumb_terminals() {
 
 /// Prepares `text` for a stream: escapes hidden characters, and strips colours unless the stream is
 /// a terminal that shows them.
-fn seen(text: &str, stream: &impl anstream::stream::RawStream) -> String {
+fn for_stream(text: &str, stream: &impl anstream::stream::RawStream) -> String {
     let text = escape_hidden(text);
     match text.contains('\x1b') && AutoStream::choice(stream) == ColorChoice::Never {
         true => strip_str(&text).to_string(),
@@ -175,7 +175,7 @@ pub fn note(text: impl Display) {
     let record = json_record(Level::Error, None, text.strip_prefix("error: ").unwrap_or(&text));
     // A single write keeps the lines of several processes apart.
     let text = record.unwrap_or(text) + "\n";
-    let _ = queue::Stderr.write_all(seen(&text, &io::stderr()).as_bytes());
+    let _ = queue::Stderr.write_all(for_stream(&text, &io::stderr()).as_bytes());
 }
 
 /// Whether a command's output was written successfully. A closed pipe is no failure, because a
@@ -197,7 +197,7 @@ pub(crate) fn out_is_terminal() -> bool {
 }
 
 /// Whether the notes of this thread go to a terminal.
-pub(crate) fn notes_are_seen() -> bool {
+pub(crate) fn notes_go_to_terminal() -> bool {
     !IS_MUTED.get() && io::stderr().is_terminal()
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn counter(words: &'static str) -> ProgressBar {
 /// Returns a bar over `total` steps, drawn by an indicatif `template`. It is hidden unless
 /// `is_wanted`.
 pub(crate) fn bar(is_wanted: bool, total: u64, template: &'static str) -> ProgressBar {
-    if !is_wanted || !print::notes_are_seen() {
+    if !is_wanted || !print::notes_go_to_terminal() {
         return ProgressBar::hidden();
     }
     let style = ProgressStyle::with_template(template).expect("the templates are well formed");

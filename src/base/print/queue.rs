@@ -14,16 +14,16 @@ const MAX_BYTES: usize = 1024 * 1024;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 static IS_RUNNING: AtomicBool = AtomicBool::new(false);
-static QUEUE: Mutex<Queue> = Mutex::new(Queue { bytes: Vec::new(), dropped: 0, is_writing: false });
+static QUEUE: Mutex<LineQueue> = Mutex::new(LineQueue { bytes: Vec::new(), dropped: 0, is_writing: false });
 static CHANGED: Condvar = Condvar::new();
 
-struct Queue {
+struct LineQueue {
     bytes: Vec<u8>,
     dropped: u64,
     is_writing: bool,
 }
 
-impl Queue {
+impl LineQueue {
     fn push(&mut self, line: &[u8]) {
         match self.bytes.len() < MAX_BYTES {
             true => self.bytes.extend_from_slice(line),
@@ -71,8 +71,8 @@ fn write_lines() {
         queue.is_writing = false;
         CHANGED.notify_all();
         CHANGED.wait_while(&mut queue, |queue| queue.bytes.is_empty());
-        let Queue { mut bytes, dropped, .. } =
-            std::mem::replace(&mut *queue, Queue { bytes: Vec::new(), dropped: 0, is_writing: true });
+        let LineQueue { mut bytes, dropped, .. } =
+            std::mem::replace(&mut *queue, LineQueue { bytes: Vec::new(), dropped: 0, is_writing: true });
         drop(queue);
         if dropped > 0 {
             let text =
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn lines_beyond_the_limit_are_only_counted() {
-        let mut queue = Queue { bytes: Vec::new(), dropped: 0, is_writing: true };
+        let mut queue = LineQueue { bytes: Vec::new(), dropped: 0, is_writing: true };
         for _ in 0..10 {
             queue.push(&vec![b'x'; MAX_BYTES / 4]);
         }

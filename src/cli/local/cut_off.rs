@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use crate::base::types::NodeId;
-use crate::cli::local::readiness::{self, Readiness};
+use crate::cli::local::readiness::{self, ServerReadiness};
 use crate::net::connections::Context;
 use crate::node::http::readyz::Cause;
 
 /// How long a server may take to find its cluster's leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits until every server takes part in its cluster, for at most [`LEADER_TIMEOUT`]. Returns one
 /// line for each server that does not.
@@ -17,8 +17,8 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
     let begun = Instant::now();
     let mut servers: Vec<NodeId> = context.roster().servers().collect();
     loop {
-        let judge = |server: &NodeId| Some((*server, why_unready(context, *server)?));
-        let mut cut_off: Vec<(NodeId, (Cause, String))> = servers.iter().filter_map(judge).collect();
+        let check = |server: &NodeId| Some((*server, why_unready(context, *server)?));
+        let mut cut_off: Vec<(NodeId, (Cause, String))> = servers.iter().filter_map(check).collect();
         cut_off.retain(|(_, (cause, _))| *cause != Cause::CatchingUp);
         if begun.elapsed() > LEADER_TIMEOUT
             || cut_off.iter().all(|(_, (cause, _))| *cause == Cause::Disconnected)
@@ -27,15 +27,15 @@ pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
             return cut_off.into_iter().map(line).collect();
         }
         servers = cut_off.into_iter().map(|(server, _)| server).collect();
-        std::thread::park_timeout(PAUSE);
+        std::thread::park_timeout(POLL_INTERVAL);
     }
 }
 
 /// Returns why a server is not ready, or `None` if it is ready or does not report its readiness.
 fn why_unready(context: &Context, server: NodeId) -> Option<(Cause, String)> {
-    let said = match readiness::ask(context, server) {
-        Readiness::Refuses(_) => readiness::ask_page(context, server),
-        said => said,
+    let reported = match readiness::ask(context, server) {
+        ServerReadiness::Refuses(_) => readiness::ask_page(context, server),
+        reported => reported,
     };
-    if let Readiness::Unready(cause, why) = said { Some((cause, why)) } else { None }
+    if let ServerReadiness::Unready(cause, why) = reported { Some((cause, why)) } else { None }
 }

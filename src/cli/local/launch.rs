@@ -34,21 +34,21 @@ fn cold_dir(data: &Path, server: NodeId) -> Option<PathBuf> {
 
 /// The socket on which servers report that they listen. It is an abstract Unix socket with no file,
 /// so a full disk does not matter.
-pub(super) struct Ready {
+pub(super) struct NotifySocket {
     socket: UnixDatagram,
     name: String,
 }
 
-impl Ready {
-    fn open() -> Result<Ready, CommandError> {
+impl NotifySocket {
+    fn open() -> Result<NotifySocket, CommandError> {
         let name = format!("@bank-up-{:032x}", rand::random::<u128>());
         let socket = socket_of(OsStr::new(&name)).and_then(|address| UnixDatagram::bind_addr(&address));
         let socket = socket.and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
-        Ok(Ready { socket: socket.or_failure("no socket for messages of servers")?, name })
+        Ok(NotifySocket { socket: socket.or_failure("no socket for messages of servers")?, name })
     }
 
     /// Returns the ids of the processes that have reported since the last call.
-    pub(super) fn hear(&self) -> BTreeSet<u32> {
+    pub(super) fn receive_pids(&self) -> BTreeSet<u32> {
         let mut message = [0; 256];
         let mut pids = BTreeSet::new();
         while let Ok(length) = self.socket.recv(&mut message) {
@@ -69,27 +69,27 @@ pub(super) struct Launcher {
     config: PathBuf,
     data: PathBuf,
     is_secured: bool,
-    pub(super) ready: Ready,
+    pub(super) ready: NotifySocket,
 }
 
 impl Launcher {
     pub(super) fn new(config: &Path, context: &Context, data: &Path) -> Result<Launcher, CommandError> {
         // The servers inherit `BANK_LOG_FORMAT`, and each of them would refuse an invalid value.
-        logs::Format::requested()?;
+        logs::LogFormat::requested()?;
         let is_secured = context.security().is_some();
-        Ok(Launcher { config: config.into(), data: data.into(), is_secured, ready: Ready::open()? })
+        Ok(Launcher { config: config.into(), data: data.into(), is_secured, ready: NotifySocket::open()? })
     }
 
     pub(super) fn launch(&self, server: NodeId) -> Result<Started, CommandError> {
         let Launcher { config, data, is_secured, ready } = self;
         let program = std::env::current_exe().or_failure("the path of this program cannot be found")?;
-        let shown = log_file(data, server);
-        let named = format!("{server} cannot be started: {}", shown.display());
-        let log = File::options().append(true).create(true).open(&shown).or_failure(&named)?;
+        let log_path = log_file(data, server);
+        let error_prefix = format!("{server} cannot be started: {}", log_path.display());
+        let log = File::options().append(true).create(true).open(&log_path).or_failure(&error_prefix)?;
         if *is_secured {
-            keep_private(&shown).or_failure(&named)?;
+            keep_private(&log_path).or_failure(&error_prefix)?;
         }
-        let logged = log.metadata().or_failure(&named)?.len();
+        let logged = log.metadata().or_failure(&error_prefix)?.len();
         let mut command = Command::new(&program);
         command.arg("node").arg("--config").arg(config).arg("--server").arg(server.to_string());
         command.arg("--data-dir").arg(server_dir(data, server));
@@ -98,7 +98,7 @@ impl Launcher {
             command.arg("--cold-dir").arg(dir);
         }
         command.env(NOTIFY_SOCKET, &ready.name).stdin(Stdio::null());
-        command.stdout(log.try_clone().or_failure(&named)?).stderr(log);
+        command.stdout(log.try_clone().or_failure(&error_prefix)?).stderr(log);
         // Ctrl-C in this terminal must not reach the servers.
         command.process_group(0);
         let child = command.spawn().or_failure(format_args!("{server} cannot be started"))?;
@@ -117,12 +117,12 @@ pub(super) struct Started {
 
 impl Started {
     /// Describes how the process exited, or returns `None` if it still runs.
-    pub(super) fn end(&mut self, data: &Path) -> Option<String> {
+    pub(super) fn exit_message(&mut self, data: &Path) -> Option<String> {
         let status = self.child.try_wait().ok()??;
-        Some(format!("{} has ended ({status}): {}", self.server, self.last_words(data)))
+        Some(format!("{} has ended ({status}): {}", self.server, self.last_log_line(data)))
     }
 
-    pub(super) fn last_words(&self, data: &Path) -> String {
+    pub(super) fn last_log_line(&self, data: &Path) -> String {
         last_line_after(&log_file(data, self.server), self.logged)
     }
 }

@@ -22,15 +22,15 @@ use crate::cli::local::{cut_off, directions};
 use crate::client::config_file::{self, ClusterConfig};
 use crate::operate::configuration;
 use crate::runner::cluster::server_dir;
-use crate::runner::coordinator_thread::{self, CoordinatorThread, News};
-use crate::two_phase::{Op, Outcome, Reach};
+use crate::runner::coordinator_thread::{self, CoordinatorThread, CoordinatorUpdate};
+use crate::two_phase::{Op, Outcome, ShardReach};
 
 /// How long to wait until every cluster has a leader, or until all servers have stopped.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// After waiting this long, the command prints what it is waiting for.
-const SILENCE: Duration = Duration::from_secs(2);
+const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 /// The interval between checks of whether the started processes still run.
-const LOOK_AFTER: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The parent of the servers' directories: `given`, or else the directory of the configuration. The
 /// result is absolute, so that it does not depend on the working directory.
@@ -70,7 +70,7 @@ impl Starting {
     }
 
     /// Updates which servers listen and which have exited.
-    fn look(&mut self) {
+    fn poll(&mut self) {
         // A process that was killed just before this command may have been taken for running.
         let ended = |process: &OwnedFd| ends_within(process, Duration::ZERO);
         let gone: Vec<NodeId> =
@@ -80,13 +80,13 @@ impl Starting {
             self.running.remove(&server);
             self.launch(server);
         }
-        let ready = self.launcher.ready.hear();
+        let ready = self.launcher.ready.receive_pids();
         let data = &self.data;
         let failed = &mut self.failed;
         for started in &mut self.started {
             started.listens |= ready.contains(&started.child.id());
         }
-        self.started.retain_mut(|started| match started.end(data) {
+        self.started.retain_mut(|started| match started.exit_message(data) {
             Some(end) => {
                 self.running.remove(&started.server);
                 failed.push(end);
@@ -111,7 +111,7 @@ impl Starting {
     /// Describes the next event to wait for, or returns `None` if there is none left.
     fn awaited(&self) -> Option<String> {
         if let Some(starting) = self.started.iter().find(|s| !s.listens) {
-            return Some(format!("{} to listen: {}", starting.server, starting.last_words(&self.data)));
+            return Some(format!("{} to listen: {}", starting.server, starting.last_log_line(&self.data)));
         }
         let cluster = self.leaderless.iter().find(|cluster| self.has_majority(**cluster))?;
         Some(format!("a leader of {cluster}"))
@@ -127,8 +127,8 @@ impl Starting {
     fn outcome(mut self) -> Result<(), CommandError> {
         for started in self.started.iter().filter(|s| !s.listens) {
             let server = started.server;
-            let said = started.last_words(&self.data);
-            self.failed.push(format!("{server} does not listen after {START_STOP_TIMEOUT:?}: {said}"));
+            let last_line = started.last_log_line(&self.data);
+            self.failed.push(format!("{server} does not listen after {START_STOP_TIMEOUT:?}: {last_line}"));
         }
         for cluster in &self.leaderless {
             let shown = self.data.display();
@@ -190,7 +190,7 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     if all.failed.is_empty() && all.awaited().is_none() {
         all.failed = cut_off::wait_for_all(&config.context);
         // A server may have ended meanwhile.
-        all.look();
+        all.poll();
     }
     all.outcome()?;
     let run = match roster.server_count() {
@@ -206,29 +206,29 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
 fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) -> Result<(), CommandError> {
     let client = CoordinatorThread::start(config.context.clone())
         .map_err(|e| CommandError::failure(format!("no coordinator: {e}")))?;
-    let ask = || client.send(coordinator_thread::Command::Op(Op::Confirm { anew: true }));
+    let ask = || client.send(coordinator_thread::CoordinatorCommand::Op(Op::Confirm { anew: true }));
     ask();
     let mut has_printed = false;
     loop {
-        all.look();
+        all.poll();
         let Some(awaited) = all.awaited() else { return Ok(()) };
         if begun.elapsed() > START_STOP_TIMEOUT {
             return Ok(());
         }
-        if begun.elapsed() > SILENCE && !has_printed {
+        if begun.elapsed() > PROGRESS_DELAY && !has_printed {
             has_printed = true;
             print::note(format_args!("waiting for {awaited}"));
         }
-        match client.news.recv_timeout(LOOK_AFTER) {
-            Ok(News::Op(Outcome::Confirmed(reaches))) => {
-                let led = |(_, reach): &(ShardId, Reach)| matches!(reach, Reach::Leader { .. });
+        match client.updates.recv_timeout(POLL_INTERVAL) {
+            Ok(CoordinatorUpdate::Op(Outcome::Confirmed(reaches))) => {
+                let led = |(_, reach): &(ShardId, ShardReach)| matches!(reach, ShardReach::Leader { .. });
                 let asked = all.roster.shards().zip(reaches);
                 all.leaderless = asked.filter(|shard| !led(shard)).map(|(shard, _)| shard).collect();
                 if !all.leaderless.is_empty() {
                     ask();
                 }
             }
-            Ok(News::TurnedAway(why)) => {
+            Ok(CoordinatorUpdate::TurnedAway(why)) => {
                 return Err(CommandError::failure(format!(
                     "{why}; the servers started just now are stopped again. If another bank uses these addresses, stop it, \
                      or create this one with other ports (`bank init --base-port`)"
@@ -251,16 +251,16 @@ pub(super) fn running(data: &Path, roster: Roster) -> BTreeMap<NodeId, (u32, Own
 }
 
 fn running_among(data: &Path, servers: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, (u32, OwnedFd)> {
-    let with_dir_id = |server| Some((file_of(&server_dir(data, server))?, server));
-    let places: BTreeMap<(u64, u64), NodeId> = servers.filter_map(with_dir_id).collect();
+    let with_dir_id = |server| Some((file_id(&server_dir(data, server))?, server));
+    let servers_by_dir: BTreeMap<(u64, u64), NodeId> = servers.filter_map(with_dir_id).collect();
     let entries = fs::read_dir(os::proc_path("")).into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let server = |pid: u32| {
         // The process is opened before it is examined. The descriptor keeps referring to this
         // process even if the id is reused.
         let process = os::open_process(pid)?;
-        let dir = file_of(&started_on(pid)?)?;
-        Some((*places.get(&dir)?, (pid, process)))
+        let dir = file_id(&data_dir_of_process(pid)?)?;
+        Some((*servers_by_dir.get(&dir)?, (pid, process)))
     };
     pids.filter_map(server).collect()
 }
@@ -271,13 +271,13 @@ pub(crate) fn pids(data: &Path, roster: Roster) -> BTreeMap<NodeId, u32> {
 }
 
 /// Returns the device and inode numbers, which identify a file under any name.
-fn file_of(path: &Path) -> Option<(u64, u64)> {
+fn file_id(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
 /// Returns the data directory of process `pid`, resolved in that process's view of the file system,
 /// if the process is a server that [`up`] started.
-fn started_on(pid: u32) -> Option<PathBuf> {
+fn data_dir_of_process(pid: u32) -> Option<PathBuf> {
     let arguments = fs::read(os::proc_path(&format!("{pid}/cmdline"))).ok()?;
     let words: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();
     let value = |flag: &[u8]| words.get(words.iter().position(|word| *word == flag)? + 1).copied();

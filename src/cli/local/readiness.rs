@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::base::types::NodeId;
 use crate::net::Address;
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{self, AskError};
-use crate::net::admin::status::Role;
+use crate::net::admin::status::ServerRole;
 use crate::net::connections::Context;
 use crate::node::http::readiness;
 use crate::node::http::readyz::{self, Cause};
@@ -20,7 +20,7 @@ const PAGE_BYTES: u64 = 4096;
 
 /// A server's own report of its readiness.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Readiness {
+pub(super) enum ServerReadiness {
     /// The server does not answer, or reports a reason why it is not ready.
     Unready(Cause, String),
     /// The server rejects every connection that uses this configuration.
@@ -31,38 +31,39 @@ pub(super) enum Readiness {
     Leads,
 }
 
-pub(super) fn ask(context: &Context, server: NodeId) -> Readiness {
+pub(super) fn ask(context: &Context, server: NodeId) -> ServerReadiness {
     match connection::ask(context, server, &AdminCommand::Status) {
-        Ok(Report::Status(status)) => match readiness(&status, status.uptime) {
+        Ok(AdminReport::Status(status)) => match readiness(&status, status.uptime) {
             Ok(_) => ready(status.role),
-            Err(why) => Readiness::Unready(Cause::of(&why.kind), why.to_string()),
+            Err(why) => ServerReadiness::Unready(Cause::of(&why.kind), why.to_string()),
         },
         Err(e) if e.is_admin_disabled() => ask_page(context, server),
-        Err(AskError::Unreachable(why)) => Readiness::Unready(Cause::Other, why),
-        Err(AskError::Refused(why)) => Readiness::Refuses(why),
+        Err(AskError::Unreachable(why)) => ServerReadiness::Unready(Cause::Other, why),
+        Err(AskError::Refused(why)) => ServerReadiness::Refuses(why),
         _ => ask_page(context, server),
     }
 }
 
 /// Like [`ask`], but uses only `/readyz`, which a server serves regardless of the caller's
 /// configuration.
-pub(super) fn ask_page(context: &Context, server: NodeId) -> Readiness {
+pub(super) fn ask_page(context: &Context, server: NodeId) -> ServerReadiness {
     match context.addresses[&server].admin.as_ref().map(read_readyz) {
-        None => Readiness::Hidden,
-        Some(Ok(page)) => {
-            readyz::decode(&page).map_or_else(|(cause, why)| Readiness::Unready(cause, why.into()), ready)
+        None => ServerReadiness::Hidden,
+        Some(Ok(page)) => readyz::decode(&page)
+            .map_or_else(|(cause, why)| ServerReadiness::Unready(cause, why.into()), ready),
+        Some(Err(e)) => {
+            ServerReadiness::Unready(Cause::Other, format!("its page /readyz cannot be read: {e}"))
         }
-        Some(Err(e)) => Readiness::Unready(Cause::Other, format!("its page /readyz cannot be read: {e}")),
     }
 }
 
-fn ready(role: Role) -> Readiness {
-    if role == Role::Leader { Readiness::Leads } else { Readiness::Follows }
+fn ready(role: ServerRole) -> ServerReadiness {
+    if role == ServerRole::Leader { ServerReadiness::Leads } else { ServerReadiness::Follows }
 }
 
 /// Fetches `/readyz`, which needs neither encryption nor a login, and returns the HTTP response.
 fn read_readyz(address: &Address) -> io::Result<String> {
-    let mut stream = address.first(|found| TcpStream::connect_timeout(&found, PAGE_TIMEOUT))?;
+    let mut stream = address.try_each(|found| TcpStream::connect_timeout(&found, PAGE_TIMEOUT))?;
     stream.set_read_timeout(Some(PAGE_TIMEOUT))?;
     stream.write_all(format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes())?;
     let mut page = String::new();

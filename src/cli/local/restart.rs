@@ -23,7 +23,7 @@ use crate::base::types::{NodeId, ShardId};
 use crate::base::{print, signals};
 use crate::cli::local::launch::{Launcher, Started, log_file, pid_file};
 use crate::cli::local::processes::{data_dir, pids, running};
-use crate::cli::local::readiness::{self, Readiness};
+use crate::cli::local::readiness::{self, ServerReadiness};
 use crate::cli::node;
 use crate::client::config_file::ClusterConfig;
 use crate::net::Address;
@@ -32,14 +32,14 @@ use crate::node::http::readyz::Cause;
 use crate::operate::configuration;
 use crate::operate::health::poll;
 use crate::runner::cluster::server_dir;
-use crate::wal::{Expected, FileDisk, expect_identity};
+use crate::wal::{ExpectedIdentity, FileDisk, expect_identity};
 
 /// How long to wait until a cluster has enough ready servers to spare one. An election is over by
 /// then, and any other cause needs an operator.
-const SETTLING: Duration = Duration::from_secs(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After waiting this long, the command prints what it is waiting for.
-const SILENCE: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(50);
+const PROGRESS_DELAY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const WITH_OUTAGE: &str = "`bank down` and `bank up` restart the bank with an outage";
 
@@ -89,7 +89,7 @@ fn lock(data: &Path) -> Result<File, CommandError> {
     let dir = File::open(data).or_usage(data.display())?;
     match dir.try_lock() {
         Err(TryLockError::WouldBlock) => {
-            Err(CommandError::usage("another `bank restart` is at work; wait for it").about(data.display()))
+            Err(CommandError::usage("another `bank restart` is running; wait for it").about(data.display()))
         }
         locked => locked.map(|()| dir).or_usage(data.display()),
     }
@@ -101,17 +101,18 @@ fn check(path: &Path, config: &ClusterConfig, data: &Path, server: NodeId) -> Re
     node::configure(path, &server.to_string())?;
     let context = &config.context;
     let dir = server_dir(data, server);
-    let expected = Expected { cluster_id: Some(context.cluster_id), topology: context.topology, server };
-    expect_identity(&FileDisk::look(&dir), expected).or_usage(dir.display())?;
+    let expected =
+        ExpectedIdentity { cluster_id: Some(context.cluster_id), topology: context.topology, server };
+    expect_identity(&FileDisk::open_read_only(&dir), expected).or_usage(dir.display())?;
     let endpoints = &context.addresses[&server];
     if !config.allow_admin && endpoints.admin.is_none() {
         return Err(CommandError::usage(format!(
-            "{server} could not say when it is ready; set allow_admin in {}, or give it an admin address",
+            "{server} would be unable to report when it is ready; set allow_admin in {}, or give it an admin address",
             path.display()
         )));
     }
     for address in [&endpoints.peer, &endpoints.client].into_iter().chain(&endpoints.admin) {
-        is_free(address).or_usage(format_args!("{server} could not listen on {address}"))?;
+        is_free(address).or_usage(format_args!("{server} would be unable to listen on {address}"))?;
     }
     Ok(())
 }
@@ -119,7 +120,7 @@ fn check(path: &Path, config: &ClusterConfig, data: &Path, server: NodeId) -> Re
 /// Whether nobody listens on an address of this machine. A running server holds those of its
 /// addresses that have not changed.
 fn is_free(address: &Address) -> io::Result<bool> {
-    address.first(|found| match TcpListener::bind(found) {
+    address.try_each(|found| match TcpListener::bind(found) {
         Ok(_) => Ok(true),
         Err(e) if e.kind() == ErrorKind::AddrInUse => Ok(false),
         Err(e) => Err(e),
@@ -127,26 +128,26 @@ fn is_free(address: &Address) -> io::Result<bool> {
 }
 
 /// The reason why an attempt has failed.
-enum Obstacle {
+enum AttemptError {
     /// The cause may go away by itself, so the attempt is retried.
-    Passing(String),
-    Lasting(CommandError),
+    Temporary(String),
+    Permanent(CommandError),
 }
 
 /// The last reason for waiting that was printed, and how long the wait had lasted by then.
 #[derive(Default)]
-struct Told {
+struct LastNotice {
     reason: String,
     waited: Duration,
 }
 
-impl Told {
+impl LastNotice {
     /// Returns whether to print `reason` now, and records it if so. A reason may contain a number
     /// that changes constantly, so the interval between messages grows with the wait.
     fn update(&mut self, waited: Duration, reason: &str) -> bool {
-        let is_due = reason != self.reason && waited > self.waited + SILENCE.max(self.waited / 4);
+        let is_due = reason != self.reason && waited > self.waited + PROGRESS_DELAY.max(self.waited / 4);
         if is_due {
-            *self = Told { reason: reason.into(), waited };
+            *self = LastNotice { reason: reason.into(), waited };
         }
         is_due
     }
@@ -168,24 +169,24 @@ impl Waiter {
     fn until<T>(
         &self,
         timeout: Duration,
-        mut attempt: impl FnMut() -> Result<T, Obstacle>,
+        mut attempt: impl FnMut() -> Result<T, AttemptError>,
     ) -> Result<T, CommandError> {
         let begun = Instant::now();
-        let mut told = Told::default();
+        let mut last_notice = LastNotice::default();
         loop {
             let why = match attempt() {
                 Ok(result) => return Ok(result),
-                Err(Obstacle::Lasting(e)) => return Err(e),
-                Err(Obstacle::Passing(why)) => why,
+                Err(AttemptError::Permanent(e)) => return Err(e),
+                Err(AttemptError::Temporary(why)) => why,
             };
             if begun.elapsed() > timeout {
                 return Err(CommandError::failure(format!("after {} s, {why}", timeout.as_secs())));
             }
             let reason = why.lines().next().unwrap_or_default();
-            if told.update(begun.elapsed(), reason) {
+            if last_notice.update(begun.elapsed(), reason) {
                 print::note(format_args!("waiting, because {reason}"));
             }
-            self.pause(PAUSE)?;
+            self.pause(POLL_INTERVAL)?;
         }
     }
 }
@@ -232,18 +233,18 @@ impl Restart {
         if left.is_empty() {
             return Ok(None);
         }
-        self.waiter.until(self.timeout.min(SETTLING), || {
-            let said = roster.servers_of(cluster).map(|server| (server, self.readiness(server))).collect();
-            order(&said, &left, roster.majority()).map(|order| order.first().copied())
+        self.waiter.until(self.timeout.min(SETTLE_TIMEOUT), || {
+            let reports = roster.servers_of(cluster).map(|server| (server, self.readiness(server))).collect();
+            order(&reports, &left, roster.majority()).map(|order| order.first().copied())
         })
     }
 
     /// Returns the readiness of a server. One whose peer address has changed in the configuration
     /// is treated as not ready, because its peers are about to look for it at the new address.
-    fn readiness(&self, server: NodeId) -> Readiness {
+    fn readiness(&self, server: NodeId) -> ServerReadiness {
         let peer = &self.context.addresses[&server].peer;
         match self.left.contains(&server) && is_free(peer).unwrap_or(false) {
-            true => Readiness::Unready(
+            true => ServerReadiness::Unready(
                 Cause::Other,
                 format!("it does not listen on {peer}, its address from now on"),
             ),
@@ -260,7 +261,7 @@ impl Restart {
             // A signal interrupts a single wait, so this loops: Ctrl-C must not leave the server
             // stopped.
             let begun = Instant::now();
-            while !ends_within(&process, PAUSE) {
+            while !ends_within(&process, POLL_INTERVAL) {
                 if begun.elapsed() > self.timeout {
                     return Err(CommandError::failure(format!(
                         "{server} was told to stop, and has not ended after {} s; see {}. Once it has ended, \
@@ -281,20 +282,23 @@ impl Restart {
         let server = started.server;
         let log = log_file(&self.data, server);
         self.waiter.until(self.timeout, || {
-            if let Some(end) = started.end(&self.data) {
+            if let Some(end) = started.exit_message(&self.data) {
                 self.done.retain(|other| *other != server);
-                return Err(Obstacle::Lasting(CommandError::failure(end)));
+                return Err(AttemptError::Permanent(CommandError::failure(end)));
             }
             // Until the new process reports that it listens, any answer from its address comes from
             // another process.
-            started.listens |= self.launcher.ready.hear().contains(&started.child.id());
+            started.listens |= self.launcher.ready.receive_pids().contains(&started.child.id());
             let why = match started.listens.then(|| readiness::ask(&self.context, server)) {
-                Some(Readiness::Follows | Readiness::Leads) => return Ok(()),
-                Some(Readiness::Unready(_, why) | Readiness::Refuses(why)) => why,
-                Some(Readiness::Hidden) => HIDDEN.into(),
+                Some(ServerReadiness::Follows | ServerReadiness::Leads) => return Ok(()),
+                Some(ServerReadiness::Unready(_, why) | ServerReadiness::Refuses(why)) => why,
+                Some(ServerReadiness::Hidden) => HIDDEN.into(),
                 None => "it does not listen yet".into(),
             };
-            Err(Obstacle::Passing(format!("{server} runs, but is not ready ({why}); see {}", log.display())))
+            Err(AttemptError::Temporary(format!(
+                "{server} runs, but is not ready ({why}); see {}",
+                log.display()
+            )))
         })
     }
 
@@ -323,23 +327,23 @@ const HIDDEN: &str = "it runs without allow_admin and without an admin address, 
 /// servers of their cluster in `reports`. Servers that are not ready come first, because the
 /// cluster needs them least. The leader comes last, so that leadership changes only once.
 fn order(
-    said: &BTreeMap<NodeId, Readiness>,
+    reports: &BTreeMap<NodeId, ServerReadiness>,
     left: &[NodeId],
     majority: usize,
-) -> Result<Vec<NodeId>, Obstacle> {
-    if said.len() == 1 {
+) -> Result<Vec<NodeId>, AttemptError> {
+    if reports.len() == 1 {
         let why = format!("{} is the only server of its cluster; {WITH_OUTAGE}", joined(left));
-        return Err(Obstacle::Lasting(CommandError::failure(why)));
+        return Err(AttemptError::Permanent(CommandError::failure(why)));
     }
     let mut ready = Vec::new();
     let mut reasons = String::new();
-    for (server, readiness) in said {
+    for (server, readiness) in reports {
         match readiness {
-            Readiness::Follows | Readiness::Leads => ready.push(*server),
-            Readiness::Unready(_, why) => reasons += &format!("{server} is not ready: {why}\n"),
-            Readiness::Hidden => reasons += &format!("{server} may not be ready: {HIDDEN}\n"),
-            Readiness::Refuses(why) => {
-                return Err(Obstacle::Lasting(CommandError::usage(format!(
+            ServerReadiness::Follows | ServerReadiness::Leads => ready.push(*server),
+            ServerReadiness::Unready(_, why) => reasons += &format!("{server} is not ready: {why}\n"),
+            ServerReadiness::Hidden => reasons += &format!("{server} may not be ready: {HIDDEN}\n"),
+            ServerReadiness::Refuses(why) => {
+                return Err(AttemptError::Permanent(CommandError::usage(format!(
                     "{server} refuses this configuration, so it would refuse restarted servers, too: {why}\n\
                      undo the change; {WITH_OUTAGE}"
                 ))));
@@ -347,11 +351,11 @@ fn order(
         }
     }
     let mut order = left.to_vec();
-    order.sort_by_key(|server| (ready.contains(server), said[server] == Readiness::Leads));
+    order.sort_by_key(|server| (ready.contains(server), reports[server] == ServerReadiness::Leads));
     for server in &order {
         ready.retain(|other| other != server);
         if ready.len() < majority {
-            return Err(Obstacle::Passing(format!(
+            return Err(AttemptError::Temporary(format!(
                 "the cluster of {server} would have no ready majority without it\n{reasons}\
                  `bank status` names the remedy; {WITH_OUTAGE}"
             )));
@@ -369,16 +373,16 @@ mod tests {
     /// leads, follows, is not ready, hides its readiness, refuses, or is down.
     fn order_of(cluster: &str) -> Option<Vec<u16>> {
         let readiness = |letter| match letter {
-            'L' => Readiness::Leads,
-            'F' => Readiness::Follows,
-            'H' => Readiness::Hidden,
-            'R' => Readiness::Refuses("why".into()),
-            _ => Readiness::Unready(Cause::Other, "why".into()),
+            'L' => ServerReadiness::Leads,
+            'F' => ServerReadiness::Follows,
+            'H' => ServerReadiness::Hidden,
+            'R' => ServerReadiness::Refuses("why".into()),
+            _ => ServerReadiness::Unready(Cause::Other, "why".into()),
         };
         let servers = || (1..).map(NodeId).zip(cluster.chars());
-        let said = servers().map(|(server, letter)| (server, readiness(letter))).collect();
+        let reports = servers().map(|(server, letter)| (server, readiness(letter))).collect();
         let left: Vec<NodeId> = servers().filter(|(_, letter)| *letter != '-').map(|(s, _)| s).collect();
-        let order = order(&said, &left, cluster.len() / 2 + 1).ok()?;
+        let order = order(&reports, &left, cluster.len() / 2 + 1).ok()?;
         Some(order.into_iter().map(|server| server.0).collect())
     }
 
@@ -398,11 +402,11 @@ mod tests {
 
     #[test]
     fn a_new_reason_to_wait_is_told_after_a_pause() {
-        let mut told = Told::default();
+        let mut last_notice = LastNotice::default();
         let reasons = [(1, "a"), (3, "a"), (4, "b"), (6, "b"), (30, "b"), (40, "c"), (49, "d"), (51, "d")];
         let due = reasons
             .into_iter()
-            .filter(|(seconds, reason)| told.update(Duration::from_secs(*seconds), reason));
+            .filter(|(seconds, reason)| last_notice.update(Duration::from_secs(*seconds), reason));
         assert_eq!(due.collect::<Vec<_>>(), [(3, "a"), (6, "b"), (40, "c"), (51, "d")]);
     }
 }

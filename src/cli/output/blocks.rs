@@ -21,13 +21,13 @@ pub(super) fn summary(value: &[u8], letters: Letters) -> String {
 
 /// Describes each block of a slot's value, with its transfers or outcomes.
 pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
-    let range = |r: command::Range| match r.count {
+    let range = |r: command::TxnRange| match r.count {
         1 => format!("{}:{}", r.session, r.first),
         _ => format!("{}:{} to {}", r.session, r.first, r.first + u64::from(r.count) - 1),
     };
     let text = |block| match block {
         Ok(Command::Open { has_client_ids: false }) => "open".into(),
-        Ok(Command::Open { has_client_ids: true }) => "open for names".into(),
+        Ok(Command::Open { has_client_ids: true }) => "open for client-chosen ids".into(),
         Ok(Command::Touch { session }) => format!("touch {session}"),
         Ok(Command::Guards(block)) => {
             format!("guard the order from {} on", block.range.id(block.range.first))
@@ -40,7 +40,7 @@ pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
             let transfers = joined(records.iter().map(|one| letters.transfer(&one)));
             format!("prepare {} for {a} {b}: {transfers}", range(r))
         }
-        Ok(Command::Transaction { id, transaction, .. }) => {
+        Ok(Command::NumberedTransaction { id, transaction, .. }) => {
             let shards: Vec<String> = transaction.participants().map(|shard| shard.to_string()).collect();
             let transfers = count(transaction.transfers().len() as u64, "transfer");
             let what = match transaction.key.map(|key| key.intent) {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::log_rows::named;
-use super::tables::{Rows, Shown, abridge};
+use super::log_rows::named_transfer_text;
+use super::tables::{AbridgedLine, RowLimit, abridge};
 use crate::base::exit::CommandError;
 use crate::base::print::escape_hidden;
 use crate::base::print::layout::{Grid, cluster, count, fold, joined, stack};
@@ -28,7 +28,7 @@ pub(crate) struct ServerLocks {
 
 /// One locked account of a transaction.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Row {
+struct LockRow {
     id: TxnId,
     shard: ShardId,
     account: String,
@@ -39,7 +39,7 @@ struct Row {
 /// Formats a table with a row for each locked account of each transaction, and the servers that
 /// hold the lock.
 pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
-    let mut holders: BTreeMap<Row, Vec<String>> = BTreeMap::new();
+    let mut holders: BTreeMap<LockRow, Vec<String>> = BTreeMap::new();
     let mut notes = Vec::new();
     for ServerLocks { server, shard, state, locks } in servers {
         let locks = match locks {
@@ -72,27 +72,32 @@ pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
         }
         return fold(&stack(notes));
     }
-    let rows: Vec<(Row, Vec<String>)> = holders.into_iter().collect();
+    let rows: Vec<(LockRow, Vec<String>)> = holders.into_iter().collect();
     let header = ["account", "change", "held by", "transaction", "locked on"];
     let mut table = Grid::new(header).right([0, 1]).wrapping();
-    for part in abridge(&rows, Rows::Abridged) {
+    for part in abridge(&rows, RowLimit::Abridged) {
         match part {
-            Shown::Item((row, servers)) => table.add([
+            AbridgedLine::Item((row, servers)) => table.add([
                 row.account.clone(),
                 format!("{:+}", row.change),
                 row.id.to_string(),
                 row.transfers.clone(),
                 format!("{}: {}", cluster(row.shard), joined(servers)),
             ]),
-            Shown::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
+            AbridgedLine::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
         }
     }
     stack([table.to_string(), fold(LEGEND), fold(&stack(notes))])
 }
 
-fn rows_of(id: TxnId, shard: ShardId, lock: &HeldLock, letters: Letters) -> Vec<Row> {
-    let row =
-        |account, change, transfers: &str| Row { id, shard, account, change, transfers: transfers.into() };
+fn rows_of(id: TxnId, shard: ShardId, lock: &HeldLock, letters: Letters) -> Vec<LockRow> {
+    let row = |account, change, transfers: &str| LockRow {
+        id,
+        shard,
+        account,
+        change,
+        transfers: transfers.into(),
+    };
     match lock {
         HeldLock::Numbered { transfers, accounts } => {
             let transfers = letters.written(transfers);
@@ -102,7 +107,7 @@ fn rows_of(id: TxnId, shard: ShardId, lock: &HeldLock, letters: Letters) -> Vec<
                 .collect()
         }
         HeldLock::Named { transfers, accounts } => {
-            let transfers = joined(transfers.iter().map(named));
+            let transfers = joined(transfers.iter().map(named_transfer_text));
             let name = |account: &Account| escape_hidden(&account.to_string());
             accounts.iter().map(|(account, change)| row(name(account), *change, &transfers)).collect()
         }

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::print::escape_hidden;
 use crate::base::types::{Ballot, Slot, TxnId};
 use crate::ledger::NamedTransfer;
-use crate::runner::report::{Log, Scope};
+use crate::runner::report::{CommittedLog, Scope};
 use crate::runner::set_file::Letters;
 use crate::shard::history::committed_log::{Phase, PhaseEntry};
 
 /// The location of a transaction on a server: a slot of the log, or a position in the journal,
 /// which does not record slots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Place {
+pub(super) enum LogLocation {
     Slot(Slot),
     Journal(u64),
 }
@@ -21,7 +21,7 @@ pub(super) enum Place {
 /// One transfer of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct LogRow {
-    pub place: Place,
+    pub location: LogLocation,
     /// `None` for a transaction from the journal.
     pub id: Option<TxnId>,
     pub scope: Scope,
@@ -31,13 +31,13 @@ pub(super) struct LogRow {
     /// The phase of two-phase commit, or an empty string.
     pub phase: &'static str,
     /// Whether the row lists a committed transaction. Other rows only show a phase.
-    pub counts: bool,
+    pub is_committed: bool,
 }
 
 impl LogRow {
     /// Whether this row is a further transfer of the same transaction and phase as `before`.
     pub(super) fn continues(&self, before: &LogRow) -> bool {
-        (self.place, self.id, self.phase) == (before.place, before.id, before.phase)
+        (self.location, self.id, self.phase) == (before.location, before.id, before.phase)
     }
 }
 
@@ -46,38 +46,38 @@ const COMMIT: &str = "commit";
 pub(super) const ABORT: &str = "abort";
 
 /// Returns the rows of a log, ordered by location. Within a slot, prepares come last.
-pub(super) fn rows_of(log: &Log, letters: Letters) -> Vec<LogRow> {
+pub(super) fn rows_of(log: &CommittedLog, letters: Letters) -> Vec<LogRow> {
     let mut rows = phases(log, letters);
     let prepared: BTreeSet<TxnId> = rows.iter().filter_map(|row| row.id).collect();
     rows.extend(log.lines.iter().map(|line| LogRow {
-        place: Place::Slot(line.slot),
+        location: LogLocation::Slot(line.slot),
         id: Some(line.id),
         scope: line.scope,
         transfer: letters.transfer(&line.transfer),
         ballot: log.ballots.of(line.slot),
         phase: if prepared.contains(&line.id) { COMMIT } else { "" },
-        counts: true,
+        is_committed: true,
     }));
-    rows.sort_by_key(|row| (row.place, row.phase == PREPARE));
+    rows.sort_by_key(|row| (row.location, row.phase == PREPARE));
     for payment in &log.payments {
-        let place = Place::Journal(payment.position);
+        let location = LogLocation::Journal(payment.position);
         let row = |transfer| LogRow {
-            place,
+            location,
             id: None,
             scope: payment.scope,
             transfer,
             ballot: None,
             phase: "",
-            counts: true,
+            is_committed: true,
         };
-        rows.extend(payment.transfers.iter().map(named).map(row));
+        rows.extend(payment.transfers.iter().map(named_transfer_text).map(row));
     }
     rows
 }
 
 /// Returns rows for the first prepare of each transaction, and for its first outcome unless the log
 /// already lists the transaction as committed.
-fn phases(log: &Log, letters: Letters) -> Vec<LogRow> {
+fn phases(log: &CommittedLog, letters: Letters) -> Vec<LogRow> {
     let mut ended: BTreeSet<TxnId> = log.lines.iter().map(|line| line.id).collect();
     let mut prepared: BTreeMap<TxnId, Vec<String>> = BTreeMap::new();
     let mut rows = Vec::new();
@@ -88,7 +88,7 @@ fn phases(log: &Log, letters: Letters) -> Vec<LogRow> {
                 PREPARE
             }
             (Phase::PrepareNamed(transfers), false) => {
-                prepared.insert(*id, transfers.iter().map(named).collect());
+                prepared.insert(*id, transfers.iter().map(named_transfer_text).collect());
                 PREPARE
             }
             (Phase::Commit, true) if ended.insert(*id) => COMMIT,
@@ -96,18 +96,18 @@ fn phases(log: &Log, letters: Letters) -> Vec<LogRow> {
             _ => continue,
         };
         rows.extend(prepared[id].iter().cloned().map(|transfer| LogRow {
-            place: Place::Slot(*slot),
+            location: LogLocation::Slot(*slot),
             id: Some(*id),
             scope: Scope::CrossShard,
             transfer,
             ballot: log.ballots.of(*slot),
             phase,
-            counts: false,
+            is_committed: false,
         }));
     }
     rows
 }
 
-pub(super) fn named(NamedTransfer { from, to, amount }: &NamedTransfer) -> String {
+pub(super) fn named_transfer_text(NamedTransfer { from, to, amount }: &NamedTransfer) -> String {
     escape_hidden(&format!("({from}, {to}, {amount})"))
 }

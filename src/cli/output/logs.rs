@@ -6,25 +6,25 @@
 
 use std::collections::BTreeMap;
 
-use super::log_rows::{ABORT, LogRow, Place, named, rows_of};
-use super::tables::{Rows, Shown, abridge};
+use super::log_rows::{ABORT, LogLocation, LogRow, named_transfer_text, rows_of};
+use super::tables::{AbridgedLine, RowLimit, abridge};
 use crate::base::exit::CommandError;
 use crate::base::print::layout::{
-    Grid, RULE, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack,
+    Grid, SEPARATOR, Tone, cluster_title, count, fold, joined, key_text, side_by_side, stack,
 };
 use crate::base::types::{NodeId, ShardId, Slot, TxnId};
 use crate::node::health::list;
-use crate::runner::report::{Log, Scope, ServerState};
+use crate::runner::report::{CommittedLog, Scope, ServerState};
 use crate::runner::set_file::Letters;
 
 /// Marks a transfer across shards.
 const ACROSS: &str = "↔";
 
 /// The log of one server, or the reason why it cannot be read.
-pub struct Replica {
+pub struct ReplicaLog {
     pub server: NodeId,
     pub state: ServerState,
-    pub log: Result<Log, CommandError>,
+    pub log: Result<CommittedLog, CommandError>,
 }
 
 /// The logs of some servers of one cluster.
@@ -39,26 +39,33 @@ pub struct ClusterLog {
 }
 
 impl ClusterLog {
-    pub fn new(shard: ShardId, replicas: &[Replica], letters: Letters) -> ClusterLog {
-        let rows = |replica: &Replica| replica.log.as_ref().map_or(Vec::new(), |log| rows_of(log, letters));
+    pub fn new(shard: ShardId, replicas: &[ReplicaLog], letters: Letters) -> ClusterLog {
+        let rows =
+            |replica: &ReplicaLog| replica.log.as_ref().map_or(Vec::new(), |log| rows_of(log, letters));
         let each: Vec<Vec<LogRow>> = replicas.iter().map(rows).collect();
-        let mut places: BTreeMap<Place, &[LogRow]> = BTreeMap::new();
-        for rows in each.iter().flat_map(|rows| by_place(rows)) {
+        let mut merged: BTreeMap<LogLocation, &[LogRow]> = BTreeMap::new();
+        for rows in each.iter().flat_map(|rows| by_location(rows)) {
             // A server that is missing the start of the log knows fewer phases, so the longer
             // version wins.
-            let known = places.entry(rows[0].place).or_insert(rows);
+            let known = merged.entry(rows[0].location).or_insert(rows);
             if rows.len() > known.len() && commits(rows).eq(commits(known)) {
                 *known = rows;
             }
         }
-        let lines: Vec<LogRow> = places.values().copied().flatten().cloned().collect();
-        let describe = |(Replica { server, state, log }, own): (&Replica, &Vec<LogRow>)| match (log, state) {
-            (Ok(log), _) if let Some(place) = difference(log, own, &places) => Tone::Bad.paint(match place {
-                Place::Slot(slot) => format!("{server} differs at slot {slot}"),
-                Place::Journal(_) => format!("{server} differs in its journal"),
-            }),
-            (Ok(_), ServerState::Live) => format!("{server} has {}", describe_coverage(own, &lines)),
-            (Ok(_), _) => Tone::Down.paint(format_args!("{server}* has {}", describe_coverage(own, &lines))),
+        let lines: Vec<LogRow> = merged.values().copied().flatten().cloned().collect();
+        let describe = |(ReplicaLog { server, state, log }, server_rows): (&ReplicaLog, &Vec<LogRow>)| match (
+            log, state,
+        ) {
+            (Ok(log), _) if let Some(location) = difference(log, server_rows, &merged) => {
+                Tone::Bad.paint(match location {
+                    LogLocation::Slot(slot) => format!("{server} differs at slot {slot}"),
+                    LogLocation::Journal(_) => format!("{server} differs in its journal"),
+                })
+            }
+            (Ok(_), ServerState::Live) => format!("{server} has {}", describe_coverage(server_rows, &lines)),
+            (Ok(_), _) => {
+                Tone::Down.paint(format_args!("{server}* has {}", describe_coverage(server_rows, &lines)))
+            }
             (Err(_), ServerState::Crashed) => Tone::Down.paint(format_args!("{server} has crashed")),
             (Err(_), _) => Tone::Unsure.paint(format_args!("{server} cannot tell")),
         };
@@ -67,23 +74,23 @@ impl ClusterLog {
     }
 
     /// Returns the heading, and a line for each transfer.
-    fn listing(&self, rows: Rows) -> Vec<String> {
+    fn listing(&self, rows: RowLimit) -> Vec<String> {
         let [slots, journal] = sections(&self.lines);
         let width = slots.last().map_or(0, |line| slot_of(line).len()).max("slot".len());
         // Only the unabridged log has a column for ballots.
         let ballot_width = match rows {
-            Rows::All => {
+            RowLimit::All => {
                 let ballots = slots.iter().filter_map(|line| line.ballot);
                 ballots.map(|ballot| ballot.to_string().len().max("ballot".len())).max()
             }
-            Rows::Abridged => None,
+            RowLimit::Abridged => None,
         };
         let column = |text: &str| ballot_width.map_or(String::new(), |width| format!("{text:width$} "));
         let heading = format!("{:>width$} {}transfer", "slot", column("ballot"));
         let mut listing = vec![cluster_title(self.shard), heading];
         let mut before = None;
         let mut text = |part| match part {
-            Shown::<LogRow>::Item(line) => {
+            AbridgedLine::<LogRow>::Item(line) => {
                 let continues = before.replace(line).is_some_and(|before| line.continues(before));
                 let slot = if continues { "and".to_string() } else { slot_of(line) };
                 let mark = if line.scope == Scope::CrossShard { ACROSS } else { "" };
@@ -92,7 +99,7 @@ impl ClusterLog {
                     .trim_end()
                     .to_string()
             }
-            Shown::LeftOut(more) => format!("{:>width$} {more} more", "…"),
+            AbridgedLine::LeftOut(more) => format!("{:>width$} {more} more", "…"),
         };
         listing.extend(abridge(slots, rows).map(&mut text));
         if !journal.is_empty() {
@@ -105,13 +112,13 @@ impl ClusterLog {
 
 /// Splits `rows` into those from the log and those from the journal.
 fn sections(rows: &[LogRow]) -> [&[LogRow]; 2] {
-    rows.split_at(rows.partition_point(|row| row.place < Place::Journal(0))).into()
+    rows.split_at(rows.partition_point(|row| row.location < LogLocation::Journal(0))).into()
 }
 
 fn slot_of(row: &LogRow) -> String {
-    match row.place {
-        Place::Slot(slot) => slot.to_string(),
-        Place::Journal(_) => String::new(),
+    match row.location {
+        LogLocation::Slot(slot) => slot.to_string(),
+        LogLocation::Journal(_) => String::new(),
     }
 }
 
@@ -121,10 +128,10 @@ fn ballot_of(row: &LogRow) -> String {
 
 /// Returns the footnotes that explain the marks in the logs of `replicas`, and why some of them are
 /// missing lines.
-fn notes(replicas: &[Replica]) -> Vec<String> {
+fn notes(replicas: &[ReplicaLog]) -> Vec<String> {
     let mut gaps: BTreeMap<(Slot, Slot), Vec<NodeId>> = BTreeMap::new();
     let mut notes = Vec::new();
-    for Replica { server, state, log } in replicas {
+    for ReplicaLog { server, state, log } in replicas {
         match log {
             Ok(log) => {
                 for gap in &log.gaps {
@@ -145,7 +152,7 @@ fn notes(replicas: &[Replica]) -> Vec<String> {
     notes
 }
 
-fn omission(server: NodeId, log: &Log) -> Option<String> {
+fn omission(server: NodeId, log: &CommittedLog) -> Option<String> {
     if log.is_of_older_release {
         Some(format!("{server} runs an earlier release, which lists neither phases nor named accounts."))
     } else if log.has_journal_gap {
@@ -156,51 +163,58 @@ fn omission(server: NodeId, log: &Log) -> Option<String> {
     }
 }
 
-fn by_place(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
-    rows.chunk_by(|one, other| one.place == other.place)
+fn by_location(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
+    rows.chunk_by(|one, other| one.location == other.location)
 }
 
 /// Returns the committed transfers among `rows`, reduced to the fields that are equal on all
 /// servers.
-fn commits(rows: &[LogRow]) -> impl DoubleEndedIterator<Item = (Place, Option<TxnId>, &str)> {
-    rows.iter().filter(|row| row.counts).map(|row| (row.place, row.id, row.transfer.as_str()))
+fn commits(rows: &[LogRow]) -> impl DoubleEndedIterator<Item = (LogLocation, Option<TxnId>, &str)> {
+    rows.iter().filter(|row| row.is_committed).map(|row| (row.location, row.id, row.transfer.as_str()))
 }
 
 /// Returns the first location that `log` covers and at which its `rows` have different commits than
 /// the merged rows in `all` (P1).
-fn difference(log: &Log, rows: &[LogRow], all: &BTreeMap<Place, &[LogRow]>) -> Option<Place> {
-    let own: BTreeMap<Place, &[LogRow]> = by_place(rows).map(|rows| (rows[0].place, rows)).collect();
-    let is_covered = |place: &Place| match place {
-        Place::Slot(slot) => {
+fn difference(
+    log: &CommittedLog,
+    rows: &[LogRow],
+    all: &BTreeMap<LogLocation, &[LogRow]>,
+) -> Option<LogLocation> {
+    let server_rows: BTreeMap<LogLocation, &[LogRow]> =
+        by_location(rows).map(|rows| (rows[0].location, rows)).collect();
+    let is_covered = |location: &LogLocation| match location {
+        LogLocation::Slot(slot) => {
             log.lines.last().is_some_and(|last| *slot <= last.slot)
                 && !log.gaps.iter().any(|(from, to)| (from..=to).contains(&slot))
         }
-        Place::Journal(position) => {
+        LogLocation::Journal(position) => {
             log.payments.last().is_some_and(|last| (log.journal_start..=last.position).contains(position))
         }
     };
-    let differs =
-        |place: &Place| commits(own.get(place).copied().unwrap_or_default()).ne(commits(all[place]));
+    let differs = |location: &LogLocation| {
+        commits(server_rows.get(location).copied().unwrap_or_default()).ne(commits(all[location]))
+    };
     all.keys().copied().filter(is_covered).find(differs)
 }
 
 /// Describes which of the entries in `all` are among `server_rows`, such as `the first 5`.
-fn describe_coverage(own: &[LogRow], all: &[LogRow]) -> String {
+fn describe_coverage(server_rows: &[LogRow], all: &[LogRow]) -> String {
     // Phases are not compared: a server that is missing the prepare of a commit does not show that
     // commit as a phase.
     let is_same = |(one, other): (&LogRow, &LogRow)| {
-        one.place == other.place
+        one.location == other.location
             && one.id == other.id
-            && one.counts == other.counts
+            && one.is_committed == other.is_committed
             && one.transfer == other.transfer
     };
-    let is_prefix =
-        |(own, all): (&[LogRow], &[LogRow])| own.len() <= all.len() && own.iter().zip(all).all(is_same);
-    match entries(own).count() {
+    let is_prefix = |(server_rows, all): (&[LogRow], &[LogRow])| {
+        server_rows.len() <= all.len() && server_rows.iter().zip(all).all(is_same)
+    };
+    match entries(server_rows).count() {
         0 => "none".into(),
-        n if own.len() == all.len() => format!("all {n}"),
-        n if sections(own).into_iter().zip(sections(all)).all(is_prefix) => format!("the first {n}"),
-        n if own.iter().rev().zip(all.iter().rev()).all(is_same) => format!("the last {n}"),
+        n if server_rows.len() == all.len() => format!("all {n}"),
+        n if sections(server_rows).into_iter().zip(sections(all)).all(is_prefix) => format!("the first {n}"),
+        n if server_rows.iter().rev().zip(all.iter().rev()).all(is_same) => format!("the last {n}"),
         n => format!("{n} of {}", entries(all).count()),
     }
 }
@@ -212,11 +226,11 @@ fn entries(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
 }
 
 fn transactions(rows: &[LogRow]) -> u64 {
-    entries(rows).filter(|rows| rows[0].counts).count() as u64
+    entries(rows).filter(|rows| rows[0].is_committed).count() as u64
 }
 
 /// Formats the logs of clusters side by side, each followed by one line per server.
-pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
+pub fn many(clusters: &[ClusterLog], rows: RowLimit) -> String {
     let listings: Vec<Vec<String>> = clusters.iter().map(|cluster| cluster.listing(rows)).collect();
     let height = listings.iter().map(Vec::len).max().unwrap_or(0);
     let column = |(mut lines, cluster): (Vec<String>, &ClusterLog)| {
@@ -236,26 +250,26 @@ pub fn many(clusters: &[ClusterLog], rows: Rows) -> String {
         notes.push("Each attempt has its own phases. One that meets a lock or a used key aborts.".into());
     }
     let has_ballots = clusters.iter().flat_map(|cluster| &cluster.lines).any(|line| line.ballot.is_some());
-    if has_ballots && rows == Rows::All {
+    if has_ballots && rows == RowLimit::All {
         notes.push(
             "A ballot is a round of Paxos and its leader. `slot N` compares those of the servers.".into(),
         );
     }
     let mut shown =
         clusters.iter().flat_map(|cluster| sections(&cluster.lines)).flat_map(|lines| abridge(lines, rows));
-    if shown.any(|part| matches!(part, Shown::LeftOut(_))) {
+    if shown.any(|part| matches!(part, AbridgedLine::LeftOut(_))) {
         notes.push("`log --all` lists every transfer.".into());
     }
     // A cluster that wraps onto a row of its own needs no padding, so consecutive empty lines are
     // merged.
-    let table = side_by_side(&columns, RULE);
+    let table = side_by_side(&columns, SEPARATOR);
     let mut lines: Vec<&str> = table.lines().collect();
     lines.dedup_by(|line, above| line.is_empty() && above.is_empty());
     stack([lines.join("\n"), fold(&notes.join("\n"))])
 }
 
 /// Formats one server's committed transactions in log order.
-pub fn one(server: NodeId, log: &Log, letters: Letters) -> String {
+pub fn one(server: NodeId, log: &CommittedLog, letters: Letters) -> String {
     let rows = rows_of(log, letters);
     let mut parts =
         vec![format!("{server}: {} in log order", count(transactions(&rows), "committed transaction"))];
@@ -289,7 +303,10 @@ pub fn one(server: NodeId, log: &Log, letters: Letters) -> String {
     if !log.payments.is_empty() {
         let mut table = Grid::new(["journal of named accounts", "key"]).wrapping();
         for payment in &log.payments {
-            table.add([joined(payment.transfers.iter().map(named)), key_text(payment.key.as_bytes())]);
+            table.add([
+                joined(payment.transfers.iter().map(named_transfer_text)),
+                key_text(payment.key.as_bytes()),
+            ]);
         }
         parts.push(table.to_string());
     }

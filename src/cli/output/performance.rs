@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::tables;
 use crate::base::metrics::{Latencies, per_second};
 use crate::base::print::layout::{
-    Entry, Grid, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack,
+    Grid, GridCell, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack,
 };
 use crate::runner::report::{Failover, Performance, RowOutcome, ScopeTally, ServerRow, ServerState};
 
@@ -48,9 +48,11 @@ impl Overview<'_> {
     pub fn text(&self) -> String {
         let whole = self.whole_run;
         let own = match self.has_run() {
-            true => {
-                stack([scopes("your transfers", whole, !self.is_shared()), histogram(whole), retries(whole)])
-            }
+            true => stack([
+                scopes("your transfers", whole, !self.has_other_clients()),
+                histogram(whole),
+                retries(whole),
+            ]),
             false => "No transfer has run at this prompt yet.".into(),
         };
         stack([
@@ -89,7 +91,7 @@ impl Overview<'_> {
 
     /// Whether other clients are active, or were during the sets. If so, the duration of the sets
     /// is no measure of the bank's rate.
-    fn is_shared(&self) -> bool {
+    fn has_other_clients(&self) -> bool {
         self.others.is_some() || self.whole_run.work.values().any(|work| work.commits > self.own_commits())
     }
 
@@ -106,7 +108,7 @@ impl Overview<'_> {
         let all = count(self.all_commits, "commit");
         match self.others {
             Some(others) => format!("{} by all clients.{whose}", title(others.committed, others.span)),
-            None if self.is_shared() => {
+            None if self.has_other_clients() => {
                 format!("{}{whose}", Tone::Title.paint("The bank commits nothing just now."))
             }
             None if !self.has_run() => format!("The bank is idle, after {all} since its servers started."),
@@ -133,7 +135,7 @@ impl Overview<'_> {
         } else if self.servers.iter().any(|row| self.has_restarted(row)) {
             "Servers since their last start (* restarted). Paxos times only if one has led:".into()
         } else {
-            "Servers since their start. Only present and past leaders have Paxos times:".into()
+            "Servers since their start. Only current and past leaders have Paxos times:".into()
         }
     }
 
@@ -147,7 +149,7 @@ impl Overview<'_> {
                 down => down.to_string(),
             };
             let cells = [format!("{} in {}", row.server, cluster(row.shard)), role];
-            table.add(cells.into_iter().chain(self.figures(row)).map(|text| Entry::new(text, row.tone())));
+            table.add(cells.into_iter().chain(self.figures(row)).map(|text| GridCell::new(text, row.tone())));
         }
         table.to_string()
     }
@@ -159,7 +161,7 @@ impl Overview<'_> {
         let metrics = &row.metrics;
         let commits =
             format!("{}{}", metrics.counts.committed, if self.has_restarted(row) { "*" } else { "" });
-        let period = if self.is_shared() { self.others } else { Some(self.whole_run) };
+        let period = if self.has_other_clients() { self.others } else { Some(self.whole_run) };
         let rate = period.map_or(NONE.into(), |period| {
             rate(period.work.get(&row.server).map_or(0, |work| work.commits), period.span)
         });
@@ -169,8 +171,8 @@ impl Overview<'_> {
     }
 }
 
-fn title(text: &str) -> Entry {
-    Entry::new(text, Tone::Title)
+fn title(text: &str) -> GridCell {
+    GridCell::new(text, Tone::Title)
 }
 
 /// Formats the outcomes and latencies of transfers inside a shard and across shards, with their
@@ -183,7 +185,7 @@ fn scopes(whose: &str, run: &Performance, has_rates: bool) -> String {
         cells.into_iter().zip(is_shown).filter_map(|(cell, is_shown)| is_shown.then_some(cell))
     };
     let header = [whose, "commits/s", "latency avg", "p50", "p99", "commits", "aborts", "unknown"];
-    let header: Vec<Entry> = shown(header.map(String::from)).map(|text| title(&text)).collect();
+    let header: Vec<GridCell> = shown(header.map(String::from)).map(|text| title(&text)).collect();
     let columns = header.len();
     let mut table = Grid::new(header).right(1..columns).bare();
     for (bar, name, tally) in
@@ -284,7 +286,7 @@ fn servers(servers: &[ServerRow]) -> String {
     let damage: String = damage.map(|(server, what)| format!("\n{server}: {what}")).collect();
     let title = if damage.is_empty() { "" } else { "\nDamage found on disks since each server started:" };
     format!(
-        "Servers, with their logs since each one started:\n{}\nRequests proposed as a leader, aborted and repeated ones \
+        "Servers, with their logs since each one started:\n{}\nRequests proposed as a leader, aborted and retried ones \
          included:\n{}\nWrites forced to disk:\n{}\nNetwork:\n{}{title}{damage}",
         logs(servers),
         proposals(servers),
@@ -360,7 +362,7 @@ fn by_server<const N: usize>(
     let mut table = Grid::new(["server"].into_iter().chain(header)).right(numbers..=N);
     for row in servers {
         let cells = [row.server.to_string()].into_iter().chain(cells(row));
-        table.add(cells.map(|text| Entry::new(text, row.tone())));
+        table.add(cells.map(|text| GridCell::new(text, row.tone())));
     }
     table.to_string()
 }

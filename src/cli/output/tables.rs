@@ -7,34 +7,34 @@ use std::time::Duration;
 use super::performance;
 use crate::bank::numbered::statement::{End, Statement};
 use crate::base::print::layout::{
-    Entry, Grid, NONE, RULE, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
+    Grid, GridCell, NONE, SEPARATOR, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
     side_by_side, stack,
 };
 use crate::runner::report::{
-    Balances, CoordinatorFailure, Election, Failover, Performance, Role, RowOutcome, RowReport, Scope,
-    ServerRow, ServerState, SetReport, Takeover,
+    CoordinatorFailure, ElectionReport, Failover, Performance, RowOutcome, RowReport, Scope, ServerBalances,
+    ServerRole, ServerRow, ServerState, SetReport, Takeover,
 };
-use crate::runner::set_file::{Command, Letters};
+use crate::runner::set_file::{Letters, SetCommand};
 
 /// Selects whether a long list is shown abridged or in full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rows {
+pub enum RowLimit {
     /// If there are more than 60 rows, only the first and last 20, and the number of rows between
     /// them.
     Abridged,
     All,
 }
 
-const LONGEST: usize = 60;
+const MAX_UNABRIDGED: usize = 60;
 const AT_EACH_END: usize = 20;
 
 /// Formats the complete report of a set without colours, as `save` writes it.
 pub fn everything(report: &SetReport) -> String {
     let parts = [
         summary(report),
-        results(report, Rows::All),
+        results(report, RowLimit::All),
         resolved(report),
-        modified(report, Rows::All),
+        modified(report, RowLimit::All),
         performance::details(&report.performance, None),
     ];
     let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
@@ -44,7 +44,7 @@ pub fn everything(report: &SetReport) -> String {
 /// Formats the summary of a set, the outcomes of its rows, and the outcomes of earlier rows that
 /// have since become known.
 pub(crate) fn outcomes(report: &SetReport) -> String {
-    stack([fold(&summary(report)), results(report, Rows::Abridged), resolved(report)])
+    stack([fold(&summary(report)), results(report, RowLimit::Abridged), resolved(report)])
 }
 
 /// Summarizes a set in one line, such as `set 3: 4 committed, 1 aborted (insufficient-balance 1), 2
@@ -61,16 +61,17 @@ pub fn summary(report: &SetReport) -> String {
     if performance.unknown > 0 {
         parts.push(Tone::Unsure.paint(format!("{} unknown", performance.unknown)));
     }
-    let reads = report.results.iter().filter(|row| matches!(row.command, Command::Balance(_))).count();
+    let reads = report.results.iter().filter(|row| matches!(row.command, SetCommand::Balance(_))).count();
     if reads > 0 {
         parts.push(count(reads as u64, "read"));
     }
-    let (own, earlier): (Vec<_>, Vec<_>) = report.resolved.iter().partition(|late| late.set == report.set);
+    let (of_this_set, earlier): (Vec<_>, Vec<_>) =
+        report.resolved.iter().partition(|late| late.set == report.set);
     if !earlier.is_empty() {
         parts.push(format!("{} resolved from earlier sets", earlier.len()));
     }
-    if !own.is_empty() {
-        parts.push(format!("{} resolved later", own.len()));
+    if !of_this_set.is_empty() {
+        parts.push(format!("{} resolved later", of_this_set.len()));
     }
     parts.push(duration(performance.span));
     if !performance.paused.is_zero() {
@@ -86,16 +87,16 @@ pub fn summary(report: &SetReport) -> String {
 
 /// Formats one line for each row of the set, and one for each new leader and each coordinator
 /// failure.
-pub fn results(report: &SetReport, rows: Rows) -> String {
+pub fn results(report: &SetReport, rows: RowLimit) -> String {
     let Performance { failovers, coordinator_failures, .. } = &report.performance;
     let mut table = Grid::new(["n", "transaction", "scope", "outcome", "latency"]).right([0, 4]).wrapping();
     for part in abridge(&report.results, rows) {
         match part {
-            Shown::Item(row) => {
+            AbridgedLine::Item(row) => {
                 let has_died = coordinator_failures.iter().any(|failure| failure.n == row.n);
                 let what =
                     format!("{}{}", if has_died { "CF " } else { "" }, transaction(row, report.letters));
-                let latency = row.work().map_or(NONE.to_string(), duration);
+                let latency = row.latency_without_backoff().map_or(NONE.to_string(), duration);
                 table.add([
                     row.n.into(),
                     what.into(),
@@ -107,7 +108,7 @@ pub fn results(report: &SetReport, rows: Rows) -> String {
                     table.add(["", "", "", &why, &format!("+{}", duration(time))]);
                 }
             }
-            Shown::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
+            AbridgedLine::LeftOut(more) => table.add(["…".to_string(), format!("{more} more")]),
         }
     }
     let mut parts = vec![table.to_string()];
@@ -155,14 +156,14 @@ fn coordinator_failure(failure: &CoordinatorFailure) -> String {
     ))
 }
 
-fn outcome(outcome: RowOutcome) -> Entry {
+fn outcome(outcome: RowOutcome) -> GridCell {
     let tone = match outcome {
         RowOutcome::Committed => Tone::Good,
         RowOutcome::Aborted(_) | RowOutcome::Refused(_) => Tone::Bad,
         RowOutcome::Unknown => Tone::Unsure,
         RowOutcome::Balance(_) | RowOutcome::Done => Tone::Plain,
     };
-    Entry::new(outcome, tone)
+    GridCell::new(outcome, tone)
 }
 
 /// Formats the late outcomes of transfers that were first reported as unknown, or returns an empty
@@ -180,7 +181,7 @@ pub(crate) fn resolved(report: &SetReport) -> String {
 }
 
 /// Formats the balances of the accounts in the set's transfers.
-pub fn modified(report: &SetReport, rows: Rows) -> String {
+pub fn modified(report: &SetReport, rows: RowLimit) -> String {
     if report.modified.is_empty() {
         let has_transfers = report.results.iter().any(|row| row.transfers().is_some());
         let why = if has_transfers { "No transfer names an account of this bank." } else { "No transfers." };
@@ -191,7 +192,12 @@ pub fn modified(report: &SetReport, rows: Rows) -> String {
 
 /// Formats the balances on each server, with the clusters side by side. `servers` must have a row
 /// for each server in `balances`.
-pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows, letters: Letters) -> String {
+pub fn balances(
+    balances: &ServerBalances,
+    servers: &[ServerRow],
+    rows: RowLimit,
+    letters: Letters,
+) -> String {
     let mut tables = Vec::new();
     let mut states = Vec::new();
     for cluster in servers.chunk_by(|one, other| one.shard == other.shard) {
@@ -200,22 +206,22 @@ pub fn balances(balances: &Balances, servers: &[ServerRow], rows: Rows, letters:
         if accounts.is_empty() {
             continue;
         }
-        let names = cluster.iter().map(|row| Entry::new(row.server, row.tone()));
+        let names = cluster.iter().map(|row| GridCell::new(row.server, row.tone()));
         let mut table =
-            Grid::new([Entry::from("account")].into_iter().chain(names)).right(0..=cluster.len()).bare();
+            Grid::new([GridCell::from("account")].into_iter().chain(names)).right(0..=cluster.len()).bare();
         for part in abridge(&accounts, rows) {
             match part {
-                Shown::Item((account, on)) => {
+                AbridgedLine::Item((account, on)) => {
                     let cells = cluster.iter().map(|row| balance_cell(row.up, on[&row.server]));
                     table.add([letters.account(**account).into()].into_iter().chain(cells));
                 }
-                Shown::LeftOut(more) => table.add([format!("… {more}")]),
+                AbridgedLine::LeftOut(more) => table.add([format!("… {more}")]),
             }
         }
         tables.push(format!("{}\n{table}", cluster_title(cluster[0].shard)));
         states.extend(cluster.iter().map(|row| row.up));
     }
-    stack([side_by_side(&tables, RULE), legend(&states)])
+    stack([side_by_side(&tables, SEPARATOR), legend(&states)])
 }
 
 /// Formats a table of the most recent transfers of an account.
@@ -239,7 +245,7 @@ pub(crate) fn statement(statement: &Statement, letters: Letters) -> String {
 }
 
 /// Formats a table of the elections so far.
-pub fn views(elections: &[Election]) -> String {
+pub fn views(elections: &[ElectionReport]) -> String {
     if elections.is_empty() {
         return "No elections so far.".to_string();
     }
@@ -262,7 +268,7 @@ impl ServerRow {
     /// The style of this server's row: bold for a leader, and dim for a server that is down.
     pub(crate) fn tone(&self) -> Tone {
         match (self.up, self.role) {
-            (ServerState::Live, Role::Leader) => Tone::Leader,
+            (ServerState::Live, ServerRole::Leader) => Tone::Leader,
             (ServerState::Live, _) => Tone::Plain,
             _ => Tone::Down,
         }
@@ -270,39 +276,39 @@ impl ServerRow {
 }
 
 /// A line of a list that may be abridged.
-pub(super) enum Shown<'a, T> {
+pub(super) enum AbridgedLine<'a, T> {
     Item(&'a T),
     /// A placeholder, with the number of omitted items.
     LeftOut(usize),
 }
 
 /// Returns all items, or only those at both ends if `rows` allows abridging and there are too many.
-pub(super) fn abridge<T>(items: &[T], rows: Rows) -> impl Iterator<Item = Shown<'_, T>> {
-    let is_whole = rows == Rows::All || items.len() <= LONGEST;
-    let (first, rest) = items.split_at(if is_whole { items.len() } else { AT_EACH_END });
+pub(super) fn abridge<T>(items: &[T], rows: RowLimit) -> impl Iterator<Item = AbridgedLine<'_, T>> {
+    let shows_all = rows == RowLimit::All || items.len() <= MAX_UNABRIDGED;
+    let (first, rest) = items.split_at(if shows_all { items.len() } else { AT_EACH_END });
     let (middle, last) = rest.split_at(rest.len().saturating_sub(AT_EACH_END));
-    let left_out = (!middle.is_empty()).then_some(Shown::LeftOut(middle.len()));
-    first.iter().map(Shown::Item).chain(left_out).chain(last.iter().map(Shown::Item))
+    let left_out = (!middle.is_empty()).then_some(AbridgedLine::LeftOut(middle.len()));
+    first.iter().map(AbridgedLine::Item).chain(left_out).chain(last.iter().map(AbridgedLine::Item))
 }
 
 fn transaction(row: &RowReport, letters: Letters) -> String {
     match row.command {
-        Command::Transfer(one) => {
+        SetCommand::Transfer(one) => {
             let transfers = row.transaction.as_deref().unwrap_or(std::slice::from_ref(&one));
             row.keyed
                 .as_ref()
                 .map_or_else(|| letters.written(transfers), |keyed| keyed.written(transfers, letters))
         }
-        Command::Balance(account) => format!("({})", letters.account(account)),
-        Command::Fail(server) => format!("F({server})"),
-        Command::Recover(server) => format!("R({server})"),
+        SetCommand::Balance(account) => format!("({})", letters.account(account)),
+        SetCommand::Fail(server) => format!("F({server})"),
+        SetCommand::Recover(server) => format!("R({server})"),
     }
 }
 
-fn balance_cell(state: ServerState, balance: Option<u64>) -> Entry {
+fn balance_cell(state: ServerState, balance: Option<u64>) -> GridCell {
     match (balance, state) {
-        (None, _) => Entry::new(NONE, Tone::Down),
-        (Some(balance), ServerState::Failed) => Entry::new(format_args!("{balance}*"), Tone::Down),
+        (None, _) => GridCell::new(NONE, Tone::Down),
+        (Some(balance), ServerState::Failed) => GridCell::new(format_args!("{balance}*"), Tone::Down),
         (Some(balance), _) => balance.to_string().into(),
     }
 }
@@ -317,6 +323,6 @@ fn legend(states: &[ServerState]) -> String {
     used.map(|(_, mark)| mark).collect::<Vec<_>>().join("; ")
 }
 
-fn scope(scope: Option<Scope>) -> Entry {
+fn scope(scope: Option<Scope>) -> GridCell {
     scope.map_or(NONE, Scope::name).into()
 }

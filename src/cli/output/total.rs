@@ -58,7 +58,7 @@ impl ShardMoney {
     }
 
     /// Whether two servers have different money after the same slot (P4).
-    fn is_split(&self) -> bool {
+    fn has_diverged(&self) -> bool {
         let differ = |one: &Money, other: &Money| one.applied == other.applied && one.total != other.total;
         self.answers().any(|one| self.answers().any(|other| differ(one, other)))
     }
@@ -134,10 +134,10 @@ impl Total {
         let expected = self.expected;
         let began = format!("The bank began with {expected} units.");
         let unsure = |why: String| (Tone::Unsure, format!("The total is not known now: {why}. {began}"));
-        let (tone, text) = if let Some(split) = self.clusters(ShardMoney::is_split) {
-            (Tone::Bad, format!("Servers of {split} have different money after the same slot."))
+        let (tone, text) = if let Some(diverged) = self.clusters(ShardMoney::has_diverged) {
+            (Tone::Bad, format!("Servers of {diverged} have different money after the same slot."))
         } else if let Some(silent) = self.clusters(|shard| shard.newest().is_none()) {
-            unsure(format!("no server of {silent} tells its money"))
+            unsure(format!("no server of {silent} reports its money"))
         } else if !self.is_simultaneous {
             unsure("the clusters cannot be added up while transfers flow without a pause".into())
         } else if self.is_alarming() {

@@ -4,14 +4,18 @@ use crate::base::exit::CommandError;
 use crate::base::print::layout::{fold, stack};
 use crate::base::types::{NodeId, ShardId};
 use crate::cli::output::tables;
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::node::health::list;
 use crate::runner::Runner;
-use crate::runner::report::{Change, ServerState};
+use crate::runner::report::{ServerChange, ServerState};
 
 /// Applies `change` to all `servers` together, and describes the result. An error on one server
 /// does not stop the change on the others.
-pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> Result<String, CommandError> {
+pub(crate) fn apply(
+    runner: &mut Runner,
+    change: ServerChange,
+    servers: &[NodeId],
+) -> Result<String, CommandError> {
     let failovers = runner.whole_run().failovers.len();
     let mut wanted = Vec::new();
     let mut unchanged = Vec::new();
@@ -28,7 +32,9 @@ pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> 
     for (server, result) in wanted.into_iter().zip(results) {
         match result {
             Err(e) => notes.push(format!("error: {e}")),
-            Ok(_) if change != Change::Crash && runner.servers.state(server) == ServerState::Crashed => {
+            Ok(_)
+                if change != ServerChange::Crash && runner.servers.state(server) == ServerState::Crashed =>
+            {
                 let has_threads = runner.servers.are_threads();
                 let remedy = if has_threads { "`restart` starts it" } else { "start it where it runs" };
                 notes.push(format!("error: {server} is not running; {remedy}"));
@@ -46,9 +52,9 @@ pub(crate) fn apply(runner: &mut Runner, change: Change, servers: &[NodeId]) -> 
         [server] => format!("{server} {one}"),
         _ => format!("{} {several}", list(servers)),
     };
-    let said =
+    let text =
         if changed.is_empty() && notes.is_empty() { say(&unchanged, needless) } else { say(&changed, done) };
-    Ok(with_consequences(runner, stack([said].into_iter().chain(notes)), failovers))
+    Ok(with_consequences(runner, stack([text].into_iter().chain(notes)), failovers))
 }
 
 /// Disconnects the leader of a cluster, and describes the result.
@@ -56,52 +62,56 @@ pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<Strin
     let failovers = runner.whole_run().failovers.len();
     let before = runner.servers.with_state(ServerState::Live);
     let server = runner.fail_leader(cluster)?;
-    let said = match before.contains(&server) {
+    let text = match before.contains(&server) {
         true => format!("{server} has failed; it was the leader, and is disconnected"),
         false => "there is no leader to disconnect".into(),
     };
-    Ok(with_consequences(runner, said, failovers))
+    Ok(with_consequences(runner, text, failovers))
 }
 
 /// Appends to `text` the failovers after the first `known` ones, and the clusters that are
 /// unavailable now.
-fn with_consequences(runner: &mut Runner, said: String, known: usize) -> String {
+fn with_consequences(runner: &mut Runner, text: String, known: usize) -> String {
     let failovers = stack(runner.whole_run().failovers[known..].iter().map(tables::failover));
-    fold(&stack([said, failovers, stack(runner.servers.health().outages())]))
+    fold(&stack([text, failovers, stack(runner.servers.health().outages())]))
 }
 
 /// Whether a server is already in the state that `change` would produce.
-fn is_needless(runner: &mut Runner, change: Change, server: NodeId) -> Result<bool, CommandError> {
+fn is_needless(runner: &mut Runner, change: ServerChange, server: NodeId) -> Result<bool, CommandError> {
     let state = runner.servers.state(server);
     // Another operator may have changed a server that runs as a process.
-    let mut says = |failed: bool| {
+    let mut reports_failed = |failed: bool| {
         let report = runner.servers.ask(server, AdminCommand::Status)?;
-        Ok(matches!(report, Some(Report::Status(status)) if status.failed == failed))
+        Ok(matches!(report, Some(AdminReport::Status(status)) if status.failed == failed))
     };
     match (change, state) {
-        (Change::Fail, ServerState::Failed) => says(true),
-        (Change::Recover, ServerState::Live) => says(false),
-        (Change::Fail | Change::Recover, _) => Ok(false),
-        (Change::Crash, _) => Ok(state == ServerState::Crashed),
-        (Change::Restart | Change::Rejoin, _) => Ok(state != ServerState::Crashed),
+        (ServerChange::Fail, ServerState::Failed) => reports_failed(true),
+        (ServerChange::Recover, ServerState::Live) => reports_failed(false),
+        (ServerChange::Fail | ServerChange::Recover, _) => Ok(false),
+        (ServerChange::Crash, _) => Ok(state == ServerState::Crashed),
+        (ServerChange::Restart | ServerChange::Rejoin, _) => Ok(state != ServerState::Crashed),
     }
 }
 
 /// Returns the messages for a change that was made, and for one that was not needed. Each is a pair
 /// of singular and plural.
-fn wording(change: Change) -> ([&'static str; 2], [&'static str; 2]) {
+fn wording(change: ServerChange) -> ([&'static str; 2], [&'static str; 2]) {
     let running = ["is running; crash it first", "are running; crash them first"];
     match change {
-        Change::Fail => (
+        ServerChange::Fail => (
             ["has failed; it is disconnected", "have failed; they are disconnected"],
             ["is disconnected already", "are disconnected already"],
         ),
-        Change::Recover => (["is back", "are back"], ["is up already", "are up already"]),
-        Change::Crash => (
+        ServerChange::Recover => (["is back", "are back"], ["is up already", "are up already"]),
+        ServerChange::Crash => (
             ["has crashed; only its disk is left", "have crashed; only their disks are left"],
             ["has crashed already", "have crashed already"],
         ),
-        Change::Restart => (["has restarted from its disk", "have restarted from their disks"], running),
-        Change::Rejoin => (["runs again, on an empty directory", "run again, on empty directories"], running),
+        ServerChange::Restart => {
+            (["has restarted from its disk", "have restarted from their disks"], running)
+        }
+        ServerChange::Rejoin => {
+            (["runs again, on an empty directory", "run again, on empty directories"], running)
+        }
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
     let Some(&[account, ..]) = runner.orphaned_accounts() else {
         return Ok("The coordinator has refused the transfer before any vote, and is alive.".into());
     };
-    let died = "The coordinator died between the phases, so no shard has heard the outcome.";
+    let died = "The coordinator died between the phases, so no shard has received the outcome.";
     if !runner.servers.are_threads() {
         // Servers that run as processes recover on their own, faster than a user can type, so this
         // shows the locks at once.
@@ -46,8 +46,8 @@ pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
         offered.push(Hint::new(format!("wal {}", leader.server), "see the prepare in a write-ahead log"));
     }
     offered.push(Hint::new("wait", "let the shards finish the transfer by themselves"));
-    let said = format!("{died} The shards that voted YES keep their locks until you go on.");
-    Ok(stack([fold(&said), hints::list(&offered)]))
+    let text = format!("{died} The shards that voted YES keep their locks until you go on.");
+    Ok(stack([fold(&text), hints::list(&offered)]))
 }
 
 /// Waits for the shards to finish the transfer of a dead coordinator, and returns a message with
@@ -55,7 +55,7 @@ pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
 pub(super) fn await_recovery(runner: &mut Runner) -> Result<Option<String>, CommandError> {
     let Some(accounts) = runner.orphaned_accounts().map(<[_]>::to_vec) else { return Ok(None) };
     runner.await_recovery()?;
-    let said = "The shards have finished the transfer of the dead coordinator by themselves, and released its locks.";
+    let text = "The shards have finished the transfer of the dead coordinator by themselves, and released its locks.";
     let balances = queries::balances(runner, &accounts)?;
-    Ok(Some(stack([fold(said), balances, super::traced(runner)])))
+    Ok(Some(stack([fold(text), balances, super::write_trace_page(runner)])))
 }

@@ -32,7 +32,7 @@ use crate::base::print::layout::Tone;
 use crate::runner::set_file::Letters;
 
 /// The maximum number of commands in the history.
-const HISTORY: usize = 1000;
+const MAX_HISTORY: usize = 1000;
 
 /// Reads commands. If standard input is not a terminal, it reads plain lines and shows no prompt.
 pub(crate) struct Prompt {
@@ -57,7 +57,7 @@ impl Prompt {
         let (send, lines) = unbounded();
         let terminal = tcgetattr(io::stdin()).ok();
         let edit = move || {
-            let mut lines = match Lines::new(language, persists_history) {
+            let mut lines = match LineEditor::new(language, persists_history) {
                 Ok(lines) => lines,
                 Err(error) => {
                     let _ = send.send(Err(ReadlineError::Io(error)));
@@ -130,30 +130,30 @@ impl Prompt {
 }
 
 /// The `rustyline` editor, and the file of its history.
-struct Lines {
-    editor: Editor<Words, FileHistory>,
+struct LineEditor {
+    editor: Editor<EditorHelper, FileHistory>,
     /// The history file, if the history is persisted.
     history: Option<PathBuf>,
 }
 
-impl Lines {
-    fn new(language: Language, persists_history: bool) -> io::Result<Lines> {
+impl LineEditor {
+    fn new(language: Language, persists_history: bool) -> io::Result<LineEditor> {
         // Without bracketed paste, each pasted line runs when its end arrives, like a typed one.
         let config = Config::builder()
             .completion_type(CompletionType::List)
             .auto_add_history(true)
             .bracketed_paste(false)
-            .max_history_size(HISTORY)
+            .max_history_size(MAX_HISTORY)
             .map_err(into_io)?
             .build();
         let mut editor = Editor::with_config(config).map_err(into_io)?;
         let has_colours = print::has_colours();
-        editor.set_helper(Some(Words { language, files: FilenameCompleter::new(), has_colours }));
+        editor.set_helper(Some(EditorHelper { language, files: FilenameCompleter::new(), has_colours }));
         editor.bind_sequence(KeyEvent::ctrl('C'), EventHandler::Conditional(Box::new(ClearFirst)));
         let history = history_file().filter(|_| persists_history);
         // A history file that cannot be read or written is not an error.
         let history = history.filter(|path| editor.load_history(path).is_ok());
-        Ok(Lines { editor, history })
+        Ok(LineEditor { editor, history })
     }
 
     fn read(&mut self, prompt: &str) -> Result<String, ReadlineError> {
@@ -194,23 +194,23 @@ impl ConditionalEventHandler for ClearFirst {
 }
 
 /// Provides the editor with hints, completion and highlighting.
-struct Words {
+struct EditorHelper {
     language: Language,
     files: FilenameCompleter,
     has_colours: bool,
 }
 
-impl Helper for Words {}
-impl Validator for Words {}
+impl Helper for EditorHelper {}
+impl Validator for EditorHelper {}
 
 /// The suggested rest of a command. The right arrow key accepts its first `accepted_len` bytes,
 /// which exclude the placeholders.
-struct Rest {
+struct CommandHint {
     shown: String,
     accepted_len: usize,
 }
 
-impl Hint for Rest {
+impl Hint for CommandHint {
     fn display(&self) -> &str {
         &self.shown
     }
@@ -220,20 +220,20 @@ impl Hint for Rest {
     }
 }
 
-impl Hinter for Words {
-    type Hint = Rest;
+impl Hinter for EditorHelper {
+    type Hint = CommandHint;
 
-    fn hint(&self, line: &str, at: usize, _: &Context<'_>) -> Option<Rest> {
+    fn hint(&self, line: &str, at: usize, _: &Context<'_>) -> Option<CommandHint> {
         // Without colours, a hint would look like typed text.
         if !self.has_colours || at != line.len() {
             return None;
         }
         let (shown, accepted_len) = self.language.hint(line)?;
-        Some(Rest { shown, accepted_len })
+        Some(CommandHint { shown, accepted_len })
     }
 }
 
-impl Highlighter for Words {
+impl Highlighter for EditorHelper {
     fn highlight_prompt<'b, 's: 'b, 'p: 'b>(&'s self, prompt: &'p str, _: bool) -> Cow<'b, str> {
         match self.has_colours {
             true => Cow::Owned(Tone::Leader.paint(prompt)),
@@ -246,7 +246,7 @@ impl Highlighter for Words {
     }
 }
 
-impl Completer for Words {
+impl Completer for EditorHelper {
     type Candidate = Pair;
 
     fn complete(

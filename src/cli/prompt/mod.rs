@@ -24,10 +24,10 @@ use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::base::print;
 use crate::base::print::layout::{count, fold, joined, shape, stack};
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
-use crate::cli::tour::{self, Figures};
+use crate::cli::tour::{self, FigureSource};
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, ServerState, SetReport};
-use crate::runner::set_file::{Command, Keyed, Row, Set, SetFile};
+use crate::runner::set_file::{RowKey, Set, SetCommand, SetFile, SetRow};
 
 /// The directory that `trace` uses if it has no argument.
 const DEFAULT_TRACE: &str = "bank-trace";
@@ -37,7 +37,7 @@ const NO_SET_LEFT: &str = "no set is left; `quit` ends, `transfer A B X` runs on
 
 /// Why a run ended early.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
+pub(super) enum EarlyExit {
     #[error(transparent)]
     Failed(#[from] CommandError),
     #[error(transparent)]
@@ -56,7 +56,7 @@ pub(super) fn comment(file: &SetFile, set: &Set) -> String {
 }
 
 /// Runs the prompt until the user leaves it.
-pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) -> Result<(), Ended> {
+pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: FigureSource) -> Result<(), EarlyExit> {
     let language = Language {
         topology: *runner.topology(),
         roster: runner.servers.roster(),
@@ -66,10 +66,10 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) ->
     let has_user = at_terminal();
     let mut prompt = Prompt::new(language, has_user)?;
     let mut session =
-        Session { runner, file, figures, has_user, next: 0, last: None, pager: Pager::default() };
+        PromptSession { runner, file, figures, has_user, next: 0, last: None, pager: Pager::default() };
     print::line(stack([session.greeting(), session.introduction()]))?;
     loop {
-        let command = match prompt.read(&session.waiting(), session.runner.interrupt()) {
+        let command = match prompt.read(&session.prompt_text(), session.runner.interrupt()) {
             Err(e) if e.kind() == ErrorKind::Interrupted => {
                 return Err(CommandError::new(Exit::Interrupted, "interrupted").into());
             }
@@ -84,10 +84,10 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) ->
         match command.or(on_enter) {
             None => {}
             Some(PromptCommand::Quit) => break,
-            Some(command) => match session.answer(command) {
+            Some(command) => match session.execute(command) {
                 Ok(answer) if answer.is_empty() => {}
                 Ok(answer) => print::line(answer)?,
-                Err(Ended::Failed(e)) if e.exit != Exit::Interrupted => {
+                Err(EarlyExit::Failed(e)) if e.exit != Exit::Interrupted => {
                     print::line(fold(&format!("error: {e}")))?
                 }
                 Err(ended) => return Err(ended),
@@ -102,20 +102,20 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: Figures) ->
         print::line(recovered)?;
     }
     // The path of the trace page may be among the parts that were never shown.
-    let unseen = if session.pager.is_empty() { String::new() } else { traced(session.runner) };
+    let unseen = if session.pager.is_empty() { String::new() } else { write_trace_page(session.runner) };
     if !unseen.is_empty() {
         print::line(unseen)?;
     }
-    if let Some(note) = session.runner.servers.farewell() {
+    if let Some(note) = session.runner.servers.exit_warning() {
         print::line(note)?;
     }
     Ok(())
 }
 
-struct Session<'a> {
+struct PromptSession<'a> {
     runner: &'a mut Runner,
     file: &'a SetFile,
-    figures: Figures,
+    figures: FigureSource,
     /// Whether the prompt runs at a terminal, not from a script.
     has_user: bool,
     /// The index of the next set.
@@ -126,7 +126,7 @@ struct Session<'a> {
     pager: Pager,
 }
 
-impl Session<'_> {
+impl PromptSession<'_> {
     fn next_set(&self) -> Option<&Set> {
         self.file.sets.get(self.next)
     }
@@ -153,7 +153,7 @@ impl Session<'_> {
         format!("{bank}, with accounts 1 to {accounts}. For example:\n{offered}")
     }
 
-    fn waiting(&self) -> String {
+    fn prompt_text(&self) -> String {
         match self.next_set() {
             _ if self.is_in_doubt() => "bank (next: wait)> ".into(),
             _ if !self.pager.is_empty() => "bank (next: more)> ".into(),
@@ -165,16 +165,16 @@ impl Session<'_> {
 
     /// Executes a command, and returns its output. If the command has to wait for the recovery of a
     /// dead coordinator's transfer, that happens first.
-    fn answer(&mut self, command: PromptCommand) -> Result<String, Ended> {
+    fn execute(&mut self, command: PromptCommand) -> Result<String, EarlyExit> {
         if dead_coordinator::waits_for_recovery(&command)
             && let Some(recovered) = dead_coordinator::await_recovery(self.runner)?
         {
             print::line(recovered)?;
         }
-        Ok(self.obey(command)?)
+        Ok(self.dispatch(command)?)
     }
 
-    fn obey(&mut self, command: PromptCommand) -> Result<String, CommandError> {
+    fn dispatch(&mut self, command: PromptCommand) -> Result<String, CommandError> {
         let runner = &mut *self.runner;
         Ok(match command {
             PromptCommand::Next if !self.pager.is_empty() => self.pager.screen(),
@@ -207,7 +207,7 @@ impl Session<'_> {
                 // Show the current balances, not those at the end of the set.
                 report.modified = runner.servers.balances(report.modified.keys().copied())?;
                 report.performance.servers = runner.servers.server_rows();
-                tables::modified(report, tables::Rows::All)
+                tables::modified(report, tables::RowLimit::All)
             }
             PromptCommand::Performance => {
                 super::queries::overview(runner, self.last.as_ref().map(|set| &set.performance))?
@@ -226,7 +226,7 @@ impl Session<'_> {
                 format!("saved to {}", path.display())
             }
             PromptCommand::Db | PromptCommand::Reshard | PromptCommand::Save(_) => {
-                "no set has run yet; `transfer A B X` is one of its own".into()
+                "no set has run yet; `transfer A B X` runs as a set of its own".into()
             }
             PromptCommand::Trace(dir) => self.trace(&dir)?,
             PromptCommand::FailLeader => {
@@ -248,16 +248,16 @@ impl Session<'_> {
         if report.performance.aborted.contains_key(&RowOutcome::Aborted(Reason::NoQuorum)) {
             shown.extend(self.runner.servers.health().outages());
         }
-        let asked = self
+        let reports = self
             .file
             .notes(set)
-            .map(|note| tour::answer(self.runner, self.file, note, &report, self.figures));
-        let asked: Result<Vec<String>, _> = asked.collect();
+            .map(|note| tour::requested_report(self.runner, self.file, note, &report, self.figures));
+        let reports: Result<Vec<String>, _> = reports.collect();
         self.last = Some(report);
-        let asked = asked?;
-        let ending = if self.next_set().is_none() { self.ending() } else { traced(self.runner) };
-        let is_guided = !asked.is_empty() || self.next_set().is_none() && !ending.is_empty();
-        let parts = [stack(shown)].into_iter().chain(asked).chain([ending, self.introduction()]);
+        let reports = reports?;
+        let ending = if self.next_set().is_none() { self.ending() } else { write_trace_page(self.runner) };
+        let is_guided = !reports.is_empty() || self.next_set().is_none() && !ending.is_empty();
+        let parts = [stack(shown)].into_iter().chain(reports).chain([ending, self.introduction()]);
         if !(self.has_user && is_guided) {
             return Ok(stack(parts));
         }
@@ -306,12 +306,12 @@ impl Session<'_> {
     }
 
     /// Runs a transaction as a set of its own.
-    fn transact(&mut self, transfers: Vec<Transfer>, keyed: Option<Keyed>) -> Result<String, CommandError> {
+    fn transact(&mut self, transfers: Vec<Transfer>, keyed: Option<RowKey>) -> Result<String, CommandError> {
         let mut file = SetFile::default();
         if let Some(keyed) = keyed {
             file.keyed.insert(TYPED_LINE, keyed);
         }
-        Ok(stack([self.run_typed(transfers, file)?, traced(self.runner)]))
+        Ok(stack([self.run_typed(transfers, file)?, write_trace_page(self.runner)]))
     }
 
     fn fail_coordinator(&mut self, transfers: Vec<Transfer>) -> Result<String, CommandError> {
@@ -335,7 +335,7 @@ impl Session<'_> {
             RowOutcome::Aborted(reason) if is_plain => self.explain(&first, reason, &report),
             _ => None,
         };
-        let table = tables::results(&report, tables::Rows::All);
+        let table = tables::results(&report, tables::RowLimit::All);
         self.last = Some(report);
         Ok(stack([why.unwrap_or_default(), table]))
     }
@@ -343,10 +343,12 @@ impl Session<'_> {
     fn explain(&mut self, transfer: &Transfer, reason: Reason, report: &SetReport) -> Option<String> {
         let servers = &mut self.runner.servers;
         match reason {
-            Reason::InsufficientBalance => held(report, transfer.from).map(|held| lacks(transfer, held)),
+            Reason::InsufficientBalance => {
+                held(report, transfer.from).map(|held| describe_shortfall(transfer, held))
+            }
             Reason::NoQuorum => Some(servers.health().outages().join("\n")),
             Reason::LockContention => Some("an undecided transfer holds a lock; `locks` shows which".into()),
-            Reason::InvalidAmount => Some("the least amount is 1".into()),
+            Reason::InvalidAmount => Some("the minimum amount is 1".into()),
             Reason::UnknownAccount => Some(format!("the accounts are 1 to {}", servers.count_accounts())),
             _ => None,
         }
@@ -356,7 +358,7 @@ impl Session<'_> {
 /// Writes the page of a traced run, and returns a line with its path. While the transfer of a dead
 /// coordinator awaits recovery, this does nothing: that transfer, and those that conflicted with
 /// its locks, are added to the page only afterwards.
-fn traced(runner: &Runner) -> String {
+fn write_trace_page(runner: &Runner) -> String {
     if runner.orphaned_accounts().is_some() {
         return String::new();
     }
@@ -384,7 +386,7 @@ fn describe(changes: &[(NodeId, bool)]) -> String {
 
 /// Explains why an account with the balance `held` cannot pay, such as `account 1 has 5, 5000 are
 /// needed`.
-pub(super) fn lacks(transfer: &Transfer, held: u64) -> String {
+pub(super) fn describe_shortfall(transfer: &Transfer, held: u64) -> String {
     let verb = if transfer.amount == 1 { "is" } else { "are" };
     format!("account {} has {held}, {} {verb} needed", transfer.from, transfer.amount)
 }
@@ -407,6 +409,6 @@ fn last_cluster(runner: &Runner, last: Option<&SetReport>) -> ShardId {
 /// Builds a set of one transfer, which keeps the currently live servers.
 fn single(runner: &Runner, transfer: Transfer) -> Set {
     let live = runner.servers.with_state(ServerState::Live);
-    let rows = vec![Row { line: TYPED_LINE, command: Command::Transfer(transfer) }];
+    let rows = vec![SetRow { line: TYPED_LINE, command: SetCommand::Transfer(transfer) }];
     Set { number: 0, line: TYPED_LINE, live, contacts: Vec::new(), rows }
 }

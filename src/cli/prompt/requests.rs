@@ -6,17 +6,17 @@ use crate::base::print;
 use crate::base::print::layout::{Tone, fold, key_text, stack};
 use crate::base::types::Reason;
 use crate::cli::answer;
-use crate::cli::request::{Begun, Typed};
+use crate::cli::request::{BegunRequest, TypedRequest};
 use crate::gateway::results;
 use crate::runner::Runner;
 use crate::two_phase::{Op, Outcome};
 
 /// Executes a request, and describes the result.
-pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, CommandError> {
-    let (mut op, made_up) =
+pub(super) fn execute(runner: &mut Runner, typed: &TypedRequest) -> Result<String, CommandError> {
+    let (mut op, generated_key_note) =
         match typed.begin(|op| answer::reading(op, results::of_any(op, runner.request(op)?, None))) {
-            Ok(Begun::Operation(op, made_up)) => (op, made_up),
-            Ok(Begun::Answer(text)) => return Ok(text),
+            Ok(BegunRequest::Operation(op, generated_key_note)) => (op, generated_key_note),
+            Ok(BegunRequest::Answer(text)) => return Ok(text),
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
             Err(error) => return Ok(failed(error)),
         };
@@ -24,7 +24,7 @@ pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, Comm
     if let (Op::Ledger { user, .. }, Some(security)) = (&mut op, runner.servers.context().security()) {
         *user = security.user().unwrap_or_default().into();
     }
-    if let Some(note) = made_up {
+    if let Some(note) = generated_key_note {
         print::remark(note);
     }
     let outcome = runner.request(&op)?;
@@ -32,8 +32,9 @@ pub(super) fn execute(runner: &mut Runner, typed: &Typed) -> Result<String, Comm
         Outcome::Unknown | Outcome::Aborted(Reason::NoQuorum) => runner.servers.health().outages(),
         _ => Vec::new(),
     };
-    let said = shown(&op, &outcome, typed.describe(&op, results::of_any(&op, outcome.clone(), None)));
-    Ok(stack([said, fold(&stack(outages))]))
+    let result =
+        format_result(&op, &outcome, typed.describe(&op, results::of_any(&op, outcome.clone(), None)));
+    Ok(stack([result, fold(&stack(outages))]))
 }
 
 /// Describes the final outcomes of requests whose outcome was unknown at first.
@@ -44,14 +45,15 @@ pub(super) fn late_outcomes(runner: &mut Runner) -> String {
             Op::Keyed { key, .. } => format!("the key {}", key_text(key)),
             _ => "an earlier request".into(),
         };
-        let said = shown(&op, &outcome, answer::describe(&op, results::of_any(&op, outcome.clone(), None)));
-        format!("{}\n{said}", fold(&format!("Now known: {what}")))
+        let result =
+            format_result(&op, &outcome, answer::describe(&op, results::of_any(&op, outcome.clone(), None)));
+        format!("{}\n{result}", fold(&format!("Now known: {what}")))
     }))
 }
 
 /// Formats a result in the words of `bank client`, except that a stamp gets a sentence. `bank
 /// client` prints it bare, because scripts read it.
-fn shown(op: &Op, outcome: &Outcome, described: Result<String, CommandError>) -> String {
+fn format_result(op: &Op, outcome: &Outcome, described: Result<String, CommandError>) -> String {
     match described {
         Ok(stamp) if matches!(outcome, Outcome::Stamped(_)) => {
             format!("{} with the stamp {stamp}", Tone::Good.paint("committed"))

@@ -12,10 +12,11 @@ pub const NOTES: &str = "A named account such as alice/EUR ends in its currency,
 /// The help text that applies to all requests about the past.
 pub const READING_NOTES: &str = "A time is a stamp, Unix milliseconds, a day in UTC such as 2026-11-30, or a \
     time such as 2026-11-30T14:05:00+01:00; - and + are the first and the last one. A range includes both ends, \
-    unless ( stands before one. With --json, the answer is JSON.";
+    unless ( precedes one. With --json, the answer is JSON.";
 
 /// A page for each request of named accounts.
-pub static MANUAL: LazyLock<Vec<Page>> = LazyLock::new(|| REQUESTS.iter().filter_map(Page::new).collect());
+pub static MANUAL: LazyLock<Vec<ManualPage>> =
+    LazyLock::new(|| REQUESTS.iter().filter_map(ManualPage::new).collect());
 
 /// Returns the one-line summary of the request called `name`, without a full stop.
 pub fn summary(name: &str) -> &'static str {
@@ -23,7 +24,7 @@ pub fn summary(name: &str) -> &'static str {
 }
 
 /// The help for one request.
-pub struct Page {
+pub struct ManualPage {
     pub name: &'static str,
     /// The syntax after the name, such as `account [IN|OUT] [KEY key]`.
     pub form: String,
@@ -47,10 +48,10 @@ pub struct Keyword {
     pub flag: Option<String>,
 }
 
-impl Page {
-    fn new(usage: &Usage) -> Option<Page> {
-        let reads_past = usage.access == Access::ReadPast;
-        let mut page = Page {
+impl ManualPage {
+    fn new(usage: &Usage) -> Option<ManualPage> {
+        let reads_past = usage.access == Access::ReadHistory;
+        let mut page = ManualPage {
             name: usage.name,
             form: usage.named_form(),
             about: usage.summary,
@@ -88,7 +89,7 @@ impl Page {
     }
 
     /// Returns the page of the request called `name`, ignoring case.
-    pub fn of(name: &str) -> Option<&'static Page> {
+    pub fn of(name: &str) -> Option<&'static ManualPage> {
         MANUAL.iter().find(|page| page.name.eq_ignore_ascii_case(name))
     }
 

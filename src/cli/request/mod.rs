@@ -14,15 +14,15 @@ mod words;
 
 use std::sync::Arc;
 
-pub use manual::{Keyword, MANUAL, NOTES, Page, READING_NOTES, summary};
+pub use manual::{Keyword, MANUAL, ManualPage, NOTES, READING_NOTES, summary};
 pub(crate) use words::split;
 
 use crate::base::exit::CommandError;
 use crate::base::print::layout::stack;
 use crate::cli::answer;
-use crate::client::ledger::with_made_up_key;
+use crate::client::ledger::with_random_key_if_missing;
 use crate::gateway::failure::Failure;
-use crate::gateway::results::{self, Fetched, Success};
+use crate::gateway::results::{self, ReadResult, Success};
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::read::Read;
 use crate::ledger::{Invalid, Reading, Request};
@@ -31,13 +31,13 @@ use crate::two_phase::Op;
 /// A request that a user has typed. It is valid, except that its key may still have to be
 /// generated.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Typed {
+pub struct TypedRequest {
     command: Command,
     is_json: bool,
 }
 
 /// The state of a request after [`TypedRequest::begin`] has done its reads.
-pub(super) enum Begun {
+pub(super) enum BegunRequest {
     /// The request only reads, and this is its formatted answer.
     Answer(String),
     /// The operation that remains to be executed, and a line that shows its key if the key was
@@ -46,14 +46,15 @@ pub(super) enum Begun {
     Operation(Op, Option<String>),
 }
 
-impl Typed {
+impl TypedRequest {
     /// Parses and checks a request. Returns `None` if the grammar has no such request.
-    pub fn parse(words: &[String]) -> Option<Result<Typed, Invalid>> {
+    pub fn parse(words: &[String]) -> Option<Result<TypedRequest, Invalid>> {
         let (words, is_json) = words::without_flags(words);
         let parsed = grammar::parse(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
-        let checked =
-            parsed.map(|command| Typed { command, is_json }).and_then(|typed| typed.check().map(|()| typed));
-        Some(checked.map_err(|mistake| punctuated(&words, &mistake).unwrap_or(mistake)))
+        let checked = parsed
+            .map(|command| TypedRequest { command, is_json })
+            .and_then(|typed| typed.check().map(|()| typed));
+        Some(checked.map_err(|mistake| punctuation_error(&words, &mistake).unwrap_or(mistake)))
     }
 
     fn check(&self) -> Result<(), Invalid> {
@@ -70,7 +71,7 @@ impl Typed {
     fn with_key(&self) -> (Command, Option<String>) {
         match &self.command {
             Command::Write(request) if request.lacks_key() => {
-                let request = with_made_up_key(Request::clone(request), rand::random);
+                let request = with_random_key_if_missing(Request::clone(request), rand::random);
                 let key = request.key.as_deref().map(String::from);
                 (Command::Write(Arc::new(request)), key)
             }
@@ -81,18 +82,21 @@ impl Typed {
     /// Performs the reads that the request needs. `execute` runs one query.
     pub(super) fn begin(
         &self,
-        mut ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
-    ) -> Result<Begun, CommandError> {
+        mut execute: impl FnMut(&Op) -> Result<Reading, CommandError>,
+    ) -> Result<BegunRequest, CommandError> {
         let (command, key) = self.with_key();
         let Command::Read(read) = &self.command else {
-            return Ok(Begun::Operation(command.into(), key.map(|key| format!("made up the key {key}"))));
+            return Ok(BegunRequest::Operation(
+                command.into(),
+                key.map(|key| format!("made up the key {key}")),
+            ));
         };
         match read.follow_up() {
-            None => reading::run(Read::clone(read), self.is_json, ask).map(Begun::Answer),
+            None => reading::run(Read::clone(read), self.is_json, execute).map(BegunRequest::Answer),
             Some(follow_up) => {
                 let request =
-                    results::next_write(follow_up, &ask(&command.into())?).map_err(answer::aborted)?;
-                Ok(Begun::Operation(Op::ledger(request), None))
+                    results::next_write(follow_up, &execute(&command.into())?).map_err(answer::aborted)?;
+                Ok(BegunRequest::Operation(Op::ledger(request), None))
             }
         }
     }
@@ -100,10 +104,10 @@ impl Typed {
     /// Like [`answer::describe`], for an operation of this request.
     pub(super) fn describe(&self, op: &Op, result: Result<Success, Failure>) -> Result<String, CommandError> {
         match (&self.command, result) {
-            (Command::Account(_), Ok(Success::Read(Fetched::Account(info)))) if self.is_json => {
+            (Command::Account(_), Ok(Success::Read(ReadResult::Account(info)))) if self.is_json => {
                 Ok(serde_json::Value::from_iter(info.fields()).to_string())
             }
-            (Command::Account(_), Ok(Success::Read(Fetched::Account(info)))) => {
+            (Command::Account(_), Ok(Success::Read(ReadResult::Account(info)))) => {
                 Ok(stack(info.fields().map(|(name, value)| format!("{name:11}{value}"))))
             }
             (_, result) => answer::describe(op, result),
@@ -113,7 +117,7 @@ impl Typed {
 
 /// Returns a better error for a request that is punctuated like a row of a set file. Names may
 /// contain parentheses and commas, so the grammar reads them as parts of a name.
-fn punctuated(words: &[&str], mistake: &Invalid) -> Option<Invalid> {
+fn punctuation_error(words: &[&str], mistake: &Invalid) -> Option<Invalid> {
     let is_in_list = |name: &str| name.rsplit('/').next().is_some_and(|end| end.contains([',', ';', ')']));
     let is_punctuated = match mistake {
         Invalid::Currency(name) => is_in_list(name),
@@ -124,7 +128,7 @@ fn punctuated(words: &[&str], mistake: &Invalid) -> Option<Invalid> {
     if !is_punctuated {
         return None;
     }
-    let example = Page::of(words[0])?.example;
+    let example = ManualPage::of(words[0])?.example;
     Some(Invalid::Syntax(format!(
         "only spaces separate the words of this request; leave out parentheses and commas, as in `{example}`"
     )))

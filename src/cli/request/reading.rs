@@ -15,12 +15,12 @@ use crate::two_phase::Op;
 pub(super) fn run(
     mut read: Read,
     is_json: bool,
-    mut ask: impl FnMut(&Op) -> Result<Reading, CommandError>,
+    mut execute: impl FnMut(&Op) -> Result<Reading, CommandError>,
 ) -> Result<String, CommandError> {
     let began = Instant::now();
     let mut entries = Vec::new();
     loop {
-        let page = match ask(&Op::Query(Arc::new(read.question(began.elapsed()))))? {
+        let page = match execute(&Op::Query(Arc::new(read.next_query(began.elapsed()))))? {
             Reading::Page(page) => page,
             Reading::Balances(all) => {
                 return Ok(balances(read.query().accounts().unwrap_or(&[]), &all, is_json));
@@ -32,12 +32,12 @@ pub(super) fn run(
             Reading::Books(all) if read.query().is_sum() => return Ok(sums(&all, is_json)),
             Reading::Books(all) => return Ok(books(&all, is_json)),
             Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..) => {
-                return Err(answer::misplaced());
+                return Err(answer::mismatched_result());
             }
         };
-        let goes_on = read.advance(&page).map_err(|why| CommandError::failure(format!("error: {why}")))?;
+        let has_more = read.advance(&page).map_err(|why| CommandError::failure(format!("error: {why}")))?;
         entries.extend(page.entries);
-        match goes_on {
+        match has_more {
             true => {}
             false if is_json => return Ok(stack(entries.iter().map(|entry| entry.to_json().to_string()))),
             false => return Ok(entry_table(&entries)),
@@ -46,11 +46,11 @@ pub(super) fn run(
 }
 
 /// Escapes a user's text so that it is safe to show in a table.
-fn safe(text: &str) -> String {
+fn escaped(text: &str) -> String {
     key_text(text.as_bytes())
 }
 
-fn moment(at: Stamp) -> String {
+fn time_line(at: Stamp) -> String {
     format!("at {at}, which is {}", at.to_rfc3339())
 }
 
@@ -61,9 +61,9 @@ fn balances(accounts: &[Account], all @ Balances { at, balances }: &Balances, is
     }
     let mut table = Grid::new(["account", "balance"]).right([1]).bare();
     for (account, balance) in pairs {
-        table.add([safe(account.as_str()), balance]);
+        table.add([escaped(account.as_str()), balance]);
     }
-    format!("{table}\n{}", moment(*at))
+    format!("{table}\n{}", time_line(*at))
 }
 
 fn books(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
@@ -76,7 +76,7 @@ fn books(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
     for row in rows {
         table.add(row);
     }
-    format!("{table}\n{}", moment(*at))
+    format!("{table}\n{}", time_line(*at))
 }
 
 fn sums(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
@@ -88,7 +88,7 @@ fn sums(all @ Books { at, currencies }: &Books, is_json: bool) -> String {
     for row in rows {
         table.add(row);
     }
-    format!("{table}\n{}", moment(*at))
+    format!("{table}\n{}", time_line(*at))
 }
 
 fn list(page: &Listed, is_json: bool) -> String {
@@ -108,7 +108,7 @@ fn account_table(accounts: &[ListedAccount]) -> String {
     }
     let mut table = Grid::new(ListedAccount::FIELDS).right([1, 2]).bare();
     for account in accounts {
-        table.add(account.texts().map(|text| safe(&text)));
+        table.add(account.texts().map(|text| escaped(&text)));
     }
     table.to_string()
 }
@@ -128,7 +128,7 @@ fn entry_table(entries: &[Entry]) -> String {
         details.resize(details.len().max(times.len()), String::new());
         for detail in details {
             let sums = numbers.iter().map(|_| sums.next().unwrap_or_default());
-            table.add([times.next().unwrap_or_default()].into_iter().chain(sums).chain([safe(&detail)]));
+            table.add([times.next().unwrap_or_default()].into_iter().chain(sums).chain([escaped(&detail)]));
         }
     }
     table.to_string()

@@ -1,6 +1,6 @@
 //! Converts typed input into the words of the grammar, by resolving quotes and flags.
 
-use super::{MANUAL, Page};
+use super::{MANUAL, ManualPage};
 use crate::ledger::Invalid;
 use crate::runner::set_file::keyed::QUOTES;
 
@@ -24,8 +24,9 @@ pub(crate) fn split(line: &str) -> Result<Vec<String>, Invalid> {
             Some((open, close)) => {
                 let start = flag.len() + open.len_utf8();
                 let ends_word = |at: &usize| rest[*at..].chars().next().is_none_or(char::is_whitespace);
-                let mut behind = rest[start..].match_indices(*close).map(|(at, c)| start + at + c.len());
-                end = behind.find(ends_word).ok_or_else(|| {
+                let mut after_quotes =
+                    rest[start..].match_indices(*close).map(|(at, c)| start + at + c.len());
+                end = after_quotes.find(ends_word).ok_or_else(|| {
                     Invalid::Syntax(format!("the quote {open} is not closed; end the word with {close}"))
                 })?;
                 words.push(format!("{flag}{}", &rest[start..end - close.len_utf8()]));
@@ -47,7 +48,7 @@ fn count_values(word: &str) -> Option<usize> {
 /// unchanged whatever they look like, and so does everything after `--`. The `bool` says whether
 /// `--json` was given to a request that supports it.
 pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
-    let page = words.first().and_then(|name| Page::of(name));
+    let page = words.first().and_then(|name| ManualPage::of(name));
     let mut is_json = false;
     let mut rest = words.iter().map(String::as_str).peekable();
     let mut plain = Vec::from_iter(rest.next());

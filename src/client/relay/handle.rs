@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::{Receiver, RecvTimeoutError, unbounded};
 use parking_lot::Mutex;
 
-use super::{Batch, GatewayInfo, RelayLoop, Reply, ReplyTo, shuffled_servers};
+use super::{GatewayInfo, RelayLoop, RelayReply, ReplySender, Submission, shuffled_servers};
 use crate::base::config::{BucketMap, Timeouts};
 use crate::base::types::NodeId;
 use crate::client::config_reload::ReloadedConfig;
@@ -21,27 +21,27 @@ use crate::two_phase::Op;
 
 /// The relay's thread takes a lent loop back after this time, so that it notices a broken
 /// connection.
-const LOAN: Duration = Duration::from_millis(500);
+const LOAN_DURATION: Duration = Duration::from_millis(500);
 
 /// A handle for a relay. Dropping it stops the thread, and the gateway finishes the transactions in
 /// progress.
 pub struct Relay {
-    thread: ClientThread<Batch>,
+    thread: ClientThread<Submission>,
     /// The loop, while it is lent out. A caller holds the mutex while it runs the loop.
-    lent: Arc<Mutex<Option<Driver>>>,
-    told: Arc<Mutex<GatewayInfo>>,
+    lent: Arc<Mutex<Option<RelayDriver>>>,
+    gateway_info: Arc<Mutex<GatewayInfo>>,
 }
 
 /// The relay's loop, with everything that a thread needs to run it.
-struct Driver {
+struct RelayDriver {
     relay: RelayLoop,
     poller: Poller,
-    batches: Receiver<Batch>,
+    batches: Receiver<Submission>,
 }
 
-impl Driver {
-    fn turn(&mut self, patience: Duration) -> Option<()> {
-        self.relay.turn(&mut self.poller, &self.batches, patience)
+impl RelayDriver {
+    fn turn(&mut self, max_wait: Duration) -> Option<()> {
+        self.relay.turn(&mut self.poller, &self.batches, max_wait)
     }
 
     fn has_work(&self) -> bool {
@@ -50,7 +50,7 @@ impl Driver {
     }
 
     /// Runs the loop whenever no caller does, until the handle is dropped.
-    fn run(mut self, lent: &Mutex<Option<Driver>>) -> Option<()> {
+    fn run(mut self, lent: &Mutex<Option<RelayDriver>>) -> Option<()> {
         loop {
             // Discard an earlier wake-up, which would end the next loan at once. The following turn
             // does the work that it announced.
@@ -59,7 +59,7 @@ impl Driver {
             if !self.has_work() {
                 self.relay.is_lent = true;
                 *lent.lock() = Some(self);
-                std::thread::park_timeout(LOAN);
+                std::thread::park_timeout(LOAN_DURATION);
                 self = lent.lock().take()?;
                 self.relay.is_lent = false;
             }
@@ -86,47 +86,48 @@ impl Relay {
         file: Option<Arc<ReloadedConfig>>,
         is_lane: bool,
     ) -> io::Result<Relay> {
-        let told = GatewayInfo::shared(context);
+        let gateway_info = GatewayInfo::shared(context);
         let lent = Arc::new(Mutex::new(None));
-        let shared = (told.clone(), lent.clone());
+        let shared = (gateway_info.clone(), lent.clone());
         let run = move |poller, conns, batches| {
-            let (told, lent) = shared;
-            let relay = RelayLoop { file, told, is_lane, ..RelayLoop::new(conns, servers) };
-            Driver { relay, poller, batches }.run(&lent);
+            let (gateway_info, lent) = shared;
+            let relay = RelayLoop { file, gateway_info, is_lane, ..RelayLoop::new(conns, servers) };
+            RelayDriver { relay, poller, batches }.run(&lent);
         };
-        ClientThread::spawn("relay", context.clone(), run).map(|thread| Relay { thread, lent, told })
+        ClientThread::spawn("relay", context.clone(), run).map(|thread| Relay { thread, lent, gateway_info })
     }
 
     /// Returns the timeouts of the current gateway. After a switch to another gateway, the first
     /// caller waits up to `max_wait` for the new gateway's values.
-    pub(in crate::client) fn gateway_timeouts(&self, patience: Duration) -> Timeouts {
-        if std::mem::take(&mut self.told.lock().is_outdated) {
+    pub(in crate::client) fn gateway_timeouts(&self, max_wait: Duration) -> Timeouts {
+        if std::mem::take(&mut self.gateway_info.lock().is_outdated) {
             // Any call will do: the relay pings a new gateway first, and the answer carries the
             // timeouts.
-            let _ = self.ask(Op::Settle, patience);
+            let _ = self.ask(Op::Settle, max_wait);
         }
-        self.told.lock().timeouts
+        self.gateway_info.lock().timeouts
     }
 
     /// Whether this lane has a gateway that should get payments.
     pub(in crate::client) fn is_suitable(&self) -> bool {
-        self.told.lock().suitable_until.is_some_and(|until| Instant::now() < until) && !self.has_ended()
+        self.gateway_info.lock().suitable_until.is_some_and(|until| Instant::now() < until)
+            && !self.has_ended()
     }
 
     /// Adds the cuts that this lane's gateway has reported to `map`.
     pub(in crate::client) fn add_cuts_to(&self, map: &mut BucketMap) {
-        map.learn(&self.told.lock().cuts);
+        map.learn(&self.gateway_info.lock().cuts);
     }
 
     /// Submits operations, each with a number that the caller chooses. Each operation gets one
     /// reply on `to`, which carries that number.
-    pub(crate) fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo) {
+    pub(crate) fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplySender) {
         self.thread.send((ops, to.clone()));
     }
 
     /// Like [`Relay::submit`], but runs the loop on the caller's thread if it is lent out. The call
     /// may then block until the next reply, or until the time `until`.
-    pub(in crate::client) fn submit_and_help(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, until: Instant) {
+    pub(in crate::client) fn submit_and_help(&self, ops: Vec<(usize, Op)>, to: &ReplySender, until: Instant) {
         let mut lent = self.lent.try_lock();
         let Some(driver) = lent.as_deref_mut().and_then(Option::as_mut).filter(|driver| driver.relay.is_lent)
         else {
@@ -134,10 +135,10 @@ impl Relay {
         };
         self.thread.queue((ops, to.clone()));
         // The first turn detects a broken connection before it sends anything.
-        let mut patience = Duration::ZERO;
-        while driver.turn(patience).is_some() && to.is_empty() && driver.relay.gateway.is_ready {
+        let mut max_wait = Duration::ZERO;
+        while driver.turn(max_wait).is_some() && to.is_empty() && driver.relay.gateway.is_ready {
             let Some(remaining) = until.checked_duration_since(Instant::now()) else { break };
-            patience = remaining;
+            max_wait = remaining;
         }
         if driver.has_work() {
             // End the loan. Otherwise the next caller would take the loop again, and consume this
@@ -152,10 +153,10 @@ impl Relay {
     /// # Errors
     ///
     /// No reply arrived within `max_wait`, or the thread has ended.
-    pub fn ask(&self, op: Op, patience: Duration) -> Result<Reply, RecvTimeoutError> {
+    pub fn ask(&self, op: Op, max_wait: Duration) -> Result<RelayReply, RecvTimeoutError> {
         let (to, replies) = unbounded();
         self.thread.send((vec![(0, op)], to));
-        replies.recv_timeout(patience).map(|mut replies| replies.remove(0))
+        replies.recv_timeout(max_wait).map(|mut replies| replies.remove(0))
     }
 
     /// Whether the thread has ended, which happens only after a failure.

@@ -43,7 +43,7 @@ use crate::net::call::named::{self, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::net::connections::client_loop::Poller;
 use crate::net::connections::tagged::Tagged;
-use crate::net::connections::{Conns, Context, Item, Received, Role};
+use crate::net::connections::{ConnectionRole, Conns, Context, Received, ReceivedItem};
 use crate::two_phase::{Op, Outcome, StepOutcome};
 
 pub use handle::Relay;
@@ -52,7 +52,7 @@ pub use handle::Relay;
 pub(super) const MAX_IN_FLIGHT: usize = 8192;
 
 /// After a server answers `Busy`, the number of calls in flight does not grow for this long.
-const BUSY_PAUSE: Duration = Duration::from_millis(50);
+const BUSY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The interval at which a lane that has calls checks whether its gateway is a leader.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ const ROLE_INTERVAL: Duration = Duration::from_secs(1);
 const ATTEMPTS_PER_SERVER: usize = 2;
 
 /// How long an operation may wait to be sent, as a multiple of the timeout for unreachable servers.
-pub(super) const MAX_WAIT: u32 = 4;
+pub(super) const MAX_WAIT_IN_TIMEOUTS: u32 = 4;
 
 /// The interval at which the relay checks its timeouts while it has work.
 const TICK: Duration = Duration::from_millis(10);
@@ -74,20 +74,20 @@ const PING: u64 = Call::PING.tag;
 const PROBE: u64 = 1;
 
 /// The answer to one operation.
-pub struct Reply {
+pub struct RelayReply {
     /// The caller's number for the operation.
     pub number: usize,
     pub outcome: Outcome,
     /// Why a server rejected this program. Only set if a shard could not be reached.
     pub refusal: Option<String>,
     /// Why a shard cannot answer, if the outcome is unknown and the gateway knows the reason.
-    pub trouble: Option<Reason>,
+    pub obstacle: Option<Reason>,
     /// Why the user has no permission for the operation. If set, nothing was done, and `outcome` is
     /// meaningless.
     pub denied: Option<String>,
 }
 
-impl Reply {
+impl RelayReply {
     /// Converts the reply into the result of the attempt. Unless the operation was denied,
     /// `interpret` derives the result from `outcome` and `obstacle`.
     #[inline]
@@ -97,17 +97,17 @@ impl Reply {
     ) -> Result<T, Failure> {
         match self.denied {
             Some(why) => Err(Failure::Denied(why)),
-            None => interpret(self.outcome, self.trouble),
+            None => interpret(self.outcome, self.obstacle),
         }
     }
 }
 
 /// The channel on which a caller receives its replies, in one list for each turn of the relay.
-pub(crate) type ReplyTo = Sender<Vec<Reply>>;
+pub(crate) type ReplySender = Sender<Vec<RelayReply>>;
 
 /// The operations that a caller submits, each with the caller's number for it, and the channel for
 /// the replies.
-type Batch = (Vec<(usize, Op)>, ReplyTo);
+type Submission = (Vec<(usize, Op)>, ReplySender);
 
 /// Information about the current gateway, which the relay's loop shares with the callers.
 struct GatewayInfo {
@@ -153,7 +153,7 @@ fn is_unreached(outcome: &Outcome) -> bool {
 
 /// Whether it is safe to send `op` again after `outcome`. For a transaction, it is safe only if the
 /// outcome is unknown and an id or a key identifies the transaction.
-fn may_repeat(op: &Op, outcome: &Outcome) -> bool {
+fn is_safe_to_retry(op: &Op, outcome: &Outcome) -> bool {
     !op.is_transaction() || op.is_identified() && *outcome == Outcome::Unknown
 }
 
@@ -191,23 +191,23 @@ fn probe_for(op: &Op, outcome: &Outcome) -> Option<Op> {
         {
             Some(Op::ledger(named::decode_calls(&calls.0)?.swap_remove(0).1))
         }
-        _ => (is_unreached(outcome) && may_repeat(op, outcome)).then(|| op.clone()),
+        _ => (is_unreached(outcome) && is_safe_to_retry(op, outcome)).then(|| op.clone()),
     }
 }
 
 /// An operation that has no answer yet.
-struct Pending {
+struct PendingOp {
     op: Op,
     /// When the relay queued the operation.
     since: Time,
     /// The caller's number for the operation, and its reply channel. `None` for a
     /// [replay](RelayLoop::decided).
-    caller: Option<(usize, Arc<ReplyTo>)>,
+    caller: Option<(usize, Arc<ReplySender>)>,
 }
 
 /// The relay's view of the server that it currently uses.
 #[derive(Default)]
-struct Gateway {
+struct GatewayState {
     /// The last time at which the gateway answered, was pinged, or had no call to answer.
     silent_since: Time,
     is_pinged: bool,
@@ -231,8 +231,8 @@ struct RelayLoop {
     /// The servers in the order in which they are tried. The first is the gateway, and the second
     /// gets the probes.
     servers: Vec<NodeId>,
-    gateway: Gateway,
-    told: Arc<Mutex<GatewayInfo>>,
+    gateway: GatewayState,
+    gateway_info: Arc<Mutex<GatewayInfo>>,
     file: Option<Arc<ReloadedConfig>>,
     /// Whether the relay is a [lane](super::lanes), and therefore checks whether its gateway is a
     /// leader.
@@ -245,8 +245,8 @@ struct RelayLoop {
     /// Whether the connection for `probe` has yet to be opened.
     is_probe_undialled: bool,
     /// The operations that wait to be sent. Replays come first.
-    unsent: VecDeque<Pending>,
-    sent: Tagged<Pending>,
+    unsent: VecDeque<PendingOp>,
+    sent: Tagged<PendingOp>,
     /// The number of replays in `sent`.
     sent_replays: usize,
     /// A lower bound on `since` for all operations in `unsent` and `sent`.
@@ -254,7 +254,7 @@ struct RelayLoop {
     /// The limit that applies after the gateway has answered `Busy`: when it ends, and the number
     /// of calls that may be in flight until then, which is the number that the gateway had
     /// accepted.
-    restraint: (Time, usize),
+    busy_limit: (Time, usize),
     /// The latest decided transactions with client-chosen ids, each with the time of its answer. A
     /// gateway that fails may not have sent their outcomes to the shards. The relay then *replays*
     /// them: it sends them again to the next gateway, which moves no money but releases their
@@ -268,13 +268,13 @@ struct RelayLoop {
     /// reason.
     refusals: BTreeMap<NodeId, String>,
     /// The replies of this turn, grouped by reply channel.
-    replies: Vec<(Arc<ReplyTo>, Vec<Reply>)>,
+    replies: Vec<(Arc<ReplySender>, Vec<RelayReply>)>,
 }
 
 impl RelayLoop {
     fn new(conns: Conns, servers: Vec<NodeId>) -> RelayLoop {
         RelayLoop {
-            told: GatewayInfo::shared(&conns.context),
+            gateway_info: GatewayInfo::shared(&conns.context),
             file: None,
             is_lane: false,
             is_lent: false,
@@ -282,12 +282,12 @@ impl RelayLoop {
             is_probe_undialled: false,
             conns,
             servers,
-            gateway: Gateway::default(),
+            gateway: GatewayState::default(),
             unsent: VecDeque::new(),
             oldest: Time::default(),
             sent: Tagged::new(),
             sent_replays: 0,
-            restraint: (Time::default(), 0),
+            busy_limit: (Time::default(), 0),
             decided: VecDeque::new(),
             probe: None,
             failures: 0,
@@ -302,11 +302,16 @@ impl RelayLoop {
 
     /// Waits up to `max_wait` for events, then runs one turn. Returns `None` if the loop has to
     /// stop.
-    fn turn(&mut self, poller: &mut Poller, batches: &Receiver<Batch>, patience: Duration) -> Option<()> {
+    fn turn(
+        &mut self,
+        poller: &mut Poller,
+        batches: &Receiver<Submission>,
+        max_wait: Duration,
+    ) -> Option<()> {
         let timeout = if self.is_idle() { IDLE_TICK } else { TICK };
-        let (now, received) = poller.receive(&mut self.conns, timeout.min(patience))?;
+        let (now, received) = poller.receive(&mut self.conns, timeout.min(max_wait))?;
         for event in received {
-            self.take(now, event);
+            self.on_received(now, event);
         }
         if self.is_idle() {
             self.gateway.silent_since = now;
@@ -322,7 +327,7 @@ impl RelayLoop {
                 Ok((ops, to)) => {
                     let to = Arc::new(to);
                     let pending =
-                        |(number, op)| Pending { op, since: now, caller: Some((number, to.clone())) };
+                        |(number, op)| PendingOp { op, since: now, caller: Some((number, to.clone())) };
                     self.unsent.extend(ops.into_iter().map(pending));
                 }
                 Err(TryRecvError::Empty) => break,
@@ -342,8 +347,8 @@ impl RelayLoop {
         }
     }
 
-    fn take(&mut self, now: Time, item: Item) {
-        let Role::Dialled(server) = item.role else { return };
+    fn on_received(&mut self, now: Time, item: ReceivedItem) {
+        let ConnectionRole::Dialled(server) = item.role else { return };
         match item.received {
             received if self.servers.get(1) == Some(&server) => {
                 self.on_probe_event(now, item.token, received)
@@ -381,32 +386,33 @@ impl RelayLoop {
                 // its own.
                 _ => self.conns.context.timeouts,
             };
-            let mut told = self.told.lock();
-            told.timeouts = timeouts;
-            told.is_outdated = false;
+            let mut gateway_info = self.gateway_info.lock();
+            gateway_info.timeouts = timeouts;
+            gateway_info.is_outdated = false;
         } else if let CallResult::Leads(leads, ref cuts) = result {
             let roster = self.conns.context.roster();
-            self.told.lock().cuts = cuts.iter().copied().filter(|cut| roster.has_shard(cut.child)).collect();
+            self.gateway_info.lock().cuts =
+                cuts.iter().copied().filter(|cut| roster.has_shard(cut.child)).collect();
             self.gateway.leads = leads && self.servers.len() > 1;
-            self.told.lock().suitable_until =
+            self.gateway_info.lock().suitable_until =
                 (!self.gateway.leads).then(|| Instant::now() + 3 * ROLE_INTERVAL);
         }
         let Some(pending) = self.sent.remove(tag) else { return };
         self.sent_replays -= usize::from(pending.caller.is_none());
         match result {
-            CallResult::Done(outcome, trouble) => {
+            CallResult::Done(outcome, obstacle) => {
                 if let Some(probe) = probe_for(&pending.op, &outcome) {
                     self.begin_probe(now, &probe);
                 }
-                self.remember(now, &pending, &outcome);
-                self.reply(pending, outcome, trouble, None);
+                self.remember_decided(now, &pending, &outcome);
+                self.reply(pending, outcome, obstacle, None);
             }
             CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
             CallResult::Version(..) | CallResult::Leads(..) => {
                 self.reply(pending, Outcome::Unknown, None, None)
             }
             CallResult::Busy => {
-                self.restraint = (now + BUSY_PAUSE, self.sent.len());
+                self.busy_limit = (now + BUSY_BACKOFF, self.sent.len());
                 self.unsent.push_front(pending);
                 // A server accepts a few calls from every client, unless it is stopping.
                 if self.sent.is_empty() {
@@ -418,7 +424,7 @@ impl RelayLoop {
 
     /// Adds a transaction to `decided` if its locks may still be held. Only outcomes for which the
     /// shards have recorded their votes qualify, so that a replay cannot change anything.
-    fn remember(&mut self, now: Time, pending: &Pending, outcome: &Outcome) {
+    fn remember_decided(&mut self, now: Time, pending: &PendingOp, outcome: &Outcome) {
         let has_votes = matches!(outcome, Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance));
         if has_votes && pending.op.id().is_some() && pending.caller.is_some() {
             if self.decided.len() == MAX_IN_FLIGHT {
@@ -429,10 +435,16 @@ impl RelayLoop {
     }
 
     #[inline(always)]
-    fn reply(&mut self, pending: Pending, outcome: Outcome, trouble: Option<Reason>, denied: Option<String>) {
+    fn reply(
+        &mut self,
+        pending: PendingOp,
+        outcome: Outcome,
+        obstacle: Option<Reason>,
+        denied: Option<String>,
+    ) {
         let Some((number, to)) = pending.caller else { return };
         let refusal = if is_unreached(&outcome) { self.refusals.values().next().cloned() } else { None };
-        let reply = Reply { number, outcome, refusal, trouble, denied };
+        let reply = RelayReply { number, outcome, refusal, obstacle, denied };
         match self.replies.last_mut() {
             Some((last, replies)) if Arc::ptr_eq(last, &to) => replies.push(reply),
             _ => self.replies.push((to, vec![reply])),
@@ -486,7 +498,7 @@ impl RelayLoop {
     }
 
     fn must_leave(&self, now: Time) -> bool {
-        let Gateway { silent_since, is_pinged, is_ready, leave_by, .. } = self.gateway;
+        let GatewayState { silent_since, is_pinged, is_ready, leave_by, .. } = self.gateway;
         let is_silent = now.since(silent_since) >= self.conns.context.timeouts.unreachable();
         let has_transactions = || self.sent.iter().any(|pending| pending.op.is_transaction());
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
@@ -496,10 +508,10 @@ impl RelayLoop {
     fn change_gateway(&mut self, now: Time) {
         self.hang_up(self.servers[0]);
         self.servers.rotate_left(1);
-        self.told.lock().is_outdated |= self.gateway.is_ready;
-        self.told.lock().suitable_until = None;
+        self.gateway_info.lock().is_outdated |= self.gateway.is_ready;
+        self.gateway_info.lock().suitable_until = None;
         self.are_addresses_stale = true;
-        self.gateway = Gateway { silent_since: now, ..Gateway::default() };
+        self.gateway = GatewayState { silent_since: now, ..GatewayState::default() };
         self.probe = None;
         self.sent_replays = 0;
         for pending in self.sent.take_all() {
@@ -511,9 +523,10 @@ impl RelayLoop {
         }
         // Replay only recent transactions. The recoverers have had time to release the locks of
         // older ones (T4).
-        let recovery = self.told.lock().timeouts.in_doubt() + self.conns.context.timeouts.unreachable() * 2;
+        let recovery =
+            self.gateway_info.lock().timeouts.in_doubt() + self.conns.context.timeouts.unreachable() * 2;
         for (_, op) in self.decided.drain(..).filter(|(at, _)| now.since(*at) < recovery) {
-            self.unsent.push_front(Pending { op, since: now, caller: None });
+            self.unsent.push_front(PendingOp { op, since: now, caller: None });
         }
         self.failures += 1;
     }
@@ -522,18 +535,18 @@ impl RelayLoop {
     /// waited too long. This machine may have been suspended meanwhile, and the bank may have
     /// forgotten their idempotency keys (B4).
     fn give_up_unsent(&mut self, now: Time) {
-        let is_hopeless = self.failures > ATTEMPTS_PER_SERVER * self.servers.len();
-        if is_hopeless {
+        let all_servers_failed = self.failures > ATTEMPTS_PER_SERVER * self.servers.len();
+        if all_servers_failed {
             self.failures = 0;
         }
-        let patience = self.conns.context.timeouts.unreachable() * MAX_WAIT;
+        let max_wait = self.conns.context.timeouts.unreachable() * MAX_WAIT_IN_TIMEOUTS;
         // Avoid the scan: thousands of operations may wait, and a busy relay runs thousands of
         // turns a second.
-        if !is_hopeless && now.since(self.oldest) < patience {
+        if !all_servers_failed && now.since(self.oldest) < max_wait {
             return;
         }
         for pending in std::mem::take(&mut self.unsent) {
-            if is_hopeless || now.since(pending.since) >= patience {
+            if all_servers_failed || now.since(pending.since) >= max_wait {
                 let outcome = pending.op.unsent();
                 self.reply(pending, outcome, None, None);
             } else {
@@ -578,10 +591,10 @@ impl RelayLoop {
         }
         let version = self.gateway.version;
         if version < VERSION && self.unsent.iter().any(|next| first_version(&next.op) > version) {
-            let (later, known): (VecDeque<_>, _) =
+            let (too_new, supported): (VecDeque<_>, _) =
                 self.unsent.drain(..).partition(|next| first_version(&next.op) > version);
-            self.unsent = known;
-            for pending in later {
+            self.unsent = supported;
+            for pending in too_new {
                 self.reply(pending, Outcome::Unsupported, None, None);
             }
         }
@@ -602,7 +615,7 @@ impl RelayLoop {
     /// Answers the payments that wait in a lane with `Skipped`. Their callers resubmit them through
     /// the main relay.
     fn return_payments(&mut self) {
-        self.told.lock().suitable_until = None;
+        self.gateway_info.lock().suitable_until = None;
         let (payments, others): (VecDeque<_>, _) =
             self.unsent.drain(..).partition(|next| next.op.is_transaction());
         self.unsent = others;
@@ -613,14 +626,14 @@ impl RelayLoop {
 
     /// The number of calls that may be in progress.
     fn window(&self, now: Time) -> usize {
-        let (until, accepted) = self.restraint;
+        let (until, accepted) = self.busy_limit;
         if now < until { accepted } else { MAX_IN_FLIGHT }
     }
 
     /// Sends the first unsent operation. Returns `false` if the connection's send buffer is full.
     fn send_next(&mut self, token: usize) -> bool {
         let tag = self.sent.next_tag();
-        let is_sent = |next: &mut Pending| self.conns.send(token, kind::CALL, &Call { tag, op: &next.op });
+        let is_sent = |next: &mut PendingOp| self.conns.send(token, kind::CALL, &Call { tag, op: &next.op });
         let Some(next) = self.unsent.pop_front_if(is_sent) else { return false };
         self.sent_replays += usize::from(next.caller.is_none());
         self.sent.insert(next);
@@ -634,7 +647,7 @@ impl RelayLoop {
         self.conns.send_with(token, kind::NAMED_CALLS, |out| {
             let start = out.len();
             while self.sent.len() < window
-                && let Some(Pending { op: Op::Ledger { request, .. }, .. }) = self.unsent.front()
+                && let Some(PendingOp { op: Op::Ledger { request, .. }, .. }) = self.unsent.front()
                 && named::put_call(out, start, self.sent.next_tag(), request)
                 && let Some(next) = self.unsent.pop_front()
             {

@@ -19,7 +19,7 @@ const PAYMENT: Transfer = Transfer { from: AccountId(1), to: AccountId(2), amoun
 const READ: Op = Op::Read(AccountId(1), Detail::Balance);
 const NO_QUORUM: Outcome = Outcome::Aborted(Reason::NoQuorum);
 
-fn named(seq: u64) -> Op {
+fn with_client_id(seq: u64) -> Op {
     Op::WithClientId { id: format!("D1-1:{seq}").parse().expect("an id"), transfer: PAYMENT }
 }
 
@@ -31,7 +31,7 @@ fn keyed() -> Op {
 struct Program {
     relay: Relay,
     listeners: [TcpListener; 3],
-    replies: (ReplyTo, Receiver<Vec<Reply>>),
+    replies: (ReplySender, Receiver<Vec<RelayReply>>),
 }
 
 impl Program {
@@ -64,7 +64,7 @@ impl Program {
     }
 
     /// Submits an operation, and lets the gateway answer it.
-    fn carry_out(&self, gateway: &mut Server, op: Op, outcome: Outcome) {
+    fn execute(&self, gateway: &mut Server, op: Op, outcome: Outcome) {
         self.submit(std::slice::from_ref(&op));
         gateway.serve(op, outcome.clone());
         assert_eq!(self.outcomes(), [outcome]);
@@ -96,7 +96,7 @@ impl Program {
 
     /// Submits a transfer once the loop is free for its caller, and runs the loop for up to
     /// `max_wait`.
-    fn help(&self, patience: Duration) {
+    fn help(&self, max_wait: Duration) {
         while !self.relay.is_lent() {
             self.submit(&[]);
             std::thread::yield_now();
@@ -104,7 +104,7 @@ impl Program {
         self.relay.submit_and_help(
             vec![(0, Op::Transfer(PAYMENT))],
             &self.replies.0,
-            Instant::now() + patience,
+            Instant::now() + max_wait,
         );
     }
 
@@ -167,7 +167,7 @@ impl Server {
 #[test]
 fn transactions_at_a_lost_gateway_are_unknown_and_only_reads_are_sent_again() {
     let (program, mut first) = Program::connected();
-    let ops = [Op::Transfer(PAYMENT), named(1), keyed(), READ];
+    let ops = [Op::Transfer(PAYMENT), with_client_id(1), keyed(), READ];
     program.submit(&ops);
     for op in ops {
         first.expect(op);
@@ -195,20 +195,20 @@ fn a_server_that_leaves_its_ping_unanswered_puts_no_transfer_in_doubt() {
 #[test]
 fn the_next_gateway_finishes_decided_transactions_before_it_gets_new_ones() {
     let (program, mut first) = Program::connected();
-    program.carry_out(&mut first, named(1), Outcome::Committed);
-    program.carry_out(&mut first, named(2), Outcome::Aborted(Reason::UnknownAccount));
-    program.carry_out(&mut first, Op::Transfer(PAYMENT), Outcome::Committed);
-    program.carry_out(&mut first, keyed(), Outcome::Aborted(Reason::InsufficientBalance));
+    program.execute(&mut first, with_client_id(1), Outcome::Committed);
+    program.execute(&mut first, with_client_id(2), Outcome::Aborted(Reason::UnknownAccount));
+    program.execute(&mut first, Op::Transfer(PAYMENT), Outcome::Committed);
+    program.execute(&mut first, keyed(), Outcome::Aborted(Reason::InsufficientBalance));
     drop(first);
     let mut second = program.accept(2);
-    program.submit(&[named(3)]);
+    program.submit(&[with_client_id(3)]);
     second.serve(Op::Settle, Outcome::Settled);
-    second.expect(named(1));
+    second.expect(with_client_id(1));
     drop(second);
     // The new transfer would be unknown if the second server had received it.
     let mut third = program.gateway(3);
-    third.serve(named(1), Outcome::Aborted(Reason::IdReused));
-    third.serve(named(3), Outcome::Committed);
+    third.serve(with_client_id(1), Outcome::Aborted(Reason::IdReused));
+    third.serve(with_client_id(3), Outcome::Committed);
     assert_eq!(program.outcomes(), [Outcome::Committed], "nobody hears of a replay");
 }
 
@@ -216,21 +216,21 @@ fn the_next_gateway_finishes_decided_transactions_before_it_gets_new_ones() {
 fn a_gateway_without_a_majority_is_left_only_for_a_server_that_has_one() {
     let (program, mut first) = Program::connected();
     // A copy of either would be a payment that the caller does not expect.
-    program.carry_out(&mut first, Op::Transfer(PAYMENT), Outcome::Unknown);
-    program.carry_out(&mut first, keyed(), NO_QUORUM);
-    program.carry_out(&mut first, READ, NO_QUORUM);
+    program.execute(&mut first, Op::Transfer(PAYMENT), Outcome::Unknown);
+    program.execute(&mut first, keyed(), NO_QUORUM);
+    program.execute(&mut first, READ, NO_QUORUM);
     let mut second = program.gateway(2);
     second.serve(READ, NO_QUORUM);
     second.stream.shutdown(std::net::Shutdown::Write).expect("a socket");
     assert!(second.call().is_none());
 
-    program.carry_out(&mut first, named(1), Outcome::Unknown);
+    program.execute(&mut first, with_client_id(1), Outcome::Unknown);
     let mut third = program.gateway(3);
-    third.serve(named(1), Outcome::Committed);
+    third.serve(with_client_id(1), Outcome::Committed);
     assert!(first.call().is_none());
-    program.submit(&[named(1)]);
+    program.submit(&[with_client_id(1)]);
     third.serve(Op::Settle, Outcome::Settled);
-    third.expect(named(1));
+    third.expect(with_client_id(1));
 }
 
 #[test]
@@ -262,10 +262,10 @@ fn a_lane_is_suitable_only_for_a_while_after_a_follower_has_answered() {
         Time::default(),
         CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false, Vec::new()) },
     );
-    let until = relay.told.lock().suitable_until.expect("a follower");
+    let until = relay.gateway_info.lock().suitable_until.expect("a follower");
     assert!((before + ROLE_INTERVAL..=Instant::now() + 3 * ROLE_INTERVAL).contains(&until));
     relay.change_gateway(Time::default());
-    assert_eq!(relay.told.lock().suitable_until, None);
+    assert_eq!(relay.gateway_info.lock().suitable_until, None);
 }
 
 #[test]
@@ -291,8 +291,8 @@ fn unconnected() -> RelayLoop {
     RelayLoop::new(Poller::new(context).expect("a poll").1, vec![NodeId(1)])
 }
 
-fn pending(since: Time) -> Pending {
-    Pending { op: keyed(), since, caller: Some((0, unbounded().0.into())) }
+fn pending(since: Time) -> PendingOp {
+    PendingOp { op: keyed(), since, caller: Some((0, unbounded().0.into())) }
 }
 
 /// Two busy programs at one gateway would otherwise leave it idle most of the time.
@@ -302,7 +302,7 @@ fn a_busy_gateway_gets_a_call_for_each_one_that_it_answers() {
     let now = Time::default();
     let [.., last] = [now; 3].map(|since| relay.sent.insert(pending(since)));
     relay.on_answer(now, CallAnswer { tag: last, result: CallResult::Busy });
-    assert_eq!([now, now + BUSY_PAUSE].map(|now| relay.window(now)), [2, MAX_IN_FLIGHT]);
+    assert_eq!([now, now + BUSY_BACKOFF].map(|now| relay.window(now)), [2, MAX_IN_FLIGHT]);
 }
 
 #[test]
@@ -359,7 +359,7 @@ fn a_lane_keeps_the_cuts_whose_children_its_program_can_reach() {
         Time::default(),
         CallAnswer { tag: Call::ROLE.tag, result: CallResult::Leads(false, cuts.to_vec()) },
     );
-    assert_eq!(relay.told.lock().cuts, cuts[..1]);
+    assert_eq!(relay.gateway_info.lock().cuts, cuts[..1]);
 }
 
 #[test]

@@ -2,10 +2,10 @@
 //! refused as soon as its size is announced.
 
 use crate::gateway::api::PREFIX;
-use crate::gateway::api::head::{self, Head, HeadLimits, MAX_HEADERS};
+use crate::gateway::api::head::{self, HeadLimits, MAX_HEADERS, RequestHead};
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
-use crate::gateway::resp::codec::{MAX_INLINE_BYTES, is_page};
+use crate::gateway::resp::codec::{MAX_INLINE_BYTES, is_http_target};
 use crate::ledger::grammar::word::is_word;
 
 /// The maximum size of a body. The largest transaction fits, even if each byte of its names is
@@ -36,19 +36,19 @@ pub(crate) fn is_http(first: &[u8]) -> Option<bool> {
         [method, ..] if !method.iter().all(|byte| byte.is_ascii_alphabetic() || *byte == b'-') => Some(false),
         [_, target, ..] if is_for_api(target) => Some(true),
         _ if end.is_none() && start.len() < MAX_INLINE_BYTES => None,
-        [_, target, ..] if end.is_none() => Some(is_page(target)),
+        [_, target, ..] if end.is_none() => Some(is_http_target(target)),
         [method, _, version] if is_version(version) && METHODS.iter().any(|known| is_word(method, known)) => {
             Some(true)
         }
-        [_, target, .., version] => Some(is_version(version) && is_page(target)),
+        [_, target, .., version] => Some(is_version(version) && is_http_target(target)),
         _ => Some(false),
     }
 }
 
 /// A complete request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Message {
-    pub head: Head,
+pub(crate) struct HttpMessage {
+    pub head: RequestHead,
     pub(super) body: Vec<u8>,
 }
 
@@ -57,12 +57,12 @@ pub(crate) enum Decoded {
     Incomplete,
     /// The client waits for `100 Continue` before it sends the body.
     AwaitsContinue,
-    Complete(Box<Message>),
+    Complete(Box<HttpMessage>),
 }
 
 /// The part of a body that the decoder expects next.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Expected {
+enum BodyPart {
     /// The number of bytes that are still missing from the body, or from the current chunk.
     Data(usize),
     ChunkSize,
@@ -74,7 +74,7 @@ enum Expected {
 #[derive(Default)]
 pub(crate) struct Decoder {
     /// The request whose body is arriving, and the part that comes next.
-    begun: Option<(Box<Message>, Expected)>,
+    partial: Option<(Box<HttpMessage>, BodyPart)>,
 }
 
 impl Decoder {
@@ -86,67 +86,67 @@ impl Decoder {
     /// Fails if the request is malformed or too large. Its end is then unknown, so the connection
     /// cannot continue.
     pub(crate) fn decode(&mut self, rest: &mut &[u8]) -> Result<Decoded, Problem> {
-        let is_new = self.begun.is_none();
-        let begun = if is_new { take_head(rest)? } else { self.begun.take() };
-        let Some((mut message, mut expected)) = begun else { return Ok(Decoded::Incomplete) };
+        let is_new = self.partial.is_none();
+        let partial = if is_new { take_head(rest)? } else { self.partial.take() };
+        let Some((mut message, mut expected)) = partial else { return Ok(Decoded::Incomplete) };
         while let Some(next) = message.take_part(expected, rest)? {
             expected = next;
         }
-        if expected == Expected::Nothing {
+        if expected == BodyPart::Nothing {
             return Ok(Decoded::Complete(message));
         }
         let awaits_continue = is_new && message.head.expects_continue;
-        self.begun = Some((message, expected));
+        self.partial = Some((message, expected));
         Ok(if awaits_continue { Decoded::AwaitsContinue } else { Decoded::Incomplete })
     }
 
     pub(crate) fn awaits_body(&self) -> bool {
-        self.begun.is_some()
+        self.partial.is_some()
     }
 
     /// The head of the request whose body is arriving.
-    pub(crate) fn head(&self) -> Option<&Head> {
-        self.begun.as_ref().map(|(message, _)| &message.head)
+    pub(crate) fn head(&self) -> Option<&RequestHead> {
+        self.partial.as_ref().map(|(message, _)| &message.head)
     }
 
     /// Whether the request whose body is arriving has announced the total size of that body.
     pub(crate) fn knows_length(&self) -> bool {
-        self.head().is_some_and(|head| head.length.is_some())
+        self.head().is_some_and(|head| head.body_length.is_some())
     }
 
     /// Returns the size of the request whose body is arriving, including data that is announced but
     /// still missing. Returns 0 if there is no such request.
     pub(crate) fn announced_bytes(&self) -> usize {
-        match &self.begun {
-            Some((message, Expected::Data(missing))) => message.bytes() + missing,
+        match &self.partial {
+            Some((message, BodyPart::Data(missing))) => message.bytes() + missing,
             Some((message, _)) => message.bytes(),
             None => 0,
         }
     }
 }
 
-fn take_head(rest: &mut &[u8]) -> Result<Option<(Box<Message>, Expected)>, Problem> {
+fn take_head(rest: &mut &[u8]) -> Result<Option<(Box<HttpMessage>, BodyPart)>, Problem> {
     // Some clients send an empty line after a body.
-    while let [b'\r' | b'\n', behind @ ..] = rest {
-        *rest = behind;
+    while let [b'\r' | b'\n', after @ ..] = rest {
+        *rest = after;
     }
     if rest.is_empty() {
         return Ok(None);
     }
-    let Some((head, size)) = Head::parse(rest, HeadLimits::API)? else { return Ok(None) };
+    let Some((head, size)) = RequestHead::parse(rest, HeadLimits::API)? else { return Ok(None) };
     if head.host.is_none() && !head.is_http_1_0 {
         return Err(Problem::malformed("the header Host is missing; give it the address of the server"));
     }
     *rest = &rest[size..];
-    let message = Box::new(Message { head, body: Vec::new() });
-    let expected = match message.head.length {
+    let message = Box::new(HttpMessage { head, body: Vec::new() });
+    let expected = match message.head.body_length {
         Some(length) => message.expect_data(length)?,
-        None => Expected::ChunkSize,
+        None => BodyPart::ChunkSize,
     };
     Ok(Some((message, expected)))
 }
 
-impl Message {
+impl HttpMessage {
     /// An upper bound for the number of bytes that the message holds.
     pub(crate) fn bytes(&self) -> usize {
         self.head.bytes + self.body.len()
@@ -154,48 +154,51 @@ impl Message {
 
     /// Consumes the `expected` part of the body from `rest`. Returns the part that follows, or
     /// `None` if the body is complete or more bytes are needed.
-    fn take_part(&mut self, expected: Expected, rest: &mut &[u8]) -> Result<Option<Expected>, Problem> {
+    fn take_part(&mut self, expected: BodyPart, rest: &mut &[u8]) -> Result<Option<BodyPart>, Problem> {
         let (size, next) = match (expected, *rest) {
-            (Expected::Data(0), _) if self.head.length.is_some() => (0, Expected::Nothing),
-            (Expected::Data(0), _) => (0, Expected::ChunkEnd),
-            (Expected::Nothing, _) | (_, []) | (Expected::ChunkEnd, [b'\r']) => return Ok(None),
-            (Expected::Data(missing), bytes) => {
+            (BodyPart::Data(0), _) if self.head.body_length.is_some() => (0, BodyPart::Nothing),
+            (BodyPart::Data(0), _) => (0, BodyPart::ChunkEnd),
+            (BodyPart::Nothing, _) | (_, []) | (BodyPart::ChunkEnd, [b'\r']) => return Ok(None),
+            (BodyPart::Data(missing), bytes) => {
                 let size = missing.min(bytes.len());
                 if self.body.capacity() - self.body.len() < size {
                     // `Vec`'s usual doubling of its capacity could go far beyond the limit (Q5).
-                    let max_growth =
-                        if self.head.length.is_some() { missing } else { MAX_BODY_BYTES - self.body.len() };
+                    let max_growth = if self.head.body_length.is_some() {
+                        missing
+                    } else {
+                        MAX_BODY_BYTES - self.body.len()
+                    };
                     self.body.reserve_exact(size.max(self.body.len()).min(max_growth));
                 }
                 self.body.extend_from_slice(&bytes[..size]);
-                (size, Expected::Data(missing - size))
+                (size, BodyPart::Data(missing - size))
             }
-            (Expected::ChunkEnd, [b'\r', b'\n', ..]) => (2, Expected::ChunkSize),
-            (Expected::ChunkEnd, _) => return Err(malformed_chunk()),
-            (Expected::ChunkSize, bytes) => match chunk_size(bytes)? {
+            (BodyPart::ChunkEnd, [b'\r', b'\n', ..]) => (2, BodyPart::ChunkSize),
+            (BodyPart::ChunkEnd, _) => return Err(malformed_chunk()),
+            (BodyPart::ChunkSize, bytes) => match chunk_size(bytes)? {
                 None => return Ok(None),
-                Some((line, 0)) => (line, Expected::Trailers),
+                Some((line, 0)) => (line, BodyPart::Trailers),
                 Some((line, length)) => (line, self.expect_data(length)?),
             },
-            (Expected::Trailers, bytes) => {
+            (BodyPart::Trailers, bytes) => {
                 let headers = &mut [httparse::EMPTY_HEADER; MAX_HEADERS];
                 let trailers = head::within_limits(bytes, HeadLimits::API, |bytes| {
                     httparse::parse_headers(bytes, headers)
                 })?;
                 let Some((size, _)) = trailers else { return Ok(None) };
-                (size, Expected::Nothing)
+                (size, BodyPart::Nothing)
             }
         };
         *rest = &rest[size..];
         Ok(Some(next))
     }
 
-    fn expect_data(&self, length: u64) -> Result<Expected, Problem> {
+    fn expect_data(&self, length: u64) -> Result<BodyPart, Problem> {
         if length > (MAX_BODY_BYTES - self.body.len()) as u64 {
             let detail = format!("a body has at most {MAX_BODY_BYTES} bytes; split the transaction");
             return Err(Problem::new(Status::BodyTooLarge, detail));
         }
-        Ok(Expected::Data(length as usize))
+        Ok(BodyPart::Data(length as usize))
     }
 }
 

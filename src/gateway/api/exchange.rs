@@ -9,13 +9,13 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use crate::base::types::text::json_line;
-use crate::gateway::api::decoder::Message;
+use crate::gateway::api::decoder::HttpMessage;
 use crate::gateway::api::events::EventStream;
 use crate::gateway::api::list::EntryPage;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{Encoder, Status};
-use crate::gateway::api::routes::{self, Plan};
-use crate::gateway::api::{DESCRIPTION, posting};
+use crate::gateway::api::routes::{self, RequestPlan};
+use crate::gateway::api::{OPENAPI_DESCRIPTION, posting};
 use crate::gateway::failure::Code;
 use crate::ledger::read::Read;
 use crate::ledger::{
@@ -24,7 +24,7 @@ use crate::ledger::{
 
 /// The next thing that the gateway has to do for a request.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum ExchangeStep {
     Write(Arc<Request>),
     Account(Account),
     Read(Box<Read>),
@@ -41,7 +41,7 @@ pub(crate) enum Step {
 /// The state of an exchange, which determines how the result of the current step becomes a
 /// response.
 #[derive(Default)]
-pub(super) enum View {
+pub(super) enum ResponseView {
     /// The result alone decides the response.
     #[default]
     Plain,
@@ -59,62 +59,63 @@ pub(super) enum View {
     KeyedPost(Arc<Request>),
     /// The shard answered this post with the stamp of an earlier one. The line of the earlier post
     /// is being read, to compare their idempotency keys (A5).
-    RepeatedPost(Arc<Request>),
+    ReplayedPost(Arc<Request>),
 }
 
 #[derive(Default)]
 pub(crate) struct Exchange {
     encoder: Encoder,
-    view: View,
+    view: ResponseView,
     /// Whether the status of a successful response is 201 (Created).
     creates: bool,
     /// Whether the only account that can be unknown is the one in the URL path. An unknown account
     /// then gets the status 404.
-    is_about_path: bool,
+    account_is_in_path: bool,
 }
 
 impl Exchange {
-    pub(crate) fn new(message: &Message) -> Exchange {
+    pub(crate) fn new(message: &HttpMessage) -> Exchange {
         Exchange { encoder: Encoder::new(&message.head), ..Exchange::default() }
     }
 
     /// Routes and validates the request, and returns its first step. No later step can find the
     /// request malformed (A3).
-    pub(crate) fn begin(&mut self, message: &Message) -> Step {
+    pub(crate) fn begin(&mut self, message: &HttpMessage) -> ExchangeStep {
         let (route, plan) = match routes::plan(message) {
             Ok(planned) => planned,
-            Err(problem) => return Step::Refuse(problem),
+            Err(problem) => return ExchangeStep::Refuse(problem),
         };
         self.creates = route.creates;
-        self.is_about_path = route.names_account();
+        self.account_is_in_path = route.names_account();
         match plan {
-            Plan::Describe => self.respond(DESCRIPTION.trim_end()),
-            Plan::Write(request) => self.write(request),
-            Plan::Account(account) => {
-                self.view = View::Account(account.clone());
-                Step::Account(account)
+            RequestPlan::Describe => self.respond(OPENAPI_DESCRIPTION.trim_end()),
+            RequestPlan::Write(request) => self.write(request),
+            RequestPlan::Account(account) => {
+                self.view = ResponseView::Account(account.clone());
+                ExchangeStep::Account(account)
             }
-            Plan::Read(read, view) => {
+            RequestPlan::Read(read, view) => {
                 self.view = view;
-                Step::Read(read)
+                ExchangeStep::Read(read)
             }
         }
     }
 
-    fn write(&mut self, request: Arc<Request>) -> Step {
+    fn write(&mut self, request: Arc<Request>) -> ExchangeStep {
         self.expect_write(&request);
-        Step::Write(request)
+        ExchangeStep::Write(request)
     }
 
     fn expect_write(&mut self, request: &Arc<Request>) {
         let is_keyed_post = request.labels.post_key().is_some();
-        self.view = if is_keyed_post { View::KeyedPost(request.clone()) } else { View::Plain };
+        self.view =
+            if is_keyed_post { ResponseView::KeyedPost(request.clone()) } else { ResponseView::Plain };
     }
 
     /// Returns a fallback for a write that needs newer rules than its shards apply, if there is
     /// one. Below level 6, a post is sent without its idempotency key.
-    pub(crate) fn write_for_older_rules(&mut self) -> Option<Step> {
-        let View::KeyedPost(request) = &self.view else { return None };
+    pub(crate) fn write_for_older_rules(&mut self) -> Option<ExchangeStep> {
+        let ResponseView::KeyedPost(request) = &self.view else { return None };
         let mut request = Request::clone(request);
         request.labels.set_post_key(None);
         Some(self.write(request.into()))
@@ -122,7 +123,7 @@ impl Exchange {
 
     /// Records that the read of this exchange is followed by the write `request`.
     pub(crate) fn follow_up(&mut self, request: &Arc<Request>) {
-        self.is_about_path = false;
+        self.account_is_in_path = false;
         self.expect_write(request);
     }
 
@@ -138,89 +139,91 @@ impl Exchange {
 
     /// Whether the request is for an event stream, which may not have begun yet.
     pub(crate) fn is_for_events(&self) -> bool {
-        matches!(self.view, View::Events(_))
+        matches!(self.view, ResponseView::Events(_))
     }
 
     /// Whether an event stream has begun, so the head of its response has been produced.
     pub(crate) fn is_streaming(&self) -> bool {
-        matches!(&self.view, View::Events(stream) if stream.has_begun())
+        matches!(&self.view, ResponseView::Events(stream) if stream.has_begun())
     }
 
     /// The size in bytes of the entries that have been collected for an incomplete page.
     pub(crate) fn bytes(&self) -> usize {
-        if let View::Page(page) = &self.view { page.bytes() } else { 0 }
+        if let ResponseView::Page(page) = &self.view { page.bytes() } else { 0 }
     }
 
     /// Handles a successful write. `is_replay` is set if an earlier request produced the stamp.
-    pub(crate) fn take_stamp(&mut self, stamp: Stamp, is_repeated: bool) -> Step {
-        if is_repeated && let View::KeyedPost(request) = &self.view {
+    pub(crate) fn handle_stamp(&mut self, stamp: Stamp, is_replay: bool) -> ExchangeStep {
+        if is_replay && let ResponseView::KeyedPost(request) = &self.view {
             let read = posting::read_first(request, stamp);
-            self.view = View::RepeatedPost(request.clone());
-            return Step::ReadAsServer(read.into());
+            self.view = ResponseView::ReplayedPost(request.clone());
+            return ExchangeStep::ReadAsServer(read.into());
         }
-        self.respond_with_stamp(stamp, is_repeated)
+        self.respond_with_stamp(stamp, is_replay)
     }
 
-    fn respond_with_stamp(&self, stamp: Stamp, is_repeated: bool) -> Step {
+    fn respond_with_stamp(&self, stamp: Stamp, is_replay: bool) -> ExchangeStep {
         let status = if self.creates { Status::Created } else { Status::Ok };
         let body = [r#"{"stamp":""#, &stamp.to_text(), r#""}"#].concat();
-        Step::Respond(self.encoder.json(
+        ExchangeStep::Respond(self.encoder.json(
             status,
-            is_repeated.then_some(("Idempotent-Replayed", "true")),
+            is_replay.then_some(("Idempotent-Replayed", "true")),
             &body,
         ))
     }
 
-    pub(crate) fn take_account(&self, info: &AccountInfo) -> Step {
-        let View::Account(account) = &self.view else { unreachable!("only one route reads an account") };
+    pub(crate) fn handle_account(&self, info: &AccountInfo) -> ExchangeStep {
+        let ResponseView::Account(account) = &self.view else {
+            unreachable!("only one route reads an account")
+        };
         let object: Value = [("account", account.to_string())].into_iter().chain(info.fields()).collect();
         self.respond(&object.to_string())
     }
 
     /// Handles the answer to one query of `read`. Returns `None` if `read` needs another query.
-    pub(crate) fn take_reading(&mut self, read: &mut Read, reading: Reading) -> Option<Step> {
+    pub(crate) fn handle_reading(&mut self, read: &mut Read, reading: Reading) -> Option<ExchangeStep> {
         let object = match reading {
-            Reading::Page(page) => return self.take_page(read, &page),
+            Reading::Page(page) => return self.handle_page(read, &page),
             Reading::List(part) => json::list(&read.collect(part)?),
             Reading::Balances(all) => json::balances(read.query().accounts().unwrap_or_default(), &all),
             Reading::Books(books) if read.query().is_sum() => json::sums(&books),
             Reading::Books(books) => json::books(&books),
             Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..) => {
-                unreachable!("no such question was asked")
+                unreachable!("no such query was sent")
             }
         };
         Some(self.respond(&object.to_string()))
     }
 
-    fn take_page(&mut self, read: &mut Read, page: &Page) -> Option<Step> {
-        let goes_on = read.advance(page) == Ok(true);
+    fn handle_page(&mut self, read: &mut Read, page: &Page) -> Option<ExchangeStep> {
+        let needs_more = read.advance(page) == Ok(true);
         Some(match &mut self.view {
-            View::Page(gathered) => {
-                if gathered.add(&page.entries) && goes_on {
+            ResponseView::Page(gathered) => {
+                if gathered.add(&page.entries) && needs_more {
                     return None;
                 }
-                Step::Respond(self.encoder.json(Status::Ok, None, &gathered.to_json()))
+                ExchangeStep::Respond(self.encoder.json(Status::Ok, None, &gathered.to_json()))
             }
-            View::Events(_) if goes_on && page.entries.is_empty() => return None,
-            View::Events(stream) => {
+            ResponseView::Events(_) if needs_more && page.entries.is_empty() => return None,
+            ResponseView::Events(stream) => {
                 let head = if stream.has_begun() { String::new() } else { self.encoder.begin_stream() };
                 let piece = head + &self.encoder.chunk(&stream.advance(&page.entries));
-                Step::Stream(piece.into(), stream.next_read().into())
+                ExchangeStep::Stream(piece.into(), stream.next_read().into())
             }
-            View::Entry(stamp) => match page.entries.first() {
+            ResponseView::Entry(stamp) => match page.entries.first() {
                 Some(entry) if entry.kind.moves_money() => {
-                    self.view = View::Payment(entry.clone().into());
+                    self.view = ResponseView::Payment(entry.clone().into());
                     read_as_server(Subject::Entry(entry.stamp).into())
                 }
                 Some(entry) => self.respond(&entry.to_json().to_string()),
-                None => Step::Refuse(Problem::coded(
+                None => ExchangeStep::Refuse(Problem::coded(
                     Code::NoEntry,
                     format!("no entry that you may read has the stamp {stamp}"),
                 )),
             },
-            View::Payment(visible) => match page.entries.first().and_then(reversal::key_of) {
+            ResponseView::Payment(visible) => match page.entries.first().and_then(reversal::key_of) {
                 Some((account, key)) => {
-                    self.view = View::ReversalOf(visible.clone());
+                    self.view = ResponseView::ReversalOf(visible.clone());
                     read_as_server(Query::Lookup { account, key })
                 }
                 None => {
@@ -228,7 +231,7 @@ impl Exchange {
                     self.respond(&object.to_string())
                 }
             },
-            View::ReversalOf(visible) => {
+            ResponseView::ReversalOf(visible) => {
                 let mut object = visible.to_json();
                 // A reversal has the same accounts as its payment, so this user may read it.
                 if let Some(line) = page.entries.iter().find(|line| line.kind == EntryKind::Transfer) {
@@ -236,18 +239,20 @@ impl Exchange {
                 }
                 self.respond(&object.to_string())
             }
-            View::RepeatedPost(request) => {
+            ResponseView::ReplayedPost(request) => {
                 let Some(first) = page.entries.first() else {
-                    return Some(Step::Refuse(posting::unknown_key()));
+                    return Some(ExchangeStep::Refuse(posting::first_post_unreadable()));
                 };
-                let checked = posting::check_repeats(request, first);
-                self.view = View::Plain;
+                let checked = posting::check_same_key(request, first);
+                self.view = ResponseView::Plain;
                 match checked {
                     Ok(()) => self.respond_with_stamp(first.stamp, true),
-                    Err(problem) => Step::Refuse(problem),
+                    Err(problem) => ExchangeStep::Refuse(problem),
                 }
             }
-            View::Plain | View::Account(_) | View::KeyedPost(_) => unreachable!("no entries were asked for"),
+            ResponseView::Plain | ResponseView::Account(_) | ResponseView::KeyedPost(_) => {
+                unreachable!("no entries were asked for")
+            }
         })
     }
 
@@ -258,9 +263,9 @@ impl Exchange {
             let comment = self.encoder.chunk(&format!(": {}\n\n", json_line(&problem.to_json())));
             let end = self.encoder.chunk("");
             (comment + &end).into()
-        } else if matches!(self.view, View::RepeatedPost(_)) {
-            self.encoder.problem(&posting::unknown_key())
-        } else if self.is_about_path && problem.code() == Code::UnknownAccount {
+        } else if matches!(self.view, ResponseView::ReplayedPost(_)) {
+            self.encoder.problem(&posting::first_post_unreadable())
+        } else if self.account_is_in_path && problem.code() == Code::UnknownAccount {
             self.encoder.problem(&problem.with_status(Status::NotFound))
         } else {
             self.encoder.problem(&problem)
@@ -268,16 +273,16 @@ impl Exchange {
     }
 
     /// Returns the step that sends `piece` and then ends the event stream.
-    pub(crate) fn end_stream(&self, mut piece: Vec<u8>) -> Step {
+    pub(crate) fn end_stream(&self, mut piece: Vec<u8>) -> ExchangeStep {
         piece.extend(self.encoder.chunk("").bytes());
-        Step::Respond(piece)
+        ExchangeStep::Respond(piece)
     }
 
-    fn respond(&self, body: &str) -> Step {
-        Step::Respond(self.encoder.json(Status::Ok, None, body))
+    fn respond(&self, body: &str) -> ExchangeStep {
+        ExchangeStep::Respond(self.encoder.json(Status::Ok, None, body))
     }
 }
 
-fn read_as_server(query: Query) -> Step {
-    Step::ReadAsServer(Read::unlimited(query, None).into())
+fn read_as_server(query: Query) -> ExchangeStep {
+    ExchangeStep::ReadAsServer(Read::unlimited(query, None).into())
 }

@@ -7,52 +7,52 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use crate::base::types::digits;
-use crate::gateway::api::json::{Json, Member};
+use crate::gateway::api::json::{JsonValue, Member};
 use crate::gateway::api::problem::Problem;
 use crate::ledger::Moment;
 use crate::ledger::grammar::word::show;
 
 /// The part of a request that contains the fields.
 #[derive(Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum FieldSource {
     Query,
     Body,
     /// An object in a list of the body: the name of the list, and the index in it.
     Item(&'static str, usize),
 }
 
-pub(super) struct Fields<'a> {
-    place: Place,
+pub(super) struct RequestFields<'a> {
+    source: FieldSource,
     members: &'a [Member<'a>],
 }
 
-impl<'a> Fields<'a> {
+impl<'a> RequestFields<'a> {
     /// Wraps `members`, after checking that each of their names is in one of the `known` lists.
     pub(super) fn new(
-        place: Place,
+        source: FieldSource,
         members: &'a [Member<'a>],
         known: &[&[&str]],
-    ) -> Result<Fields<'a>, Problem> {
-        let fields = Fields { place, members };
+    ) -> Result<RequestFields<'a>, Problem> {
+        let fields = RequestFields { source, members };
         let is_known = |name: &str| known.iter().any(|names| names.contains(&name));
         let Some((name, _)) = members.iter().find(|(name, _)| !is_known(name)) else { return Ok(fields) };
         let known = known.concat().join(", ");
         let remedy =
             if known.is_empty() { "this request takes none".into() } else { format!("choose from {known}") };
-        Err(fields.wrong(&show(name.as_bytes()), format!("it is unknown; {remedy}")))
+        Err(fields.invalid(&show(name.as_bytes()), format!("it is unknown; {remedy}")))
     }
 
     /// Returns the error that says why the field `name` is invalid.
-    pub(super) fn wrong(&self, name: &str, why: impl Display) -> Problem {
-        Problem::malformed(format!("{}: {why}", self.place_of(name)))
+    pub(super) fn invalid(&self, name: &str, why: impl Display) -> Problem {
+        Problem::malformed(format!("{}: {why}", self.label_of(name)))
     }
 
     /// Returns the label of a field in error messages, such as `field transfers[0].amount`.
-    pub(super) fn place_of(&self, name: &str) -> String {
-        match self.place {
-            Place::Query => format!("parameter {name}"),
-            Place::Body => format!("field {name}"),
-            Place::Item(list, index) => format!("field {list}[{index}].{name}"),
+    pub(super) fn label_of(&self, name: &str) -> String {
+        match self.source {
+            FieldSource::Query => format!("parameter {name}"),
+            FieldSource::Body => format!("field {name}"),
+            FieldSource::Item(list, index) => format!("field {list}[{index}].{name}"),
         }
     }
 
@@ -63,10 +63,10 @@ impl<'a> Fields<'a> {
         name: &str,
         read: impl FnOnce(&Self, &str) -> Result<Option<T>, Problem>,
     ) -> Result<T, Problem> {
-        read(self, name)?.ok_or_else(|| self.wrong(name, "it is missing; add it"))
+        read(self, name)?.ok_or_else(|| self.invalid(name, "it is missing; add it"))
     }
 
-    fn values(&self, name: &str) -> impl Iterator<Item = &'a Json<'a>> {
+    fn values(&self, name: &str) -> impl Iterator<Item = &'a JsonValue<'a>> {
         self.members.iter().filter(move |(member, _)| member == name).map(|(_, value)| value)
     }
 
@@ -74,25 +74,25 @@ impl<'a> Fields<'a> {
         self.values(name).next().is_some()
     }
 
-    fn value(&self, name: &str) -> Result<Option<&'a Json<'a>>, Problem> {
+    fn value(&self, name: &str) -> Result<Option<&'a JsonValue<'a>>, Problem> {
         let mut values = self.values(name);
         match (values.next(), values.next()) {
             (value, None) => Ok(value),
-            _ => Err(self.wrong(name, "it comes twice; give it once")),
+            _ => Err(self.invalid(name, "it comes twice; give it once")),
         }
     }
 
     fn parse<T: FromStr<Err: Display>>(&self, name: &str, text: &str) -> Result<T, Problem> {
-        text.parse().map_err(|why| self.wrong(name, why))
+        text.parse().map_err(|why| self.invalid(name, why))
     }
 
     /// Reads a string. Null is treated as absent, because many serializers write it for an unset
     /// string.
     pub(super) fn text(&self, name: &str) -> Result<Option<&'a str>, Problem> {
         match self.value(name)? {
-            None | Some(Json::Null) => Ok(None),
-            Some(Json::Text(text)) => Ok(Some(text)),
-            Some(_) => Err(self.wrong(name, "it must be a string; put it in quotes")),
+            None | Some(JsonValue::Null) => Ok(None),
+            Some(JsonValue::Text(text)) => Ok(Some(text)),
+            Some(_) => Err(self.invalid(name, "it must be a string; put it in quotes")),
         }
     }
 
@@ -105,7 +105,7 @@ impl<'a> Fields<'a> {
     pub(super) fn repeated<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Vec<T>, Problem> {
         let texts = self
             .values(name)
-            .filter_map(|value| if let Json::Text(text) = value { Some(text) } else { None });
+            .filter_map(|value| if let JsonValue::Text(text) = value { Some(text) } else { None });
         texts.map(|text| self.parse(name, text)).collect()
     }
 
@@ -114,9 +114,11 @@ impl<'a> Fields<'a> {
     pub(super) fn number<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Problem> {
         match self.value(name)? {
             None => Ok(None),
-            Some(Json::Text(text)) => self.parse(name, text).map(Some),
-            Some(Json::Integer(number)) => self.parse(name, itoa::Buffer::new().format(*number)).map(Some),
-            Some(_) => Err(self.wrong(
+            Some(JsonValue::Text(text)) => self.parse(name, text).map(Some),
+            Some(JsonValue::Integer(number)) => {
+                self.parse(name, itoa::Buffer::new().format(*number)).map(Some)
+            }
+            Some(_) => Err(self.invalid(
                 name,
                 r#"it must be a whole number within 64 bits; write "1050" for an amount of 10.50"#,
             )),
@@ -133,7 +135,7 @@ impl<'a> Fields<'a> {
         let Some(text) = self.number::<String>(name)? else { return Ok(None) };
         match digits(&text) {
             Some(number) if range.contains(&number) => Ok(Some(number)),
-            _ => Err(self.wrong(
+            _ => Err(self.invalid(
                 name,
                 format!("write {} to {} {unit}, not '{}'", range.start(), range.end(), show(text.as_bytes())),
             )),
@@ -142,9 +144,9 @@ impl<'a> Fields<'a> {
 
     pub(super) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.value(name)? {
-            None | Some(Json::Null) => Ok(false),
-            Some(Json::Bool(is_set)) => Ok(*is_set),
-            Some(_) => Err(self.wrong(name, "it must be true or false, without quotes")),
+            None | Some(JsonValue::Null) => Ok(false),
+            Some(JsonValue::Bool(is_set)) => Ok(*is_set),
+            Some(_) => Err(self.invalid(name, "it must be true or false, without quotes")),
         }
     }
 
@@ -156,7 +158,7 @@ impl<'a> Fields<'a> {
             Some(index) => Ok(Some(choices[index])),
             None => {
                 Err(self
-                    .wrong(name, format!("write {}, not '{}'", words.join(" or "), show(text.as_bytes()))))
+                    .invalid(name, format!("write {}, not '{}'", words.join(" or "), show(text.as_bytes()))))
             }
         }
     }
@@ -170,15 +172,21 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a list of objects, whose fields must have `known` names.
-    pub(super) fn objects(&self, name: &'static str, known: &[&str]) -> Result<Vec<Fields<'a>>, Problem> {
-        let wrong = || self.wrong(name, format!("it must be a list of objects with {}", known.join(", ")));
-        let fields = |index: usize, item: &'a Json<'a>| match item {
-            Json::Object(members) => Fields::new(Place::Item(name, index), members, &[known]),
+    pub(super) fn objects(
+        &self,
+        name: &'static str,
+        known: &[&str],
+    ) -> Result<Vec<RequestFields<'a>>, Problem> {
+        let wrong = || self.invalid(name, format!("it must be a list of objects with {}", known.join(", ")));
+        let fields = |index: usize, item: &'a JsonValue<'a>| match item {
+            JsonValue::Object(members) => {
+                RequestFields::new(FieldSource::Item(name, index), members, &[known])
+            }
             _ => Err(wrong()),
         };
         match self.value(name)? {
-            None | Some(Json::Null) => Ok(Vec::new()),
-            Some(Json::List(items)) => {
+            None | Some(JsonValue::Null) => Ok(Vec::new()),
+            Some(JsonValue::List(items)) => {
                 items.iter().enumerate().map(|(index, item)| fields(index, item)).collect()
             }
             Some(_) => Err(wrong()),
@@ -193,7 +201,7 @@ pub(super) fn parse_query(query: &str) -> Result<Vec<Member<'static>>, Problem> 
         .split('&')
         .filter(|pair| !pair.is_empty())
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs.map(|(name, value)| Ok((decode(name)?, Json::Text(decode(value)?)))).collect()
+    pairs.map(|(name, value)| Ok((decode(name)?, JsonValue::Text(decode(value)?)))).collect()
 }
 
 /// Decodes a part of a URL. A stray `%` is an error, because guessing its meaning could select the

@@ -2,13 +2,13 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use crate::gateway::api::head::Head;
+use crate::gateway::api::head::RequestHead;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
 use crate::ledger::grammar::word::show;
 
 /// Refuses a request that was caused by a page of another site.
-pub(crate) fn check_origin(head: &Head) -> Result<(), Problem> {
+pub(crate) fn check_origin(head: &RequestHead) -> Result<(), Problem> {
     let Some(origin) = &head.origin else { return Ok(()) };
     match (origin.split_once("://"), &head.host) {
         (Some((_, site)), Some(host)) if site.eq_ignore_ascii_case(host) => Ok(()),
@@ -48,7 +48,7 @@ pub(crate) fn check_host<'a>(
 
 /// Refuses a write that an HTML form could have sent. A browser sends JSON to another site only
 /// with a CORS permission, which the bank never gives.
-pub(super) fn check_media_type(head: &Head) -> Result<(), Problem> {
+pub(super) fn check_media_type(head: &RequestHead) -> Result<(), Problem> {
     const REMEDY: &str = "every write needs the header Content-Type: application/json, as curl --json sends it, and a \
                           body without compression";
     if head.is_json { Ok(()) } else { Err(Problem::new(Status::NotJson, REMEDY)) }

@@ -33,13 +33,13 @@ impl HeadLimits {
 
 /// The parts of a request's head that the server uses.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Head {
+pub struct RequestHead {
     pub method: SmolStr,
     /// The path, followed by the query string if there is one.
     pub target: SmolStr,
     pub(super) is_http_1_0: bool,
     /// The length of the body in bytes, or `None` if the body is chunked.
-    pub(super) length: Option<u64>,
+    pub(super) body_length: Option<u64>,
     pub(super) expects_continue: bool,
     /// Whether the body is declared as JSON without compression.
     pub(super) is_json: bool,
@@ -47,7 +47,7 @@ pub struct Head {
     pub(super) accepts_events: bool,
     pub(super) host: Option<SmolStr>,
     pub(super) origin: Option<SmolStr>,
-    pub(super) key: Option<SmolStr>,
+    pub(super) idempotency_key: Option<SmolStr>,
     pub(super) last_event_id: Option<SmolStr>,
     /// Whether the connection ends after this request.
     pub(super) is_last: bool,
@@ -63,10 +63,10 @@ pub(crate) enum Authorization {
     Unreadable,
 }
 
-impl Head {
+impl RequestHead {
     /// Parses the head at the start of `arrived`. Returns it with its size in bytes, or `None` if
     /// it is incomplete.
-    pub(crate) fn parse(arrived: &[u8], limits: HeadLimits) -> Result<Option<(Head, usize)>, Problem> {
+    pub(crate) fn parse(arrived: &[u8], limits: HeadLimits) -> Result<Option<(RequestHead, usize)>, Problem> {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut request = httparse::Request::new(&mut headers[..limits.headers]);
         let Some(size) = within_limits(arrived, limits, |bytes| request.parse(bytes))? else {
@@ -76,24 +76,27 @@ impl Head {
         let is_http_1_0 = request.version == Some(0);
         let is_plain = headers.items("Content-Encoding").all(|coding| is_word(coding, "identity"));
         let (authority, target) = split_target(request.path.unwrap_or_default());
-        let head = Head {
+        let head = RequestHead {
             method: request.method.unwrap_or_default().into(),
             target: target.into(),
             is_http_1_0,
-            length: headers.length(is_http_1_0)?,
-            expects_continue: !is_http_1_0 && headers.lists("Expect", "100-continue"),
-            is_json: is_plain && headers.one("Content-Type")?.is_some_and(|value| is_word(bare(value), JSON)),
+            body_length: headers.body_length(is_http_1_0)?,
+            expects_continue: !is_http_1_0 && headers.contains_item("Expect", "100-continue"),
+            is_json: is_plain
+                && headers
+                    .single("Content-Type")?
+                    .is_some_and(|value| is_word(without_parameters(value), JSON)),
             accepts_events: headers
                 .items("Accept")
                 .find(|item| is_word(item, JSON) || is_word(item, EVENTS))
                 .is_some_and(|first| is_word(first, EVENTS)),
             host: authority.or(headers.text("Host")?).map(Into::into),
             origin: headers.text("Origin")?.map(Into::into),
-            key: headers.text("Idempotency-Key")?.map(unquoted),
+            idempotency_key: headers.text("Idempotency-Key")?.map(unquoted),
             last_event_id: headers.text("Last-Event-ID")?.filter(|id| !id.is_empty()).map(Into::into),
-            is_last: headers.lists("Connection", "close")
-                || is_http_1_0 && !headers.lists("Connection", "keep-alive"),
-            authorization: match headers.one("Authorization")? {
+            is_last: headers.contains_item("Connection", "close")
+                || is_http_1_0 && !headers.contains_item("Connection", "keep-alive"),
+            authorization: match headers.single("Authorization")? {
                 Some(value) => basic(value).map_or(Authorization::Unreadable, Authorization::Basic),
                 None => Authorization::Absent,
             },
@@ -159,7 +162,7 @@ impl<'a> Headers<'a> {
     }
 
     /// Returns the value of a header that must not have two different values.
-    fn one(self, name: &str) -> Result<Option<&'a [u8]>, Problem> {
+    fn single(self, name: &str) -> Result<Option<&'a [u8]>, Problem> {
         let mut values = self.all(name);
         let first = values.next();
         match values.all(|value| Some(value) == first) {
@@ -169,24 +172,24 @@ impl<'a> Headers<'a> {
     }
 
     fn text(self, name: &str) -> Result<Option<&'a str>, Problem> {
-        let text = self.one(name)?.map(str::from_utf8).transpose();
+        let text = self.single(name)?.map(str::from_utf8).transpose();
         text.map_err(|_| Problem::malformed(format!("the header {name} is not in UTF-8; convert it")))
     }
 
     /// Returns the items of a comma-separated header, without their parameters.
     fn items(self, name: &str) -> impl Iterator<Item = &'a [u8]> {
-        self.all(name).flat_map(|value| value.split(|byte| *byte == b',')).map(bare)
+        self.all(name).flat_map(|value| value.split(|byte| *byte == b',')).map(without_parameters)
     }
 
-    fn lists(self, name: &str, word: &str) -> bool {
+    fn contains_item(self, name: &str, word: &str) -> bool {
         self.items(name).any(|item| is_word(item, word))
     }
 
     /// Returns the length of the body, or `None` if it is chunked. Refuses a length that a proxy
     /// could interpret differently (A1).
-    fn length(self, is_http_1_0: bool) -> Result<Option<u64>, Problem> {
+    fn body_length(self, is_http_1_0: bool) -> Result<Option<u64>, Problem> {
         let mut codings = self.all("Transfer-Encoding");
-        match (self.one("Content-Length")?, codings.next(), codings.next()) {
+        match (self.single("Content-Length")?, codings.next(), codings.next()) {
             (None, None, _) => Ok(Some(0)),
             (Some(length), None, _) if let Some(length) = number(length) => Ok(Some(length)),
             (None, Some(coding), None) if is_word(coding, "chunked") && !is_http_1_0 => Ok(None),
@@ -198,7 +201,7 @@ impl<'a> Headers<'a> {
 }
 
 /// Strips parameters such as `; charset=utf-8` from a value.
-fn bare(value: &[u8]) -> &[u8] {
+fn without_parameters(value: &[u8]) -> &[u8] {
     value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii()
 }
 

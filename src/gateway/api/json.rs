@@ -18,9 +18,9 @@ const MAX_DEPTH: usize = 8;
 const MAX_VALUES: usize = 16_384;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-pub(super) type Member<'a> = (Cow<'a, str>, Json<'a>);
+pub(super) type Member<'a> = (Cow<'a, str>, JsonValue<'a>);
 
-pub(super) enum Json<'a> {
+pub(super) enum JsonValue<'a> {
     Null,
     Bool(bool),
     Integer(i128),
@@ -28,7 +28,7 @@ pub(super) enum Json<'a> {
     /// rounded.
     Inexact,
     Text(Cow<'a, str>),
-    List(Vec<Json<'a>>),
+    List(Vec<JsonValue<'a>>),
     Object(Vec<Member<'a>>),
 }
 
@@ -41,7 +41,7 @@ pub(super) fn parse_object(body: &[u8]) -> Result<Vec<Member<'_>>, Problem> {
     let mut parser = serde_json::Deserializer::from_slice(body);
     let parsed = Builder { depth: 0, values: &Cell::new(0) }.deserialize(&mut parser);
     match parsed.and_then(|json| parser.end().map(|()| json)) {
-        Ok(Json::Object(members)) => Ok(members),
+        Ok(JsonValue::Object(members)) => Ok(members),
         Ok(_) => Err(Problem::malformed("the body is not an object; put its fields between { and }")),
         Err(e) => {
             Err(Problem::malformed(format!("the body cannot be read: {e}; send one JSON object in UTF-8")))
@@ -57,9 +57,9 @@ struct Builder<'a> {
 }
 
 impl<'de> DeserializeSeed<'de> for Builder<'_> {
-    type Value = Json<'de>;
+    type Value = JsonValue<'de>;
 
-    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Json<'de>, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<JsonValue<'de>, D::Error> {
         self.values.update(|values| values + 1);
         if self.depth == MAX_DEPTH || self.values.get() > MAX_VALUES {
             return Err(Error::custom(format!(
@@ -71,53 +71,53 @@ impl<'de> DeserializeSeed<'de> for Builder<'_> {
 }
 
 impl<'de> Visitor<'de> for Builder<'_> {
-    type Value = Json<'de>;
+    type Value = JsonValue<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("JSON")
     }
 
-    fn visit_unit<E>(self) -> Result<Json<'de>, E> {
-        Ok(Json::Null)
+    fn visit_unit<E>(self) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Null)
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<Json<'de>, E> {
-        Ok(Json::Bool(value))
+    fn visit_bool<E>(self, value: bool) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Bool(value))
     }
 
-    fn visit_i64<E>(self, value: i64) -> Result<Json<'de>, E> {
-        Ok(Json::Integer(value.into()))
+    fn visit_i64<E>(self, value: i64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Integer(value.into()))
     }
 
-    fn visit_u64<E>(self, value: u64) -> Result<Json<'de>, E> {
-        Ok(Json::Integer(value.into()))
+    fn visit_u64<E>(self, value: u64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Integer(value.into()))
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<Json<'de>, E> {
-        Ok(Json::Inexact)
+    fn visit_f64<E>(self, _: f64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Inexact)
     }
 
-    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Json<'de>, E> {
-        Ok(Json::Text(text.into()))
+    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Text(text.into()))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Json<'de>, E> {
-        Ok(Json::Text(text.to_owned().into()))
+    fn visit_str<E>(self, text: &str) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Text(text.to_owned().into()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Json<'de>, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<JsonValue<'de>, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = list.next_element_seed(self)? {
             items.push(item);
         }
-        Ok(Json::List(items))
+        Ok(JsonValue::List(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Json<'de>, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<JsonValue<'de>, A::Error> {
         let mut members = Vec::new();
-        while let Some((Json::Text(name), value)) = object.next_entry_seed(self, self)? {
+        while let Some((JsonValue::Text(name), value)) = object.next_entry_seed(self, self)? {
             members.push((name, value));
         }
-        Ok(Json::Object(members))
+        Ok(JsonValue::Object(members))
     }
 }

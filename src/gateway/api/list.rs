@@ -10,7 +10,7 @@ use crate::ledger::{Entry, Selection, Stamp};
 pub(super) const DEFAULT_LIMIT: usize = 100;
 pub(super) const MAX_LIMIT: usize = 1000;
 /// A page accepts no further entry once it has reached this size.
-const FULL_BYTES: usize = 1024 * 1024;
+const FULL_PAGE_BYTES: usize = 1024 * 1024;
 
 /// The position in a paginated list: the range and order of the remaining entries, and a hash that
 /// identifies the list. Any server can continue the list from it.
@@ -64,7 +64,7 @@ impl EntryPage {
     /// Adds as many entries as fit. Returns whether all of them were added.
     pub(super) fn add(&mut self, entries: &[Entry]) -> bool {
         for entry in entries {
-            if self.entries.len() == self.limit || self.bytes >= FULL_BYTES {
+            if self.entries.len() == self.limit || self.bytes >= FULL_PAGE_BYTES {
                 let Cursor(range, list) = self.start;
                 self.next = Some(Cursor(
                     if range.is_reversed { range.to(entry.stamp) } else { range.from(entry.stamp) },

@@ -30,10 +30,10 @@ mod routes;
 
 /// The prefix of every path.
 const PREFIX: &str = "/v1";
-const DESCRIPTION: &str = include_str!("openapi.json");
+const OPENAPI_DESCRIPTION: &str = include_str!("openapi.json");
 
 /// A decoded request, or the decoding error after which its connection cannot continue.
-pub(crate) type Request = Result<Box<decoder::Message>, problem::Problem>;
+pub(crate) type HttpRequest = Result<Box<decoder::HttpMessage>, problem::Problem>;
 
 #[cfg(test)]
 mod tests;

@@ -17,7 +17,7 @@ pub(super) fn read_first(request: &Request, stamp: Stamp) -> Read {
 }
 
 /// Refuses `request` if the `first` post had a different idempotency key.
-pub(super) fn check_repeats(request: &Request, first: &Entry) -> Result<(), Problem> {
+pub(super) fn check_same_key(request: &Request, first: &Entry) -> Result<(), Problem> {
     let first_key = first.annex.labels.post_key();
     if first_key.is_none() || first_key == request.labels.post_key() {
         return Ok(());
@@ -32,7 +32,7 @@ pub(super) fn check_repeats(request: &Request, first: &Entry) -> Result<(), Prob
 
 /// Returns the error for a first post that cannot be read. The outcome is unknown, because that
 /// post may have been an earlier attempt of the same request (A3).
-pub(super) fn unknown_key() -> Problem {
+pub(super) fn first_post_unreadable() -> Problem {
     Problem::coded(
         Code::Unknown,
         "this hold is posted, but the bank cannot tell yet under which Idempotency-Key; send the same request again",

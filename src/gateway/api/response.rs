@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use crate::base::types::named_enum;
-use crate::gateway::api::head::Head;
+use crate::gateway::api::head::RequestHead;
 use crate::gateway::api::problem::Problem;
 
 /// The interim response that asks a waiting client to send its body.
@@ -33,7 +33,7 @@ named_enum! {
     }
 }
 
-type Header<'a> = (&'a str, &'a str);
+type HeaderField<'a> = (&'a str, &'a str);
 
 /// The properties of a request that decide how its response is encoded.
 #[derive(Clone, Copy, Default, Debug)]
@@ -44,7 +44,7 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    pub(super) fn new(head: &Head) -> Encoder {
+    pub(super) fn new(head: &RequestHead) -> Encoder {
         Encoder { omits_body: head.method == "HEAD", is_http_1_0: head.is_http_1_0, is_last: head.is_last }
     }
 
@@ -57,12 +57,12 @@ impl Encoder {
         self.is_last
     }
 
-    pub(super) fn json(self, status: Status, header: Option<Header<'_>>, body: &str) -> Vec<u8> {
-        self.whole(status, JSON, header, body)
+    pub(super) fn json(self, status: Status, header: Option<HeaderField<'_>>, body: &str) -> Vec<u8> {
+        self.complete(status, JSON, header, body)
     }
 
     pub(super) fn problem(self, problem: &Problem) -> Vec<u8> {
-        self.whole(
+        self.complete(
             problem.status(),
             "application/problem+json",
             problem.header(),
@@ -71,7 +71,13 @@ impl Encoder {
     }
 
     /// Encodes a complete response. Appends a line break to the body, for people at a terminal.
-    fn whole(self, status: Status, media_type: &str, header: Option<Header<'_>>, body: &str) -> Vec<u8> {
+    fn complete(
+        self,
+        status: Status,
+        media_type: &str,
+        header: Option<HeaderField<'_>>,
+        body: &str,
+    ) -> Vec<u8> {
         let mut length = itoa::Buffer::new();
         let length = ("Content-Length", length.format(body.len() + 1));
         let mut text = self.head(status, media_type, [Some(length), header]);
@@ -98,7 +104,7 @@ impl Encoder {
         if self.is_http_1_0 { text.into() } else { format!("{:x}\r\n{text}\r\n", text.len()) }
     }
 
-    fn head(self, status: Status, media_type: &str, headers: [Option<Header<'_>>; 2]) -> String {
+    fn head(self, status: Status, media_type: &str, headers: [Option<HeaderField<'_>>; 2]) -> String {
         let mut text = String::with_capacity(256);
         text.extend(["HTTP/1.1 ", itoa::Buffer::new().format(status as u16), " ", status.name(), "\r\n"]);
         let connection = if self.is_last { Some("close") } else { self.is_http_1_0.then_some("keep-alive") };

@@ -12,7 +12,7 @@ use crate::ledger::grammar::usage::{Access, Arg, REQUESTS, Usage};
 /// The subcommand of `COMMAND`. Names are in lower case, and an empty list of names means all
 /// commands.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Query {
+pub enum CommandQuery {
     Count,
     List,
     Info(Vec<String>),
@@ -35,7 +35,7 @@ const COMMAND: [Arg; 4] =
     [Word("COUNT"), Word("LIST"), All("info", &[Word("INFO"), NAMES]), All("docs", &[Word("DOCS"), NAMES])];
 
 /// The Redis commands that the bank supports, each with the group that it has in Redis.
-const OF_REDIS: &[(&str, Usage)] = &[
+const REDIS_COMMANDS: &[(&str, Usage)] = &[
     (
         "transactions",
         Usage::new("multi", Access::Neither, &[], "Begin a list of transfers that take effect together"),
@@ -93,7 +93,10 @@ const OF_REDIS: &[(&str, Usage)] = &[
 
 /// Returns all commands, each as its group and its usage.
 pub(super) fn all() -> impl Iterator<Item = (&'static str, &'static Usage)> {
-    REQUESTS.iter().map(|usage| ("bank", usage)).chain(OF_REDIS.iter().map(|(group, usage)| (*group, usage)))
+    REQUESTS
+        .iter()
+        .map(|usage| ("bank", usage))
+        .chain(REDIS_COMMANDS.iter().map(|(group, usage)| (*group, usage)))
 }
 
 /// The replies of `COMMAND INFO` and `COMMAND DOCS` for one command.
@@ -112,7 +115,7 @@ static DESCRIPTIONS: LazyLock<Vec<Description>> = LazyLock::new(|| {
 });
 
 /// Answers `COMMAND`. As in Redis, `INFO` returns a null for an unknown name, and `DOCS` omits it.
-pub(crate) fn answer(query: &Query) -> Reply {
+pub(crate) fn answer(query: &CommandQuery) -> Reply {
     let find = |names: &[String]| -> Vec<Option<&'static Description>> {
         match names {
             [] => DESCRIPTIONS.iter().map(Some).collect(),
@@ -120,15 +123,15 @@ pub(crate) fn answer(query: &Query) -> Reply {
         }
     };
     match query {
-        Query::Count => Reply::Integer(DESCRIPTIONS.len() as i64),
-        Query::List => Reply::Array(DESCRIPTIONS.iter().map(|known| bulk(known.name)).collect()),
-        Query::Info(names) => {
+        CommandQuery::Count => Reply::Integer(DESCRIPTIONS.len() as i64),
+        CommandQuery::List => Reply::Array(DESCRIPTIONS.iter().map(|known| bulk(known.name)).collect()),
+        CommandQuery::Info(names) => {
             let info = |found: Option<&'static Description>| {
                 found.map_or(Reply::Null, |found| Reply::Shared(&found.info))
             };
             Reply::Array(find(names).into_iter().map(info).collect())
         }
-        Query::Docs(names) => {
+        CommandQuery::Docs(names) => {
             let docs = |found: &'static Description| (bulk(found.name), Reply::Shared(&found.docs));
             Reply::Map(find(names).into_iter().flatten().map(docs).collect())
         }
@@ -148,12 +151,12 @@ fn flags(words: &[&'static str]) -> Reply {
 fn info(usage: &Usage) -> Reply {
     let (least, is_exact) = count_words(All("", usage.args));
     let arity = if is_exact { 1 + least } else { -1 - least };
-    let own = match usage.access {
+    let access_flags = match usage.access {
         Access::Write => flags(&["write"]),
-        Access::Read | Access::ReadPast => flags(&["readonly"]),
+        Access::Read | Access::ReadHistory => flags(&["readonly"]),
         Access::Neither => flags(&[]),
     };
-    let first = [bulk(usage.name), Reply::Integer(arity), own];
+    let first = [bulk(usage.name), Reply::Integer(arity), access_flags];
     Reply::Array([first.to_vec(), vec![Reply::Integer(0); 3], vec![flags(&[]); 4]].concat())
 }
 

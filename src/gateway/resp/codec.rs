@@ -67,7 +67,9 @@ pub enum ProtocolError {
     LargeBeforeLogin,
     #[error("a large request was not complete in time; it was not executed")]
     Overdue,
-    #[error("the server has no room for large requests at present; send this one again on a new connection")]
+    #[error(
+        "the server has no capacity for large requests at present; send this one again on a new connection"
+    )]
     NoRoom,
 }
 
@@ -93,31 +95,31 @@ pub fn decode(received: &[u8]) -> Result<Option<(Args<'_>, usize)>, ProtocolErro
     let start = &received[..received.len().min(MAX_REQUEST_BYTES)];
     let mut rest = start;
     let args = match received.first() {
-        None => Err(Stop::Incomplete),
+        None => Err(EarlyStop::Incomplete),
         Some(b'*') => take_array(&mut rest),
         Some(_) => take_inline(&mut rest),
     };
     match args {
         Ok(args) => Ok(Some((args, start.len() - rest.len()))),
-        Err(Stop::Incomplete) if start.len() == MAX_REQUEST_BYTES => Err(ProtocolError::RequestTooLong),
-        Err(Stop::Incomplete) => Ok(None),
-        Err(Stop::Refused(error)) => Err(error),
+        Err(EarlyStop::Incomplete) if start.len() == MAX_REQUEST_BYTES => Err(ProtocolError::RequestTooLong),
+        Err(EarlyStop::Incomplete) => Ok(None),
+        Err(EarlyStop::Refused(error)) => Err(error),
     }
 }
 
 /// The reason why the decoder stops before the end of a request.
-enum Stop {
+enum EarlyStop {
     Incomplete,
     Refused(ProtocolError),
 }
 
-impl From<ProtocolError> for Stop {
-    fn from(error: ProtocolError) -> Stop {
-        Stop::Refused(error)
+impl From<ProtocolError> for EarlyStop {
+    fn from(error: ProtocolError) -> EarlyStop {
+        EarlyStop::Refused(error)
     }
 }
 
-fn take_array<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
+fn take_array<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, EarlyStop> {
     let count = take_length(rest, ProtocolError::InvalidCount)?;
     if count > MAX_LIST_ARGS {
         return Err(ProtocolError::TooManyArguments.into());
@@ -136,9 +138,9 @@ fn takes_list(name: &[u8]) -> bool {
     is_word(name, "TRANSACT") || is_word(name, "BALANCES")
 }
 
-fn take_bulk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Stop> {
+fn take_bulk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], EarlyStop> {
     match rest.first() {
-        None => return Err(Stop::Incomplete),
+        None => return Err(EarlyStop::Incomplete),
         Some(b'$') => {}
         Some(&other) => return Err(ProtocolError::ExpectedBulk(other).into()),
     }
@@ -146,17 +148,17 @@ fn take_bulk<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Stop> {
     if length > MAX_ARG_BYTES {
         return Err(ProtocolError::ArgumentTooLong.into());
     }
-    let arg = rest.get(..length).ok_or(Stop::Incomplete)?;
+    let arg = rest.get(..length).ok_or(EarlyStop::Incomplete)?;
     match &rest[length..] {
-        [b'\r', b'\n', behind @ ..] => *rest = behind,
-        [] | [b'\r'] => return Err(Stop::Incomplete),
+        [b'\r', b'\n', after @ ..] => *rest = after,
+        [] | [b'\r'] => return Err(EarlyStop::Incomplete),
         _ => return Err(ProtocolError::Unterminated.into()),
     }
     Ok(arg)
 }
 
 /// Reads the number on a line such as `*3` or `$12`. The first byte is the type.
-fn take_length(rest: &mut &[u8], invalid: ProtocolError) -> Result<usize, Stop> {
+fn take_length(rest: &mut &[u8], invalid: ProtocolError) -> Result<usize, EarlyStop> {
     // Nearly every length has one or two digits.
     let short = match **rest {
         [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => Some((ones - b'0', 4)),
@@ -171,7 +173,7 @@ fn take_length(rest: &mut &[u8], invalid: ProtocolError) -> Result<usize, Stop> 
     }
     let start = &rest[..rest.len().min(MAX_LENGTH_LINE_BYTES)];
     let Some(newline) = start.iter().position(|byte| *byte == b'\n') else {
-        return Err(if start.len() < MAX_LENGTH_LINE_BYTES { Stop::Incomplete } else { invalid.into() });
+        return Err(if start.len() < MAX_LENGTH_LINE_BYTES { EarlyStop::Incomplete } else { invalid.into() });
     };
     let digits = start[1..newline].strip_suffix(b"\r").unwrap_or_default();
     let length = number(digits).and_then(|length| usize::try_from(length).ok()).ok_or(invalid)?;
@@ -179,11 +181,11 @@ fn take_length(rest: &mut &[u8], invalid: ProtocolError) -> Result<usize, Stop> 
     Ok(length)
 }
 
-fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
+fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, EarlyStop> {
     let start = &rest[..rest.len().min(MAX_INLINE_BYTES)];
     let Some(newline) = start.iter().position(|byte| *byte == b'\n') else {
-        let is_cut = start.len() < MAX_INLINE_BYTES;
-        return Err(if is_cut { Stop::Incomplete } else { ProtocolError::InlineTooLong.into() });
+        let is_incomplete = start.len() < MAX_INLINE_BYTES;
+        return Err(if is_incomplete { EarlyStop::Incomplete } else { ProtocolError::InlineTooLong.into() });
     };
     let line = &start[..newline];
     *rest = &rest[newline + 1..];
@@ -192,10 +194,11 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
     // Every request that a browser sends to another site without CORS permission has one of the
     // following lines before its body. The bank's own `POST` command differs: it has an account
     // where HTTP has a path, and an amount where the HTTP line has ended.
-    let names_a_page =
+    let looks_like_http =
         args.get(1).is_none_or(|word| word[0] == b'/') || args.len() == 3 && args[2].starts_with(b"HTTP/");
-    let is_http = |name: &&[u8]| is_word(name, "POST") && names_a_page || is_word(name, "Host:");
-    let is_request_line = matches!(args[..], [_, _, .., b"HTTP/1.0" | b"HTTP/1.1"]) && is_page(args[1]);
+    let is_http = |name: &&[u8]| is_word(name, "POST") && looks_like_http || is_word(name, "Host:");
+    let is_request_line =
+        matches!(args[..], [_, _, .., b"HTTP/1.0" | b"HTTP/1.1"]) && is_http_target(args[1]);
     if is_request_line || args.first().is_some_and(is_http) {
         return Err(ProtocolError::Http.into());
     }
@@ -212,10 +215,10 @@ fn take_inline<'a>(rest: &mut &'a [u8]) -> Result<Args<'a>, Stop> {
 }
 
 /// Whether a word looks like the target of an HTTP request: a path, `*` or a URL.
-pub(crate) fn is_page(word: &[u8]) -> bool {
+pub(crate) fn is_http_target(word: &[u8]) -> bool {
     ["/", "*", "http://", "https://"]
         .iter()
-        .any(|start| word.get(..start.len()).is_some_and(|own| is_word(own, start)))
+        .any(|start| word.get(..start.len()).is_some_and(|prefix| is_word(prefix, start)))
 }
 
 /// The version of RESP, which determines the encoding of replies.

@@ -8,7 +8,7 @@ use std::fmt;
 
 use crate::base::types::TxnId;
 use crate::gateway::failure::{Code, Failure};
-use crate::gateway::resp::catalog::{self, Query};
+use crate::gateway::resp::catalog::{self, CommandQuery};
 use crate::gateway::resp::codec::{MAX_WORD_BYTES, Protocol};
 use crate::ledger::grammar::numbered::{self, Numbered, SyntaxError};
 use crate::ledger::grammar::usage::Usage;
@@ -40,12 +40,12 @@ pub enum Command {
     /// The requested sections, in lower case.
     Info(Vec<String>),
     /// Describe the supported commands.
-    Command(Query),
+    Command(CommandQuery),
     Quit,
     Echo(Vec<u8>),
     /// Select the only database, number 0.
     Select,
-    Client(Client),
+    ClientSubcommand(ClientSubcommand),
     /// Return the configuration parameters whose names match any of these lower-case patterns.
     ConfigGet(Vec<String>),
     /// Reset the state of the connection.
@@ -72,7 +72,7 @@ impl fmt::Debug for Credentials {
 
 /// A subcommand of `CLIENT`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Client {
+pub enum ClientSubcommand {
     Id,
     GetName,
     /// Set the connection's name, which is printable ASCII without spaces. An empty name removes
@@ -92,7 +92,7 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Failure> {
         let checked = command.and_then(|command| command.check().map(|()| command));
         return checked.map(Command::Ledger).map_err(Failure::from);
     }
-    if let Some(remedy) = absent_stream_request(name) {
+    if let Some(remedy) = unsupported_stream_remedy(name) {
         return Err(error(&format!("the bank has no {}; {remedy}", show(name).to_uppercase())));
     }
     if let Some(long) = rest.iter().find(|arg| arg.len() > MAX_WORD_BYTES) {
@@ -111,7 +111,7 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Failure> {
         ("auth", [user, password]) => Ok(Command::Auth(credentials(user, password))),
         ("hello", [version, options @ ..]) => hello(version, options),
         ("info", sections) => Ok(Command::Info(sections.iter().map(|section| lower(section)).collect())),
-        ("command", asked) => query(asked).map(Command::Command),
+        ("command", subcommand) => query(subcommand).map(Command::Command),
         ("quit", _) => Ok(Command::Quit),
         ("echo", [message]) => Ok(Command::Echo(message.to_vec())),
         ("select", [database]) => match number(database) {
@@ -141,7 +141,7 @@ pub fn parse(args: &[&[u8]]) -> Result<Command, Failure> {
 }
 
 /// Returns the remedy if `name` is a command of Redis streams that the journal does not support.
-fn absent_stream_request(name: &[u8]) -> Option<&'static str> {
+fn unsupported_stream_remedy(name: &[u8]) -> Option<&'static str> {
     let is_among = |names: &[&str]| names.iter().any(|known| is_word(name, known));
     if !name.first().is_some_and(|first| first.eq_ignore_ascii_case(&b'x')) {
         None
@@ -192,27 +192,27 @@ fn credentials(user: &[u8], password: &[u8]) -> Credentials {
 
 fn client(what: &[u8], rest: &[&[u8]]) -> Result<Command, Failure> {
     let client = match (lower(what).as_str(), rest) {
-        ("id", []) => Client::Id,
-        ("getname", []) => Client::GetName,
-        ("setname", [name]) => Client::SetName(parse_name(name)?),
-        ("setinfo", [_attribute, _value]) => Client::SetInfo,
+        ("id", []) => ClientSubcommand::Id,
+        ("getname", []) => ClientSubcommand::GetName,
+        ("setname", [name]) => ClientSubcommand::SetName(parse_name(name)?),
+        ("setinfo", [_attribute, _value]) => ClientSubcommand::SetInfo,
         (what @ ("id" | "getname" | "setname" | "setinfo"), _) => {
             return Err(wrong_count(&format!("client|{what}")));
         }
         _ => return Err(unknown_subcommand(what, "CLIENT", "ID, GETNAME, SETNAME, SETINFO")),
     };
-    Ok(Command::Client(client))
+    Ok(Command::ClientSubcommand(client))
 }
 
-fn query(asked: &[&[u8]]) -> Result<Query, Failure> {
-    let Some((what, names)) = asked.split_first() else { return Ok(Query::Info(Vec::new())) };
+fn query(subcommand: &[&[u8]]) -> Result<CommandQuery, Failure> {
+    let Some((what, names)) = subcommand.split_first() else { return Ok(CommandQuery::Info(Vec::new())) };
     let names: Vec<String> = names.iter().map(|name| lower(name)).collect();
     match lower(what).as_str() {
-        "info" => Ok(Query::Info(names)),
-        "docs" => Ok(Query::Docs(names)),
+        "info" => Ok(CommandQuery::Info(names)),
+        "docs" => Ok(CommandQuery::Docs(names)),
         what @ ("count" | "list") if !names.is_empty() => Err(wrong_count(&format!("command|{what}"))),
-        "count" => Ok(Query::Count),
-        "list" => Ok(Query::List),
+        "count" => Ok(CommandQuery::Count),
+        "list" => Ok(CommandQuery::List),
         _ => Err(unknown_subcommand(what, "COMMAND", "COUNT, DOCS, INFO, LIST")),
     }
 }

@@ -33,12 +33,12 @@ pub(crate) mod transaction;
 use crate::gateway::failure::Failure;
 pub(crate) use codec::ProtocolError;
 pub use codec::{Protocol, Reply, decode};
-pub use command::{Client, Command, parse};
-pub(crate) use transaction::Transaction;
+pub use command::{ClientSubcommand, Command, parse};
+pub(crate) use transaction::MultiState;
 
 /// A decoded request. The outer error is a protocol error, after which the connection closes. The
 /// inner error is a malformed command, after which the connection continues.
-pub(crate) type Request = Result<Result<Command, Failure>, ProtocolError>;
+pub(crate) type RespRequest = Result<Result<Command, Failure>, ProtocolError>;
 
 #[cfg(test)]
 mod tests;

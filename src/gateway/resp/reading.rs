@@ -52,12 +52,12 @@ fn stream_entry(entry: &Entry) -> Reply {
 /// A reply with journal entries, which grows page by page. It is stored encoded, because a tree of
 /// [`Reply`] values takes several times as much memory.
 #[derive(Default)]
-pub(crate) struct Listing {
+pub(crate) struct EncodedEntries {
     parts: VecDeque<Vec<u8>>,
     entries: usize,
 }
 
-impl Listing {
+impl EncodedEntries {
     pub(crate) fn add(&mut self, entries: &[Entry]) {
         let mut part = Vec::new();
         for entry in entries {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     fn listed(pages: &[&[Entry]], is_xread: bool, protocol: Protocol) -> String {
-        let mut listing = Listing::default();
+        let mut listing = EncodedEntries::default();
         for page in pages {
             listing.add(page);
         }
@@ -183,7 +183,7 @@ mod tests {
             (Unread::Unsettled(ShardId(2)), "-UNAVAILABLE "),
             (Unread::Busy(ShardId(2)), "-BUSY "),
         ] {
-            assert!(shown(Failure::Unread(why.clone()).into()).starts_with(word), "{why}");
+            assert!(shown(Failure::QueryRefused(why.clone()).into()).starts_with(word), "{why}");
         }
     }
 }

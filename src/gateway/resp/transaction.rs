@@ -14,20 +14,20 @@ use crate::ledger::grammar;
 use crate::ledger::grammar::numbered::Numbered;
 
 const NOT_QUEUED: &str =
-    "this request cannot stand between MULTI and EXEC; TRANSACT makes several transfers together";
+    "this request is not allowed between MULTI and EXEC; TRANSACT makes several transfers together";
 const ONLY_TRANSFER: &str =
-    "only TRANSFER can stand between MULTI and EXEC; send this request before or after them";
+    "only TRANSFER is allowed between MULTI and EXEC; send this request before or after them";
 const ONE_KEY: &str =
     "the ID or KEY of the first transfer stands for the whole transaction; leave it out here";
 
 /// The action that the gateway takes for a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Step {
+pub(crate) enum MultiStep {
     /// Execute the request on its own, because it is not part of a transaction.
     Single,
     Answer(Result<Reply, Failure>),
     /// Execute these transfers as one transaction.
-    Transaction {
+    MultiState {
         id: Option<TxnId>,
         key: Option<KeyText>,
         transfers: Vec<Transfer>,
@@ -36,28 +36,28 @@ pub(crate) enum Step {
 
 /// The state of `MULTI` on one connection.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Transaction {
+pub(crate) struct MultiState {
     /// `None` outside of a transaction.
-    queue: Option<Queue>,
+    queue: Option<MultiQueue>,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-struct Queue {
+struct MultiQueue {
     transfers: Vec<Transfer>,
     /// The id or the idempotency key of the first transfer, which identifies the whole transaction.
     id: Option<TxnId>,
     key: Option<KeyText>,
     /// Whether a request was refused, so that `EXEC` will do nothing.
-    is_spoilt: bool,
+    has_failed: bool,
 }
 
-fn refuse(code: Code, message: &str) -> Step {
-    Step::Answer(Err(Failure::new(code, message)))
+fn refuse(code: Code, message: &str) -> MultiStep {
+    MultiStep::Answer(Err(Failure::new(code, message)))
 }
 
 /// Returns the failure for a request that is not allowed after `MULTI`. The message has a hint,
 /// because a library may send `MULTI` without the user's knowledge.
-fn misplaced(why: &str) -> Failure {
+fn not_allowed_in_multi(why: &str) -> Failure {
     Failure::new(
         Code::Err,
         format_args!("{why}; for a plain pipeline in redis-py, use pipeline(transaction=False)"),
@@ -69,7 +69,7 @@ fn misplaced(why: &str) -> Failure {
 /// A library may have reconnected in the middle of the transaction, and resent the remaining
 /// requests. An earlier `EXEC` may then have arrived, or some transfers may have been executed on
 /// their own, so the reply must not claim that nothing was done.
-fn stray(name: &str) -> Step {
+fn without_multi(name: &str) -> MultiStep {
     refuse(
         Code::Unknown,
         &format!(
@@ -79,46 +79,46 @@ fn stray(name: &str) -> Step {
     )
 }
 
-impl Transaction {
+impl MultiState {
     /// Decides how to handle a request. `request` is an error if it was malformed.
-    pub(crate) fn step(&mut self, request: &Result<Command, Failure>) -> Step {
+    pub(crate) fn step(&mut self, request: &Result<Command, Failure>) -> MultiStep {
         let Some(queue) = &mut self.queue else {
             return match request {
                 Ok(Command::Multi) => {
-                    self.queue = Some(Queue::default());
-                    Step::Answer(Ok(Reply::OK))
+                    self.queue = Some(MultiQueue::default());
+                    MultiStep::Answer(Ok(Reply::OK))
                 }
-                Ok(Command::Exec) => stray("EXEC"),
-                Ok(Command::Discard) => stray("DISCARD"),
-                _ => Step::Single,
+                Ok(Command::Exec) => without_multi("EXEC"),
+                Ok(Command::Discard) => without_multi("DISCARD"),
+                _ => MultiStep::Single,
             };
         };
         match request {
-            Ok(Command::Quit) => Step::Single,
+            Ok(Command::Quit) => MultiStep::Single,
             Ok(Command::Reset) => {
                 self.queue = None;
-                Step::Single
+                MultiStep::Single
             }
             // Redis continues the transaction after this error.
             Ok(Command::Multi) => refuse(Code::Err, "MULTI calls can not be nested"),
             Ok(Command::Discard) => {
                 self.queue = None;
-                Step::Answer(Ok(Reply::OK))
+                MultiStep::Answer(Ok(Reply::OK))
             }
-            Ok(Command::Exec) => self.queue.take().map_or(Step::Single, Queue::finish),
+            Ok(Command::Exec) => self.queue.take().map_or(MultiStep::Single, MultiQueue::finish),
             Ok(Command::Numbered(Numbered::Transfer { transfer, id, key })) => {
-                Step::Answer(queue.add(*transfer, *id, key))
+                MultiStep::Answer(queue.add(*transfer, *id, key))
             }
             Ok(Command::Ledger(command)) if !matches!(command, grammar::Command::Read(_)) => {
-                Step::Answer(queue.spoil(misplaced(NOT_QUEUED)))
+                MultiStep::Answer(queue.fail(not_allowed_in_multi(NOT_QUEUED)))
             }
-            Ok(_) => Step::Answer(queue.spoil(misplaced(ONLY_TRANSFER))),
-            Err(failure) => Step::Answer(queue.spoil(failure.clone())),
+            Ok(_) => MultiStep::Answer(queue.fail(not_allowed_in_multi(ONLY_TRANSFER))),
+            Err(failure) => MultiStep::Answer(queue.fail(failure.clone())),
         }
     }
 }
 
-impl Queue {
+impl MultiQueue {
     fn add(
         &mut self,
         transfer: Transfer,
@@ -126,10 +126,10 @@ impl Queue {
         key: &Option<KeyText>,
     ) -> Result<Reply, Failure> {
         if (id.is_some() || key.is_some()) && !self.transfers.is_empty() {
-            return self.spoil(misplaced(ONE_KEY));
+            return self.fail(not_allowed_in_multi(ONE_KEY));
         }
         if self.transfers.len() == Transfer::MAX_PER_TRANSACTION {
-            return self.spoil(Failure::new(
+            return self.fail(Failure::new(
                 Code::Err,
                 format_args!("a transaction has at most {} transfers", Transfer::MAX_PER_TRANSACTION),
             ));
@@ -143,19 +143,19 @@ impl Queue {
     }
 
     /// Marks the transaction as failed, and returns `failure` as the reply to the current request.
-    fn spoil(&mut self, failure: Failure) -> Result<Reply, Failure> {
-        self.is_spoilt = true;
+    fn fail(&mut self, failure: Failure) -> Result<Reply, Failure> {
+        self.has_failed = true;
         Err(failure)
     }
 
-    fn finish(self) -> Step {
-        let Queue { transfers, id, key, is_spoilt } = self;
-        match is_spoilt {
+    fn finish(self) -> MultiStep {
+        let MultiQueue { transfers, id, key, has_failed } = self;
+        match has_failed {
             true => {
                 refuse(Code::ExecAbort, "Transaction discarded because of previous errors; nothing was done")
             }
-            false if transfers.is_empty() => Step::Answer(Ok(Reply::Array(Vec::new()))),
-            false => Step::Transaction { id, key, transfers },
+            false if transfers.is_empty() => MultiStep::Answer(Ok(Reply::Array(Vec::new()))),
+            false => MultiStep::MultiState { id, key, transfers },
         }
     }
 }

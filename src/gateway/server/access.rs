@@ -5,7 +5,7 @@
 
 use crate::base::types::Time;
 use crate::gateway::failure::Failure;
-use crate::gateway::passwords::Verdict;
+use crate::gateway::passwords::PasswordResult;
 use crate::gateway::resp::codec::MAX_WORD_BYTES;
 use crate::gateway::resp::command::Credentials;
 use crate::gateway::resp::{Command, Reply};
@@ -33,7 +33,7 @@ pub(super) struct LoggingIn {
 
 impl Gateway {
     /// Returns a failure if the request needs a login and the client has not logged in.
-    pub(super) fn bar(login: &Login, request: &Result<Command, Failure>) -> Option<Failure> {
+    pub(super) fn require_login(login: &Login, request: &Result<Command, Failure>) -> Option<Failure> {
         use Command::{Auth, Hello, Quit, Reset};
         let needs_none = matches!(request, Ok(Auth(_) | Hello { credentials: Some(_), .. } | Quit | Reset));
         (*login == Login::Missing && !needs_none).then(own_failures::no_login)
@@ -79,7 +79,7 @@ impl Gateway {
             let users = self.security.as_ref().and_then(|security| security.users().ok());
             // The password may have changed meanwhile.
             let found = users.as_ref().and_then(|users| users.by_name.get(&user));
-            let found = found.filter(|user| verdict == Verdict::Right && user.password == hash);
+            let found = found.filter(|user| verdict == PasswordResult::Right && user.password == hash);
             if let (None, Some(security)) = (found, &self.security) {
                 security.count_failed_login();
             }
@@ -92,10 +92,10 @@ impl Gateway {
                         continue;
                     }
                     let reply = hello.map_or(Reply::OK, |hello| client.answer_locally(token, hello));
-                    client.answer_in_new_form(number);
+                    client.use_current_protocol(number);
                     Ok(reply)
                 }
-                (None, _) if verdict == Verdict::Unchecked => Err(own_failures::unchecked_password()),
+                (None, _) if verdict == PasswordResult::Unchecked => Err(own_failures::unchecked_password()),
                 (None, _) => Err(own_failures::wrong_password()),
             };
             self.answer(token, number, reply);
@@ -109,7 +109,7 @@ impl Gateway {
     }
 
     /// Returns a failure if the client may not submit the operation.
-    pub(super) fn forbid(&mut self, token: usize, op: &Op) -> Option<Failure> {
+    pub(super) fn check_permission(&mut self, token: usize, op: &Op) -> Option<Failure> {
         let client = self.clients.get(&token)?;
         let Err(denied) = client.login.check(op) else {
             let is_unconfirmed = self.security.as_ref().is_some_and(|security| security.is_unconfirmed());

@@ -1,7 +1,7 @@
 //! Limits the number of requests that a gateway has in progress, and divides them among its
 //! connections.
 
-use crate::gateway::server::GRANTED;
+use crate::gateway::server::GUARANTEED_REQUESTS;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
@@ -11,15 +11,15 @@ pub(crate) struct Budget {
     pub in_flight: usize,
     /// The number of requests that each connection may have in progress, regardless of the load
     /// from other connections.
-    pub granted: usize,
+    pub guaranteed: usize,
     /// The maximum number of non-blocking queries about the whole bank in progress. Each may hold a
     /// page of entries from every shard.
-    pub prompt_questions: usize,
+    pub nonblocking_queries: usize,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget { in_flight: 16 * 1024, granted: GRANTED, prompt_questions: 256 }
+        Budget { in_flight: 16 * 1024, guaranteed: GUARANTEED_REQUESTS, nonblocking_queries: 256 }
     }
 }
 
@@ -27,15 +27,15 @@ impl Budget {
     /// Returns the number of requests that each connection may have in progress while all
     /// connections together have `total`. That is the unused part of the budget, so that busy
     /// clients leave capacity for each other.
-    pub(super) fn allowance(self, all: usize) -> usize {
-        self.in_flight.saturating_sub(all).max(self.granted)
+    pub(super) fn allowance(self, total: usize) -> usize {
+        self.in_flight.saturating_sub(total).max(self.guaranteed)
     }
 
     /// Whether a connection that has `own` of the `total` requests in progress gets `BUSY` for
     /// another one. Refusals begin well above `in_flight`, because many connections may use their
     /// allowance in the same turn.
-    pub(super) fn refuses(self, own: usize, all: usize) -> bool {
-        own >= self.granted && all >= 2 * self.in_flight
+    pub(super) fn refuses(self, own: usize, total: usize) -> bool {
+        own >= self.guaranteed && total >= 2 * self.in_flight
     }
 }
 
@@ -43,8 +43,8 @@ impl Budget {
 mod tests {
     use super::*;
 
-    fn admits(own: usize, all: usize) -> bool {
-        own < Budget::default().allowance(all)
+    fn admits(own: usize, total: usize) -> bool {
+        own < Budget::default().allowance(total)
     }
 
     /// Without a fair share, four busy connections keep all others out.
@@ -54,17 +54,23 @@ mod tests {
         let mut under_way = [0_usize; 200];
         for _ in 0..in_flight {
             for i in 0..100 {
-                let all = under_way.iter().sum();
-                under_way[i] += usize::from(admits(under_way[i], all));
+                let total = under_way.iter().sum();
+                under_way[i] += usize::from(admits(under_way[i], total));
             }
             if under_way[..100].iter().all(|own| !admits(*own, under_way.iter().sum())) {
                 break;
             }
         }
-        assert!(under_way[..100].iter().all(|own| (GRANTED..=in_flight / 50).contains(own)), "{under_way:?}");
-        let all: usize = under_way.iter().sum();
-        assert!(all <= in_flight + 100 * GRANTED, "{all}");
-        assert!(admits(GRANTED - 1, in_flight) && admits(0, 10 * in_flight), "for those who come later");
-        assert!(admits(4095, 4095) && !admits(GRANTED, in_flight));
+        assert!(
+            under_way[..100].iter().all(|own| (GUARANTEED_REQUESTS..=in_flight / 50).contains(own)),
+            "{under_way:?}"
+        );
+        let total: usize = under_way.iter().sum();
+        assert!(total <= in_flight + 100 * GUARANTEED_REQUESTS, "{total}");
+        assert!(
+            admits(GUARANTEED_REQUESTS - 1, in_flight) && admits(0, 10 * in_flight),
+            "for those who come later"
+        );
+        assert!(admits(4095, 4095) && !admits(GUARANTEED_REQUESTS, in_flight));
     }
 }

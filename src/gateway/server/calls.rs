@@ -6,7 +6,7 @@ use crate::bank::command::{Intent, Ttl};
 use crate::base::codec::VERSION;
 use crate::base::types::{MAX_HISTORY, MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Time, Transfer};
 use crate::gateway::server::Sockets;
-use crate::gateway::server::{Form, Gateway, Requester};
+use crate::gateway::server::{Gateway, OutcomeRecipient, ReplyShape};
 use crate::ledger::read::MAX_WAIT_MS;
 use crate::ledger::{Query, grammar};
 use crate::net::call::named::{MAX_STAMPS, NamedCall, Stamped};
@@ -18,26 +18,26 @@ use crate::two_phase::{Input, Op, Outcome};
 /// A batch of stamps for one program, which is sent as a single frame. A stamp is the answer to a
 /// successful transaction of named accounts.
 #[derive(Default)]
-pub(super) struct Stamps {
+pub(super) struct StampBatch {
     token: usize,
-    all: Vec<Stamped>,
+    stamps: Vec<Stamped>,
 }
 
-impl Stamps {
+impl StampBatch {
     #[inline]
     fn push(&mut self, conns: &mut dyn Sockets, token: usize, stamped: Stamped) {
-        if self.token != token || self.all.len() == MAX_STAMPS {
+        if self.token != token || self.stamps.len() == MAX_STAMPS {
             self.send(conns);
             self.token = token;
         }
-        self.all.push(stamped);
+        self.stamps.push(stamped);
     }
 
     pub(super) fn send(&mut self, conns: &mut dyn Sockets) {
-        if !self.all.is_empty() {
-            conns.answer_stamps(self.token, &self.all);
+        if !self.stamps.is_empty() {
+            conns.answer_stamps(self.token, &self.stamps);
         }
-        self.all.clear();
+        self.stamps.clear();
     }
 }
 
@@ -77,7 +77,7 @@ impl Gateway {
         call: Call,
     ) {
         let tag = call.tag;
-        let from = Requester::Program { token, tag };
+        let from = OutcomeRecipient::Program { token, tag };
         if let Some(result) = self.begin_call(now, conns, token, login, call, from) {
             conns.answer_call(token, CallAnswer { tag, result });
         }
@@ -93,7 +93,7 @@ impl Gateway {
         token: usize,
         login: &Result<Login, LoginError>,
         Call { tag, mut op }: Call,
-        from: Requester,
+        from: OutcomeRecipient,
     ) -> Option<CallResult> {
         Some(match login {
             Err(why) => CallResult::Denied(why.to_string()),
@@ -106,7 +106,7 @@ impl Gateway {
                     CallResult::Denied(denied.to_string())
                 }
                 Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION, self.settings.timeouts),
-                Ok(()) if tag == Call::ROLE.tag && !self.is_dismissed && !conns.is_unconfirmed(token) => {
+                Ok(()) if tag == Call::ROLE.tag && !self.is_stopping && !conns.is_unconfirmed(token) => {
                     CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
                 }
                 // Programs send these two operations only to confirm that this server serves them.
@@ -116,12 +116,12 @@ impl Gateway {
                     CallResult::Done(Outcome::Settled, None)
                 }
                 Ok(()) if conns.is_unconfirmed(token) => CallResult::Busy,
-                Ok(()) if self.is_dismissed || !self.has_room(token, &op) => CallResult::Busy,
+                Ok(()) if self.is_stopping || !self.has_room(token, &op) => CallResult::Busy,
                 Ok(()) => {
                     shorten_wait(&mut op);
-                    self.programs.begun(token, &op);
-                    login.sign(&mut op);
-                    self.begin(now, from, op, Form::One);
+                    self.programs.record_start(token, &op);
+                    login.attach_user(&mut op);
+                    self.begin(now, from, op, ReplyShape::Single);
                     return None;
                 }
             },
@@ -131,7 +131,7 @@ impl Gateway {
     fn has_room(&self, token: usize, op: &Op) -> bool {
         self.programs.may_begin(token, op, self.budget.allowance(self.pending.len()), self.statements)
             && self.has_room_for_names(op)
-            && self.questions.have_room_for(op)
+            && self.queries.have_room_for(op)
     }
 
     /// Sends the outcome of an operation to the program that called it.
@@ -145,7 +145,7 @@ impl Gateway {
         op: &Op,
         mut outcome: Outcome,
     ) {
-        self.programs.ended(token, op);
+        self.programs.record_end(token, op);
         if let Outcome::Stamped(stamp) = outcome {
             return self.stamps.push(conns, token, Stamped::new(tag, stamp));
         }
@@ -156,8 +156,8 @@ impl Gateway {
         if let Ok(login) = conns.login(token) {
             login.redact(&mut outcome);
         }
-        let trouble = self.obstacle(now, op, &outcome);
-        let result = CallResult::Done(outcome, trouble);
+        let obstacle = self.obstacle(now, op, &outcome);
+        let result = CallResult::Done(outcome, obstacle);
         conns.answer_call(token, CallAnswer { tag, result });
     }
 }
@@ -177,12 +177,14 @@ fn is_well_formed(op: &Op) -> bool {
     match op {
         Op::Transaction { transfers, .. } => (1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()),
         Op::Keyed { owner: None, key, transfers, intent } => {
-            let most = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
-            let lasts = match intent {
+            let max_transfers = if *intent == Intent::Pay { Transfer::MAX_PER_TRANSACTION } else { 1 };
+            let has_valid_ttl = match intent {
                 Intent::Hold(Ttl(ms)) => (1..=MAX_RESERVATION_SECONDS * 1000).contains(ms),
                 _ => true,
             };
-            lasts && (1..=MAX_KEY_BYTES).contains(&key.len()) && (1..=most).contains(&transfers.len())
+            has_valid_ttl
+                && (1..=MAX_KEY_BYTES).contains(&key.len())
+                && (1..=max_transfers).contains(&transfers.len())
         }
         Op::Keyed { owner: Some(account), key, transfers, intent } => {
             matches!(intent, Intent::Pay | Intent::Post)

@@ -7,28 +7,28 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use crate::base::types::Time;
-use crate::gateway::resp::{self, Command, Protocol, Reply, Transaction};
-use crate::gateway::server::GRANTED;
+use crate::gateway::resp::{self, Command, MultiState, Protocol, Reply};
+use crate::gateway::server::GUARANTEED_REQUESTS;
 use crate::gateway::server::Sockets;
 use crate::gateway::server::access::LoggingIn;
 use crate::gateway::server::http::HttpState;
 use crate::gateway::server::info::REDIS_ROLE;
-use crate::gateway::server::reads::Reads;
+use crate::gateway::server::reads::ReadQueue;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::security::Security;
 
 /// Encoded replies are handed to the socket once they reach this size, before more are encoded.
-const PART: usize = 128 * 1024;
+const FLUSH_BYTES: usize = 128 * 1024;
 /// The maximum number of statement lines that a connection may have requested and not received.
 const MAX_STATEMENT_LINES: u32 = 65_536;
 /// An empty reply queue frees its memory if its capacity exceeds this number of replies.
-const BURST: usize = 256;
+const MAX_IDLE_CAPACITY: usize = 256;
 
 #[derive(Default)]
-pub(super) struct Client {
+pub(super) struct ClientState {
     protocol: Protocol,
     name: String,
-    pub transaction: Transaction,
+    pub transaction: MultiState,
     /// `None` if the client speaks RESP.
     pub http: Option<Box<HttpState>>,
     /// The address of the client, once it has sent a request.
@@ -39,7 +39,7 @@ pub(super) struct Client {
     pub logged_in: Option<Login>,
     pub logging_in: Option<LoggingIn>,
     /// Requests that arrived after a login whose password is still being checked.
-    pub held: VecDeque<resp::Request>,
+    pub held: VecDeque<resp::RespRequest>,
     /// One entry for each unanswered request, oldest first. A reply uses the protocol version that
     /// was current when its request arrived.
     replies: VecDeque<(Protocol, Option<Reply>)>,
@@ -54,34 +54,34 @@ pub(super) struct Client {
     /// The sum of the lines in `statements`.
     pub statement_lines: u32,
     /// The unanswered ledger reads.
-    pub reads: Reads,
+    pub reads: ReadQueue,
     /// The unsent parts of the oldest reply, if that reply is already encoded.
     parts: VecDeque<Vec<u8>>,
     /// Whether the oldest reply will get further parts.
     awaits_parts: bool,
     /// The number of requests that the coordinator is executing, not including ledger reads.
-    pub under_way: usize,
+    pub in_progress: usize,
     /// Whether the connection closes after its last reply.
     pub is_closing: bool,
 }
 
-impl Client {
-    pub(crate) fn at(remote: Option<SocketAddr>) -> Client {
-        Client { remote, ..Client::default() }
+impl ClientState {
+    pub(crate) fn at(remote: Option<SocketAddr>) -> ClientState {
+        ClientState { remote, ..ClientState::default() }
     }
 
     /// Returns the client's current login: that of its password, or else `certified`, the login of
     /// its certificate.
-    pub(crate) fn present_login(
+    pub(crate) fn current_login(
         &self,
         security: Option<&Security>,
         certified: Result<Login, LoginError>,
     ) -> Result<Login, LoginError> {
-        let Some(own) = &self.logged_in else { return certified };
+        let Some(password_login) = &self.logged_in else { return certified };
         let users = security.and_then(|security| security.users().ok());
-        match users.is_some_and(|users| own.is_outdated(&users)) {
+        match users.is_some_and(|users| password_login.is_outdated(&users)) {
             true => Err(LoginError::Outdated),
-            false => Ok(own.clone()),
+            false => Ok(password_login.clone()),
         }
     }
 
@@ -97,9 +97,9 @@ impl Client {
 
     /// Makes the reply to request `number` use the current protocol version, which `HELLO` may have
     /// changed.
-    pub(crate) fn answer_in_new_form(&mut self, number: u64) {
-        let place = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
-        if let Some((protocol, _)) = place {
+    pub(crate) fn use_current_protocol(&mut self, number: u64) {
+        let entry = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
+        if let Some((protocol, _)) = entry {
             *protocol = self.protocol;
         }
     }
@@ -112,8 +112,8 @@ impl Client {
 
     /// Stores the reply to request `number`. Returns whether that request is in the reply queue.
     pub(crate) fn answer(&mut self, number: u64, reply: Reply) -> bool {
-        let place = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
-        let Some((_, stored)) = place else { return false };
+        let entry = number.checked_sub(self.answered).and_then(|n| self.replies.get_mut(n as usize));
+        let Some((_, stored)) = entry else { return false };
         *stored = Some(reply);
         true
     }
@@ -150,14 +150,14 @@ impl Client {
     /// Admits the next request as one for a statement of up to `lines` lines, and returns whether
     /// it was admitted. The limit bounds the memory for a client that does not read its replies. If
     /// `is_gateway_busy`, only a connection with few statement requests gets another one.
-    pub(crate) fn expects(&mut self, lines: u32, are_many: bool) -> bool {
-        let may = self.statement_lines + lines <= MAX_STATEMENT_LINES
-            && (!are_many || self.statements.len() < GRANTED);
-        if may {
+    pub(crate) fn admit_statement(&mut self, lines: u32, is_gateway_busy: bool) -> bool {
+        let is_admitted = self.statement_lines + lines <= MAX_STATEMENT_LINES
+            && (!is_gateway_busy || self.statements.len() < GUARANTEED_REQUESTS);
+        if is_admitted {
             self.statements.push_back((self.next_number(), lines));
             self.statement_lines += lines;
         }
-        may
+        is_admitted
     }
 
     /// Whether the reply to the oldest request is ready.
@@ -176,7 +176,7 @@ impl Client {
     /// [`FLUSH_BYTES`]. Returns the number of completed replies.
     pub(crate) fn take_replies(&mut self, bytes: &mut Vec<u8>) -> usize {
         let mut count = 0;
-        while let Some(part) = self.parts.pop_front_if(|_| bytes.len() < PART) {
+        while let Some(part) = self.parts.pop_front_if(|_| bytes.len() < FLUSH_BYTES) {
             bytes.extend(part);
             if self.parts.is_empty() && !self.awaits_parts {
                 self.replies.pop_front();
@@ -184,7 +184,7 @@ impl Client {
             }
         }
         while let Some((protocol, Some(reply))) = self.replies.front()
-            && bytes.len() < PART
+            && bytes.len() < FLUSH_BYTES
         {
             reply.encode(*protocol, bytes);
             self.replies.pop_front();
@@ -194,7 +194,7 @@ impl Client {
         while let Some((_, lines)) = self.statements.pop_front_if(|(number, _)| *number < self.answered) {
             self.statement_lines -= lines;
         }
-        if self.replies.is_empty() && self.replies.capacity() > BURST {
+        if self.replies.is_empty() && self.replies.capacity() > MAX_IDLE_CAPACITY {
             self.replies.shrink_to_fit();
         }
         count
@@ -211,7 +211,9 @@ impl Client {
         match command {
             Command::Ping(None) => Reply::Simple("PONG".into()),
             Command::Ping(Some(message)) | Command::Echo(message) => Reply::Bulk(message),
-            Command::Select | Command::Unwatch | Command::Client(resp::Client::SetInfo) => Reply::OK,
+            Command::Select
+            | Command::Unwatch
+            | Command::ClientSubcommand(resp::ClientSubcommand::SetInfo) => Reply::OK,
             Command::Quit => {
                 self.is_closing = true;
                 Reply::OK
@@ -236,10 +238,10 @@ impl Client {
                     (bulk("modules"), Reply::Array(Vec::new())),
                 ])
             }
-            Command::Client(resp::Client::Id) => Reply::Integer(token as i64),
-            Command::Client(resp::Client::GetName) if self.name.is_empty() => Reply::Null,
-            Command::Client(resp::Client::GetName) => bulk(&self.name),
-            Command::Client(resp::Client::SetName(name)) => {
+            Command::ClientSubcommand(resp::ClientSubcommand::Id) => Reply::Integer(token as i64),
+            Command::ClientSubcommand(resp::ClientSubcommand::GetName) if self.name.is_empty() => Reply::Null,
+            Command::ClientSubcommand(resp::ClientSubcommand::GetName) => bulk(&self.name),
+            Command::ClientSubcommand(resp::ClientSubcommand::SetName(name)) => {
                 self.name = name;
                 Reply::OK
             }
@@ -265,48 +267,48 @@ mod tests {
     /// A client that reads late gets all of its replies, but the server limits how many it keeps.
     #[test]
     fn long_replies_leave_in_parts() {
-        let mut client = Client::default();
+        let mut client = ClientState::default();
         client.queue(Some(Reply::OK));
         for _ in 0..4 {
-            assert!(client.expects(MAX_STATEMENT_LINES / 4, false));
-            client.queue(Some(Reply::Bulk(vec![b'-'; PART / 2])));
+            assert!(client.admit_statement(MAX_STATEMENT_LINES / 4, false));
+            client.queue(Some(Reply::Bulk(vec![b'-'; FLUSH_BYTES / 2])));
         }
-        assert!(!client.expects(1, false));
+        assert!(!client.admit_statement(1, false));
         let mut counts = Vec::new();
         while client.has_reply() {
             counts.push(client.take_replies(&mut Vec::new()));
         }
-        assert_eq!((counts, client.expects(MAX_STATEMENT_LINES, false)), (vec![3, 2], true));
+        assert_eq!((counts, client.admit_statement(MAX_STATEMENT_LINES, false)), (vec![3, 2], true));
     }
 
     #[test]
     fn a_reply_in_parts_counts_when_its_last_part_leaves() {
-        let mut client = Client::default();
+        let mut client = ClientState::default();
         client.queue(None);
         client.queue(Some(Reply::OK));
-        client.answer_in_parts(|_| vec![vec![b'-'; PART / 2]; 3].into());
+        client.answer_in_parts(|_| vec![vec![b'-'; FLUSH_BYTES / 2]; 3].into());
         let mut first = Vec::new();
         let mut second = Vec::new();
-        assert_eq!((client.take_replies(&mut first), client.unsent_bytes()), (0, PART / 2));
+        assert_eq!((client.take_replies(&mut first), client.unsent_bytes()), (0, FLUSH_BYTES / 2));
         assert_eq!((client.has_reply(), client.take_replies(&mut second)), (true, 2));
-        assert!(first.len() == PART && second.ends_with(b"-+OK\r\n") && !client.has_reply());
+        assert!(first.len() == FLUSH_BYTES && second.ends_with(b"-+OK\r\n") && !client.has_reply());
     }
 
     /// Requests for short statements take few lines, but as much time as any.
     #[test]
     fn one_client_leaves_places_for_the_statements_of_others() {
-        let mut client = Client::default();
-        assert!((0..GRANTED).all(|_| client.expects(1, true)));
-        assert!(!client.expects(1, true) && client.expects(1, false));
+        let mut client = ClientState::default();
+        assert!((0..GUARANTEED_REQUESTS).all(|_| client.admit_statement(1, true)));
+        assert!(!client.admit_statement(1, true) && client.admit_statement(1, false));
     }
 
     /// Replies to requests before `HELLO 3` keep the old version, even if they are sent later.
     #[test]
     fn a_reply_has_the_form_that_was_agreed_when_it_was_asked_for() {
-        let mut client = Client::default();
+        let mut client = ClientState::default();
         client.queue(None);
         let hello = Command::Hello { protocol: Some(Protocol::Resp3), credentials: None, name: None };
-        for command in [hello, Command::Client(resp::Client::GetName), Command::Reset] {
+        for command in [hello, Command::ClientSubcommand(resp::ClientSubcommand::GetName), Command::Reset] {
             let reply = client.answer_locally(7, command);
             client.queue(Some(reply));
         }

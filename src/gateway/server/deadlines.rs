@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use crate::base::types::{Reason, Time};
 use crate::gateway::server::Sockets;
-use crate::gateway::server::{Gateway, Requester};
-use crate::net::admin::findings::{Finding, Kind};
+use crate::gateway::server::{Gateway, OutcomeRecipient};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::two_phase::{Input, Op, Outcome};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Tracks whether the gateway still completes requests.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct GatewayProgress {
     /// The time at which the coordinator last answered a request that had not timed out.
     pub last: Time,
     next_check: Time,
@@ -46,22 +46,22 @@ impl Gateway {
         for (tag, pending) in self.pending.iter_mut() {
             // Ignore a request that waits for earlier ones in its pipeline: a client that does not
             // read its statement delays its own requests.
-            if pending.since < oldest && !self.coordinator.is_behind_others(tag) {
+            if pending.since < oldest && !self.coordinator.has_unanswered_predecessors(tag) {
                 oldest = pending.since;
             }
             // A long pipeline may need a round trip for each request (O1), so the time limit
             // restarts with each reply.
             let is_stuck = || match pending.from {
-                Requester::Resp(request) => self
+                OutcomeRecipient::Resp(request) => self
                     .clients
                     .get(&request.token)
                     .is_none_or(|client| now.since(client.last_reply) >= limit),
-                from => !matches!(from, Requester::Nobody),
+                from => !matches!(from, OutcomeRecipient::Nobody),
             };
             if now.since(pending.since) >= limit && is_stuck() {
                 tags.insert(tag);
                 overdue.push((
-                    std::mem::replace(&mut pending.from, Requester::Nobody),
+                    std::mem::replace(&mut pending.from, OutcomeRecipient::Nobody),
                     pending.op.clone(),
                     pending.form,
                 ));
@@ -82,7 +82,7 @@ impl Gateway {
         self.progress.is_stalled.then(|| {
             let text = "its gateway has requests, and has long completed none; check the leaders and the connections to \
                         them, and restart this server if the others work";
-            Finding::new(Kind::GatewayStalled, text).unready()
+            Finding::new(FindingKind::GatewayStalled, text).unready()
         })
     }
 }

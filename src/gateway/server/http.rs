@@ -2,17 +2,17 @@
 //! limits and deadlines as those of Redis clients. A failure is sent as a [`Problem`].
 
 use crate::base::types::Time;
-use crate::gateway::api::decoder::Message;
-use crate::gateway::api::exchange::{Exchange, Step};
-use crate::gateway::api::head::{Authorization, Head};
+use crate::gateway::api::decoder::HttpMessage;
+use crate::gateway::api::exchange::{Exchange, ExchangeStep};
+use crate::gateway::api::head::{Authorization, RequestHead};
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::{self, guards};
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::command::Credentials;
-use crate::gateway::results::{Fetched, Success, Written};
+use crate::gateway::results::{ReadResult, Success, WriteResult};
 use crate::gateway::server::Sockets;
-use crate::gateway::server::client::Client;
-use crate::gateway::server::{Form, Gateway, RequestId};
+use crate::gateway::server::client::ClientState;
+use crate::gateway::server::{Gateway, ReplyShape, RequestId};
 use crate::net::connections::login::{Login, LoginError, Visitor};
 use crate::net::connections::refusals;
 use crate::two_phase::Op;
@@ -26,7 +26,7 @@ const MAX_EVENT_STREAMS: usize = 1024;
 pub(super) struct HttpState {
     pub exchange: Exchange,
     /// The request whose password is being checked.
-    waiting: Option<Box<Message>>,
+    waiting: Option<Box<HttpMessage>>,
     /// The credentials of the latest request. If they were right, [`ClientState::logged_in`]
     /// holds their user.
     credentials: Option<Credentials>,
@@ -34,27 +34,27 @@ pub(super) struct HttpState {
 
 impl HttpState {
     /// Returns the step that follows the result of a write, or of a read of an account.
-    pub(super) fn conclude(&mut self, result: Result<Success, Failure>) -> Step {
+    pub(super) fn conclude(&mut self, result: Result<Success, Failure>) -> ExchangeStep {
         match result {
-            Ok(Success::Write(Written::Stamped { stamp, is_repeated })) => {
-                self.exchange.take_stamp(stamp, is_repeated)
+            Ok(Success::Write(WriteResult::Stamped { stamp, is_replay })) => {
+                self.exchange.handle_stamp(stamp, is_replay)
             }
-            Ok(Success::Read(Fetched::Account(info))) => self.exchange.take_account(&info),
+            Ok(Success::Read(ReadResult::Account(info))) => self.exchange.handle_account(&info),
             Ok(other) => unreachable!("no route asks for {other:?}"),
             Err(Failure::Unsupported) if let Some(step) = self.exchange.write_for_older_rules() => step,
-            Err(failure) => Step::Refuse(failure.into()),
+            Err(failure) => ExchangeStep::Refuse(failure.into()),
         }
     }
 }
 
-impl Client {
+impl ClientState {
     fn http_state(&mut self) -> &mut HttpState {
         self.http.get_or_insert_default()
     }
 
     /// Records the credentials of a request, and drops the previous login if they differ, because a
     /// proxy sends the requests of many users over one connection (A4).
-    fn present_credentials(&mut self, credentials: Option<&Credentials>) {
+    fn set_credentials(&mut self, credentials: Option<&Credentials>) {
         if self.http_state().credentials.as_ref() != credentials {
             self.http_state().credentials = credentials.cloned();
             self.logged_in = None;
@@ -69,12 +69,12 @@ impl Gateway {
         now: Time,
         conns: &mut dyn Sockets,
         token: usize,
-        request: api::Request,
+        request: api::HttpRequest,
     ) {
         let Visitor { remote, login, .. } = conns.visitor(token);
         let client = self.clients.entry(token).or_insert_with(|| {
-            self.connected += 1;
-            Client::at(remote)
+            self.total_connections += 1;
+            ClientState::at(remote)
         });
         if client.is_closing {
             return conns.release_request(token);
@@ -103,7 +103,7 @@ impl Gateway {
 
     /// Runs a request as the user of its password, or else as `certified`, the user of the
     /// connection's certificate.
-    fn authenticate(&mut self, now: Time, from: RequestId, certified: Login, message: Box<Message>) {
+    fn authenticate(&mut self, now: Time, from: RequestId, certified: Login, message: Box<HttpMessage>) {
         let credentials = match message.head.authorization() {
             _ if self.security.is_none() => None,
             Authorization::Basic(credentials) => Some(credentials),
@@ -111,11 +111,11 @@ impl Gateway {
             _ => return self.refuse_http(from.token, Problem::no_login()),
         };
         let client = self.clients.entry(from.token).or_default();
-        client.present_credentials(credentials);
+        client.set_credentials(credentials);
         let Some(credentials) = credentials else {
             return self.begin_exchange(now, from, certified, &message);
         };
-        match client.present_login(self.security.as_deref(), Ok(Login::Missing)) {
+        match client.current_login(self.security.as_deref(), Ok(Login::Missing)) {
             Ok(login @ Login::User(..)) => self.begin_exchange(now, from, login, &message),
             // The password is new on this connection, or the user's record has changed.
             _ => {
@@ -137,7 +137,7 @@ impl Gateway {
         }
     }
 
-    fn begin_exchange(&mut self, now: Time, from: RequestId, login: Login, message: &Message) {
+    fn begin_exchange(&mut self, now: Time, from: RequestId, login: Login, message: &HttpMessage) {
         let client = self.clients.entry(from.token).or_default();
         client.login = login;
         let exchange = &mut client.http_state().exchange;
@@ -150,7 +150,7 @@ impl Gateway {
             );
             return self.refuse_http(from.token, Problem::coded(Code::Busy, detail));
         }
-        self.take_step(now, from, step);
+        self.run_step(now, from, step);
     }
 
     fn count_event_streams(&self) -> usize {
@@ -158,19 +158,19 @@ impl Gateway {
         states.filter(|state| state.exchange.is_for_events()).count()
     }
 
-    pub(super) fn take_step(&mut self, now: Time, from: RequestId, step: Step) {
+    pub(super) fn run_step(&mut self, now: Time, from: RequestId, step: ExchangeStep) {
         let refusal = match step {
-            Step::Write(request) => self.submit(now, from, Op::ledger(request), Form::One),
-            Step::Account(account) => self.submit(now, from, Op::Account(account), Form::Each),
-            Step::Read(read) => self.queue_read(from, *read),
-            Step::ReadAsServer(read) => self.queue_read_as(from, *read, Login::Open),
-            Step::Stream(piece, read) => {
+            ExchangeStep::Write(request) => self.submit(now, from, Op::ledger(request), ReplyShape::Single),
+            ExchangeStep::Account(account) => self.submit(now, from, Op::Account(account), ReplyShape::Array),
+            ExchangeStep::Read(read) => self.queue_read(from, *read),
+            ExchangeStep::ReadAsServer(read) => self.queue_read_as(from, *read, Login::Open),
+            ExchangeStep::Stream(piece, read) => {
                 self.clients.entry(from.token).or_default().add_part(piece, false);
                 self.ready.push(from.token);
                 self.queue_read(from, *read)
             }
-            Step::Respond(response) => return self.respond(from.token, response),
-            Step::Refuse(problem) => return self.refuse_http(from.token, problem),
+            ExchangeStep::Respond(response) => return self.respond(from.token, response),
+            ExchangeStep::Refuse(problem) => return self.refuse_http(from.token, problem),
         };
         if let Some(refusal) = refusal {
             self.refuse_http(from.token, refusal.into());
@@ -199,7 +199,7 @@ impl Gateway {
 fn admit(
     conns: &dyn Sockets,
     token: usize,
-    head: &Head,
+    head: &RequestHead,
     login: Result<Login, LoginError>,
 ) -> Result<Login, Problem> {
     let login = login.map_err(Problem::forbidden)?;
@@ -220,10 +220,10 @@ mod tests {
         for (next, lasts) in
             [(of("a", "x"), true), (of("a", "y"), false), (of("b", "x"), false), (None, false)]
         {
-            let mut client = Client::default();
-            client.present_credentials(of("a", "x").as_ref());
+            let mut client = ClientState::default();
+            client.set_credentials(of("a", "x").as_ref());
             client.logged_in = Some(Login::Server(NodeId(1)));
-            client.present_credentials(next.as_ref());
+            client.set_credentials(next.as_ref());
             assert_eq!(client.logged_in.is_some(), lasts, "{next:?}");
         }
     }

@@ -18,24 +18,24 @@ const REDIS_VERSION: &str = "7.2.0";
 pub(super) const REDIS_ROLE: &str = "master";
 
 /// The gateway's counters that `INFO` shows.
-pub(super) struct Load {
+pub(super) struct GatewayCounters {
     pub uptime: Duration,
     /// The number of current connections.
     pub clients: usize,
     pub max_clients: u32,
     /// The number of connections since the start.
-    pub connected: u64,
+    pub total_connections: u64,
     pub requests: u64,
 }
 
-type Fields = Vec<(&'static str, String)>;
+type InfoFields = Vec<(&'static str, String)>;
 
 /// Returns the text of `sections`, or of all sections if none is named. Unknown sections are
 /// omitted.
-pub(super) fn text(sections: &[String], shard: &Shard, load: &Load) -> String {
+pub(super) fn text(sections: &[String], shard: &Shard, load: &GatewayCounters) -> String {
     let all = sections.is_empty()
         || sections.iter().any(|name| matches!(name.as_str(), "all" | "default" | "everything"));
-    let known: [(&str, &dyn Fn() -> Fields); 8] = [
+    let known: [(&str, &dyn Fn() -> InfoFields); 8] = [
         ("Server", &|| server(shard, load)),
         ("Clients", &|| clients(load)),
         ("Memory", &memory),
@@ -55,7 +55,7 @@ pub(super) fn text(sections: &[String], shard: &Shard, load: &Load) -> String {
     texts.join("\r\n")
 }
 
-fn server(shard: &Shard, load: &Load) -> Fields {
+fn server(shard: &Shard, load: &GatewayCounters) -> InfoFields {
     let topology = shard.topology();
     let ledger = shard.bank().ledger();
     let journal = JournalStatus::of(shard);
@@ -69,7 +69,7 @@ fn server(shard: &Shard, load: &Load) -> Fields {
         ("shardpaxosbank_version", env!("CARGO_PKG_VERSION").into()),
         ("server", shard.id().to_string()),
         ("cluster", format!("C{}", shard.shard().0)),
-        ("clusters", ledger.counted_clusters().to_string()),
+        ("clusters", ledger.joined_clusters().to_string()),
         ("servers_per_cluster", topology.servers_per_cluster.to_string()),
         ("accounts", shard.bank().total_accounts().to_string()),
         ("shard_named_accounts", ledger.opened_accounts().to_string()),
@@ -82,7 +82,7 @@ fn server(shard: &Shard, load: &Load) -> Fields {
     ]
 }
 
-fn clients(load: &Load) -> Fields {
+fn clients(load: &GatewayCounters) -> InfoFields {
     vec![
         ("connected_clients", load.clients.to_string()),
         ("maxclients", load.max_clients.to_string()),
@@ -91,7 +91,7 @@ fn clients(load: &Load) -> Fields {
 }
 
 /// Describes the memory of the whole process, which may run several servers.
-fn memory() -> Fields {
+fn memory() -> InfoFields {
     let resident = usage::memory_bytes().map_or(0, |(_, resident)| resident).to_string();
     vec![
         ("used_memory", resident.clone()),
@@ -103,7 +103,7 @@ fn memory() -> Fields {
 
 /// Returns constant values: a server accepts requests only after it has read its log, and snapshots
 /// do not interrupt it.
-fn persistence() -> Fields {
+fn persistence() -> InfoFields {
     vec![
         ("loading", "0".into()),
         ("rdb_bgsave_in_progress", "0".into()),
@@ -112,14 +112,14 @@ fn persistence() -> Fields {
     ]
 }
 
-fn stats(load: &Load) -> Fields {
+fn stats(load: &GatewayCounters) -> InfoFields {
     vec![
-        ("total_connections_received", load.connected.to_string()),
+        ("total_connections_received", load.total_connections.to_string()),
         ("total_commands_processed", load.requests.to_string()),
     ]
 }
 
-fn replication(shard: &Shard) -> Fields {
+fn replication(shard: &Shard) -> InfoFields {
     let replica = shard.replica();
     let bank = shard.bank();
     vec![
@@ -135,8 +135,8 @@ fn replication(shard: &Shard) -> Fields {
     ]
 }
 
-fn cpu() -> Fields {
-    let (user, system) = usage::processor_time();
+fn cpu() -> InfoFields {
+    let (user, system) = usage::cpu_time();
     vec![
         ("used_cpu_sys", format!("{:.6}", system.as_secs_f64())),
         ("used_cpu_user", format!("{:.6}", user.as_secs_f64())),
@@ -144,7 +144,7 @@ fn cpu() -> Fields {
 }
 
 /// Reports the numbered and named accounts of this server's shard as Redis keys.
-fn keyspace(shard: &Shard) -> Fields {
+fn keyspace(shard: &Shard) -> InfoFields {
     let accounts = shard.bank().own_accounts() + shard.bank().ledger().opened_accounts();
     vec![("db0", format!("keys={accounts},expires=0,avg_ttl=0"))]
 }

@@ -20,14 +20,14 @@ use crate::base::types::{AccountId, Reason, Time};
 use crate::gateway::failure::ErrorCounts;
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::passwords::Passwords;
-use crate::gateway::resp::transaction::Step;
+use crate::gateway::resp::transaction::MultiStep;
 use crate::gateway::resp::{self, Command, Reply};
 use crate::gateway::results::{self};
 use crate::ledger::grammar;
 use crate::ledger::grammar::numbered::Numbered;
 use crate::net::admin::failures::Failures;
 use crate::net::connections::Context;
-use crate::net::connections::coordinator_io::{self, Links};
+use crate::net::connections::coordinator_io::{self, CoordinatorLinks};
 use crate::net::connections::login::Visitor;
 use crate::net::connections::tagged::Tagged;
 use crate::net::security::Security;
@@ -50,28 +50,28 @@ mod sockets;
 mod timing;
 
 pub(crate) use budget::Budget;
-use calls::Stamps;
-use client::Client;
-use deadlines::Progress;
-use info::Load;
+use calls::StampBatch;
+use client::ClientState;
+use deadlines::GatewayProgress;
+use info::GatewayCounters;
 use program_quotas::Programs;
-use reads::Questions;
+use reads::QueryQuotas;
 use sequences::Sequences;
 pub(crate) use sockets::Sockets;
 use timing::Timing;
 
 /// The number of requests that each connection may have in progress, regardless of the load from
 /// other connections.
-const GRANTED: usize = 16;
+const GUARANTEED_REQUESTS: usize = 16;
 /// The maximum number of statement requests (`HISTORY`) in progress, over all connections. A server
 /// reads statements one at a time.
-const STATEMENTS: usize = 1024;
+const MAX_STATEMENTS: usize = 1024;
 /// The maximum number of statement lines that all connections together may have requested and not
 /// received. Above it, each connection still gets one statement at a time.
-const STATEMENT_LINES: u64 = 512 * 1024;
+const MAX_TOTAL_STATEMENT_LINES: u64 = 512 * 1024;
 /// The total size of the account names in all operations in progress, above which large operations
 /// are refused with `BUSY`. Small ones are bounded by the limit on the number of requests.
-const NAMES_BYTES: usize = 64 * 1024 * 1024;
+const MAX_NAMES_BYTES: usize = 64 * 1024 * 1024;
 /// An operation whose account names take at most this many bytes is small.
 const SMALL_NAMES_BYTES: usize = 1024;
 
@@ -101,7 +101,7 @@ impl RequestId {
 
 /// The party that waits for the outcome of an operation.
 #[derive(Clone, Copy)]
-enum Requester {
+enum OutcomeRecipient {
     Resp(RequestId),
     Http(RequestId),
     /// A ledger read, which may consist of several queries; see [`reads`].
@@ -121,10 +121,10 @@ enum Requester {
 }
 
 /// A request that the coordinator is executing.
-struct Pending {
-    from: Requester,
+struct PendingRequest {
+    from: OutcomeRecipient,
     op: Op,
-    form: Form,
+    form: ReplyShape,
     since: Time,
     /// This field and the next are derived from `op` in advance, because `op` has left the CPU
     /// cache by the time its answer arrives.
@@ -134,11 +134,11 @@ struct Pending {
 
 /// The shape of the reply to a committed transaction, or to a read of a named account.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum ReplyShape {
     /// A single value: `OK`, a stamp, or the balance of the account.
-    One,
+    Single,
     /// An array with one reply for each transfer, or with all fields of the account.
-    Each,
+    Array,
 }
 
 /// The coordinator inside a server, and the clients that use it.
@@ -146,31 +146,31 @@ pub(crate) struct Gateway {
     coordinator: Coordinator,
     settings: Settings,
     budget: Budget,
-    clients: DenseMap<usize, Client>,
+    clients: DenseMap<usize, ClientState>,
     /// The requests that the coordinator is executing, by tag.
-    pending: Tagged<Pending>,
+    pending: Tagged<PendingRequest>,
     /// The number of pending statement requests.
     statements: usize,
     /// The total size of the account names in the pending requests.
     names_bytes: usize,
     /// The numbers of pending queries, by kind.
-    questions: Questions,
+    queries: QueryQuotas,
     /// Connections whose ledger read may be ready for its next query.
-    reading: Vec<usize>,
+    due_reads: Vec<usize>,
     programs: Programs,
     sequences: Sequences,
-    stamps: Stamps,
-    progress: Progress,
+    stamps: StampBatch,
+    progress: GatewayProgress,
     out: Output,
     /// Connections with replies to send, or to close.
     ready: Vec<usize>,
     /// Connections with replies that cannot be sent until the client has read earlier ones.
-    unread: Vec<usize>,
+    backlogged: Vec<usize>,
 
     security: Option<Arc<Security>>,
     passwords: Passwords,
     /// Whether the server is stopping, so that no more requests are accepted.
-    is_dismissed: bool,
+    is_stopping: bool,
     /// Whether this server led its shard in the last turn.
     leads: bool,
     topology: Topology,
@@ -180,7 +180,7 @@ pub(crate) struct Gateway {
     /// server.
     pub failures: Failures,
     /// The number of connections that have ever sent a request.
-    connected: u64,
+    total_connections: u64,
     /// The number of RESP and HTTP requests so far.
     requests: u64,
 }
@@ -202,29 +202,29 @@ impl Gateway {
             security: None,
             passwords: Passwords::new(None),
             budget: Budget::default(),
-            is_dismissed: false,
+            is_stopping: false,
             leads: false,
             programs: Programs::default(),
             sequences: Sequences::default(),
-            stamps: Stamps::default(),
-            progress: Progress::default(),
+            stamps: StampBatch::default(),
+            progress: GatewayProgress::default(),
             coordinator,
             settings,
             clients: DenseMap::default(),
             pending: Tagged::new(),
             statements: 0,
             names_bytes: 0,
-            questions: Questions::within(Budget::default()),
-            reading: Vec::new(),
+            queries: QueryQuotas::within(Budget::default()),
+            due_reads: Vec::new(),
             out: Output::default(),
             ready: Vec::new(),
-            unread: Vec::new(),
+            backlogged: Vec::new(),
 
             topology,
             served: Served::default(),
             errors: ErrorCounts::default(),
             failures: Failures::default(),
-            connected: 0,
+            total_connections: 0,
             requests: 0,
         }
     }
@@ -234,7 +234,7 @@ impl Gateway {
         Served {
             connections: self.clients.len() as u64,
             under_way: self.pending.len() as u64,
-            repeated: self.coordinator.repetitions(),
+            repeated: self.coordinator.retry_count(),
             ..self.served
         }
     }
@@ -246,7 +246,7 @@ impl Gateway {
 
     /// Replaces the budget, so that the simulator can exhaust it.
     pub(crate) fn with_budget(self, budget: Budget) -> Gateway {
-        Gateway { budget, questions: Questions::within(budget), ..self }
+        Gateway { budget, queries: QueryQuotas::within(budget), ..self }
     }
 
     /// Handles a response from a server, or a change in the connection to a server.
@@ -258,9 +258,9 @@ impl Gateway {
     pub(crate) fn has_more(&self, conns: &dyn Sockets) -> bool {
         let may_send =
             |token: &usize| self.clients.get(token).is_some_and(|client| client.may_send(conns, *token));
-        self.unread.iter().any(may_send)
+        self.backlogged.iter().any(may_send)
             || !self.ready.is_empty()
-            || !self.reading.is_empty()
+            || !self.due_reads.is_empty()
             || !self.out.answers.is_empty()
     }
 
@@ -270,18 +270,18 @@ impl Gateway {
     }
 
     /// Stops accepting requests. Each connection closes after the replies to its earlier requests.
-    pub(crate) fn dismiss(&mut self) {
-        self.is_dismissed = true;
+    pub(crate) fn stop_accepting(&mut self) {
+        self.is_stopping = true;
         for (token, client) in &mut self.clients {
             client.close();
             self.ready.push(*token);
         }
-        self.end_waits();
+        self.end_blocking_reads();
     }
 
     /// Whether a client still waits for replies.
     pub(crate) fn has_clients(&self) -> bool {
-        !self.clients.is_empty() || self.programs.wait()
+        !self.clients.is_empty() || self.programs.any_waiting()
     }
 
     /// Forgets a connection that has closed. Its requests continue to execute.
@@ -294,18 +294,18 @@ impl Gateway {
 
     /// Drops all clients, because an operator has disconnected the server. Their requests stay
     /// unanswered.
-    pub(crate) fn cut_off(&mut self) {
+    pub(crate) fn drop_clients(&mut self) {
         for client in std::mem::take(&mut self.clients).into_values() {
             client.reads.abandon(&mut self.coordinator);
         }
     }
 
     /// Handles a RESP request, or a protocol error.
-    pub(crate) fn request(&mut self, now: Time, visitor: Visitor, request: resp::Request, shard: &Shard) {
+    pub(crate) fn request(&mut self, now: Time, visitor: Visitor, request: resp::RespRequest, shard: &Shard) {
         let Visitor { token, remote, login } = visitor;
         let client = self.clients.entry(token).or_insert_with(|| {
-            self.connected += 1;
-            Client::at(remote)
+            self.total_connections += 1;
+            ClientState::at(remote)
         });
         if client.is_closing {
             return;
@@ -313,7 +313,7 @@ impl Gateway {
         if client.logging_in.is_some() {
             return client.held.push_back(request);
         }
-        let login = client.present_login(self.security.as_deref(), login);
+        let login = client.current_login(self.security.as_deref(), login);
         self.requests += 1;
         let from = RequestId { token, number: client.next_number() };
         let result = match (request, login) {
@@ -325,10 +325,10 @@ impl Gateway {
                 client.is_closing = true;
                 Some(Err(Failure::new(Code::Err, why)))
             }
-            (Ok(request), Ok(login)) => match Gateway::bar(&login, &request) {
+            (Ok(request), Ok(login)) => match Gateway::require_login(&login, &request) {
                 None => {
                     client.login = login;
-                    self.follow(now, from, request, shard)
+                    self.dispatch(now, from, request, shard)
                 }
                 Some(refusal) => Some(Err(refusal)),
             },
@@ -352,7 +352,7 @@ impl Gateway {
     /// Passes a request through the connection's `MULTI` state, and executes it. Returns the reply,
     /// or `None` if the reply comes later.
     #[inline(always)]
-    fn follow(
+    fn dispatch(
         &mut self,
         now: Time,
         from: RequestId,
@@ -361,30 +361,30 @@ impl Gateway {
     ) -> Option<Result<Reply, Failure>> {
         let client = self.clients.entry(from.token).or_default();
         match (client.transaction.step(&request), request) {
-            (Step::Answer(result), _) => Some(result),
-            (Step::Single, Err(failure)) => Some(Err(failure)),
+            (MultiStep::Answer(result), _) => Some(result),
+            (MultiStep::Single, Err(failure)) => Some(Err(failure)),
             // A fast path for the most frequent request, which avoids moving the command through
             // `execute`.
-            (Step::Single, Ok(Command::Ledger(grammar::Command::Write(request)))) => {
-                self.submit(now, from, Op::ledger(request), Form::One).map(Err)
+            (MultiStep::Single, Ok(Command::Ledger(grammar::Command::Write(request)))) => {
+                self.submit(now, from, Op::ledger(request), ReplyShape::Single).map(Err)
             }
-            (Step::Single, Ok(command)) => self.carry_out(now, from, command, shard),
-            (Step::Transaction { id: None, key: None, .. }, _) if self.settings.require_id => {
+            (MultiStep::Single, Ok(command)) => self.execute(now, from, command, shard),
+            (MultiStep::MultiState { id: None, key: None, .. }, _) if self.settings.require_id => {
                 Some(Err(own_failures::id_required()))
             }
-            (Step::Transaction { id, key, transfers }, _) => {
+            (MultiStep::MultiState { id, key, transfers }, _) => {
                 let transfers = transfers.into();
                 let op = match key {
                     Some(key) => Op::Keyed { owner: None, key, transfers, intent: Intent::Pay },
                     None => Op::Transaction { id, transfers },
                 };
-                self.submit(now, from, op, Form::Each).map(Err)
+                self.submit(now, from, op, ReplyShape::Array).map(Err)
             }
         }
     }
 
     /// Executes a single command. Returns the reply, or `None` if the reply comes later.
-    fn carry_out(
+    fn execute(
         &mut self,
         now: Time,
         from: RequestId,
@@ -399,30 +399,33 @@ impl Gateway {
                 self.submit_history(now, from, account, count).map(Err)
             }
             Command::Numbered(Numbered::Balance { account, local: true }) => {
-                match self.forbid(from.token, &Op::Read(account, Detail::Balance)) {
+                match self.check_permission(from.token, &Op::Read(account, Detail::Balance)) {
                     Some(refusal) => Some(Err(refusal)),
                     None => Some(replies::local_balance(account, shard)),
                 }
             }
-            Command::Numbered(request) => self.submit(now, from, request.into(), Form::One).map(Err),
+            Command::Numbered(request) => self.submit(now, from, request.into(), ReplyShape::Single).map(Err),
             Command::Ledger(grammar::Command::Read(read)) => self.queue_read(from, *read).map(Err),
             Command::Ledger(command) => {
-                let form =
-                    if matches!(command, grammar::Command::Account(_)) { Form::Each } else { Form::One };
+                let form = if matches!(command, grammar::Command::Account(_)) {
+                    ReplyShape::Array
+                } else {
+                    ReplyShape::Single
+                };
                 self.submit(now, from, command.into(), form).map(Err)
             }
-            Command::Session => self.submit(now, from, Op::Open, Form::One).map(Err),
-            Command::Txn(id) => self.submit(now, from, Op::Lookup(id), Form::One).map(Err),
+            Command::Session => self.submit(now, from, Op::Open, ReplyShape::Single).map(Err),
+            Command::Txn(id) => self.submit(now, from, Op::Lookup(id), ReplyShape::Single).map(Err),
             Command::Auth(credentials) => self.log_in(from, credentials, None).map(Err),
             Command::Hello { credentials: Some(credentials), protocol, name } => self
                 .log_in(from, credentials, Some(Command::Hello { credentials: None, protocol, name }))
                 .map(Err),
             Command::Info(sections) => {
-                let load = Load {
+                let load = GatewayCounters {
                     uptime: uptime(now),
                     clients: self.clients.len(),
                     max_clients: self.settings.connections,
-                    connected: self.connected,
+                    total_connections: self.total_connections,
                     requests: self.requests,
                 };
                 Some(Ok(Reply::Bulk(info::text(&sections, shard, &load).into_bytes())))
@@ -439,19 +442,20 @@ impl Gateway {
     }
 
     /// Passes an operation to the coordinator. Returns `Some` failure if it is refused instead.
-    fn submit(&mut self, now: Time, from: RequestId, mut op: Op, form: Form) -> Option<Failure> {
-        if let Some(refusal) = self.forbid(from.token, &op) {
+    fn submit(&mut self, now: Time, from: RequestId, mut op: Op, form: ReplyShape) -> Option<Failure> {
+        if let Some(refusal) = self.check_permission(from.token, &op) {
             return Some(refusal);
         }
         let has_room = self.has_room_for_names(&op);
         let client = self.clients.entry(from.token).or_default();
-        if self.budget.refuses(client.under_way, self.pending.len()) || !has_room {
+        if self.budget.refuses(client.in_progress, self.pending.len()) || !has_room {
             self.served.refused += 1;
             return Some(Failure::Overloaded(op.id()));
         }
-        client.under_way += 1;
-        client.login.sign(&mut op);
-        let from = if client.http.is_some() { Requester::Http(from) } else { Requester::Resp(from) };
+        client.in_progress += 1;
+        client.login.attach_user(&mut op);
+        let from =
+            if client.http.is_some() { OutcomeRecipient::Http(from) } else { OutcomeRecipient::Resp(from) };
         self.begin(now, from, op, form);
         None
     }
@@ -463,13 +467,13 @@ impl Gateway {
         account: AccountId,
         count: u32,
     ) -> Option<Failure> {
-        let is_full = self.statements >= STATEMENTS || self.has_unread_statements(from.token);
+        let is_full = self.statements >= MAX_STATEMENTS || self.has_unread_statements(from.token);
         let client = self.clients.entry(from.token).or_default();
-        if is_full || !client.expects(count, self.statements >= STATEMENTS / 2) {
+        if is_full || !client.admit_statement(count, self.statements >= MAX_STATEMENTS / 2) {
             self.served.refused += 1;
             return Some(Failure::Overloaded(None));
         }
-        self.submit(now, from, Op::Statement(account, count), Form::One)
+        self.submit(now, from, Op::Statement(account, count), ReplyShape::Single)
     }
 
     /// Whether a connection has undelivered statements while all connections together exceed
@@ -477,31 +481,31 @@ impl Gateway {
     fn has_unread_statements(&self, token: usize) -> bool {
         self.clients.get(&token).is_some_and(|client| client.statement_lines > 0)
             && self.clients.values().map(|client| u64::from(client.statement_lines)).sum::<u64>()
-                > STATEMENT_LINES
+                > MAX_TOTAL_STATEMENT_LINES
     }
 
     fn has_room_for_names(&self, op: &Op) -> bool {
-        self.names_bytes < NAMES_BYTES || names_bytes(op) <= SMALL_NAMES_BYTES
+        self.names_bytes < MAX_NAMES_BYTES || names_bytes(op) <= SMALL_NAMES_BYTES
     }
 
     /// Passes an accepted operation to the coordinator, and records it as pending.
     #[inline(always)]
-    fn begin(&mut self, now: Time, from: Requester, op: Op, form: Form) {
+    fn begin(&mut self, now: Time, from: OutcomeRecipient, op: Op, form: ReplyShape) {
         self.statements += usize::from(matches!(op, Op::Statement(..)));
         let timing = Timing::of(&self.topology, self.coordinator.map(), &op);
         let names_bytes = names_bytes(&op);
         self.names_bytes += names_bytes;
-        if let Some(count) = self.questions.count_of(&op) {
+        if let Some(count) = self.queries.counter_for(&op) {
             *count += 1;
         }
         let tag = self.pending.next_tag();
         let coordinator = &mut self.coordinator;
         let pipeline = match from {
-            Requester::Resp(request) => Some(request.pipeline()),
-            Requester::Sequence { pipeline, .. } => Some(pipeline),
+            OutcomeRecipient::Resp(request) => Some(request.pipeline()),
+            OutcomeRecipient::Sequence { pipeline, .. } => Some(pipeline),
             // The connection has no other request in progress. The transaction gets a pipeline of
             // its own, because in this mode the coordinator reports whether the stamp is a replay.
-            Requester::Http(_) | Requester::Reader(_) if op.is_transaction() => {
+            OutcomeRecipient::Http(_) | OutcomeRecipient::Reader(_) if op.is_transaction() => {
                 Some(self.sequences.new_pipeline(PipelineMode::UntilUnknown))
             }
             _ => None,
@@ -515,7 +519,7 @@ impl Gateway {
             }
             op => coordinator.step(now, Input::Submit { tag, op: op.clone() }, &mut self.out),
         }
-        self.pending.insert(Pending { from, op, form, since: now, timing, names_bytes });
+        self.pending.insert(PendingRequest { from, op, form, since: now, timing, names_bytes });
     }
 
     fn answer(&mut self, token: usize, number: u64, result: Result<Reply, Failure>) {
@@ -532,13 +536,13 @@ impl Gateway {
     /// Answers a RESP request with the outcome of its operation, or passes the outcome to the
     /// exchange of an HTTP request.
     #[inline(always)]
-    fn conclude(&mut self, now: Time, from: RequestId, op: &Op, form: Form, outcome: Outcome) {
+    fn conclude(&mut self, now: Time, from: RequestId, op: &Op, form: ReplyShape, outcome: Outcome) {
         let obstacle = self.obstacle(now, op, &outcome);
         let result = results::of_any(op, outcome, obstacle);
         match self.clients.get_mut(&from.token).and_then(|client| client.http.as_mut()) {
             Some(http) => {
                 let step = http.conclude(result);
-                self.take_step(now, from, step);
+                self.run_step(now, from, step);
             }
             None => {
                 let reply = result.and_then(|success| replies::of_success(op, form, success));
@@ -551,7 +555,7 @@ impl Gateway {
     /// knows a reason.
     #[inline]
     fn obstacle(&self, now: Time, op: &Op, outcome: &Outcome) -> Option<Reason> {
-        if matches!(outcome, Outcome::Unknown) { self.coordinator.trouble(now, op) } else { None }
+        if matches!(outcome, Outcome::Unknown) { self.coordinator.obstacle_for(now, op) } else { None }
     }
 
     /// Runs one turn: sends requests to servers through `links`, and replies to clients through
@@ -560,13 +564,13 @@ impl Gateway {
         &mut self,
         now: Time,
         conns: &mut dyn Sockets,
-        links: &mut dyn Links,
+        links: &mut dyn CoordinatorLinks,
         shard: &Shard,
     ) -> Vec<usize> {
         self.leads = shard.replica().is_leader();
-        self.coordinator.learn(shard.bank().ledger().map().cuts());
+        self.coordinator.add_cuts(shard.bank().ledger().map().cuts());
         self.finish_logins(now, conns, shard);
-        self.ask_questions(now, conns);
+        self.send_queries(now, conns);
 
         loop {
             let mut answers =
@@ -578,7 +582,7 @@ impl Gateway {
             for answer in answers.drain(..) {
                 // The coordinator sends a second answer when an unknown outcome becomes known. It
                 // is dropped, because the client already has its reply.
-                let Some(Pending { from, op, form, since, timing, names_bytes }) =
+                let Some(PendingRequest { from, op, form, since, timing, names_bytes }) =
                     self.pending.remove(answer.tag)
                 else {
                     continue;
@@ -588,10 +592,10 @@ impl Gateway {
                 }
                 self.statements -= usize::from(matches!(op, Op::Statement(..)));
                 self.names_bytes -= names_bytes;
-                if let Some(count) = self.questions.count_of(&op) {
+                if let Some(count) = self.queries.counter_for(&op) {
                     *count -= 1;
                 }
-                if !matches!(from, Requester::Nobody) {
+                if !matches!(from, OutcomeRecipient::Nobody) {
                     self.progress.last = now;
                     self.deliver(now, conns, from, &op, form, answer.outcome);
                 }
@@ -601,9 +605,9 @@ impl Gateway {
         self.answer_overdue(now, conns);
         self.stamps.send(conns);
 
-        let leaving = self.release(now, conns);
+        let finished = self.send_replies(now, conns);
         conns.set_pipeline(self.budget.allowance(self.pending.len()));
-        leaving
+        finished
     }
 
     /// Passes an outcome to the requester that waits for it.
@@ -612,32 +616,34 @@ impl Gateway {
         &mut self,
         now: Time,
         conns: &mut dyn Sockets,
-        to: Requester,
+        to: OutcomeRecipient,
         op: &Op,
-        form: Form,
+        form: ReplyShape,
         outcome: Outcome,
     ) {
         self.failures.count(op, &outcome);
         match to {
-            Requester::Resp(from) | Requester::Http(from) => {
+            OutcomeRecipient::Resp(from) | OutcomeRecipient::Http(from) => {
                 if let Some(client) = self.clients.get_mut(&from.token) {
-                    client.under_way -= 1;
+                    client.in_progress -= 1;
                 }
                 self.conclude(now, from, op, form, outcome);
             }
-            Requester::Reader(from) => self.take_reading(now, conns, from, op, outcome),
-            Requester::Program { token, tag } => self.answer_call(now, conns, token, tag, op, outcome),
-            Requester::Sequence { pipeline, index } => self.answer_step(conns, pipeline, index, op, outcome),
-            Requester::Nobody => {}
+            OutcomeRecipient::Reader(from) => self.handle_read_outcome(now, conns, from, op, outcome),
+            OutcomeRecipient::Program { token, tag } => self.answer_call(now, conns, token, tag, op, outcome),
+            OutcomeRecipient::Sequence { pipeline, index } => {
+                self.record_sequence_outcome(conns, pipeline, index, op, outcome)
+            }
+            OutcomeRecipient::Nobody => {}
         }
     }
 
     /// Sends the replies that are ready, in the order of each connection's requests. Returns the
     /// connections to close.
-    fn release(&mut self, now: Time, conns: &mut dyn Sockets) -> Vec<usize> {
-        let mut leaving = Vec::new();
+    fn send_replies(&mut self, now: Time, conns: &mut dyn Sockets) -> Vec<usize> {
+        let mut finished = Vec::new();
         let mut ready = std::mem::take(&mut self.ready);
-        ready.append(&mut self.unread);
+        ready.append(&mut self.backlogged);
         ready.sort_unstable();
         ready.dedup();
         for token in ready {
@@ -649,16 +655,16 @@ impl Gateway {
                 client.last_reply = now;
             }
             if client.has_reply() {
-                self.unread.push(token);
+                self.backlogged.push(token);
             }
             if client.has_due_read() {
-                self.reading.push(token);
+                self.due_reads.push(token);
             }
             if client.is_finished() {
                 self.clients.remove(&token);
-                leaving.push(token);
+                finished.push(token);
             }
         }
-        leaving
+        finished
     }
 }

@@ -1,7 +1,7 @@
 //! The failures that a gateway detects itself, without an outcome from a shard.
 
 use crate::gateway::failure::{Code, Failure};
-use crate::gateway::passwords::UNCHECKED;
+use crate::gateway::passwords::UNCHECKED_MESSAGE;
 
 /// The client has to log in first. Libraries look for the code.
 pub(super) fn no_login() -> Failure {
@@ -14,7 +14,7 @@ pub(super) fn wrong_password() -> Failure {
 }
 
 pub(super) fn unchecked_password() -> Failure {
-    Failure::new(Code::Busy, format_args!("{UNCHECKED}; log in again later"))
+    Failure::new(Code::Busy, format_args!("{UNCHECKED_MESSAGE}; log in again later"))
 }
 
 /// The server does not know yet whether the user was removed while the server was down.

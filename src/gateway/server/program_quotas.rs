@@ -2,13 +2,13 @@
 //! that no program starves the others.
 
 use crate::base::hash::DenseMap;
-use crate::gateway::server::reads::waits;
-use crate::gateway::server::{GRANTED, STATEMENTS};
+use crate::gateway::server::reads::is_blocking;
+use crate::gateway::server::{GUARANTEED_REQUESTS, MAX_STATEMENTS};
 use crate::two_phase::Op;
 
 #[derive(Clone, Copy, Default)]
-struct Count {
-    all: usize,
+struct OpCount {
+    total: usize,
     /// The operations whose answers may be long. [`GUARANTEED_REQUESTS`] such answers fit into the
     /// connection's buffer.
     long: usize,
@@ -22,10 +22,10 @@ fn is_long(op: &Op) -> bool {
 pub(super) struct Programs {
     /// The counts of each open connection that has operations in progress. Operations of closed
     /// connections are included only in `total`.
-    open: DenseMap<usize, Count>,
+    open: DenseMap<usize, OpCount>,
     /// The number of operations in progress, except those that block for new journal entries. A
     /// stopping server does not wait for those, because their programs retry at another server.
-    all: usize,
+    total: usize,
 }
 
 impl Programs {
@@ -33,23 +33,23 @@ impl Programs {
     /// may have in progress, and `statements` is the number of statement requests of all clients.
     pub(crate) fn may_begin(&self, token: usize, op: &Op, allowance: usize, statements: usize) -> bool {
         let own = self.open.get(&token).copied().unwrap_or_default();
-        let has_turn = !matches!(op, Op::Statement(..)) || statements < STATEMENTS;
-        own.all < allowance && has_turn && (!is_long(op) || own.long < GRANTED)
+        let is_within_statement_limit = !matches!(op, Op::Statement(..)) || statements < MAX_STATEMENTS;
+        own.total < allowance && is_within_statement_limit && (!is_long(op) || own.long < GUARANTEED_REQUESTS)
     }
 
-    pub(crate) fn begun(&mut self, token: usize, op: &Op) {
+    pub(crate) fn record_start(&mut self, token: usize, op: &Op) {
         let count = self.open.entry(token).or_default();
-        count.all += 1;
-        self.all += usize::from(!waits(op));
+        count.total += 1;
+        self.total += usize::from(!is_blocking(op));
         count.long += usize::from(is_long(op));
     }
 
-    pub(crate) fn ended(&mut self, token: usize, op: &Op) {
-        self.all -= usize::from(!waits(op));
+    pub(crate) fn record_end(&mut self, token: usize, op: &Op) {
+        self.total -= usize::from(!is_blocking(op));
         let Some(count) = self.open.get_mut(&token) else { return };
-        count.all -= 1;
+        count.total -= 1;
         count.long -= usize::from(is_long(op));
-        if count.all == 0 {
+        if count.total == 0 {
             self.open.remove(&token);
         }
     }
@@ -60,8 +60,8 @@ impl Programs {
     }
 
     /// Whether any program waits for an outcome.
-    pub(crate) fn wait(&self) -> bool {
-        self.all > 0
+    pub(crate) fn any_waiting(&self) -> bool {
+        self.total > 0
     }
 }
 
@@ -77,13 +77,13 @@ mod tests {
     fn consumers_are_limited_and_do_not_keep_a_server_from_stopping() {
         let op = Op::Query(Query::Stream { selection: Selection::ALL, wait_ms: 1000 }.into());
         let mut programs = Programs::default();
-        for _ in 0..GRANTED {
-            assert!(programs.may_begin(1, &op, Budget::default().allowance(0), STATEMENTS));
-            programs.begun(1, &op);
+        for _ in 0..GUARANTEED_REQUESTS {
+            assert!(programs.may_begin(1, &op, Budget::default().allowance(0), MAX_STATEMENTS));
+            programs.record_start(1, &op);
         }
-        assert!(!programs.may_begin(1, &op, Budget::default().allowance(0), 0) && !programs.wait());
-        programs.ended(1, &op);
-        assert!(programs.may_begin(1, &op, Budget::default().allowance(0), 0) && !programs.wait());
+        assert!(!programs.may_begin(1, &op, Budget::default().allowance(0), 0) && !programs.any_waiting());
+        programs.record_end(1, &op);
+        assert!(programs.may_begin(1, &op, Budget::default().allowance(0), 0) && !programs.any_waiting());
     }
 
     /// A read-only user sends as many requests as possible, and keeps reconnecting.
@@ -96,26 +96,27 @@ mod tests {
         let mut statements = 0;
         for token in 1..=50 {
             while programs.may_begin(token, &statement, Budget::default().allowance(all), statements) {
-                programs.begun(token, &statement);
+                programs.record_start(token, &statement);
                 all += 1;
                 statements += 1;
             }
             while programs.may_begin(token, &read, Budget::default().allowance(all), statements) {
-                programs.begun(token, &read);
+                programs.record_start(token, &read);
                 all += 1;
             }
             programs.disconnected(token);
         }
-        assert_eq!(statements, 50 * GRANTED);
-        for _ in 0..GRANTED {
+        assert_eq!(statements, 50 * GUARANTEED_REQUESTS);
+        for _ in 0..GUARANTEED_REQUESTS {
             assert!(programs.may_begin(99, &read, Budget::default().allowance(all), statements));
             assert!(programs.may_begin(99, &statement, Budget::default().allowance(all), statements));
-            programs.begun(99, &statement);
+            programs.record_start(99, &statement);
         }
         assert!(!programs.may_begin(99, &read, Budget::default().allowance(all), statements));
-        programs.ended(99, &statement);
+        programs.record_end(99, &statement);
         assert!(
-            programs.may_begin(99, &read, Budget::default().allowance(all), statements) && programs.wait()
+            programs.may_begin(99, &read, Budget::default().allowance(all), statements)
+                && programs.any_waiting()
         );
     }
 }

@@ -15,22 +15,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::types::Time;
-use crate::gateway::api::exchange::Step;
+use crate::gateway::api::exchange::ExchangeStep;
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::Reply;
-use crate::gateway::resp::reading::{self, Listing};
-use crate::gateway::results::{self, Fetched};
+use crate::gateway::resp::reading::{self, EncodedEntries};
+use crate::gateway::results::{self, ReadResult};
 use crate::gateway::server::Budget;
 use crate::gateway::server::Sockets;
-use crate::gateway::server::client::Client;
+use crate::gateway::server::client::ClientState;
 use crate::gateway::server::own_failures;
-use crate::gateway::server::{Form, Gateway, RequestId, Requester};
+use crate::gateway::server::{Gateway, OutcomeRecipient, ReplyShape, RequestId};
 use crate::ledger::follow_up::FollowUp;
 use crate::ledger::read::Read;
 use crate::ledger::{Query, Reading, Request, Unread};
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::refusals;
-use crate::two_phase::{Coordinator, Op, Outcome, Place};
+use crate::two_phase::{Coordinator, Op, Outcome, PipelinePosition};
 
 /// The maximum number of accounts in all queued reads of one connection.
 const MAX_QUEUED_ACCOUNTS: usize = 16 * Query::MAX_ACCOUNTS;
@@ -44,59 +44,64 @@ const MAX_LISTED_BYTES: usize = 256 * 1024 * 1024;
 /// There are three quotas. Queries that block for a new journal entry have their own, so that
 /// consumers of the journal cannot starve statements. Queries about specific accounts also have
 /// their own, because they may wait for a lock (Q3). All other queries share the third.
-pub(super) struct Questions {
-    max_prompt: usize,
-    prompt: usize,
-    waiting: usize,
+pub(super) struct QueryQuotas {
+    max_nonblocking: usize,
+    nonblocking: usize,
+    blocking: usize,
     of_accounts: usize,
 }
 
-impl Questions {
-    const MAX_WAITING: usize = 1024;
+impl QueryQuotas {
+    const MAX_BLOCKING: usize = 1024;
     const MAX_OF_ACCOUNTS: usize = 4096;
 
-    pub(super) fn within(budget: Budget) -> Questions {
-        Questions { max_prompt: budget.prompt_questions, prompt: 0, waiting: 0, of_accounts: 0 }
+    pub(super) fn within(budget: Budget) -> QueryQuotas {
+        QueryQuotas {
+            max_nonblocking: budget.nonblocking_queries,
+            nonblocking: 0,
+            blocking: 0,
+            of_accounts: 0,
+        }
     }
 
     /// Returns the counter for the kind of `op`, or `None` if it is not a query.
-    pub(super) fn count_of(&mut self, op: &Op) -> Option<&mut usize> {
+    pub(super) fn counter_for(&mut self, op: &Op) -> Option<&mut usize> {
         match op {
             Op::Query(query) if query.accounts().is_some() => Some(&mut self.of_accounts),
-            Op::Query(_) => Some(if waits(op) { &mut self.waiting } else { &mut self.prompt }),
+            Op::Query(_) => Some(if is_blocking(op) { &mut self.blocking } else { &mut self.nonblocking }),
             _ => None,
         }
     }
 
     pub(super) fn have_room_for(&self, op: &Op) -> bool {
         match op {
-            Op::Query(query) if query.accounts().is_some() => self.of_accounts < Questions::MAX_OF_ACCOUNTS,
-            Op::Query(_) if waits(op) => self.waiting < Questions::MAX_WAITING,
-            Op::Query(_) => self.prompt < self.max_prompt,
+            Op::Query(query) if query.accounts().is_some() => self.of_accounts < QueryQuotas::MAX_OF_ACCOUNTS,
+            Op::Query(_) if is_blocking(op) => self.blocking < QueryQuotas::MAX_BLOCKING,
+            Op::Query(_) => self.nonblocking < self.max_nonblocking,
             _ => true,
         }
     }
 }
 
 /// Whether an operation blocks until the journal has new entries.
-pub(super) fn waits(op: &Op) -> bool {
+pub(super) fn is_blocking(op: &Op) -> bool {
     matches!(op, Op::Query(query) if matches!(**query, Query::Stream { wait_ms: 1.., .. }))
 }
 
 /// The unanswered reads of one connection, oldest first.
 #[derive(Default)]
-pub(super) struct Reads {
-    jobs: VecDeque<Job>,
+pub(super) struct ReadQueue {
+    jobs: VecDeque<QueuedRead>,
     /// The number of the latest request that may block for a new entry.
     last_blocking: Option<u64>,
     /// The number of accounts that the queued reads name.
     accounts: usize,
     /// The entries that the oldest read has collected so far.
-    listing: Listing,
+    listing: EncodedEntries,
 }
 
 /// One unanswered read.
-struct Job {
+struct QueuedRead {
     number: u64,
     read: Read,
     /// The login under which the read was accepted.
@@ -104,38 +109,38 @@ struct Job {
     /// The time at which the read sent its first query.
     began: Option<Time>,
     /// Whether the coordinator is executing a query of this read, or its final write.
-    is_asking: bool,
+    is_executing: bool,
     /// The reserved position in the connection's pipeline. It is `None` if this read or an earlier
     /// one may block, because the blocking read might wait for a later write of the same
     /// connection. A read that ends with a write always has a position.
-    place: Option<Place>,
+    position: Option<PipelinePosition>,
 }
 
-impl Job {
+impl QueuedRead {
     fn accounts(&self) -> usize {
         self.read.query().accounts().map_or(0, <[_]>::len)
     }
 }
 
-impl Reads {
+impl ReadQueue {
     /// Whether request `number` is the oldest read, and is ready for its next query.
     pub(super) fn is_due(&self, number: u64) -> bool {
-        self.jobs.front().is_some_and(|job| job.number == number && !job.is_asking)
+        self.jobs.front().is_some_and(|job| job.number == number && !job.is_executing)
     }
 
     /// Releases the pipeline positions of a connection that has closed. A write that would have
     /// followed a read is dropped, so the requests after it must not run either.
     pub(super) fn abandon(self, coordinator: &mut Coordinator) {
-        if let Some(place) = self.jobs.iter().find_map(|job| job.read.follow_up().and(job.place)) {
-            coordinator.stop_pipeline(place);
+        if let Some(position) = self.jobs.iter().find_map(|job| job.read.follow_up().and(job.position)) {
+            coordinator.stop_pipeline(position);
         }
-        for place in self.jobs.into_iter().filter_map(|job| job.place) {
-            coordinator.release(place);
+        for position in self.jobs.into_iter().filter_map(|job| job.position) {
+            coordinator.release(position);
         }
     }
 
     /// Adds a read unless that would exceed [`MAX_QUEUED_ACCOUNTS`]. Returns whether it was added.
-    fn push(&mut self, job: Job) -> bool {
+    fn push(&mut self, job: QueuedRead) -> bool {
         let has_room = self.accounts + job.accounts() <= MAX_QUEUED_ACCOUNTS;
         if has_room {
             self.accounts += job.accounts();
@@ -145,7 +150,7 @@ impl Reads {
     }
 
     /// Removes the oldest read, and returns it with its entries.
-    fn pop(&mut self) -> Option<(Job, Listing)> {
+    fn pop(&mut self) -> Option<(QueuedRead, EncodedEntries)> {
         let job = self.jobs.pop_front()?;
         self.accounts -= job.accounts();
         if self.jobs.is_empty() {
@@ -161,12 +166,12 @@ impl Gateway {
         // Only a post can be checked here. The transfers of a reversal are not known yet, so its
         // permissions are checked later.
         if let Some(FollowUp::Post(posting)) = read.follow_up()
-            && let Some(refusal) = self.forbid(from.token, &Op::ledger(posting.request.clone()))
+            && let Some(refusal) = self.check_permission(from.token, &Op::ledger(posting.request.clone()))
         {
             return Some(refusal);
         }
         let op = Op::Query(Arc::new(read.query().clone()));
-        if let Some(refusal) = self.forbid(from.token, &op) {
+        if let Some(refusal) = self.check_permission(from.token, &op) {
             return Some(refusal);
         }
         let login = self.clients.entry(from.token).or_default().login.clone();
@@ -178,12 +183,13 @@ impl Gateway {
     pub(super) fn queue_read_as(&mut self, from: RequestId, read: Read, login: Login) -> Option<Failure> {
         let op = Op::Query(Arc::new(read.query().clone()));
         let client = self.clients.entry(from.token).or_default();
-        let job = Job { number: from.number, read, login, began: None, is_asking: false, place: None };
+        let job =
+            QueuedRead { number: from.number, read, login, began: None, is_executing: false, position: None };
         if !client.reads.push(job) {
             self.served.refused += 1;
             return Some(Failure::Overloaded(None));
         }
-        let Reads { jobs, last_blocking, .. } = &mut client.reads;
+        let ReadQueue { jobs, last_blocking, .. } = &mut client.reads;
         if jobs.back().is_some_and(|job| job.read.may_block()) {
             *last_blocking = Some(from.number);
         }
@@ -192,15 +198,15 @@ impl Gateway {
         if let Some(job) = jobs.back_mut()
             && (none_may_block || job.read.follow_up().is_some())
         {
-            job.place = Some(self.coordinator.reserve(from.pipeline(), &op));
+            job.position = Some(self.coordinator.reserve(from.pipeline(), &op));
         }
-        self.reading.push(from.token);
+        self.due_reads.push(from.token);
         None
     }
 
     /// Passes the next query of each ready read to the coordinator.
-    pub(super) fn ask_questions(&mut self, now: Time, conns: &dyn Sockets) {
-        for token in std::mem::take(&mut self.reading) {
+    pub(super) fn send_queries(&mut self, now: Time, conns: &dyn Sockets) {
+        for token in std::mem::take(&mut self.due_reads) {
             let Some(client) = self.clients.get_mut(&token).filter(|client| client.has_due_read()) else {
                 continue;
             };
@@ -210,15 +216,15 @@ impl Gateway {
             // A read does not block for a client that is closing its connection or has hung up.
             let is_leaving = client.is_closing || conns.has_hung_up(token);
             let mut op =
-                Op::Query(Arc::new(job.read.question(if is_leaving { Duration::MAX } else { waited })));
-            job.login.sign(&mut op);
-            job.is_asking = true;
-            let from = Requester::Reader(RequestId { token, number: job.number });
+                Op::Query(Arc::new(job.read.next_query(if is_leaving { Duration::MAX } else { waited })));
+            job.login.attach_user(&mut op);
+            job.is_executing = true;
+            let from = OutcomeRecipient::Reader(RequestId { token, number: job.number });
             // A later query reuses the quota of the previous one, so new reads cannot make a
             // running read fail.
             let continues = !is_first || client.is_streaming();
-            if continues || self.questions.have_room_for(&op) && self.has_room_for_names(&op) {
-                self.begin(now, from, op, Form::One);
+            if continues || self.queries.have_room_for(&op) && self.has_room_for_names(&op) {
+                self.begin(now, from, op, ReplyShape::Single);
             } else {
                 self.served.refused += 1;
                 self.end_read(token, Err(Failure::Overloaded(None)));
@@ -227,7 +233,7 @@ impl Gateway {
     }
 
     /// Handles the outcome of a query of a read, or of the write that follows the read.
-    pub(super) fn take_reading(
+    pub(super) fn handle_read_outcome(
         &mut self,
         now: Time,
         conns: &dyn Sockets,
@@ -237,10 +243,10 @@ impl Gateway {
     ) {
         let Some(client) = self.clients.get_mut(&token) else { return };
         let Some(job) = client.reads.jobs.front_mut().filter(|job| job.number == number) else { return };
-        job.is_asking = false;
+        job.is_executing = false;
         if op.is_transaction() {
             self.pop_read(token);
-            return self.conclude(now, from, op, Form::One, outcome);
+            return self.conclude(now, from, op, ReplyShape::Single, outcome);
         }
         let users = self.security.as_ref().and_then(|security| security.users().ok());
         if users.is_some_and(|users| job.login.is_outdated(&users)) {
@@ -252,12 +258,12 @@ impl Gateway {
         let is_leaving = client.is_closing || conns.has_hung_up(token);
         let is_consumer =
             job.read.may_block() || client.http.as_ref().is_some_and(|http| http.exchange.is_streaming());
-        let reading = match results::of_read(op, outcome).and_then(Fetched::into_reading) {
+        let reading = match results::of_read(op, outcome).and_then(ReadResult::into_reading) {
             Ok(reading) => reading,
             // One new entry wakes all consumers of the journal, which may be more than a shard's
             // reader can queue. They retry.
-            Err(Failure::Unread(Unread::Busy(_))) if is_consumer && !is_leaving => {
-                return self.reading.push(token);
+            Err(Failure::QueryRefused(Unread::Busy(_))) if is_consumer && !is_leaving => {
+                return self.due_reads.push(token);
             }
             Err(failure) => return self.end_read(token, Err(failure)),
         };
@@ -269,12 +275,12 @@ impl Gateway {
                 self.end_read(token, Err(failure));
             }
         } else if let Some(http) = &mut client.http {
-            let is_cut = matches!(&reading, Reading::Page(page) if page.is_cut);
-            let step = match http.exchange.take_reading(&mut job.read, reading) {
-                Some(Step::Stream(piece, _)) if is_leaving => Some(http.exchange.end_stream(piece)),
+            let is_truncated = matches!(&reading, Reading::Page(page) if page.is_cut);
+            let step = match http.exchange.handle_reading(&mut job.read, reading) {
+                Some(ExchangeStep::Stream(piece, _)) if is_leaving => Some(http.exchange.end_stream(piece)),
                 step => step,
             };
-            self.continue_exchange(now, conns, from, step, is_cut);
+            self.continue_exchange(now, conns, from, step, is_truncated);
         } else {
             self.continue_reply(conns, token, reading);
         }
@@ -282,30 +288,30 @@ impl Gateway {
 
     /// Completes a RESP read with `answer`, or schedules its next query.
     fn continue_reply(&mut self, conns: &dyn Sockets, token: usize, answer: Reading) {
-        let Some(Client { reads, .. }) = self.clients.get_mut(&token) else { return };
-        let Some(Job { read, .. }) = reads.jobs.front_mut() else { return };
+        let Some(ClientState { reads, .. }) = self.clients.get_mut(&token) else { return };
+        let Some(QueuedRead { read, .. }) = reads.jobs.front_mut() else { return };
         let reply = match answer {
             Reading::Page(page) => {
                 reads.listing.add(&page.entries);
                 return match read.advance(&page) {
                     Err(why) => self.end_read(token, Err(Failure::new(Code::Err, why))),
-                    Ok(_) if self.lacks_room(conns, token, page.is_cut) => {
+                    Ok(_) if self.exceeds_memory_limit(conns, token, page.is_cut) => {
                         self.served.refused += 1;
                         self.end_read(token, Err(Failure::Overloaded(None)));
                     }
-                    Ok(true) => self.reading.push(token),
+                    Ok(true) => self.due_reads.push(token),
                     Ok(false) => self.send_listing(token),
                 };
             }
             Reading::List(list) => match read.collect(list) {
                 Some(page) => reading::list(&page),
-                None => return self.reading.push(token),
+                None => return self.due_reads.push(token),
             },
             Reading::Balances(all) => reading::balances(read.query().accounts().unwrap_or(&[]), &all),
             Reading::Books(books) if read.query().is_sum() => reading::sums(&books),
             Reading::Books(books) => reading::books(&books),
             Reading::Accounts { .. } | Reading::Hidden | Reading::Partial(..) => {
-                unreachable!("no such question was asked")
+                unreachable!("no such query was sent")
             }
         };
         self.end_read(token, Ok(reply));
@@ -318,16 +324,16 @@ impl Gateway {
         now: Time,
         conns: &dyn Sockets,
         from: RequestId,
-        step: Option<Step>,
-        is_cut: bool,
+        step: Option<ExchangeStep>,
+        is_truncated: bool,
     ) {
-        if self.lacks_room(conns, from.token, is_cut) {
+        if self.exceeds_memory_limit(conns, from.token, is_truncated) {
             self.served.refused += 1;
             return self.end_read(from.token, Err(Failure::Overloaded(None)));
         }
-        let Some(step) = step else { return self.reading.push(from.token) };
+        let Some(step) = step else { return self.due_reads.push(from.token) };
         self.pop_read(from.token);
-        self.take_step(now, from, step);
+        self.run_step(now, from, step);
     }
 
     /// Submits the write that follows a read, under the login with which the read was accepted.
@@ -344,7 +350,7 @@ impl Gateway {
             http.exchange.follow_up(&request);
         }
         if let Some(job) = client.reads.jobs.front_mut() {
-            job.is_asking = true;
+            job.is_executing = true;
         }
         let mut op = Op::ledger(request);
         if let Err(denied) = login.check(&op) {
@@ -355,14 +361,14 @@ impl Gateway {
             self.served.refused += 1;
             return Err(Failure::Overloaded(None));
         }
-        login.sign(&mut op);
-        self.begin(now, Requester::Reader(from), op, Form::One);
+        login.attach_user(&mut op);
+        self.begin(now, OutcomeRecipient::Reader(from), op, ReplyShape::Single);
         Ok(())
     }
 
     /// Fails all blocking reads that have begun, because the server is stopping.
-    pub(super) fn end_waits(&mut self) {
-        let is_blocked = |job: &Job| job.began.is_some() && job.read.may_block();
+    pub(super) fn end_blocking_reads(&mut self) {
+        let is_blocked = |job: &QueuedRead| job.began.is_some() && job.read.may_block();
         let blocked =
             self.clients.iter().filter(|(_, client)| client.reads.jobs.front().is_some_and(is_blocked));
         for token in blocked.map(|(token, _)| *token).collect::<Vec<_>>() {
@@ -372,7 +378,7 @@ impl Gateway {
 
     /// Whether a reply has to be refused: [`MAX_LISTED_BYTES`] is exceeded, and the reply is long
     /// or its client does not read (Q4).
-    fn lacks_room(&self, conns: &dyn Sockets, token: usize, is_long: bool) -> bool {
+    fn exceeds_memory_limit(&self, conns: &dyn Sockets, token: usize, is_long: bool) -> bool {
         (is_long || conns.unread_bytes(token) > 0) && self.listed_bytes(conns) > MAX_LISTED_BYTES
     }
 
@@ -385,10 +391,10 @@ impl Gateway {
     }
 
     /// Removes the oldest read of a connection, and releases its pipeline position.
-    fn pop_read(&mut self, token: usize) -> Option<(Job, Listing)> {
+    fn pop_read(&mut self, token: usize) -> Option<(QueuedRead, EncodedEntries)> {
         let (job, listing) = self.clients.get_mut(&token)?.reads.pop()?;
-        if let Some(place) = job.place {
-            self.coordinator.release(place);
+        if let Some(position) = job.position {
+            self.coordinator.release(position);
         }
         Some((job, listing))
     }
@@ -397,7 +403,7 @@ impl Gateway {
     fn send_listing(&mut self, token: usize) {
         let Some((job, listing)) = self.pop_read(token) else { return };
         let Some(client) = self.clients.get_mut(&token) else { return };
-        client.answer_in_parts(|protocol| listing.finish(job.read.follows(), protocol));
+        client.answer_in_parts(|protocol| listing.finish(job.read.is_xread(), protocol));
         self.ready.push(token);
     }
 
@@ -424,35 +430,35 @@ mod tests {
 
     #[test]
     fn consumers_and_other_readers_have_places_of_their_own() {
-        let op = |line| Op::Query(Arc::new(read(line).question(Duration::ZERO)));
+        let op = |line| Op::Query(Arc::new(read(line).next_query(Duration::ZERO)));
         let blocked = op("XREAD BLOCK 0 STREAMS journal 0");
         let prompt = op("XREAD STREAMS journal 0");
-        let mut questions = Questions::within(Budget::default());
+        let mut questions = QueryQuotas::within(Budget::default());
         for (op, most) in [
-            (&blocked, Questions::MAX_WAITING),
-            (&prompt, Budget::default().prompt_questions),
-            (&op("STATEMENT a/EUR"), Questions::MAX_OF_ACCOUNTS),
+            (&blocked, QueryQuotas::MAX_BLOCKING),
+            (&prompt, Budget::default().nonblocking_queries),
+            (&op("STATEMENT a/EUR"), QueryQuotas::MAX_OF_ACCOUNTS),
         ] {
             for _ in 0..most {
                 assert!(questions.have_room_for(op));
-                *questions.count_of(op).expect("a question") += 1;
+                *questions.counter_for(op).expect("a question") += 1;
             }
             assert!(!questions.have_room_for(op));
         }
-        assert!(questions.have_room_for(&Op::Open) && questions.count_of(&Op::Open).is_none());
+        assert!(questions.have_room_for(&Op::Open) && questions.counter_for(&Op::Open).is_none());
     }
 
     #[test]
     fn a_connection_queues_a_limited_number_of_names() {
         let long = read(&format!("BALANCES{}", " a/EUR".repeat(1000)));
-        let mut reads = Reads::default();
-        let job = |number| Job {
+        let mut reads = ReadQueue::default();
+        let job = |number| QueuedRead {
             number,
             read: long.clone(),
             login: Login::Open,
             began: None,
-            is_asking: false,
-            place: None,
+            is_executing: false,
+            position: None,
         };
         assert_eq!((0..20).filter(|number| reads.push(job(*number))).count(), 16);
         assert!(reads.is_due(0) && !reads.is_due(1));
@@ -469,9 +475,16 @@ mod tests {
         let mut coordinator = Coordinator::hosted(topology, Timeouts::default(), now);
         let pipeline = RequestId { token: 1, number: 0 }.pipeline();
         let read = read("REVERSE 1798236286123-145600000001");
-        let place = Some(coordinator.reserve(pipeline, &Op::Query(Arc::new(read.query().clone()))));
-        let mut reads = Reads::default();
-        reads.push(Job { number: 0, read, login: Login::Open, began: None, is_asking: false, place });
+        let position = Some(coordinator.reserve(pipeline, &Op::Query(Arc::new(read.query().clone()))));
+        let mut reads = ReadQueue::default();
+        reads.push(QueuedRead {
+            number: 0,
+            read,
+            login: Login::Open,
+            began: None,
+            is_executing: false,
+            position,
+        });
         let op = Op::ledger(Request::close(&"a/EUR".parse().expect("a name")));
         let mut out = Output::default();
         coordinator.step(now, Input::Enqueue { pipeline, tag: 1, op }, &mut out);

@@ -4,44 +4,44 @@ use crate::bank::numbered::statement::{End, Movement, Statement};
 use crate::base::types::{AccountId, Reason};
 use crate::gateway::failure::{Code, Failure};
 use crate::gateway::resp::Reply;
-use crate::gateway::results::{Fetched, Success, Written};
-use crate::gateway::server::{Form, own_failures};
+use crate::gateway::results::{ReadResult, Success, WriteResult};
+use crate::gateway::server::{ReplyShape, own_failures};
 use crate::shard::Shard;
 use crate::two_phase::Op;
 
 /// Returns the reply for a successful operation.
 #[inline]
-pub(super) fn of_success(op: &Op, form: Form, success: Success) -> Result<Reply, Failure> {
+pub(super) fn of_success(op: &Op, form: ReplyShape, success: Success) -> Result<Reply, Failure> {
     match success {
-        Success::Write(Written::Committed) if form == Form::Each => {
+        Success::Write(WriteResult::Committed) if form == ReplyShape::Array => {
             Ok(Reply::Array(vec![Reply::OK; op.transfers().len()]))
         }
-        Success::Write(Written::Committed) => Ok(Reply::OK),
-        Success::Write(Written::Stamped { stamp, .. }) => Ok(bulk(stamp.to_text())),
+        Success::Write(WriteResult::Committed) => Ok(Reply::OK),
+        Success::Write(WriteResult::Stamped { stamp, .. }) => Ok(bulk(stamp.to_text())),
         Success::Read(fetched) => of_read(form, fetched),
     }
 }
 
-fn of_read(form: Form, fetched: Fetched) -> Result<Reply, Failure> {
+fn of_read(form: ReplyShape, fetched: ReadResult) -> Result<Reply, Failure> {
     Ok(match fetched {
-        Fetched::Account(info) if form == Form::Each => {
+        ReadResult::Account(info) if form == ReplyShape::Array => {
             let texts = info.fields().into_iter().flat_map(|(name, value)| [name.into(), value]);
             Reply::Array(texts.map(bulk).collect())
         }
         // The balance of the account `world` may be too large for a RESP integer.
-        Fetched::Account(info) => {
+        ReadResult::Account(info) => {
             i64::try_from(info.balance).map_or_else(|_| bulk(info.balance.to_string()), Reply::Integer)
         }
-        Fetched::Balance(balance) => money(balance),
-        Fetched::FullBalance { balance, reserved } => Reply::Array(vec![money(balance), money(reserved)]),
-        Fetched::Statement(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {
+        ReadResult::Balance(balance) => money(balance),
+        ReadResult::FullBalance { balance, reserved } => Reply::Array(vec![money(balance), money(reserved)]),
+        ReadResult::Statement(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {
             return Err(own_failures::history_timed_out());
         }
-        Fetched::Statement(statement) => listed(&statement),
-        Fetched::Session(session) => bulk(session.to_string()),
+        ReadResult::Statement(statement) => listed(&statement),
+        ReadResult::Session(session) => bulk(session.to_string()),
         // A bulk string, because some libraries turn every simple string into `true`.
-        Fetched::Found(found) => bulk(found.to_string()),
-        Fetched::Past(_) => unreachable!("a read of the past encodes its own answers"),
+        ReadResult::Found(found) => bulk(found.to_string()),
+        ReadResult::Query(_) => unreachable!("a read of the past encodes its own answers"),
     })
 }
 
@@ -96,7 +96,10 @@ mod tests {
     #[test]
     fn a_history_that_runs_out_of_time_says_so() {
         let statement = Statement { movements: Vec::new(), end: End::TimeUp };
-        assert_eq!(of_read(Form::One, Fetched::Statement(statement)), Err(own_failures::history_timed_out()));
+        assert_eq!(
+            of_read(ReplyShape::Single, ReadResult::Statement(statement)),
+            Err(own_failures::history_timed_out())
+        );
     }
 
     /// All other reads wait until a majority has settled whose state is right (P4).

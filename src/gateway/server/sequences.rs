@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::base::types::Time;
 use crate::gateway::server::Sockets;
-use crate::gateway::server::{Gateway, Requester};
+use crate::gateway::server::{Gateway, OutcomeRecipient};
 use crate::net::call::{Call, CallAnswer, CallResult, named};
 use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode, StepOutcome};
 
@@ -54,7 +54,7 @@ impl Gateway {
         let mut begun = 0;
         let mut refusal = None;
         for (_, request) in named::decode_calls(calls).into_iter().flatten() {
-            let from = Requester::Sequence { pipeline, index: begun as u32 };
+            let from = OutcomeRecipient::Sequence { pipeline, index: begun as u32 };
             let call = Call { tag, op: Op::ledger(request) };
             refusal = self.begin_call(now, conns, token, &login, call, from);
             if refusal.is_some() {
@@ -72,7 +72,7 @@ impl Gateway {
     }
 
     /// Stores the outcome of one transaction, and answers the program after the last one.
-    pub(super) fn answer_step(
+    pub(super) fn record_sequence_outcome(
         &mut self,
         conns: &mut dyn Sockets,
         pipeline: PipelineId,
@@ -81,7 +81,7 @@ impl Gateway {
         outcome: Outcome,
     ) {
         let Some(sequence) = self.sequences.open.get_mut(&pipeline.number) else { return };
-        self.programs.ended(sequence.token, op);
+        self.programs.record_end(sequence.token, op);
         sequence.outcomes[index as usize] = outcome.into();
         sequence.missing -= 1;
         if sequence.missing == 0

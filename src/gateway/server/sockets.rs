@@ -108,7 +108,7 @@ impl Sockets for Conns {
     }
 
     fn unread_bytes(&self, token: usize) -> usize {
-        Conns::unread_bytes(self, token)
+        Conns::queued_bytes(self, token)
     }
 
     fn buffer_bytes(&self, token: usize) -> usize {

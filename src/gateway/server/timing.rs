@@ -9,42 +9,42 @@ use crate::two_phase::named::spans_shards;
 
 #[derive(Clone, Copy)]
 pub(super) enum Timing {
-    Within,
-    Across,
+    IntraShard,
+    CrossShard,
     Read,
 }
 
 impl Timing {
     /// Classifies an operation. Returns `None` if its duration is not recorded.
     pub(super) fn of(topology: &Topology, map: &BucketMap, op: &Op) -> Option<Timing> {
-        let is_within = match op {
+        let is_intra_shard = match op {
             Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => {
                 Scope::of(transfer, topology)? == Scope::IntraShard
             }
             Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => {
                 let home = topology.placement().home_of(transfers.first()?.from)?;
-                let mut is_within = true;
+                let mut is_intra_shard = true;
                 for transfer in transfers {
-                    is_within &= validate(topology, transfer).ok()? == (home, home);
+                    is_intra_shard &= validate(topology, transfer).ok()? == (home, home);
                 }
-                is_within
+                is_intra_shard
             }
             Op::Ledger { request, .. } if !request.kind().pays() => return None,
             Op::Ledger { request, .. } => !spans_shards(map, request),
             // The duration of a blocking read says nothing about the speed of the bank.
-            Op::Query(_) if reads::waits(op) => return None,
+            Op::Query(_) if reads::is_blocking(op) => return None,
             Op::Read(_, _) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
                 return Some(Timing::Read);
             }
             Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Sequence { .. } | Op::Settle => return None,
         };
-        Some(if is_within { Timing::Within } else { Timing::Across })
+        Some(if is_intra_shard { Timing::IntraShard } else { Timing::CrossShard })
     }
 
     pub(super) fn durations(self, served: &mut Served) -> &mut Durations {
         match self {
-            Timing::Within => &mut served.within,
-            Timing::Across => &mut served.across,
+            Timing::IntraShard => &mut served.within,
+            Timing::CrossShard => &mut served.across,
             Timing::Read => &mut served.reads,
         }
     }

@@ -3,14 +3,14 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::journal::files::{self, Header, REJECTED, Span};
-use crate::wal::{Disk, DiskFile, Identity};
+use crate::journal::files::{self, FileSpan, JournalFileHeader, REJECTED};
+use crate::wal::{DirectoryIdentity, Disk, DiskFile};
 
 const OWNER: &str = "owner-";
 
 /// The way in which a reader verifies that bytes belong to its journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::journal) enum Proof {
+pub(in crate::journal) enum ReadCheck {
     /// The reader checks only the checksums of events, so the file must have the same seal (end
     /// hash) as the stub (J9).
     Seal,
@@ -25,14 +25,14 @@ pub(in crate::journal) enum Proof {
 /// The file cannot be opened. A different file under its name is reported as a missing file.
 pub(super) fn read(
     disk: &impl Disk,
-    file: Span,
+    file: FileSpan,
     skip: u64,
     length: u64,
-    proof: Proof,
+    check: ReadCheck,
 ) -> io::Result<Vec<u8>> {
     let opened = disk.open(&file.file_name())?;
-    let seal = Header::of(&opened, file.start.position).end;
-    if seal.map_or(proof == Proof::Seal, |seal| seal != file.end) {
+    let seal = JournalFileHeader::of(&opened, file.start.position).end;
+    if seal.map_or(check == ReadCheck::Seal, |seal| seal != file.end) {
         let text = format!("{} is not the file that has moved there", file.file_name());
         return Err(io::Error::new(ErrorKind::NotFound, text));
     }
@@ -40,33 +40,33 @@ pub(super) fn read(
 }
 
 /// The cold directory of one server, on any kind of disk.
-pub(super) trait Directory: Send + Sync {
+pub(super) trait ColdDirectory: Send + Sync {
     /// Fails unless the directory exists and belongs to this server.
     fn check_owner(&self) -> io::Result<()>;
     /// Marks the directory as this server's if it is empty. Fails unless it then belongs to this
     /// server.
     fn claim(&self) -> io::Result<()>;
     /// See [`read`].
-    fn read(&self, file: Span, skip: u64, length: u64, proof: Proof) -> io::Result<Vec<u8>>;
+    fn read(&self, file: FileSpan, skip: u64, length: u64, check: ReadCheck) -> io::Result<Vec<u8>>;
     /// The length of a file, its header included.
-    fn size(&self, file: Span) -> io::Result<u64>;
+    fn size(&self, file: FileSpan) -> io::Result<u64>;
     /// Writes a sealed file, makes it durable, and reads it back.
-    fn store(&self, file: Span, bytes: &[u8]) -> io::Result<()>;
+    fn store(&self, file: FileSpan, bytes: &[u8]) -> io::Result<()>;
 }
 
 /// A cold directory with the name of its owner's marker file. It is opened again for each call,
 /// because another volume may have been mounted.
-pub(super) struct Owned<F> {
+pub(super) struct OwnedDirectory<F> {
     /// Opens the directory, for writing if the argument is `true`.
     open: F,
     marker: String,
 }
 
-impl<F> Owned<F> {
+impl<F> OwnedDirectory<F> {
     /// The marker does not include the disk's incarnation, so a server keeps the directory when its
     /// own disk is replaced.
-    pub(super) fn new(owner: &Identity, open: F) -> Owned<F> {
-        Owned { open, marker: format!("{OWNER}{}-{:032x}", owner.server, owner.cluster_id) }
+    pub(super) fn new(owner: &DirectoryIdentity, open: F) -> OwnedDirectory<F> {
+        OwnedDirectory { open, marker: format!("{OWNER}{}-{:032x}", owner.server, owner.cluster_id) }
     }
 }
 
@@ -74,7 +74,7 @@ fn is_empty(disk: &impl Disk) -> io::Result<bool> {
     Ok(disk.list()?.iter().all(|name| name == "lost+found" || name.starts_with('.')))
 }
 
-impl<D: Disk, F: Fn(bool) -> io::Result<D> + Send + Sync> Directory for Owned<F> {
+impl<D: Disk, F: Fn(bool) -> io::Result<D> + Send + Sync> ColdDirectory for OwnedDirectory<F> {
     fn check_owner(&self) -> io::Result<()> {
         let disk = (self.open)(false)?;
         match disk.open(&self.marker) {
@@ -101,25 +101,25 @@ impl<D: Disk, F: Fn(bool) -> io::Result<D> + Send + Sync> Directory for Owned<F>
         (self.open)(true)?.sync_dir()
     }
 
-    fn read(&self, file: Span, skip: u64, length: u64, proof: Proof) -> io::Result<Vec<u8>> {
-        read(&(self.open)(false)?, file, skip, length, proof)
+    fn read(&self, file: FileSpan, skip: u64, length: u64, check: ReadCheck) -> io::Result<Vec<u8>> {
+        read(&(self.open)(false)?, file, skip, length, check)
     }
 
-    fn size(&self, file: Span) -> io::Result<u64> {
+    fn size(&self, file: FileSpan) -> io::Result<u64> {
         (self.open)(false)?.open(&file.file_name())?.len()
     }
 
-    fn store(&self, file: Span, bytes: &[u8]) -> io::Result<()> {
+    fn store(&self, file: FileSpan, bytes: &[u8]) -> io::Result<()> {
         self.check_owner()?;
         let disk = (self.open)(true)?;
         let name = file.file_name();
         // A file with other events may be all that is left of an earlier history.
-        if Header::read(&disk, file.start.position)?.end.is_some_and(|end| end != file.end) {
+        if JournalFileHeader::read(&disk, file.start.position)?.end.is_some_and(|end| end != file.end) {
             disk.rename(&name, &format!("{name}{REJECTED}"))?;
         }
-        files::write_whole(&disk, &name, &Header::sealed(file).encode(), bytes)?;
+        files::write_atomically(&disk, &name, &JournalFileHeader::sealed(file).encode(), bytes)?;
         self.check_owner()?;
-        if self.read(file, 0, file.bytes(), Proof::Seal)? != bytes {
+        if self.read(file, 0, file.bytes(), ReadCheck::Seal)? != bytes {
             return Err(io::Error::other(format!("{name} differs from what was just written")));
         }
         Ok(())

@@ -8,32 +8,39 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
-use super::worker::Order;
-use crate::bank::named::Event;
-use crate::journal::files::Span;
+use super::worker::ColdJob;
+use crate::bank::named::JournalEvent;
+use crate::journal::files::FileSpan;
 
 /// The oldest events are evicted when the cache exceeds this size.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
 
 /// The position of an event, and its bytes unless they could not be read.
-pub(in crate::journal) type Arrival = (u64, Option<Vec<u8>>);
+pub(in crate::journal) type LoadedEvent = (u64, Option<Vec<u8>>);
 
 pub(in crate::journal) struct EventCache {
-    reads: Sender<Order>,
-    reply: Sender<Arrival>,
-    arrivals: Receiver<Arrival>,
+    reads: Sender<ColdJob>,
+    reply: Sender<LoadedEvent>,
+    arrivals: Receiver<LoadedEvent>,
     /// The events by position. `None` while the event is being read.
     events: BTreeMap<u64, Option<Vec<u8>>>,
     /// The positions of the events that have arrived, oldest first.
-    order: VecDeque<u64>,
+    arrival_order: VecDeque<u64>,
     /// The total size of the cached events.
     bytes: usize,
 }
 
 impl EventCache {
-    pub(super) fn new(reads: Sender<Order>) -> EventCache {
+    pub(super) fn new(reads: Sender<ColdJob>) -> EventCache {
         let (reply, arrivals) = unbounded();
-        EventCache { reads, reply, arrivals, events: BTreeMap::new(), order: VecDeque::new(), bytes: 0 }
+        EventCache {
+            reads,
+            reply,
+            arrivals,
+            events: BTreeMap::new(),
+            arrival_order: VecDeque::new(),
+            bytes: 0,
+        }
     }
 
     /// Adds the events that the worker has read, and evicts the oldest ones.
@@ -44,11 +51,11 @@ impl EventCache {
                 continue;
             };
             self.bytes += event.len();
-            self.order.push_back(position);
+            self.arrival_order.push_back(position);
             self.events.insert(position, Some(event));
         }
         while self.bytes > MAX_BYTES
-            && let Some(oldest) = self.order.pop_front()
+            && let Some(oldest) = self.arrival_order.pop_front()
         {
             self.bytes -= self.events.remove(&oldest).flatten().map_or(0, |event| event.len());
         }
@@ -56,10 +63,10 @@ impl EventCache {
 
     /// Returns the event at `position` in the cold `file`, if it has arrived. Otherwise requests it
     /// from the worker.
-    pub(in crate::journal) fn get(&mut self, file: Span, position: u64) -> Option<Event<'_>> {
+    pub(in crate::journal) fn get(&mut self, file: FileSpan, position: u64) -> Option<JournalEvent<'_>> {
         if !self.events.contains_key(&position) {
-            self.reads.try_send(Order::Event { file, position, reply: self.reply.clone() }).ok()?;
+            self.reads.try_send(ColdJob::Event { file, position, reply: self.reply.clone() }).ok()?;
         }
-        Event::decode(self.events.entry(position).or_default().as_deref()?)
+        JournalEvent::decode(self.events.entry(position).or_default().as_deref()?)
     }
 }

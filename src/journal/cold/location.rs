@@ -10,9 +10,9 @@ use std::time::Duration;
 use crossbeam::channel::{Receiver, TryRecvError, bounded};
 use parking_lot::Mutex;
 
-use super::directory::{self, Directory, Owned, Proof};
-use crate::journal::files::{self, HEADER_BYTES, Header, Span};
-use crate::wal::{Disk, DiskFile, FileDisk, Identity, read_identity};
+use super::directory::{self, ColdDirectory, OwnedDirectory, ReadCheck};
+use crate::journal::files::{self, FileSpan, HEADER_BYTES, JournalFileHeader};
+use crate::wal::{DirectoryIdentity, Disk, DiskFile, FileDisk, read_identity};
 
 /// The name of the file. It has one line of text, so that an operator can point a copied directory
 /// elsewhere.
@@ -74,7 +74,7 @@ pub(super) fn recorded(disk: &impl Disk) -> Option<PathBuf> {
 }
 
 pub(super) fn record(disk: &impl Disk, path: &Path) -> io::Result<()> {
-    files::write_whole(disk, FILE, path.as_os_str().as_bytes(), b"\n").map(drop)
+    files::write_atomically(disk, FILE, path.as_os_str().as_bytes(), b"\n").map(drop)
 }
 
 /// Like [`files::read_events`], but follows a stub. The caller has to verify the running hash.
@@ -86,22 +86,23 @@ pub(in crate::journal) fn read_events(
 ) -> io::Result<Vec<u8>> {
     let Some(opened) = files::open(disk, &files::file_name(position))? else { return Ok(Vec::new()) };
     if opened.len().is_ok_and(|bytes| bytes == HEADER_BYTES)
-        && let Some(file) = Header::of(&opened, position).cold_file()
+        && let Some(file) = JournalFileHeader::of(&opened, position).cold_file()
     {
         // A recovery also reads directories whose identity file is lost.
         let owner = read_identity(disk).ok().map(|(identity, _)| identity);
-        let read =
-            recorded(disk).ok_or_else(unknown).and_then(|dir| read_in_time(dir, owner, file, skip, length));
+        let read = recorded(disk)
+            .ok_or_else(unknown)
+            .and_then(|dir| read_with_timeout(dir, owner, file, skip, length));
         return read.map_err(|cause| io::Error::other(Unavailable { file: file.file_name(), cause }));
     }
     Ok(files::read_from(&opened, skip, length))
 }
 
 /// Reads a cold file with a timeout. A file read cannot be cancelled, so it runs on its own thread.
-fn read_in_time(
+fn read_with_timeout(
     dir: PathBuf,
-    owner: Option<Identity>,
-    file: Span,
+    owner: Option<DirectoryIdentity>,
+    file: FileSpan,
     skip: u64,
     length: u64,
 ) -> io::Result<Vec<u8>> {
@@ -113,10 +114,10 @@ fn read_in_time(
     let (result, pending) = bounded(1);
     let path = dir.clone();
     let read = move || {
-        let open = |_: bool| io::Result::Ok(FileDisk::look(&path));
-        let owned = owner.map_or(Ok(()), |owner| Owned::new(&owner, open).check_owner());
-        let disk = FileDisk::look(&path);
-        let _ = result.send(owned.and_then(|()| directory::read(&disk, file, skip, length, Proof::Hash)));
+        let open = |_: bool| io::Result::Ok(FileDisk::open_read_only(&path));
+        let owned = owner.map_or(Ok(()), |owner| OwnedDirectory::new(&owner, open).check_owner());
+        let disk = FileDisk::open_read_only(&path);
+        let _ = result.send(owned.and_then(|()| directory::read(&disk, file, skip, length, ReadCheck::Hash)));
     };
     std::thread::Builder::new().name("cold audit".into()).spawn(read)?;
     pending.recv_timeout(READ_TIMEOUT).unwrap_or_else(|_| {

@@ -26,30 +26,30 @@ use std::sync::Arc;
 
 use crossbeam::channel::{Sender, bounded};
 
-use super::view::{Doubt, View};
-use super::{Journal, Keeper, MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS, Reader};
-use crate::shard::{Excerpt, Task};
+use super::view::{JournalView, ReadFailure};
+use super::{Journal, JournalReader, Keeper, MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS};
+use crate::shard::{ExcerptRequest, JournalReadTask};
 use crate::wal::Disk;
 
-pub(super) use directory::Proof;
+pub(super) use directory::ReadCheck;
 pub(crate) use location::{is_unavailable, reported_error};
 pub use volume::ColdOptions;
-pub(crate) use volume::{Trouble, Volume};
+pub(crate) use volume::{Volume, VolumeProblem};
 
 use events::EventCache;
 use mover::Mover;
-use worker::Worker;
+use worker::ColdWorker;
 
 /// The number of small reads that may wait for the volume. Further ones are retried later.
 const MAX_QUEUED_READS: usize = 4096;
 
 /// The components of a journal that wait for the volume. Each needs a thread of its own.
-pub(crate) struct Workers<D: Disk> {
+pub(crate) struct ColdWorkers<D: Disk> {
     /// Moves and verifies whole files.
-    pub files: Worker<D>,
+    pub files: ColdWorker<D>,
     /// Reads the events of old idempotency keys, and the chunks that peers request.
-    pub reads: Worker<D>,
-    pub reader: Reader<D>,
+    pub reads: ColdWorker<D>,
+    pub reader: JournalReader<D>,
 }
 
 /// Connects a journal that was just opened to its cold directory, if it has one.
@@ -61,8 +61,8 @@ pub(crate) fn attach<D: Disk + Clone>(
     volume: Option<&Arc<Volume>>,
     journal: &mut Journal<D>,
     keeper: &mut Keeper<D>,
-    reader: &mut Reader<D>,
-) -> io::Result<Option<Workers<D>>> {
+    reader: &mut JournalReader<D>,
+) -> io::Result<Option<ColdWorkers<D>>> {
     let Some(volume) = volume else {
         return if keeper.has_moved_files() { Err(location::unknown()) } else { Ok(None) };
     };
@@ -73,45 +73,56 @@ pub(crate) fn attach<D: Disk + Clone>(
     journal.cold_events = Some(EventCache::new(reads.clone()));
     journal.volume = Some(volume.clone());
     keeper.mover = Some(Mover::new(volume.clone(), files, reads));
-    reader.handover = Some(Handover { volume: volume.clone(), tasks, excerpts });
-    let worker = |orders| Worker::new(journal.disk.clone(), volume.clone(), orders, journal.jobs.clone());
+    reader.forwarder = Some(ColdForwarder { volume: volume.clone(), tasks, excerpts });
+    let worker = |jobs| ColdWorker::new(journal.disk.clone(), volume.clone(), jobs, journal.jobs.clone());
     let reader = reader.sibling(queued_tasks, queued_excerpts);
-    Ok(Some(Workers { files: worker(queued_files), reads: worker(queued_reads), reader }))
+    Ok(Some(ColdWorkers { files: worker(queued_files), reads: worker(queued_reads), reader }))
 }
 
 /// Passes the queries that need a cold file to the second reader, so that they delay no others.
-pub(super) struct Handover<F> {
+pub(super) struct ColdForwarder<F> {
     volume: Arc<Volume>,
-    tasks: Sender<(Task, Arc<View<F>>)>,
-    excerpts: Sender<(Excerpt, Arc<View<F>>)>,
+    tasks: Sender<(JournalReadTask, Arc<JournalView<F>>)>,
+    excerpts: Sender<(ExcerptRequest, Arc<JournalView<F>>)>,
 }
 
-impl<F> Handover<F> {
+impl<F> ColdForwarder<F> {
     /// Forwards a query that has failed with `failure`. Returns whether the queue had space, or
     /// `None` if the second reader could not answer either.
-    pub(super) fn task(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt, task: &Task) -> Option<bool> {
-        Some(self.tasks.try_send((task.clone(), self.view(disk, view, doubt)?)).is_ok())
+    pub(super) fn forward_task(
+        &self,
+        disk: &impl Disk,
+        view: &JournalView<F>,
+        failure: ReadFailure,
+        task: &JournalReadTask,
+    ) -> Option<bool> {
+        Some(self.tasks.try_send((task.clone(), self.view(disk, view, failure)?)).is_ok())
     }
 
     /// Like [`ColdForwarder::forward_task`], for the request of a child shard.
-    pub(super) fn excerpt(
+    pub(super) fn forward_excerpt(
         &self,
         disk: &impl Disk,
-        view: &View<F>,
-        doubt: Doubt,
-        excerpt: &Excerpt,
+        view: &JournalView<F>,
+        failure: ReadFailure,
+        excerpt: &ExcerptRequest,
     ) -> Option<bool> {
-        Some(self.excerpts.try_send((excerpt.clone(), self.view(disk, view, doubt)?)).is_ok())
+        Some(self.excerpts.try_send((excerpt.clone(), self.view(disk, view, failure)?)).is_ok())
     }
 
     /// Returns a view that can read cold files, if `failure` is in one and the volume does not
     /// hang.
-    fn view(&self, disk: &impl Disk, view: &View<F>, doubt: Doubt) -> Option<Arc<View<F>>> {
-        let Doubt::Event(position) = doubt else { return None };
+    fn view(
+        &self,
+        disk: &impl Disk,
+        view: &JournalView<F>,
+        failure: ReadFailure,
+    ) -> Option<Arc<JournalView<F>>> {
+        let ReadFailure::Event(position) = failure else { return None };
         if view.cold_file(disk, position).is_none() || self.volume.hangs() {
             return None;
         }
         let cold = Some(self.volume.clone());
-        Some(Arc::new(View { sealed: view.sealed.clone(), runs: view.runs.clone(), cold, ..*view }))
+        Some(Arc::new(JournalView { sealed: view.sealed.clone(), runs: view.runs.clone(), cold, ..*view }))
     }
 }

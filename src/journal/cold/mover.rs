@@ -9,12 +9,12 @@ use std::time::Duration;
 use crossbeam::channel::Sender;
 
 use super::Volume;
-use super::worker::{Order, Outcome};
+use super::worker::{ColdJob, ColdJobResult};
 use crate::bank::named::Anchor;
 use crate::base::types::{NodeId, Time};
 use crate::journal::census::Census;
-use crate::journal::fetch::Wanted;
-use crate::journal::files::{Files, Span};
+use crate::journal::fetch::RequestedChunk;
+use crate::journal::files::{FileSpan, Files};
 use crate::shard::Notice;
 use crate::wal::{Disk, is_full};
 
@@ -22,17 +22,17 @@ use crate::wal::{Disk, is_full};
 /// enough to move.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The backoff after a job has failed.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 /// A server fetches no further old files while this many wait for their move.
 pub(in crate::journal) const MAX_FETCHED_FILES: usize = 16;
 
 pub(in crate::journal) struct Mover {
     volume: Arc<Volume>,
-    orders: Sender<Order>,
-    reads: Sender<Order>,
+    jobs: Sender<ColdJob>,
+    reads: Sender<ColdJob>,
     /// Whether the worker has a job whose result has not been handled yet.
     is_waiting: bool,
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<ColdJobResult>,
     /// Whether the last probe has succeeded.
     is_present: bool,
     probe_due: Time,
@@ -44,11 +44,11 @@ pub(in crate::journal) struct Mover {
 }
 
 impl Mover {
-    pub(super) fn new(volume: Arc<Volume>, orders: Sender<Order>, reads: Sender<Order>) -> Mover {
+    pub(super) fn new(volume: Arc<Volume>, jobs: Sender<ColdJob>, reads: Sender<ColdJob>) -> Mover {
         let now = Time::default();
         Mover {
             volume,
-            orders,
+            jobs,
             reads,
             is_waiting: false,
             outcome: None,
@@ -74,8 +74,8 @@ impl Mover {
 
     /// Passes a peer's request for a chunk of a cold file to a worker. Returns whether the worker
     /// will answer it.
-    pub(in crate::journal) fn serve(&self, file: Span, peer: NodeId, wanted: Wanted) -> bool {
-        !self.volume.hangs() && self.reads.try_send(Order::Serve { file, peer, wanted }).is_ok()
+    pub(in crate::journal) fn serve(&self, file: FileSpan, peer: NodeId, wanted: RequestedChunk) -> bool {
+        !self.volume.hangs() && self.reads.try_send(ColdJob::Serve { file, peer, wanted }).is_ok()
     }
 
     /// Whether the gap that ends at `end` may be fetched. The data directory is too small for the
@@ -92,11 +92,12 @@ impl Mover {
         files: &mut Files<D>,
         indexed: u64,
     ) -> io::Result<bool> {
-        let has_loaded = matches!(self.outcome, Some(Outcome::Loaded(..) | Outcome::Compared { .. }));
+        let has_loaded =
+            matches!(self.outcome, Some(ColdJobResult::Loaded(..) | ColdJobResult::Compared { .. }));
         if let Some(outcome) = self.outcome.take() {
             self.is_waiting = false;
-            match self.conclude(now, outcome, files) {
-                Err(e) if is_full(&e) => self.copy_due = now + RETRY,
+            match self.handle_outcome(now, outcome, files) {
+                Err(e) if is_full(&e) => self.copy_due = now + RETRY_BACKOFF,
                 done => done?,
             }
         }
@@ -110,49 +111,54 @@ impl Mover {
         }
         self.fetched.retain(|position| files.hot_span(*position).is_some());
         if !self.is_waiting
-            && let Some(order) = self.next_order(now, files, indexed)
+            && let Some(job) = self.next_job(now, files, indexed)
         {
             self.is_waiting = true;
-            self.orders.try_send(order).map_err(|_| {
+            self.jobs.try_send(job).map_err(|_| {
                 io::Error::other("the thread for cold files has ended; see its message above")
             })?;
         }
         Ok(has_loaded)
     }
 
-    fn conclude<D: Disk>(&mut self, now: Time, outcome: Outcome, files: &mut Files<D>) -> io::Result<()> {
+    fn handle_outcome<D: Disk>(
+        &mut self,
+        now: Time,
+        outcome: ColdJobResult,
+        files: &mut Files<D>,
+    ) -> io::Result<()> {
         match outcome {
-            Outcome::Probed { is_present } => {
+            ColdJobResult::Probed { is_present } => {
                 // The volume may come back without its files, or with other contents.
                 if !is_present {
                     self.census = Census::default();
                 } else if !self.is_present {
-                    files.doubt_cold_neighbours(u64::MAX);
+                    files.check_cold_neighbours(u64::MAX);
                     self.load_due = now;
                 }
                 self.is_present = is_present;
                 self.probe_due = now + INTERVAL;
-                files.keep_room_for_stubs();
+                files.reserve_space_for_stubs();
             }
-            Outcome::Copied(span) => files.leave_stub(span)?,
-            Outcome::Suspect(span) => {
-                self.copy_due = now + RETRY;
+            ColdJobResult::Copied(span) => files.leave_stub(span)?,
+            ColdJobResult::Suspect(span) => {
+                self.copy_due = now + RETRY_BACKOFF;
                 if files.hot_span(span.start.position) == Some(span) {
                     files.check(span)?;
                 }
             }
-            Outcome::CopyFailed => self.copy_due = now + RETRY,
-            Outcome::Loaded(span, bytes) => files.loaded(span, bytes),
-            Outcome::LoadFailed(span) => {
-                self.load_due = now + RETRY;
+            ColdJobResult::CopyFailed => self.copy_due = now + RETRY_BACKOFF,
+            ColdJobResult::Loaded(span, bytes) => files.loaded(span, bytes),
+            ColdJobResult::LoadFailed(span) => {
+                self.load_due = now + RETRY_BACKOFF;
                 files.load_failed(span.start.position);
             }
-            Outcome::Compared { batch, loads } => {
+            ColdJobResult::Compared { batch, loads } => {
                 for load in loads {
                     match load {
                         // Each round meets this file again, so a backoff would never end.
-                        Outcome::LoadFailed(span) => files.load_failed(span.start.position),
-                        load => self.conclude(now, load, files)?,
+                        ColdJobResult::LoadFailed(span) => files.load_failed(span.start.position),
+                        load => self.handle_outcome(now, load, files)?,
                     }
                 }
                 self.census.advance(now, &batch);
@@ -161,26 +167,26 @@ impl Mover {
         Ok(())
     }
 
-    fn next_order<D: Disk>(&mut self, now: Time, files: &mut Files<D>, indexed: u64) -> Option<Order> {
+    fn next_job<D: Disk>(&mut self, now: Time, files: &mut Files<D>, indexed: u64) -> Option<ColdJob> {
         if self.probe_due <= now {
             let moved_bytes = files.moved_bytes();
             self.volume.set_moved_bytes(moved_bytes);
-            return Some(Order::Probe { has_moved_files: moved_bytes > 0 });
+            return Some(ColdJob::Probe { has_moved_files: moved_bytes > 0 });
         }
         if !self.is_present {
             return None;
         }
         if self.census.due() <= now {
             let batch = self.census.next_batch(files.intact_cold_spans());
-            let with_file = |span: Span| Some((files.cold_file(span.start.position)?, span));
-            return Some(Order::Compare(batch.into_iter().filter_map(with_file).collect()));
+            let with_file = |span: FileSpan| Some((files.cold_file(span.start.position)?, span));
+            return Some(ColdJob::Compare(batch.into_iter().filter_map(with_file).collect()));
         }
         // Until the first events arrive from the state, the files cannot be verified.
         files.head()?;
         let may_load = self.load_due <= now;
         if self.copy_due <= now && !(may_load && files.index_waits()) {
             match self.next_to_move(files, indexed) {
-                Some(span) => return Some(Order::Copy(span)),
+                Some(span) => return Some(ColdJob::Copy(span)),
                 None => self.copy_due = now + INTERVAL,
             }
         }
@@ -188,22 +194,22 @@ impl Mover {
             return None;
         }
         let (file, span) = files.next_to_load()?;
-        Some(Order::Load { file, span })
+        Some(ColdJob::Load { file, span })
     }
 
     /// Selects the next file to move. A file stays until it is indexed, so that the search for new
     /// keys does not depend on the volume (J9). Fetched files cannot wait for that, because they
     /// arrive backwards, and the index is built forwards.
-    fn next_to_move<D: Disk>(&self, files: &Files<D>, indexed: u64) -> Option<Span> {
+    fn next_to_move<D: Disk>(&self, files: &Files<D>, indexed: u64) -> Option<FileSpan> {
         let oldest =
             files.oldest_hot_span().filter(|span| span.end.position <= indexed && self.is_old(files, *span));
         let fetched = self.fetched.last().and_then(|position| files.hot_span(*position));
-        fetched.into_iter().chain(oldest).find(|span| files.vouches_for(span.end))
+        fetched.into_iter().chain(oldest).find(|span| files.has_chain_from(span.end))
     }
 
     /// Whether a file is old enough to move. A file whose time cannot be read is treated as old,
     /// and the attempt to move it finds its damage.
-    fn is_old<D: Disk>(&self, files: &Files<D>, span: Span) -> bool {
+    fn is_old<D: Disk>(&self, files: &Files<D>, span: FileSpan) -> bool {
         self.volume.is_old(files.time_at_end(span).unwrap_or(0))
     }
 }

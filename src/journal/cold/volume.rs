@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::directory::{Directory, Owned, Proof};
+use super::directory::{ColdDirectory, OwnedDirectory, ReadCheck};
 use super::location;
 use crate::base::clock::wall_time;
 use crate::base::os;
-use crate::journal::files::{HEADER_BYTES, Span};
+use crate::journal::files::{FileSpan, HEADER_BYTES};
 use crate::net::security::keep_private;
-use crate::wal::{Disk, FileDisk, Identity};
+use crate::wal::{DirectoryIdentity, Disk, FileDisk};
 
 /// A call is *slow* if it takes longer than this, plus the same again for each MiB.
 const SLOW: Duration = Duration::from_secs(1);
@@ -35,22 +35,22 @@ pub struct ColdOptions {
 
 /// A problem of the cold volume. The strings are error messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum VolumeProblem {
     Unreadable(String),
     Unwritable(String),
     Slow,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
+enum VolumeAccess {
     Read,
     Write,
 }
 
 #[derive(Default)]
-struct Health {
+struct VolumeHealth {
     /// For each call in progress, its kind and the time from which it is slow.
-    calls: HashMap<ThreadId, (Access, Instant)>,
+    calls: HashMap<ThreadId, (VolumeAccess, Instant)>,
     last_slow: Option<Instant>,
     /// The error of the last probe. `load` and `store` have those of the last load and the last
     /// store.
@@ -65,10 +65,10 @@ struct Health {
 /// The cold directory of a running server. The mutex is never held during a call to the disk.
 pub(crate) struct Volume {
     options: ColdOptions,
-    directory: Box<dyn Directory>,
+    directory: Box<dyn ColdDirectory>,
     /// The wall clock, in nanoseconds since 1970.
     clock: fn() -> u64,
-    health: Mutex<Health>,
+    health: Mutex<VolumeHealth>,
 }
 
 impl Volume {
@@ -78,7 +78,7 @@ impl Volume {
     pub(crate) fn of(
         hot: &impl Disk,
         hot_path: PathBuf,
-        owner: &Identity,
+        owner: &DirectoryIdentity,
         options: Option<ColdOptions>,
         is_private: bool,
     ) -> Option<Volume> {
@@ -103,7 +103,7 @@ impl Volume {
                     )
                 });
             }
-            if writes { FileDisk::open(&dir) } else { Ok(FileDisk::look(&dir)) }
+            if writes { FileDisk::open(&dir) } else { Ok(FileDisk::open_read_only(&dir)) }
         };
         Some(Volume::new(options, owner, wall_time, open))
     }
@@ -111,11 +111,16 @@ impl Volume {
     /// `open` opens the directory, for writing if its argument is true.
     pub(in crate::journal) fn new<D: Disk>(
         options: ColdOptions,
-        owner: &Identity,
+        owner: &DirectoryIdentity,
         clock: fn() -> u64,
         open: impl Fn(bool) -> io::Result<D> + Send + Sync + 'static,
     ) -> Volume {
-        Volume { options, directory: Box::new(Owned::new(owner, open)), clock, health: Mutex::default() }
+        Volume {
+            options,
+            directory: Box::new(OwnedDirectory::new(owner, open)),
+            clock,
+            health: Mutex::default(),
+        }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -136,29 +141,29 @@ impl Volume {
         self.health.lock().moved_bytes = bytes;
     }
 
-    pub(crate) fn trouble(&self) -> Option<Trouble> {
+    pub(crate) fn problem(&self) -> Option<VolumeProblem> {
         if self.hangs() {
-            return Some(Trouble::Unreadable("it does not answer".into()));
+            return Some(VolumeProblem::Unreadable("it does not answer".into()));
         }
-        let stuck = self.is_overdue(Access::Write).then(|| "it does not answer".to_string());
+        let stuck = self.is_overdue(VolumeAccess::Write).then(|| "it does not answer".to_string());
         let health = self.health.lock();
         let is_slow = health.last_slow.is_some_and(|end| end.elapsed() < SLOW_REPORTED);
-        let unreadable = health.probe.clone().or(health.load.clone()).map(Trouble::Unreadable);
-        let unwritable = stuck.or(health.store.clone()).map(Trouble::Unwritable);
-        unreadable.or(unwritable).or(is_slow.then_some(Trouble::Slow))
+        let unreadable = health.probe.clone().or(health.load.clone()).map(VolumeProblem::Unreadable);
+        let unwritable = stuck.or(health.store.clone()).map(VolumeProblem::Unwritable);
+        unreadable.or(unwritable).or(is_slow.then_some(VolumeProblem::Slow))
     }
 
     /// Whether files have moved to the volume, and it cannot be read.
-    pub(in crate::journal) fn withholds_files(&self) -> bool {
-        self.moved_bytes() > 0 && matches!(self.trouble(), Some(Trouble::Unreadable(_)))
+    pub(in crate::journal) fn has_unreadable_files(&self) -> bool {
+        self.moved_bytes() > 0 && matches!(self.problem(), Some(VolumeProblem::Unreadable(_)))
     }
 
     /// Whether reads hang. A slow write says nothing about them.
     pub(super) fn hangs(&self) -> bool {
-        self.is_overdue(Access::Read)
+        self.is_overdue(VolumeAccess::Read)
     }
 
-    fn is_overdue(&self, access: Access) -> bool {
+    fn is_overdue(&self, access: VolumeAccess) -> bool {
         self.health
             .lock()
             .calls
@@ -173,7 +178,7 @@ impl Volume {
 
     // ---- calls that wait for the volume ----
 
-    fn timed<T>(&self, access: Access, bytes: u64, call: impl FnOnce() -> T) -> T {
+    fn timed<T>(&self, access: VolumeAccess, bytes: u64, call: impl FnOnce() -> T) -> T {
         let slow_from = Instant::now() + SLOW * (1 + (bytes >> 20) as u32);
         self.health.lock().calls.insert(thread::current().id(), (access, slow_from));
         let result = call();
@@ -191,7 +196,7 @@ impl Volume {
         let is_recorded = location::recorded(hot).is_some_and(|path| path == self.path());
         // J9: once a directory has been in use, an empty one is a mount point without its volume.
         let may_claim = !is_recorded && !has_moved_files;
-        let found = self.timed(Access::Read, 0, || {
+        let found = self.timed(VolumeAccess::Read, 0, || {
             let owned = if may_claim { self.directory.claim() } else { self.directory.check_owner() };
             owned.map(|()| os::disk_space(self.path()))
         });
@@ -206,17 +211,17 @@ impl Volume {
     /// Reads at most `length` bytes of the events in a file, after `skip` bytes.
     pub(in crate::journal) fn read(
         &self,
-        file: Span,
+        file: FileSpan,
         skip: u64,
         length: u64,
-        proof: Proof,
+        check: ReadCheck,
     ) -> io::Result<Vec<u8>> {
-        self.timed(Access::Read, length, || self.directory.read(file, skip, length, proof))
+        self.timed(VolumeAccess::Read, length, || self.directory.read(file, skip, length, check))
     }
 
     /// Whether the directory is known to have a file that is long enough for the events of `span`.
-    pub(super) fn has_file_for(&self, span: Span) -> bool {
-        let size = self.timed(Access::Read, 0, || self.directory.size(span));
+    pub(super) fn has_file_for(&self, span: FileSpan) -> bool {
+        let size = self.timed(VolumeAccess::Read, 0, || self.directory.size(span));
         size.is_ok_and(|bytes| bytes >= HEADER_BYTES + span.bytes())
     }
 
@@ -226,11 +231,11 @@ impl Volume {
     /// # Errors
     ///
     /// The volume cannot be read, which says nothing about the file (J9).
-    pub(super) fn load(&self, file: Span, span: Span) -> io::Result<Option<Vec<u8>>> {
-        let attempt = || match self.read(file, 0, span.bytes(), Proof::Seal) {
+    pub(super) fn load(&self, file: FileSpan, span: FileSpan) -> io::Result<Option<Vec<u8>>> {
+        let attempt = || match self.read(file, 0, span.bytes(), ReadCheck::Seal) {
             Ok(bytes) if span.start.follow(&bytes, span.end.position) == span.end => Ok(Some(bytes)),
             Err(e) if e.kind() != ErrorKind::NotFound => Err(e),
-            _ => self.timed(Access::Read, 0, || self.directory.check_owner()).map(|()| None),
+            _ => self.timed(VolumeAccess::Read, 0, || self.directory.check_owner()).map(|()| None),
         };
         // The volume may have returned between the read and the check of its owner.
         let loaded = attempt().and_then(|bytes| if bytes.is_some() { Ok(bytes) } else { attempt() });
@@ -239,8 +244,8 @@ impl Volume {
     }
 
     /// Writes a file to the directory. Returns whether it is durable there.
-    pub(in crate::journal) fn store(&self, file: Span, bytes: &[u8]) -> bool {
-        let stored = self.timed(Access::Write, file.bytes(), || self.directory.store(file, bytes));
+    pub(in crate::journal) fn store(&self, file: FileSpan, bytes: &[u8]) -> bool {
+        let stored = self.timed(VolumeAccess::Write, file.bytes(), || self.directory.store(file, bytes));
         self.health.lock().store = stored.as_ref().err().map(io::Error::to_string);
         stored.is_ok()
     }

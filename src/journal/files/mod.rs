@@ -18,11 +18,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use crate::bank::named::{Anchor, Event};
+use crate::bank::named::{Anchor, JournalEvent};
 use crate::base::codec;
 use crate::base::hash::crc32c;
-use crate::shard::{Notice, Piece};
-use crate::wal::{Disk, DiskFile, final_error, is_full};
+use crate::shard::{EventChunk, Notice};
+use crate::wal::{Disk, DiskFile, fatal_error, is_full};
 
 pub(super) const PREFIX: &str = "journal-";
 /// The suffix of a file that was set aside.
@@ -42,14 +42,14 @@ const RECENT_BYTES: u64 = 128 * 1024 * 1024;
 
 /// The range of the journal that one file holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Span {
+pub struct FileSpan {
     pub start: Anchor,
     pub end: Anchor,
     /// Whether some of the events are known to be unreadable.
     pub is_damaged: bool,
 }
 
-impl Span {
+impl FileSpan {
     pub fn file_name(&self) -> String {
         file_name(self.start.position)
     }
@@ -61,7 +61,7 @@ impl Span {
 
 /// The intact parts of a file's header.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(super) struct Header {
+pub(super) struct JournalFileHeader {
     pub start: Option<Anchor>,
     pub end: Option<Anchor>,
     /// Kept only in memory, because the next check finds the damage again.
@@ -70,18 +70,18 @@ pub(super) struct Header {
     cold_end: Option<Anchor>,
 }
 
-impl Header {
-    pub(super) fn sealed(Span { start, end, is_damaged }: Span) -> Header {
-        Header { start: Some(start), end: Some(end), is_damaged, cold_end: None }
+impl JournalFileHeader {
+    pub(super) fn sealed(FileSpan { start, end, is_damaged }: FileSpan) -> JournalFileHeader {
+        JournalFileHeader { start: Some(start), end: Some(end), is_damaged, cold_end: None }
     }
 
-    fn span(&self) -> Option<Span> {
-        Some(Span { start: self.start?, end: self.end?, is_damaged: self.is_damaged })
+    fn span(&self) -> Option<FileSpan> {
+        Some(FileSpan { start: self.start?, end: self.end?, is_damaged: self.is_damaged })
     }
 
     /// Returns the span of the file in the cold directory, if this header is its stub.
-    pub(super) fn cold_file(&self) -> Option<Span> {
-        Some(Span { start: self.start?, end: self.cold_end?, is_damaged: false })
+    pub(super) fn cold_file(&self) -> Option<FileSpan> {
+        Some(FileSpan { start: self.start?, end: self.cold_end?, is_damaged: false })
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -96,14 +96,16 @@ impl Header {
         bytes
     }
 
-    pub(super) fn read(disk: &impl Disk, position: u64) -> io::Result<Header> {
-        Ok(open(disk, &file_name(position))?.map(|file| Header::of(&file, position)).unwrap_or_default())
+    pub(super) fn read(disk: &impl Disk, position: u64) -> io::Result<JournalFileHeader> {
+        Ok(open(disk, &file_name(position))?
+            .map(|file| JournalFileHeader::of(&file, position))
+            .unwrap_or_default())
     }
 
-    pub(super) fn of(file: &impl DiskFile, position: u64) -> Header {
+    pub(super) fn of(file: &impl DiskFile, position: u64) -> JournalFileHeader {
         let mut bytes = [0; HEADER_BYTES as usize];
         if file.read_at(&mut bytes, 0).is_err() {
-            return Header::default();
+            return JournalFileHeader::default();
         }
         let anchor = |offset: usize| {
             let (anchor, rest) = bytes[offset..].split_at(ANCHOR_BYTES);
@@ -114,7 +116,7 @@ impl Header {
         let start = anchor(START).filter(|start| start.position == position);
         let end = anchor(SEAL).filter(|end| end.position > position);
         let cold_end = end.filter(|_| start.is_some() && bytes.starts_with(STUB_MAGIC));
-        Header { start, end, is_damaged: false, cold_end }
+        JournalFileHeader { start, end, is_damaged: false, cold_end }
     }
 }
 
@@ -156,13 +158,18 @@ pub(super) fn create<D: Disk>(disk: &D, name: &str) -> io::Result<D::File> {
 
 /// Makes a finished file durable, and gives it its final name.
 pub(super) fn publish<D: Disk>(disk: &D, file: &mut D::File, name: &str) -> io::Result<()> {
-    file.sync_data().map_err(final_error)?;
+    file.sync_data().map_err(fatal_error)?;
     disk.rename(&unfinished(name), name)?;
-    disk.sync_dir().map_err(final_error)
+    disk.sync_dir().map_err(fatal_error)
 }
 
 /// Replaces a file atomically and durably.
-pub(super) fn write_whole<D: Disk>(disk: &D, name: &str, head: &[u8], rest: &[u8]) -> io::Result<D::File> {
+pub(super) fn write_atomically<D: Disk>(
+    disk: &D,
+    name: &str,
+    head: &[u8],
+    rest: &[u8],
+) -> io::Result<D::File> {
     let mut file = create(disk, &unfinished(name))?;
     if let Err(e) = file.write_at(head, 0).and_then(|()| file.write_at(rest, head.len() as u64)) {
         return remove(disk, &unfinished(name)).and(Err(e));
@@ -178,12 +185,12 @@ pub(super) fn unfinished(name: &str) -> String {
 
 /// Reads the headers of all files, by position. A file that this user may not open is an error,
 /// because it is most likely a good file that was copied in by hand.
-pub(super) fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>> {
+pub(super) fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, JournalFileHeader>> {
     let mut headers = BTreeMap::new();
     for name in disk.list()? {
         let position = name.strip_prefix(PREFIX).and_then(|digits| u64::from_str_radix(digits, 16).ok());
         let Some(position) = position.filter(|position| name == file_name(*position)) else { continue };
-        let header = Header::read(disk, position)?;
+        let header = JournalFileHeader::read(disk, position)?;
         if header.start.is_none()
             && let Some(denied) =
                 disk.open(&name).err().filter(|e| e.kind() == io::ErrorKind::PermissionDenied)
@@ -202,11 +209,12 @@ pub(super) fn read_headers(disk: &impl Disk) -> io::Result<BTreeMap<u64, Header>
 /// # Errors
 ///
 /// The directory cannot be read.
-pub fn held(disk: &impl Disk) -> io::Result<u64> {
+pub fn contiguous_end(disk: &impl Disk) -> io::Result<u64> {
     let headers = read_headers(disk)?;
     let mut spans = Vec::new();
     let mut end = Anchor::default();
-    while let Some(span) = headers.get(&end.position).and_then(Header::span).filter(|span| span.start == end)
+    while let Some(span) =
+        headers.get(&end.position).and_then(JournalFileHeader::span).filter(|span| span.start == end)
     {
         spans.push(span);
         end = span.end;
@@ -215,7 +223,7 @@ pub fn held(disk: &impl Disk) -> io::Result<u64> {
     for span in spans.into_iter().filter(|span| end.position - span.end.position < RECENT_BYTES) {
         let bytes = read_events(disk, span.start.position, 0, span.bytes())?;
         let mut intact = 0;
-        while let Some(event) = Event::frame(&bytes[intact..]) {
+        while let Some(event) = JournalEvent::frame(&bytes[intact..]) {
             intact += event.len();
         }
         if intact as u64 != span.bytes() {
@@ -249,10 +257,10 @@ pub struct Files<D: Disk> {
     file_bytes: u64,
     /// The headers of all files except the one that is being written, by position. Some files may
     /// lie after the head.
-    headers: BTreeMap<u64, Header>,
+    headers: BTreeMap<u64, JournalFileHeader>,
     /// The sealed files before the head, in order.
-    spans: Arc<Vec<Span>>,
-    active: Option<(D::File, Span)>,
+    spans: Arc<Vec<FileSpan>>,
+    active: Option<(D::File, FileSpan)>,
     /// The position from which this process has written all events itself, as its state computed
     /// them.
     written_from: u64,
@@ -290,18 +298,18 @@ impl<D: Disk> Files<D> {
     }
 
     /// The sealed files, in order.
-    pub fn sealed(&self) -> &Arc<Vec<Span>> {
+    pub fn sealed(&self) -> &Arc<Vec<FileSpan>> {
         &self.spans
     }
 
     /// The file that is being written.
-    pub fn active(&self) -> Option<Span> {
+    pub fn active(&self) -> Option<FileSpan> {
         self.active.as_ref().map(|(_, span)| *span)
     }
 
     /// All files in use, in order: the sealed files before the head, and the one that is being
     /// written.
-    pub fn spans(&self) -> impl DoubleEndedIterator<Item = Span> + '_ {
+    pub fn spans(&self) -> impl DoubleEndedIterator<Item = FileSpan> + '_ {
         self.spans.iter().copied().chain(self.active())
     }
 
@@ -319,32 +327,32 @@ impl<D: Disk> Files<D> {
 
     /// Returns the ranges that are missing or damaged, latest first, each as its start position and
     /// its end.
-    pub fn lacking(&self) -> Vec<(u64, Anchor)> {
+    pub fn gaps(&self) -> Vec<(u64, Anchor)> {
         let Some(mut limit) = self.head else { return Vec::new() };
-        let mut lacking = Vec::new();
+        let mut gaps = Vec::new();
         for span in self.spans().rev() {
             if span.end != limit {
-                lacking.push((span.end.position, limit));
+                gaps.push((span.end.position, limit));
             }
             if span.is_damaged {
-                lacking.push((span.start.position, span.end));
+                gaps.push((span.start.position, span.end));
             }
             limit = span.start;
         }
         if limit.position > 0 {
-            lacking.push((0, limit));
+            gaps.push((0, limit));
         }
-        lacking
+        gaps
     }
 
     /// Whether this process has written a file itself, so that checksums suffice to trust it.
-    pub(super) fn has_written(&self, span: Span) -> bool {
+    pub(super) fn has_written(&self, span: FileSpan) -> bool {
         span.start.position >= self.written_from
     }
 
     /// Whether an unbroken chain of files leads from `anchor` to the head. The hash in the state
     /// then verifies everything before `anchor`.
-    pub(super) fn vouches_for(&self, anchor: Anchor) -> bool {
+    pub(super) fn has_chain_from(&self, anchor: Anchor) -> bool {
         let mut limit = self.head;
         for span in self.spans().rev().take_while(|span| span.start.position >= anchor.position) {
             if limit != Some(span.end) {
@@ -361,13 +369,13 @@ impl<D: Disk> Files<D> {
     /// # Errors
     ///
     /// The disk is full or has failed.
-    pub fn write(&mut self, piece: &Piece) -> io::Result<()> {
+    pub fn write(&mut self, piece: &EventChunk) -> io::Result<()> {
         let positions = piece.start.position..=piece.end.position;
         let mut head = match self.head.filter(|head| positions.contains(&head.position)) {
             Some(head) => head,
             None => {
                 self.seal()?;
-                self.settle(piece.start)?;
+                self.reconcile(piece.start)?;
                 self.written_from = piece.start.position;
                 *self.head.insert(piece.start)
             }
@@ -403,9 +411,9 @@ impl<D: Disk> Files<D> {
 
     /// Opens the file that begins at `start` for writing. The file keeps the intact events that it
     /// already has, and the same bytes are later written over them.
-    fn begin(&mut self, start: Anchor) -> io::Result<(D::File, Span)> {
-        let header = Header { start: Some(start), ..Header::default() };
-        let (_, ahead) = self.events_behind(start.position, start)?;
+    fn begin(&mut self, start: Anchor) -> io::Result<(D::File, FileSpan)> {
+        let header = JournalFileHeader { start: Some(start), ..JournalFileHeader::default() };
+        let (_, ahead) = self.events_after(start.position, start)?;
         let file = if ahead.is_empty() {
             self.headers.remove(&start.position);
             let mut file = create(&self.disk, &file_name(start.position))?;
@@ -416,27 +424,27 @@ impl<D: Disk> Files<D> {
             self.headers.remove(&start.position);
             file
         };
-        Ok((file, Span { start, end: start, is_damaged: false }))
+        Ok((file, FileSpan { start, end: start, is_damaged: false }))
     }
 
     /// Reads the intact events after `anchor` in the file at `position`. Returns their end and
     /// their bytes.
-    fn events_behind(&self, position: u64, place: Anchor) -> io::Result<(Anchor, Vec<u8>)> {
-        let mut bytes = self.read(position, place.position - position, u64::MAX)?;
-        let next_file = self.headers.range(place.position + 1..).next().map_or(u64::MAX, |(next, _)| *next);
-        let end = place.follow(&bytes, next_file);
-        bytes.truncate((end.position - place.position) as usize);
+    fn events_after(&self, position: u64, anchor: Anchor) -> io::Result<(Anchor, Vec<u8>)> {
+        let mut bytes = self.read(position, anchor.position - position, u64::MAX)?;
+        let next_file = self.headers.range(anchor.position + 1..).next().map_or(u64::MAX, |(next, _)| *next);
+        let end = anchor.follow(&bytes, next_file);
+        bytes.truncate((end.position - anchor.position) as usize);
         Ok((end, bytes))
     }
 
     /// Moves the events after the end of `span` to a file of their own, before a seal hides them. A
     /// full disk must not keep a restarted server from reading its journal, so it is not an error.
-    fn keep_rest(&mut self, span: Span) -> io::Result<()> {
+    fn keep_rest(&mut self, span: FileSpan) -> io::Result<()> {
         if span.bytes() == 0 || self.headers.contains_key(&span.end.position) {
             return Ok(());
         }
-        let kept = self.events_behind(span.start.position, span.end).and_then(|(end, bytes)| {
-            let rest = Span { start: span.end, end, is_damaged: false };
+        let kept = self.events_after(span.start.position, span.end).and_then(|(end, bytes)| {
+            let rest = FileSpan { start: span.end, end, is_damaged: false };
             if bytes.is_empty() { Ok(()) } else { self.store(rest, &bytes) }
         });
         kept.or_else(|e| if is_full(&e) { Ok(()) } else { Err(e) })
@@ -449,7 +457,7 @@ impl<D: Disk> Files<D> {
     /// The disk has failed.
     pub fn sync(&mut self) -> io::Result<()> {
         let Some((file, _)) = &mut self.active else { return Ok(()) };
-        file.sync_data().and_then(|()| self.disk.sync_dir()).map_err(final_error)
+        file.sync_data().and_then(|()| self.disk.sync_dir()).map_err(fatal_error)
     }
 
     /// Finishes the file that is being written. The next piece begins another one.
@@ -462,7 +470,10 @@ impl<D: Disk> Files<D> {
         if span.bytes() == 0 {
             // The file may have events of an earlier process, which are reconciled when the next
             // piece is written.
-            self.headers.insert(span.start.position, Header { start: Some(span.start), ..Header::default() });
+            self.headers.insert(
+                span.start.position,
+                JournalFileHeader { start: Some(span.start), ..JournalFileHeader::default() },
+            );
             return Ok(());
         }
         self.store_seal(&mut file, span)?;
@@ -472,13 +483,13 @@ impl<D: Disk> Files<D> {
 
     /// Syncs the events, and then writes and syncs the seal. A seal promises that the events before
     /// it are durable.
-    fn store_seal(&mut self, file: &mut D::File, span: Span) -> io::Result<()> {
+    fn store_seal(&mut self, file: &mut D::File, span: FileSpan) -> io::Result<()> {
         self.keep_rest(span)?;
-        let header = Header::sealed(span);
+        let header = JournalFileHeader::sealed(span);
         let synced = file.sync_data().and_then(|()| self.disk.sync_dir());
         let sealed = synced.and_then(|()| file.write_at(&header.encode(), 0)).and_then(|()| file.sync_data());
         self.headers.insert(span.start.position, header);
-        sealed.map_err(final_error)
+        sealed.map_err(fatal_error)
     }
 
     /// Rebuilds the list of sealed files from the headers before the position `limit`.
@@ -499,8 +510,9 @@ impl<D: Disk> Files<D> {
     /// Removes the files before `limit` whose events are also in an earlier file. An operator may
     /// have copied the earlier file from a backup to fill a gap between them, so it must not be cut
     /// short.
-    fn remove_repeated(&mut self, limit: u64) -> io::Result<()> {
-        let spans: Vec<Span> = self.headers.range(..limit).filter_map(|(_, header)| header.span()).collect();
+    fn remove_duplicates(&mut self, limit: u64) -> io::Result<()> {
+        let spans: Vec<FileSpan> =
+            self.headers.range(..limit).filter_map(|(_, header)| header.span()).collect();
         for (n, outer) in spans.iter().enumerate() {
             for inner in spans[n + 1..].iter().take_while(|inner| inner.end.position <= outer.end.position) {
                 let bytes = self.read(outer.start.position, 0, outer.bytes())?;
@@ -515,8 +527,8 @@ impl<D: Disk> Files<D> {
 
     /// Reconciles the files before the anchor `trusted`. Afterwards they are all sealed, do not
     /// overlap, and have the same hash wherever they meet.
-    fn settle(&mut self, trusted: Anchor) -> io::Result<()> {
-        self.remove_repeated(trusted.position)?;
+    fn reconcile(&mut self, trusted: Anchor) -> io::Result<()> {
+        self.remove_duplicates(trusted.position)?;
         let mut limit = trusted;
         let mut below = trusted.position;
         while let Some((&position, _)) = self.headers.range(..below).next_back() {
@@ -534,7 +546,7 @@ impl<D: Disk> Files<D> {
 
     /// Seals the file at `position` after its last event before `limit`, and returns its span.
     /// Returns `None` if the file is unusable.
-    fn adopt(&mut self, position: u64, limit: Anchor) -> io::Result<Option<Span>> {
+    fn adopt(&mut self, position: u64, limit: Anchor) -> io::Result<Option<FileSpan>> {
         if self.cold_file(position).is_some() {
             return self.reject(position).map(|()| None);
         }
@@ -549,22 +561,22 @@ impl<D: Disk> Files<D> {
         let bytes = self.read(position, 0, wanted)?;
         let reached = start.map(|start| (start, start.follow(&bytes, limit.position)));
         let span = match reached {
-            Some((start, end)) if end == limit => Span { start, end, is_damaged: false },
+            Some((start, end)) if end == limit => FileSpan { start, end, is_damaged: false },
             Some((_, end)) if end.position >= limit.position => return self.reject(position).map(|()| None),
             Some((start, end)) if bytes.len() as u64 == wanted => {
-                self.report(position, end);
-                Span { start, end: limit, is_damaged: true }
+                self.report_damage(position, end);
+                FileSpan { start, end: limit, is_damaged: true }
             }
-            Some((start, end)) if end != start => Span { start, end, is_damaged: false },
+            Some((start, end)) if end != start => FileSpan { start, end, is_damaged: false },
             None if !bytes.is_empty() => return self.reject(position).map(|()| None),
-            _ => return self.pass_over(position, start).map(|()| None),
+            _ => return self.skip_unreadable(position, start).map(|()| None),
         };
         let mut file = self.disk.open(&file_name(position))?;
         if span.is_damaged {
             // The file stays as it is. A read error may be transient, and a write to a bad sector
             // would stop the server after every start.
-            file.sync_data().and_then(|()| self.disk.sync_dir()).map_err(final_error)?;
-            self.headers.insert(position, Header::sealed(span));
+            file.sync_data().and_then(|()| self.disk.sync_dir()).map_err(fatal_error)?;
+            self.headers.insert(position, JournalFileHeader::sealed(span));
         } else {
             // The events are rewritten, because a failed sync may have left them only in the page
             // cache.
@@ -577,7 +589,7 @@ impl<D: Disk> Files<D> {
     /// Handles a file without an intact first event. It is removed if it certainly has no other
     /// event. Otherwise it stays until a fetched file replaces it, because a read error may be
     /// transient.
-    fn pass_over(&mut self, position: u64, start: Option<Anchor>) -> io::Result<()> {
+    fn skip_unreadable(&mut self, position: u64, start: Option<Anchor>) -> io::Result<()> {
         let length = self.disk.open(&file_name(position)).and_then(|file| file.len());
         let has_no_events = match length {
             Ok(length) => length <= HEADER_BYTES,
@@ -587,25 +599,25 @@ impl<D: Disk> Files<D> {
             remove(&self.disk, &file_name(position))?;
             self.headers.remove(&position);
         } else {
-            self.headers.insert(position, Header { start, ..Header::default() });
+            self.headers.insert(position, JournalFileHeader { start, ..JournalFileHeader::default() });
         }
         Ok(())
     }
 
     /// Whether a sealed file has exactly this `span` and these `bytes`.
-    pub(crate) fn has(&self, span: Span, bytes: &[u8]) -> bool {
+    pub(crate) fn has(&self, span: FileSpan, bytes: &[u8]) -> bool {
         let position = span.start.position;
-        self.headers.get(&position).and_then(Header::span) == Some(span)
+        self.headers.get(&position).and_then(JournalFileHeader::span) == Some(span)
             && self.read(position, 0, span.bytes()).is_ok_and(|stored| stored == bytes)
     }
 
     /// Writes a sealed file, replacing any other that begins at the same position.
-    pub(crate) fn store(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
-        self.replace(span.start.position, Header::sealed(span), bytes).map(drop)
+    pub(crate) fn store(&mut self, span: FileSpan, bytes: &[u8]) -> io::Result<()> {
+        self.replace(span.start.position, JournalFileHeader::sealed(span), bytes).map(drop)
     }
 
-    fn replace(&mut self, position: u64, header: Header, bytes: &[u8]) -> io::Result<D::File> {
-        let file = write_whole(&self.disk, &file_name(position), &header.encode(), bytes)?;
+    fn replace(&mut self, position: u64, header: JournalFileHeader, bytes: &[u8]) -> io::Result<D::File> {
+        let file = write_atomically(&self.disk, &file_name(position), &header.encode(), bytes)?;
         self.headers.insert(position, header);
         Ok(file)
     }
@@ -623,7 +635,7 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    fn report(&mut self, position: u64, reached: Anchor) {
+    fn report_damage(&mut self, position: u64, reached: Anchor) {
         let offset = HEADER_BYTES + reached.position - position;
         let text = format!("{} at offset {offset}: damaged: no intact event", file_name(position));
         self.notices.push(Notice::Damaged(text));
@@ -641,7 +653,7 @@ impl<D: Disk> Files<D> {
 
     /// Whether one of the [files](Files::spans) is missing from the data directory, or is too
     /// short. A file that cannot be opened at present is assumed to be fine.
-    pub(super) fn is_missing_or_short(&self, span: Span) -> bool {
+    pub(super) fn is_missing_or_short(&self, span: FileSpan) -> bool {
         let is_stub = self.cold_file(span.start.position).is_some();
         let expected = if is_stub { HEADER_BYTES } else { HEADER_BYTES + span.bytes() };
         match open(&self.disk, &span.file_name()) {
@@ -658,7 +670,7 @@ impl<D: Disk> Files<D> {
     /// # Errors
     ///
     /// The disk is full or has failed.
-    pub fn check(&mut self, span: Span) -> io::Result<Option<Vec<u8>>> {
+    pub fn check(&mut self, span: FileSpan) -> io::Result<Option<Vec<u8>>> {
         let position = span.start.position;
         let is_active = self.active() == Some(span);
         if let Some(file) = self.cold_file(position) {
@@ -669,19 +681,19 @@ impl<D: Disk> Files<D> {
         let bytes = self.read(position, 0, span.bytes())?;
         let reached = span.start.follow(&bytes, span.end.position);
         if reached == span.end {
-            let header = Header::read(&self.disk, position)?;
-            let whole = Span { is_damaged: false, ..span };
+            let header = JournalFileHeader::read(&self.disk, position)?;
+            let intact = FileSpan { is_damaged: false, ..span };
             let has_bad_header =
                 header.start != Some(span.start) || !is_active && header.end != Some(span.end);
             if has_bad_header && span.bytes() > 0 {
                 self.notices.push(Notice::Damaged(format!("{}: damaged: its header", span.file_name())));
-                self.store(whole, &bytes)?;
+                self.store(intact, &bytes)?;
                 if is_active {
                     self.active = None;
                 }
             }
             if has_bad_header && span.bytes() > 0 || span.is_damaged {
-                self.headers.insert(position, Header::sealed(whole));
+                self.headers.insert(position, JournalFileHeader::sealed(intact));
                 self.list_spans(self.head.map_or(u64::MAX, |head| head.position));
             }
             return Ok(Some(bytes));
@@ -692,8 +704,8 @@ impl<D: Disk> Files<D> {
         if reached.position >= span.end.position {
             self.reject(position)?;
         } else if !span.is_damaged {
-            self.report(position, reached);
-            self.headers.insert(position, Header::sealed(Span { is_damaged: true, ..span }));
+            self.report_damage(position, reached);
+            self.headers.insert(position, JournalFileHeader::sealed(FileSpan { is_damaged: true, ..span }));
         }
         self.list_spans(self.head.map_or(u64::MAX, |head| head.position));
         Ok(None)
@@ -705,8 +717,8 @@ impl<D: Disk> Files<D> {
     ///
     /// The disk is full or has failed.
     pub fn insert(&mut self, start: Anchor, end: Anchor, bytes: &[u8]) -> io::Result<()> {
-        self.store(Span { start, end, is_damaged: false }, bytes)?;
+        self.store(FileSpan { start, end, is_damaged: false }, bytes)?;
         self.remove_within(start.position, end.position)?;
-        self.settle(self.active().map(|span| span.start).or(self.head).unwrap_or(end))
+        self.reconcile(self.active().map(|span| span.start).or(self.head).unwrap_or(end))
     }
 }

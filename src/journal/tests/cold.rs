@@ -9,14 +9,14 @@ use super::files::{pieces, reopened, written};
 use super::*;
 use crate::bank::KeyAnswer;
 use crate::journal::cold::mover::MAX_FETCHED_FILES;
-use crate::journal::cold::{self, ColdOptions, Trouble, Volume, Workers};
-use crate::journal::files::{HEADER_BYTES, Span, file_name};
+use crate::journal::cold::{self, ColdOptions, ColdWorkers, Volume, VolumeProblem};
+use crate::journal::files::{FileSpan, HEADER_BYTES, file_name};
 use crate::journal::{Extent, Files, Inventory, JournalCopy, MAX_QUEUED_EXCERPTS, MAX_QUEUED_TASKS};
 use crate::ledger::Selection;
 use crate::wal::Kept;
 
-const REPEATED: Status = Status::Keyed(KeyAnswer::Done);
-const PENDING: Status = Status::Keyed(KeyAnswer::Pending);
+const REPEATED: TxnStatus = TxnStatus::Keyed(KeyAnswer::Done);
+const PENDING: TxnStatus = TxnStatus::Keyed(KeyAnswer::Pending);
 const HOUR: u64 = 3_600_000_000_000;
 
 /// The mount point of a cold directory.
@@ -29,7 +29,7 @@ struct Mount {
 /// A server whose files of [`TODAY`] are old. Its workers run only when a test lets them.
 struct Tiered {
     server: Server,
-    workers: Workers<MemDisk>,
+    workers: ColdWorkers<MemDisk>,
     volume: Arc<Volume>,
     mount: Arc<Mutex<Mount>>,
 }
@@ -76,10 +76,10 @@ impl Tiered {
     /// Lets each worker execute one job. Returns whether there was any.
     fn step(&mut self) -> bool {
         self.mount.lock().is_workers_turn = true;
-        let Workers { files, reads, reader } = &mut self.workers;
+        let ColdWorkers { files, reads, reader } = &mut self.workers;
         let worked = [
-            !files.orders.is_empty() && files.work(),
-            !reads.orders.is_empty() && reads.work(),
+            !files.jobs.is_empty() && files.work(),
+            !reads.jobs.is_empty() && reads.work(),
             reader.has_work() && reader.work(),
         ];
         self.mount.lock().is_workers_turn = false;
@@ -110,7 +110,7 @@ impl Tiered {
     }
 
     /// The answer to the old payment when the coordinator retries it.
-    fn repeat(&mut self) -> Status {
+    fn retry(&mut self) -> TxnStatus {
         let first = self.server.execute(&old_payment()).0;
         assert!([PENDING, REPEATED].contains(&first), "{first:?}");
         self.run(1);
@@ -139,8 +139,8 @@ fn old_files_move_and_are_found_there() {
     tiered.run(3);
     assert!(tiered.stubs() <= stubs + 1 && tiered.hot_files() > 2, "young files stay");
     for mut tiered in [Tiered::start(&tiered.server, Some(&cold)), tiered] {
-        assert_eq!((tiered.repeat(), tiered.lines()), (REPEATED, Ok(42)));
-        assert_eq!((tiered.volume.trouble(), &tiered.server.outbox.notices), (None, &Vec::new()));
+        assert_eq!((tiered.retry(), tiered.lines()), (REPEATED, Ok(42)));
+        assert_eq!((tiered.volume.problem(), &tiered.server.outbox.notices), (None, &Vec::new()));
     }
 }
 
@@ -170,7 +170,7 @@ fn no_crash_during_a_move_loses_a_file() {
         let mut again = Tiered::start(&tiered.server, Some(&cold));
         again.run(2);
         assert_eq!(
-            (again.repeat(), again.lines(), again.hot_files()),
+            (again.retry(), again.lines(), again.hot_files()),
             (REPEATED, Ok(14), 0),
             "{step}, {case}"
         );
@@ -189,7 +189,7 @@ fn a_volume_that_hangs_delays_neither_new_keys_nor_recent_history() {
         server.wall += HOUR;
         server.fill(10);
     }
-    assert!(server.shard.bank().ledger().forgotten() > head && server.shard.has_whole_journal());
+    assert!(server.shard.bank().ledger().forgotten() > head && server.shard.has_complete_journal());
     assert!(matches!(server.read(statement(Selection::ALL.reversed().count(1)), None), Some(Ok(_))));
 }
 
@@ -212,14 +212,16 @@ fn a_missing_empty_or_foreign_volume_is_no_gap_and_gets_no_file() {
         tiered.run(1);
         tiered.server.fill(20);
         tiered.run(20);
-        assert_eq!((tiered.repeat(), tiered.lines()), (PENDING, Err(Unread::Incomplete(BOTH[0]))));
-        assert!(matches!(tiered.volume.trouble(), Some(Trouble::Unreadable(why)) if why.contains(cause)));
-        assert!(tiered.server.shard.has_whole_journal() && names() == before);
+        assert_eq!((tiered.retry(), tiered.lines()), (PENDING, Err(Unread::Incomplete(BOTH[0]))));
+        assert!(
+            matches!(tiered.volume.problem(), Some(VolumeProblem::Unreadable(why)) if why.contains(cause))
+        );
+        assert!(tiered.server.shard.has_complete_journal() && names() == before);
         assert!(tiered.server.shard.journal_progress().lacks_cold_files);
         tiered.mount.lock().disk = Some(cold.copy());
         tiered.run(2);
-        assert_eq!((tiered.repeat(), tiered.lines(), tiered.hot_files()), (REPEATED, Ok(42), 0));
-        assert_eq!((tiered.volume.trouble(), tiered.server.outbox.notices), (None, Vec::new()));
+        assert_eq!((tiered.retry(), tiered.lines(), tiered.hot_files()), (REPEATED, Ok(42), 0));
+        assert_eq!((tiered.volume.problem(), tiered.server.outbox.notices), (None, Vec::new()));
     }
 }
 
@@ -244,7 +246,7 @@ fn a_volume_without_the_oldest_file_never_passes_for_whole() {
             assert!(tiered.step(), "the comparison needs no time to pass");
             tiered.server.turn(Input::WallTime(tiered.server.wall));
         }
-        assert!(!tiered.server.shard.has_whole_journal(), "J10");
+        assert!(!tiered.server.shard.has_complete_journal(), "J10");
     }
 }
 
@@ -257,7 +259,7 @@ fn a_file_that_goes_under_a_running_server_is_missed_within_seconds() {
         tiered.run(2);
         harm(if has_moved { &cold } else { &tiered.server.disk }, &file_name(0));
         tiered.run(3);
-        assert!(!tiered.server.shard.has_whole_journal(), "J10: has moved: {has_moved}");
+        assert!(!tiered.server.shard.has_complete_journal(), "J10: has moved: {has_moved}");
     }
 }
 
@@ -269,10 +271,10 @@ fn a_file_that_an_audit_names_is_verified_at_once() {
         tiered.run(2);
         flip(if has_moved { &cold } else { &tiered.server.disk }, &file_name(0), HEADER_BYTES as usize + 9);
         tiered.run(3);
-        assert!(tiered.server.shard.has_whole_journal(), "its size is right");
+        assert!(tiered.server.shard.has_complete_journal(), "its size is right");
         tiered.server.journal.verify(9);
         tiered.run(1);
-        assert!(!tiered.server.shard.has_whole_journal(), "has moved: {has_moved}");
+        assert!(!tiered.server.shard.has_complete_journal(), "has moved: {has_moved}");
     }
 }
 
@@ -282,12 +284,12 @@ fn files_wait_for_a_full_volume_and_then_leave_a_full_disk() {
     cold.set_capacity(Some(cold.used() + 200));
     tiered.server.fill(20);
     tiered.run(2);
-    assert!(matches!(tiered.volume.trouble(), Some(Trouble::Unwritable(_))) && tiered.hot_files() > 2);
-    assert_eq!((tiered.repeat(), tiered.lines()), (REPEATED, Ok(42)));
+    assert!(matches!(tiered.volume.problem(), Some(VolumeProblem::Unwritable(_))) && tiered.hot_files() > 2);
+    assert_eq!((tiered.retry(), tiered.lines()), (REPEATED, Ok(42)));
     tiered.server.disk.set_capacity(Some(tiered.server.disk.used()));
     cold.set_capacity(None);
     tiered.run(6);
-    assert_eq!((tiered.volume.trouble(), tiered.hot_files()), (None, 0));
+    assert_eq!((tiered.volume.problem(), tiered.hot_files()), (None, 0));
 }
 
 #[test]
@@ -297,9 +299,9 @@ fn a_lost_index_is_built_from_the_cold_directory() {
         moved.server.disk.take_away(name);
     }
     let mut tiered = Tiered::start(&moved.server, Some(&cold));
-    assert!(!tiered.server.shard.has_whole_journal());
+    assert!(!tiered.server.shard.has_complete_journal());
     tiered.run(1);
-    assert_eq!((tiered.repeat(), tiered.hot_files()), (REPEATED, 0));
+    assert_eq!((tiered.retry(), tiered.hot_files()), (REPEATED, 0));
 }
 
 /// The server fetches the events from itself, as it would from a peer.
@@ -313,12 +315,12 @@ fn a_repair_fetches_only_a_few_files_ahead_of_their_moves() {
     }
     cold.set_capacity(Some(cold.used()));
     tiered.run(20);
-    assert!(!tiered.server.shard.has_whole_journal());
+    assert!(!tiered.server.shard.has_complete_journal());
     assert_eq!(tiered.hot_files(), MAX_FETCHED_FILES);
     cold.set_capacity(None);
     tiered.run(20);
-    assert!(tiered.server.shard.has_whole_journal() && cold.contents(&file_name(0)) == intact);
-    assert_eq!((tiered.repeat(), tiered.hot_files()), (REPEATED, 0));
+    assert!(tiered.server.shard.has_complete_journal() && cold.contents(&file_name(0)) == intact);
+    assert_eq!((tiered.retry(), tiered.hot_files()), (REPEATED, 0));
 }
 
 #[test]
@@ -343,15 +345,15 @@ fn a_state_that_lags_behind_cold_files_keeps_them() {
     for known in 1..pieces.len() {
         let mut replaying = reopened(&disk.copy(), &pieces[..known]);
         for piece in &pieces[known..] {
-            assert_eq!(replaying.lacking(), []);
+            assert_eq!(replaying.gaps(), []);
             replaying.write(piece).expect("space");
         }
         let mut jumping = reopened(&disk.copy(), &pieces[..known]);
         jumping.write(&pieces[known]).expect("space");
-        jumping.write(&Piece::empty(spans[spans.len() - 1].end)).expect("space");
+        jumping.write(&EventChunk::empty(spans[spans.len() - 1].end)).expect("space");
         assert!(is_unchanged(&replaying) && is_unchanged(&jumping), "J2: from piece {known}");
     }
-    assert!(!reopened(&disk, &self::pieces("b")).lacking().is_empty(), "J1: the stubs of another journal");
+    assert!(!reopened(&disk, &self::pieces("b")).gaps().is_empty(), "J1: the stubs of another journal");
 }
 
 #[test]
@@ -432,7 +434,7 @@ fn a_remote_server_remains_a_source_without_one_cold_file() {
 }
 
 /// The problem that a volume reports while `call` hangs, and after it has ended.
-fn trouble_with(call: impl FnOnce(&Volume, Span) + Send) -> [Option<Trouble>; 2] {
+fn problem_with(call: impl FnOnce(&Volume, FileSpan) + Send) -> [Option<VolumeProblem>; 2] {
     let (Tiered { volume, mount, .. }, _) = Tiered::moved(&old_payment(), 20);
     let span = only_stubs().1.sealed()[0];
     let meanwhile = std::thread::scope(|scope| {
@@ -443,21 +445,24 @@ fn trouble_with(call: impl FnOnce(&Volume, Span) + Send) -> [Option<Trouble>; 2]
             std::thread::yield_now();
         }
         volume.age_calls();
-        volume.trouble()
+        volume.problem()
     });
-    [meanwhile, volume.trouble()]
+    [meanwhile, volume.problem()]
 }
 
 #[test]
 fn a_write_that_hangs_leaves_the_volume_readable() {
-    let trouble = trouble_with(|volume, span| _ = volume.store(span, &[]));
-    assert!(matches!(trouble, [Some(Trouble::Unwritable(_)), _]), "{trouble:?}");
+    let trouble = problem_with(|volume, span| _ = volume.store(span, &[]));
+    assert!(matches!(trouble, [Some(VolumeProblem::Unwritable(_)), _]), "{trouble:?}");
 }
 
 #[test]
 fn a_read_that_ends_late_shows_a_slow_volume() {
-    let trouble = trouble_with(|volume, span| _ = volume.read(span, 0, 1, cold::Proof::Seal));
-    assert!(matches!(trouble, [Some(Trouble::Unreadable(_)), Some(Trouble::Slow)]), "{trouble:?}");
+    let trouble = problem_with(|volume, span| _ = volume.read(span, 0, 1, cold::ReadCheck::Seal));
+    assert!(
+        matches!(trouble, [Some(VolumeProblem::Unreadable(_)), Some(VolumeProblem::Slow)]),
+        "{trouble:?}"
+    );
 }
 
 #[test]
@@ -469,12 +474,11 @@ fn full_queues_cause_no_checks_of_a_slow_volume() {
     let refusal = (0..=MAX_QUEUED_TASKS).find_map(|_| read());
     assert!(matches!(refusal, Some(Err(Unread::Busy(_)))), "{refusal:?}");
     for _ in 0..=MAX_QUEUED_EXCERPTS {
-        assert!(tiered.server.ask(Request::Journal { request: 0, event: 0, position: 0 }).is_none());
+        assert!(tiered.server.ask(ShardRequest::Journal { request: 0, event: 0, position: 0 }).is_none());
     }
-    assert!(tiered.workers.files.orders.is_empty());
+    assert!(tiered.workers.files.jobs.is_empty());
     tiered.run(1);
-    let has_events =
-        |response: &Response| matches!(response, Response::Journal { bytes, .. } if !bytes.0.is_empty());
+    let has_events = |response: &ShardResponse| matches!(response, ShardResponse::Journal { bytes, .. } if !bytes.0.is_empty());
     assert!(tiered.server.outbox.responses.iter().any(has_events), "a child copies cold files");
 }
 

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use super::*;
-use crate::bank::named::split_plan::{self, Next};
-use crate::bank::{Bank, Effects, begin_anew};
+use crate::bank::named::split_plan::{self, NextStep};
+use crate::bank::{Bank, SlotEffects, begin_restored};
 use crate::base::config::{BucketMap, Timeouts};
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{AccountCursor, Entry, Filter, HoldCursor, ListCursor, Listed, Selection, Subject};
-use crate::two_phase::message::Refusal;
+use crate::two_phase::message::ServerRefusal;
 use crate::two_phase::{self, Coordinator, Op, Outcome};
 
 const CLUSTERS: u16 = 5;
@@ -96,8 +96,8 @@ impl Growing {
             command::put_ledger(out, range, &[home], |out| command::put_entry(out, request, "ann", |_| true));
             command::set_range_code(out, map.range_code(home));
         });
-        let Response::Done { results, .. } = &response else { panic!("{request}: {response:?}") };
-        let Some(stamp) = results[0].notes().next().flatten().and_then(Note::stamp) else {
+        let ShardResponse::Done { results, .. } = &response else { panic!("{request}: {response:?}") };
+        let Some(stamp) = results[0].notes().next().flatten().and_then(VoteNote::stamp) else {
             panic!("{request}: {response:?}")
         };
         self.stamps.push(stamp);
@@ -137,7 +137,7 @@ impl Growing {
             while self.is_copying
                 && let Some((from, request)) = self.servers[child].outbox.remote.pop()
             {
-                if matches!(request, Request::Journal { .. }) {
+                if matches!(request, ShardRequest::Journal { .. }) {
                     let response = self.servers[from.index()].ask(request).expect("an answer");
                     self.servers[child].turn(Input::Remote(two_phase::Input::Response { from, response }));
                 }
@@ -146,7 +146,7 @@ impl Growing {
     }
 
     /// Continues a split until its next step is `goal`.
-    fn split_until(&mut self, (parent, child): (u16, u16), goal: Next) {
+    fn split_until(&mut self, (parent, child): (u16, u16), goal: NextStep) {
         for server in &mut self.servers {
             server.wall += 1000;
         }
@@ -155,7 +155,7 @@ impl Growing {
             let shards: Vec<_> = self.servers[..child.into()].iter().map(status).collect();
             match split_plan::next(&shards, ShardId(parent), 7).expect("a possible split") {
                 next if next == goal => return,
-                Next::Propose(shard, step) => self.servers[shard.index()].turn(Input::Split(step)),
+                NextStep::Propose(shard, step) => self.servers[shard.index()].turn(Input::Split(step)),
                 _ => self.tick(),
             }
         }
@@ -163,7 +163,7 @@ impl Growing {
     }
 
     fn split(&mut self, pair: (u16, u16)) {
-        self.split_until(pair, Next::Done);
+        self.split_until(pair, NextStep::Done);
     }
 
     fn submit(&mut self, op: Op) {
@@ -314,7 +314,7 @@ fn a_cut_in_any_round_hides_no_entry_from_a_waiting_consumer() {
     for rounds in 1..=3 {
         let mut bank = Growing::new();
         let cut = command::SplitStep::Cut { child: ShardId(3), token: 7 };
-        bank.split_until(SPLITS[0], Next::Propose(BOTH[0], cut));
+        bank.split_until(SPLITS[0], NextStep::Propose(BOTH[0], cut));
         let selection = Selection::ALL.from(bank.read(Query::Books).at().next());
         if rounds > 1 {
             bank.execute(&hold("ends the wait", &own(0)));
@@ -325,7 +325,7 @@ fn a_cut_in_any_round_hides_no_entry_from_a_waiting_consumer() {
         }
         // The coordinator is paused, and its answers wait for it.
         let waiting = std::mem::replace(&mut bank.coordinator, bank.stale.clone());
-        bank.split_until(SPLITS[0], Next::Finishing);
+        bank.split_until(SPLITS[0], NextStep::Finishing);
         let answers = std::mem::take(&mut bank.servers[0].outbox.responses);
         bank.split(SPLITS[0]);
         let last = bank.execute(&hold("in the child", &bank.account_of(3)));
@@ -341,7 +341,7 @@ fn a_cut_in_any_round_hides_no_entry_from_a_waiting_consumer() {
 #[test]
 fn a_child_holds_a_question_until_its_cut_and_never_calls_an_account_unknown() {
     let mut bank = Growing::new();
-    bank.split_until(SPLITS[0], Next::Finishing);
+    bank.split_until(SPLITS[0], NextStep::Finishing);
     bank.is_copying = false;
     let lookup = Op::Query(Query::Lookup { account: bank.account_of(3), key: "first".into() }.into());
     bank.submit(lookup.clone());
@@ -430,28 +430,32 @@ fn a_list_of_reservations_that_spans_cuts_has_each_once() {
 #[test]
 fn a_child_reports_a_copied_restore_to_a_consumer_that_has_missed_it() {
     let mut founders = BOTH.map(|shard| Bank::new(TOPOLOGY, shard).with_shipped_rules());
-    let mut journal = begin_anew(&mut founders, 1).expect("new banks").remove(0);
+    let mut journal = begin_restored(&mut founders, 1).expect("new banks").remove(0);
     let mut child = Server::found(NodeId(3), limits());
     let shards = [&founders[0], &founders[1], child.shard.bank()].map(|bank| bank.split_status());
-    let Ok(Next::Propose(_, follow)) = split_plan::next(&shards, BOTH[0], 7) else { panic!("no first step") };
+    let Ok(NextStep::Propose(_, follow)) = split_plan::next(&shards, BOTH[0], 7) else {
+        panic!("no first step")
+    };
     child.turn(Input::Split(follow));
 
     let mut blocks = Vec::new();
     command::put_split(&mut blocks, command::SplitStep::Count(3));
     command::put_split(&mut blocks, command::SplitStep::Cut { child: ShardId(3), token: 7 });
     command::set_wall_time(&mut blocks, TODAY);
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     founders[0].apply(crate::base::types::Slot(2), &Value::from_slice(&blocks), &mut effects);
     journal.extend_from_slice(effects.events.bytes());
     let bytes = Value::from_slice(&journal);
-    let response = Response::Journal { request: 0, position: 0, bytes, boundary: journal.len() as u64 };
+    let response = ShardResponse::Journal { request: 0, position: 0, bytes, boundary: journal.len() as u64 };
     child.turn(Input::Remote(two_phase::Input::Response { from: ME, response }));
 
     let selection = Selection::ALL.after(Stamp::new(TODAY - 1, BOTH[0]));
-    let ask =
-        Ask::Resume { query: Query::Stream { selection, wait_ms: 0 }.into(), at: Stamp::last_of(TODAY) };
+    let ask = QueryRound::Resume {
+        query: Query::Stream { selection, wait_ms: 0 }.into(),
+        at: Stamp::last_of(TODAY),
+    };
     let range_code = founders[0].ledger().map().range_code(ShardId(3));
-    let page = reading::page(child.ask(Request::Books { request: 1, ask, range_code }).map(reading_in));
+    let page = reading::page(child.ask(ShardRequest::Books { request: 1, ask, range_code }).map(reading_in));
     assert!(matches!(page.entries[..], [Entry { backup: Some(_), .. }]), "J5: {page:?}");
 }
 
@@ -463,6 +467,9 @@ fn an_empty_child_neither_votes_nor_closes_sessions() {
     let fence = child.submit(|out| command::put_fence(out, range));
     let close = child.submit(|out| command::put_close(out, range.session, 1));
     for response in [fence, close] {
-        assert!(matches!(response, Response::Refused { why: Refusal::Busy, .. }), "G12: {response:?}");
+        assert!(
+            matches!(response, ShardResponse::Refused { why: ServerRefusal::Busy, .. }),
+            "G12: {response:?}"
+        );
     }
 }

@@ -4,10 +4,10 @@ use super::*;
 use crate::base::config::Timeouts;
 use crate::journal::fetch::Fetcher;
 use crate::journal::files::HEADER_BYTES;
-use crate::journal::{Files, RecentEvents, Span};
+use crate::journal::{FileSpan, Files, RecentEvents};
 
 /// The pieces of a journal with five files. Journals of different names have equal lengths.
-pub(super) fn pieces(name: &str) -> Vec<Piece> {
+pub(super) fn pieces(name: &str) -> Vec<EventChunk> {
     let mut server = Server::new(2, limits());
     for key in 10..28 {
         server.done(&pay(&format!("{name}{key}"), &own(0), &own(1)));
@@ -15,7 +15,7 @@ pub(super) fn pieces(name: &str) -> Vec<Piece> {
     server.pieces.into_values().collect()
 }
 
-pub(super) fn written<'a>(pieces: impl IntoIterator<Item = &'a Piece>) -> (MemDisk, Files<MemDisk>) {
+pub(super) fn written<'a>(pieces: impl IntoIterator<Item = &'a EventChunk>) -> (MemDisk, Files<MemDisk>) {
     let disk = MemDisk::new();
     let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
     for piece in pieces {
@@ -25,19 +25,19 @@ pub(super) fn written<'a>(pieces: impl IntoIterator<Item = &'a Piece>) -> (MemDi
 }
 
 /// The files of a server that has started again at the end of these pieces.
-pub(super) fn reopened(disk: &MemDisk, pieces: &[Piece]) -> Files<MemDisk> {
+pub(super) fn reopened(disk: &MemDisk, pieces: &[EventChunk]) -> Files<MemDisk> {
     let mut files = Files::open(disk.clone(), FILE_BYTES).expect("a directory");
-    files.write(&Piece::empty(pieces[pieces.len() - 1].end)).expect("space");
+    files.write(&EventChunk::empty(pieces[pieces.len() - 1].end)).expect("space");
     files
 }
 
 /// The events of all files that are intact.
 fn check_all(files: &mut Files<MemDisk>) -> Vec<u8> {
-    let spans: Vec<Span> = files.spans().collect();
+    let spans: Vec<FileSpan> = files.spans().collect();
     spans.into_iter().flat_map(|span| files.check(span).expect("a disk").unwrap_or_default()).collect()
 }
 
-fn bytes(pieces: &[Piece]) -> Vec<u8> {
+fn bytes(pieces: &[EventChunk]) -> Vec<u8> {
     pieces.iter().flat_map(|piece| piece.bytes.0.iter().copied()).collect()
 }
 
@@ -50,10 +50,10 @@ fn repair(files: &mut Files<MemDisk>, peers: &mut [Files<MemDisk>]) {
     let mut serving = fetcher(1);
     for _ in 0..200 {
         let now = asking.due;
-        asking.ask(now, &files.lacking());
+        asking.request(now, &files.gaps());
         let Some((peer, want)) = asking.outbox.pop() else { continue };
-        serving.hear(now, ME, want, &mut peers[peer.index()]).expect("a disk");
-        asking.hear(now, peer, serving.outbox.remove(0).1, files).expect("a disk");
+        serving.handle_message(now, ME, want, &mut peers[peer.index()]).expect("a disk");
+        asking.handle_message(now, peer, serving.outbox.remove(0).1, files).expect("a disk");
     }
 }
 
@@ -61,7 +61,7 @@ fn repair(files: &mut Files<MemDisk>, peers: &mut [Files<MemDisk>]) {
 fn every_flipped_bit_is_found_and_repaired() {
     let pieces = pieces("a");
     let (disk, mut peer) = written(&pieces);
-    let spans: Vec<Span> = peer.spans().collect();
+    let spans: Vec<FileSpan> = peer.spans().collect();
     for span in [spans[0], spans[2], spans[spans.len() - 1]] {
         for offset in 0..(HEADER_BYTES + span.bytes()) as usize {
             let disk = disk.copy();
@@ -70,7 +70,7 @@ fn every_flipped_bit_is_found_and_repaired() {
             check_all(&mut files);
             let is_in_events = offset as u64 >= HEADER_BYTES;
             assert_eq!(
-                (!files.lacking().is_empty(), !files.notices.is_empty()),
+                (!files.gaps().is_empty(), !files.notices.is_empty()),
                 (is_in_events, is_in_events),
                 "{offset}"
             );
@@ -89,10 +89,10 @@ fn writing_goes_on_behind_gaps_which_peers_fill() {
         let (disk, _) = without(&gap);
         // Neither a restart nor the files of a peer with other boundaries are in the way.
         let mut files = reopened(&disk, &pieces);
-        let lacking: Vec<_> = files.lacking().iter().map(|(start, end)| (*start, end.position)).collect();
+        let lacking: Vec<_> = files.gaps().iter().map(|(start, end)| (*start, end.position)).collect();
         assert_eq!(lacking, [(pieces[gap.start].start.position, pieces[gap.end - 1].end.position)]);
         repair(&mut files, &mut [written([]).1, without(&peer_gap).1]);
-        assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces), "{gap:?}");
+        assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces), "{gap:?}");
     }
 }
 
@@ -128,9 +128,9 @@ fn a_file_that_can_be_read_again_is_whole_again() {
     // A restart meanwhile must not write what it could not read.
     flip(&disk, &name, 150);
     let mut files = reopened(&disk, &pieces);
-    assert_eq!(files.lacking().len(), 1);
+    assert_eq!(files.gaps().len(), 1);
     flip(&disk, &name, 150);
-    assert!(check_all(&mut files) == bytes(&pieces) && files.lacking().is_empty());
+    assert!(check_all(&mut files) == bytes(&pieces) && files.gaps().is_empty());
 }
 
 #[test]
@@ -140,12 +140,12 @@ fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
     let (disk, liar) = written(&foreign);
     let mut files = reopened(&disk.copy(), &pieces);
     assert!(matches!(files.notices[..], [Notice::Damaged(_)]), "{:?}", files.notices);
-    let lacking = files.lacking();
+    let lacking = files.gaps();
     let mut peers = [liar, written(&pieces).1];
     repair(&mut files, &mut peers[..1]);
-    assert!(!lacking.is_empty() && files.lacking() == lacking);
+    assert!(!lacking.is_empty() && files.gaps() == lacking);
     repair(&mut files, &mut peers);
-    assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces));
+    assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces));
 
     // The events of one file are changed, and its header stays.
     let (own, mut files) = written(&pieces);
@@ -153,7 +153,7 @@ fn events_with_right_checksums_and_another_hash_are_neither_fetched_nor_kept() {
     let [true_bytes, forged] = [&own, &disk].map(|disk| disk.contents(&name).expect("a file"));
     own.overwrite(&name, [&true_bytes[..HEADER_BYTES as usize], &forged[HEADER_BYTES as usize..]].concat());
     check_all(&mut files);
-    assert!(files.lacking().len() == 1 && own.contents(&format!("{name}.rejected")).is_some());
+    assert!(files.gaps().len() == 1 && own.contents(&format!("{name}.rejected")).is_some());
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn the_header_of_the_open_file_is_checked_too() {
     for piece in &pieces[3..] {
         files.write(piece).expect("space");
     }
-    assert!(files.lacking().is_empty() && check_all(&mut reopened(&disk, &pieces)) == bytes(&pieces));
+    assert!(files.gaps().is_empty() && check_all(&mut reopened(&disk, &pieces)) == bytes(&pieces));
 }
 
 /// The server restarts, computes some events again, and then continues from a snapshot.
@@ -177,15 +177,12 @@ fn events_ahead_of_a_restarted_state_are_kept() {
     for restart in 0..pieces.len() {
         for again in [0, 1, 6] {
             let mut files = Files::open(disk.copy(), FILE_BYTES).expect("a directory");
-            let [first, last] = [pieces[restart].start, pieces[pieces.len() - 1].end].map(Piece::empty);
+            let [first, last] = [pieces[restart].start, pieces[pieces.len() - 1].end].map(EventChunk::empty);
             let all = [&first].into_iter().chain(pieces[restart..].iter().take(again)).chain([&last]);
             for piece in all {
                 files.write(piece).expect("space");
             }
-            assert!(
-                files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces),
-                "{restart}, {again}"
-            );
+            assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces), "{restart}, {again}");
         }
     }
 }
@@ -207,7 +204,7 @@ fn a_short_copy_mends_a_damaged_one() {
         }
         let mut files = reopened(&MemDisk::new(), &pieces);
         repair(&mut files, &mut [long, reopened(&short, &pieces)]);
-        assert!(files.lacking().is_empty() && check_all(&mut files) == bytes(&pieces), "{damaged:?}");
+        assert!(files.gaps().is_empty() && check_all(&mut files) == bytes(&pieces), "{damaged:?}");
     }
 }
 
@@ -215,13 +212,13 @@ fn a_short_copy_mends_a_damaged_one() {
 fn recent_events_come_from_files_and_memory_and_end_at_damage() {
     let mut server = Server::new(2, limits());
     server.fill(20);
-    server.is_kept = false;
+    server.runs_keeper = false;
     server.fill(2);
     let read = |end| RecentEvents::read(&server.shard, &server.disk, end);
     let positions = |events: &RecentEvents| Vec::from_iter(events.iter().map(|(position, _)| position));
     let all = positions(&read(u64::MAX));
-    assert!(all.len() >= 24 && all[0] == 0 && !read(u64::MAX).follow_gap(), "{all:?}");
+    assert!(all.len() >= 24 && all[0] == 0 && !read(u64::MAX).starts_after_gap(), "{all:?}");
     assert_eq!(positions(&read(all[5])), all[..5]);
     flip(&server.disk, &crate::journal::files::file_name(0), (HEADER_BYTES + all[1] + 9) as usize);
-    assert_eq!((positions(&read(u64::MAX)), read(u64::MAX).follow_gap()), (all[2..].to_vec(), true));
+    assert_eq!((positions(&read(u64::MAX)), read(u64::MAX).starts_after_gap()), (all[2..].to_vec(), true));
 }

@@ -6,8 +6,8 @@ use super::*;
 use crate::bank::KeyAnswer;
 use crate::ledger::{Cause, EntryKind};
 
-const REPEATED: Status = Status::Keyed(KeyAnswer::Done);
-const PENDING: Status = Status::Keyed(KeyAnswer::Pending);
+const REPEATED: TxnStatus = TxnStatus::Keyed(KeyAnswer::Done);
+const PENDING: TxnStatus = TxnStatus::Keyed(KeyAnswer::Pending);
 
 fn hold(key: &str, seconds: u64) -> ledger::Request {
     ledger::Request::hold(key, &own(0), &own(1), Amount(5), Duration::from_secs(seconds))
@@ -48,7 +48,7 @@ fn an_old_key_gets_the_answers_of_a_recent_one() {
     ];
     let recent = others.each_ref().map(|request| server.execute(request));
     assert!(
-        matches!(recent[0].1.and_then(Note::decline), Some(decline) if decline.cause == Cause::KeyReused)
+        matches!(recent[0].1.and_then(VoteNote::decline), Some(decline) if decline.cause == Cause::KeyReused)
     );
     let end = server.shard.bank().ledger().head().position;
     server.fill(100);
@@ -56,11 +56,11 @@ fn an_old_key_gets_the_answers_of_a_recent_one() {
     assert!(ledger.forgotten() > end && ledger.remembered_keys() < 12, "{}", ledger.remembered_keys());
     for mut server in [server.restart(|_| ()), server] {
         for (request, stamp) in first.iter().zip(stamps) {
-            assert_eq!(server.execute(request), (REPEATED, Some(Note::from(stamp))), "{request}");
+            assert_eq!(server.execute(request), (REPEATED, Some(VoteNote::from(stamp))), "{request}");
         }
         assert_eq!(others.each_ref().map(|request| server.execute(request)), recent);
         let posted = server.done(&post("open", 5));
-        assert_eq!(server.execute(&post("open", 5)), (REPEATED, Some(Note::from(posted))));
+        assert_eq!(server.execute(&post("open", 5)), (REPEATED, Some(VoteNote::from(posted))));
         for (key, kinds) in [
             ("open", &[EntryKind::Hold, EntryKind::Post][..]),
             ("ended", &[EntryKind::Hold, EntryKind::Expire]),
@@ -112,14 +112,14 @@ fn a_leader_without_its_index_executes_no_key_until_that_is_rebuilt() {
             disk.take_away(name);
         }
     });
-    server.is_kept = false;
+    server.runs_keeper = false;
     assert_eq!(server.execute(&request).0, PENDING);
-    assert!(!server.shard.has_whole_journal());
+    assert!(!server.shard.has_complete_journal());
     // The server keeps leading, because other requests need no index.
     server.done(&ledger::Request::open(&own(2), Limit::ZERO));
-    server.is_kept = true;
+    server.runs_keeper = true;
     server.turn(Input::WallTime(server.wall));
-    assert!(server.execute(&request).0 == REPEATED && server.shard.has_whole_journal());
+    assert!(server.execute(&request).0 == REPEATED && server.shard.has_complete_journal());
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_damaged_event_leaves_its_key_in_doubt_and_all_others_usable() {
     let bytes = server.disk.contents(name).expect("a file");
     flip(&server.disk, name, bytes.windows(3).position(|text| text == b"old").expect("the key"));
     assert_eq!(server.execute(&request).0, PENDING);
-    assert!(!server.shard.has_whole_journal());
+    assert!(!server.shard.has_complete_journal());
     server.done(&pay("new", &own(0), &own(1)));
 }
 
@@ -156,9 +156,9 @@ fn the_index_of_another_bank_covers_nothing() {
     });
     assert_eq!(with_gap.execute(&request).0, PENDING);
     let mut server = server.restart(replace_index);
-    server.is_kept = false;
+    server.runs_keeper = false;
     assert_eq!(server.execute(&request).0, PENDING);
-    server.is_kept = true;
+    server.runs_keeper = true;
     server.turn(Input::WallTime(server.wall));
     assert_eq!(server.execute(&request).0, REPEATED);
 }
@@ -167,7 +167,7 @@ fn the_index_of_another_bank_covers_nothing() {
 fn a_request_with_more_old_keys_than_one_turn_reads_is_searched_whole() {
     let mut server = Server::new(2, limits());
     let requests: Vec<_> = (0..150).map(|key| pay(&key.to_string(), &own(0), &own(1))).collect();
-    for expected in [Status::Committed, REPEATED] {
+    for expected in [TxnStatus::Committed, REPEATED] {
         let first = server.range.first + 1;
         server.range.first += 150;
         let session = server.range.session;
@@ -180,13 +180,13 @@ fn a_request_with_more_old_keys_than_one_turn_reads_is_searched_whole() {
                 };
                 command::put_ledger(
                     out,
-                    Range { session, first: first + 50 * n, count: 50 },
+                    TxnRange { session, first: first + 50 * n, count: 50 },
                     &BOTH[..1],
                     entries,
                 );
             }
         });
-        let Response::Done { results, .. } = response else { panic!("{response:?}") };
+        let ShardResponse::Done { results, .. } = response else { panic!("{response:?}") };
         assert!(results.iter().all(|result| result.unpack() == Some(vec![expected; 50])), "{results:?}");
         server.fill(12);
         assert!(server.shard.bank().ledger().remembered_keys() < 12);

@@ -12,17 +12,17 @@ mod writing;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Journal, Keeper, Reader};
-use crate::bank::command::{self, Range};
-use crate::bank::{BlockResult, Note, Status};
+use super::{Journal, JournalReader, Keeper};
+use crate::bank::command::{self, TxnRange};
+use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::{Limits, Topology};
 use crate::base::types::{ClientId, NodeId, Origin, Session, ShardId, Time, Value};
 use crate::ledger::{self, Account, Amount, Limit, NamedTransfer, Query, Reading, Stamp, Unread};
 use crate::paxos;
 use crate::shard::drive::{self, Ports, ServerConfig};
-use crate::shard::{self, Input, Notice, PeerMessage, Piece, Shard};
-use crate::two_phase::message::{Ask, Request, Response, Told};
-use crate::wal::{CommitStats, Disk, Expected, Identity, MemDisk, Wal};
+use crate::shard::{self, EventChunk, Input, Notice, PeerMessage, Shard};
+use crate::two_phase::message::{QueryRound, QueryRoundAnswer, ShardRequest, ShardResponse};
+use crate::wal::{CommitStats, DirectoryIdentity, Disk, ExpectedIdentity, MemDisk, Wal};
 
 const ME: NodeId = NodeId(1);
 const TOPOLOGY: Topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
@@ -32,17 +32,17 @@ const TODAY: u64 = 1_800_000_000_000_000_000;
 
 #[derive(Default)]
 struct Outbox {
-    responses: Vec<Response>,
+    responses: Vec<ShardResponse>,
     notices: Vec<Notice>,
-    remote: Vec<(NodeId, Request)>,
+    remote: Vec<(NodeId, ShardRequest)>,
 }
 
 impl Ports for Outbox {
     fn peer(&mut self, _: NodeId, _: &PeerMessage) {}
-    fn client(&mut self, _: ClientId, response: Response) {
+    fn client(&mut self, _: ClientId, response: ShardResponse) {
         self.responses.push(response);
     }
-    fn remote(&mut self, to: NodeId, request: Request) {
+    fn remote(&mut self, to: NodeId, request: ShardRequest) {
         self.remote.push((to, request));
     }
     fn connect(&mut self, _: NodeId) {}
@@ -62,18 +62,18 @@ struct Server {
     wal: Wal<MemDisk>,
     journal: Journal<MemDisk>,
     keeper: Keeper<MemDisk>,
-    reader: Reader<MemDisk>,
+    reader: JournalReader<MemDisk>,
     outbox: Outbox,
     now: Time,
     wall: u64,
     /// Whether the keeper gets its turns.
-    is_kept: bool,
+    runs_keeper: bool,
     /// Whether the reader gets its turns.
-    is_read: bool,
+    runs_reader: bool,
     /// The last transaction.
-    range: Range,
+    range: TxnRange,
     /// All events that the server has computed, by position.
-    pieces: BTreeMap<u64, Piece>,
+    pieces: BTreeMap<u64, EventChunk>,
 }
 
 fn limits() -> Limits {
@@ -108,7 +108,7 @@ impl Server {
 
     fn found(me: NodeId, limits: Limits) -> Server {
         let disk = MemDisk::new();
-        let identity = Identity {
+        let identity = DirectoryIdentity {
             cluster_id: 1,
             topology: TOPOLOGY,
             server: me,
@@ -116,14 +116,14 @@ impl Server {
             origin: Origin::Founder,
         };
         drop(Wal::format(disk.clone(), identity, 1 << 19).expect("an empty disk"));
-        let range = Range { session: Session::new(BOTH[1], 1), first: 0, count: 1 };
+        let range = TxnRange { session: Session::new(BOTH[1], 1), first: 0, count: 1 };
         Server::open(me, disk, limits, range, TODAY)
     }
 
-    fn open(me: NodeId, disk: MemDisk, limits: Limits, range: Range, wall: u64) -> Server {
-        let expected = Expected { cluster_id: Some(1), topology: TOPOLOGY, server: me };
+    fn open(me: NodeId, disk: MemDisk, limits: Limits, range: TxnRange, wall: u64) -> Server {
+        let expected = ExpectedIdentity { cluster_id: Some(1), topology: TOPOLOGY, server: me };
         let (mut wal, recovered) = Wal::open(disk.clone(), expected).expect("a sound log");
-        let journal_held = super::held(&disk).expect("a directory");
+        let journal_held = super::contiguous_end(&disk).expect("a directory");
         let config = ServerConfig { limits, journal_held, ..ServerConfig::new(me, TOPOLOGY) };
         let shard = drive::restore(config, Time(0), 1, &mut wal, recovered).expect("a sound log");
         let (journal, keeper, reader) = super::open(&disk, &shard).expect("a directory");
@@ -138,8 +138,8 @@ impl Server {
             outbox,
             now,
             wall,
-            is_kept: false,
-            is_read: true,
+            runs_keeper: false,
+            runs_reader: true,
             range,
             pieces,
         };
@@ -147,7 +147,7 @@ impl Server {
             server.now = server.now.max(server.shard.next_deadline());
             server.turn(Input::Timer { random: 1 });
         }
-        server.is_kept = true;
+        server.runs_keeper = true;
         server
     }
 
@@ -158,9 +158,9 @@ impl Server {
         let mut server = Server::open(self.shard.id(), disk, *self.shard.limits(), self.range, self.wall);
         // The keeper gets the position of the state, and does no further work.
         server.keeper.work(server.now);
-        server.is_kept = false;
+        server.runs_keeper = false;
         server.turn(Input::WallTime(self.wall));
-        server.is_kept = true;
+        server.runs_keeper = true;
         server
     }
 
@@ -173,15 +173,15 @@ impl Server {
                 .expect("a sound disk");
             self.pieces
                 .extend(self.shard.unwritten_events().map(|piece| (piece.start.position, piece.clone())));
-            self.journal.tend(&mut self.shard, &mut self.outbox).expect("a sound disk");
+            self.journal.poll(&mut self.shard, &mut self.outbox).expect("a sound disk");
             let has_worked = self.wal.has_work();
             self.wal.prepare_ahead().expect("a sound disk");
             let is_due =
-                self.is_kept && self.keeper.next_deadline(self.now).is_some_and(|due| due <= self.now);
+                self.runs_keeper && self.keeper.next_deadline(self.now).is_some_and(|due| due <= self.now);
             if is_due {
                 self.keeper.work(self.now);
             }
-            if self.is_read && self.reader.has_work() {
+            if self.runs_reader && self.reader.has_work() {
                 self.reader.work();
             }
             if !(has_worked || is_due || self.journal.has_work() || self.shard.has_backlog()) {
@@ -190,18 +190,18 @@ impl Server {
         }
     }
 
-    fn ask(&mut self, request: Request) -> Option<Response> {
+    fn ask(&mut self, request: ShardRequest) -> Option<ShardResponse> {
         self.turn(Input::Request { client: ClientId(1), request });
         self.outbox.responses.pop()
     }
 
-    fn submit(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Response {
+    fn submit(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> ShardResponse {
         let mut blocks = Vec::new();
         put(&mut blocks);
-        self.ask(Request::Submit { request: 1, blocks: Value(blocks.into()) }).expect("an answer")
+        self.ask(ShardRequest::Submit { request: 1, blocks: Value(blocks.into()) }).expect("an answer")
     }
 
-    fn send(&mut self, request: &ledger::Request) -> Response {
+    fn send(&mut self, request: &ledger::Request) -> ShardResponse {
         self.range.first += 1;
         let is_in = |shard, t: &NamedTransfer| {
             [&t.from, &t.to].iter().any(|a| a.home(&TOPOLOGY.placement()) == Some(shard))
@@ -214,9 +214,9 @@ impl Server {
     }
 
     /// Executes `request`, and returns its status and its note.
-    fn execute(&mut self, request: &ledger::Request) -> (Status, Option<Note>) {
+    fn execute(&mut self, request: &ledger::Request) -> (TxnStatus, Option<VoteNote>) {
         let response = self.send(request);
-        let Response::Done { results, .. } = &response else { panic!("{request}: {response:?}") };
+        let ShardResponse::Done { results, .. } = &response else { panic!("{request}: {response:?}") };
         let result: &BlockResult = &results[0];
         (result.unpack().expect("statuses")[0], result.notes().next().flatten())
     }
@@ -224,7 +224,7 @@ impl Server {
     /// Executes `request`, which must succeed, and returns its stamp or that of its YES vote.
     fn done(&mut self, request: &ledger::Request) -> Stamp {
         match self.execute(request) {
-            (Status::Committed | Status::Yes, Some(note)) if let Some(stamp) = note.stamp() => stamp,
+            (TxnStatus::Committed | TxnStatus::Yes, Some(note)) if let Some(stamp) = note.stamp() => stamp,
             other => panic!("{request}: {other:?}"),
         }
     }
@@ -240,9 +240,9 @@ impl Server {
 
     /// Returns the answer to `query`, or `None` while the query waits.
     fn read(&mut self, query: Query, at: Option<Stamp>) -> Option<Result<Reading, Unread>> {
-        let response = self.ask(Request::Books {
+        let response = self.ask(ShardRequest::Books {
             request: 1,
-            ask: Ask::Read { query: Arc::new(query), at },
+            ask: QueryRound::Read { query: Arc::new(query), at },
             range_code: 0,
         })?;
         Some(reading_in(response))
@@ -253,9 +253,9 @@ impl Server {
     }
 }
 
-fn reading_in(response: Response) -> Result<Reading, Unread> {
-    let Response::Books { told, .. } = response else { panic!("{response:?}") };
-    told.map(|told| if let Told::Reading(reading) = told { reading } else { panic!("{told:?}") })
+fn reading_in(response: ShardResponse) -> Result<Reading, Unread> {
+    let ShardResponse::Books { told, .. } = response else { panic!("{response:?}") };
+    told.map(|told| if let QueryRoundAnswer::Reading(reading) = told { reading } else { panic!("{told:?}") })
 }
 
 fn flip(disk: &MemDisk, name: &str, offset: usize) {

@@ -4,7 +4,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::bank::named::Event;
+use crate::bank::named::JournalEvent;
 use crate::journal::index::LATE_NANOS;
 use crate::ledger::{Direction, Entry, ListCursor, Page, Selection, State};
 
@@ -15,7 +15,7 @@ fn random_history(rng: &mut StdRng) -> Server {
     let mut server = Server::new(ACCOUNTS, limits());
     let accounts: Vec<_> = (0..ACCOUNTS).map(own).collect();
     let foreign = account_in(BOTH[1], 0);
-    let mut locks: Vec<(Range, Stamp)> = Vec::new();
+    let mut locks: Vec<(TxnRange, Stamp)> = Vec::new();
     for step in 0..400 {
         server.wall += [0, 1, LATE_NANOS / 7, LATE_NANOS][rng.random_range(0..4)];
         // The last account is a quiet one.
@@ -49,13 +49,18 @@ fn random_history(rng: &mut StdRng) -> Server {
 /// The entries of the shard, or the lines of an account, found without any index.
 fn sorted(server: &Server, account: Option<&Account>) -> Vec<Entry> {
     let name = account.map(Account::as_bytes);
-    let entry = |event: Event<'_>| {
-        let change = event.named_lines().find(|(other, _)| Some(*other) == name).map(|(_, line)| line.change);
+    let entry = |event: JournalEvent<'_>| {
+        let change =
+            event.lines_with_accounts().find(|(other, _)| Some(*other) == name).map(|(_, line)| line.change);
         (change.is_some() || name.is_none())
             .then(|| Entry { change, ..event.to_entry(name).expect("an entry") })
     };
-    let mut entries: Vec<Entry> =
-        server.pieces.values().flat_map(|piece| Event::all(&piece.bytes.0)).filter_map(entry).collect();
+    let mut entries: Vec<Entry> = server
+        .pieces
+        .values()
+        .flat_map(|piece| JournalEvent::all(&piece.bytes.0))
+        .filter_map(entry)
+        .collect();
     entries.sort_by_key(|entry| entry.stamp);
     let mut balance = 0;
     for entry in &mut entries {
@@ -158,9 +163,9 @@ fn a_statement_waits_twice() {
         command::put_stamped_outcome(&mut blocks, range, &[Some(stamp)]);
         server.turn(Input::Request {
             client: ClientId(1),
-            request: Request::Submit { request: 2, blocks: Value(blocks.into()) },
+            request: ShardRequest::Submit { request: 2, blocks: Value(blocks.into()) },
         });
-        server.outbox.responses.retain(|response| matches!(response, Response::Books { .. }));
+        server.outbox.responses.retain(|response| matches!(response, ShardResponse::Books { .. }));
         assert_eq!(server.outbox.responses.len(), usize::from(is_answered));
     }
     let lines = page(server.outbox.responses.pop().map(reading_in)).entries;

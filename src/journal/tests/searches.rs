@@ -65,7 +65,7 @@ fn a_reference_finds_reservations_and_their_ends_also_through_a_new_index() {
 #[test]
 fn level_5_takes_no_reference_and_passes_no_memo_on() {
     let mut server = Server::new(2, Limits { highest_level: 5, ..limits() });
-    assert!(matches!(server.send(&hold("new").reference("order")), Response::Refused { .. }));
+    assert!(matches!(server.send(&hold("new").reference("order")), ShardResponse::Refused { .. }));
     server.done(&hold("old").memo("card"));
     let voided = server.done(&ledger::Request::void("old", &own(0)));
     assert_eq!(server.entries(Subject::Entry(voided))[0].memo, "");
@@ -96,7 +96,7 @@ fn only_the_true_reversal_has_its_key_and_names_its_original() {
         [Some(first), None],
         "L8"
     );
-    assert_eq!(server.execute(&reversal.reference("again")).1, Some(Note::from(stamps[0])), "L8");
+    assert_eq!(server.execute(&reversal.reference("again")).1, Some(VoteNote::from(stamps[0])), "L8");
 }
 
 #[test]
@@ -163,13 +163,13 @@ fn a_statement_overtakes_lists_and_sums_however_short_they_are() {
     let limits = Limits { journal_file_bytes: 1 << 20, ..limits() };
     let mut server = Server::new(2, limits);
     server.fill(3);
-    server.is_read = false;
+    server.runs_reader = false;
     let list = Query::from(Subject::Accounts { cursor: AccountCursor::default(), count: 1 });
     let statement = Query::Statement { account: own(0), selection: Selection::ALL.count(1) };
     for query in [Query::Books, list, Query::Books, statement] {
         assert_eq!(server.read(query, None), None);
     }
-    server.is_read = true;
+    server.runs_reader = true;
     server.turn(Input::WallTime(server.wall));
     let readings: Vec<_> = server.outbox.responses.drain(..).map(reading_in).collect();
     assert!(
@@ -187,7 +187,7 @@ fn a_long_sum_lets_other_questions_pass_and_is_computed_once() {
     let at = server.done(&pay("first", &own(0), &own(1)));
     server.fill(40);
     let sum = Subject::Sum(Filter { prefix: own(1).to_string(), at: Some(at), ..Filter::default() });
-    server.is_read = false;
+    server.runs_reader = false;
     for subject in [sum.clone(), sum, Subject::Entry(at)] {
         assert_eq!(server.read(subject.into(), Some(at)), None);
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::bank::named::Anchor;
 use crate::journal::Files;
-use crate::two_phase::message::Refusal;
+use crate::two_phase::message::ServerRefusal;
 use crate::wal::{Kept, Unsynced};
 
 #[test]
@@ -23,10 +23,10 @@ fn only_confirmed_events_are_written() {
 #[test]
 fn a_snapshot_waits_for_the_journal() {
     let mut server = Server::new(2, Limits { journal_file_bytes: 1 << 20, ..limits() });
-    server.is_kept = false;
+    server.runs_keeper = false;
     server.fill(150);
     assert_eq!(server.wal.snapshot(), None);
-    server.is_kept = true;
+    server.runs_keeper = true;
     server.fill(2);
     assert!(server.wal.snapshot().is_some());
     let loses_events = |unsynced: Unsynced<'_>| {
@@ -35,7 +35,7 @@ fn a_snapshot_waits_for_the_journal() {
     let mut server = server.restart(|disk| disk.crash(loses_events));
     server.fill(4);
     assert!(
-        server.shard.has_whole_journal() && server.outbox.notices.is_empty(),
+        server.shard.has_complete_journal() && server.outbox.notices.is_empty(),
         "{:?}",
         server.outbox.notices
     );
@@ -51,7 +51,7 @@ fn a_power_failure_at_any_time_leaves_the_whole_journal() {
             .restart(|disk| disk.crash(|_| if round % 3 == 0 { Kept::Lost } else { Kept::Lines(mask) }));
         server.fill(4);
         assert!(
-            server.shard.has_whole_journal() && server.outbox.notices.is_empty(),
+            server.shard.has_complete_journal() && server.outbox.notices.is_empty(),
             "{round}: {:?}",
             server.outbox.notices
         );
@@ -72,10 +72,10 @@ fn a_journal_without_space_stops_new_work_and_no_server() {
     // The log has its segments ready.
     server.disk.set_capacity(Some(server.disk.used() + 50));
     let refusal = (0..100).find_map(|key| match server.send(&pay(&key.to_string(), &own(0), &own(1))) {
-        Response::Refused { why, .. } => Some((key, why)),
+        ShardResponse::Refused { why, .. } => Some((key, why)),
         _ => None,
     });
-    assert!(matches!(refusal, Some((20.., Refusal::StorageFull))), "{refusal:?}");
+    assert!(matches!(refusal, Some((20.., ServerRefusal::StorageFull))), "{refusal:?}");
     let statement = Query::Statement { account: own(0), selection: ledger::Selection::ALL };
     assert!(matches!(server.read(statement, None), Some(Ok(Reading::Page(page))) if page.entries.len() > 24));
     server.disk.set_capacity(None);
@@ -83,7 +83,7 @@ fn a_journal_without_space_stops_new_work_and_no_server() {
     server.turn(Input::WallTime(server.wall));
     server.fill(4);
     assert!(
-        server.shard.has_whole_journal() && matches!(server.outbox.notices[..], [Notice::Blocked(_), ..])
+        server.shard.has_complete_journal() && matches!(server.outbox.notices[..], [Notice::Blocked(_), ..])
     );
 }
 

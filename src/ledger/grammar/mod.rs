@@ -18,7 +18,7 @@ use smol_str::SmolStr;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers, digits, named_enum};
 use crate::ledger::grammar::usage::{Access, REQUESTS, Usage};
 use crate::ledger::grammar::word::is_word;
-use crate::ledger::invalid::shown;
+use crate::ledger::invalid::excerpt;
 use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{Account, Amount, Direction, Invalid, Kind, Limit, NamedTransfer, Request};
@@ -80,8 +80,8 @@ impl Verb {
     }
 
     /// Whether the request reads the journal, and changes nothing.
-    fn reads_past(self) -> bool {
-        self.usage().access == Access::ReadPast
+    fn reads_history(self) -> bool {
+        self.usage().access == Access::ReadHistory
     }
 
     /// Whether the request is one for [`numbered::parse`].
@@ -149,7 +149,7 @@ struct Words<'a> {
 
 /// The options after the fixed part of a request.
 #[derive(Default)]
-struct Options<'a> {
+struct RequestOptions<'a> {
     key: Option<&'a [u8]>,
     memo: Option<&'a [u8]>,
     reference: Option<&'a [u8]>,
@@ -165,8 +165,8 @@ struct Options<'a> {
 
 impl<'a> Words<'a> {
     fn command(mut self) -> Result<Command, Invalid> {
-        if self.verb.reads_past() {
-            return self.past().map(|read| Command::Read(Box::new(read)));
+        if self.verb.reads_history() {
+            return self.history_query().map(|read| Command::Read(Box::new(read)));
         }
         if self.verb == Verb::Reverse {
             return Read::reversing(self.reversal()?).map(|read| Command::Read(Box::new(read)));
@@ -236,7 +236,7 @@ impl<'a> Words<'a> {
 
     /// Adds the options to the fixed part of a request.
     #[inline(always)]
-    fn complete(&self, request: &mut Request, options: &Options<'_>) -> Result<(), Invalid> {
+    fn complete(&self, request: &mut Request, options: &RequestOptions<'_>) -> Result<(), Invalid> {
         for transfer in &options.transfers {
             request.transfers.push(named_transfer(*transfer)?);
         }
@@ -244,7 +244,7 @@ impl<'a> Words<'a> {
             (Verb::Transact, ..) if options.posts => Kind::Post,
             (Verb::Hold, ..) => {
                 let ttl = options.ttl.ok_or_else(|| self.missing("TTL"))?;
-                Kind::Hold { seconds: digits(&text(ttl)).ok_or_else(|| Invalid::Ttl(shown(ttl)))? }
+                Kind::Hold { seconds: digits(&text(ttl)).ok_or_else(|| Invalid::Ttl(excerpt(ttl)))? }
             }
             (_, Some(limit), _) => Kind::Open(text(limit).parse()?),
             (_, _, [true, false]) => Kind::Freeze(Direction::In),
@@ -277,8 +277,8 @@ impl<'a> Words<'a> {
         Ok(Command::Transact { account, key, transfers, posts: options.posts })
     }
 
-    fn options(&mut self) -> Result<Options<'a>, Invalid> {
-        let mut options = Options::default();
+    fn options(&mut self) -> Result<RequestOptions<'a>, Invalid> {
+        let mut options = RequestOptions::default();
         while let Some((word, rest)) = self.rest.split_first() {
             self.rest = rest;
             let value = match self.verb {
@@ -299,18 +299,18 @@ impl<'a> Words<'a> {
     }
 
     /// Reads the value of `keyword` into `target`, and refuses a second one.
-    fn value(&mut self, keyword: &[u8], place: &mut Option<&'a [u8]>) -> Result<(), Invalid> {
-        let name = || shown(keyword).to_uppercase();
+    fn value(&mut self, keyword: &[u8], target: &mut Option<&'a [u8]>) -> Result<(), Invalid> {
+        let name = || excerpt(keyword).to_uppercase();
         let value =
             self.rest.split_off_first().ok_or_else(|| self.missing(&format!("the value of {}", name())))?;
-        match place.replace(value) {
+        match target.replace(value) {
             None => Ok(()),
             Some(_) => Err(syntax(&format!("{} comes twice; give it once", name()))),
         }
     }
 
     /// Reads an option that has no value, or a transfer.
-    fn other_option(&mut self, word: &[u8], options: &mut Options<'a>) -> Result<(), Invalid> {
+    fn other_option(&mut self, word: &[u8], options: &mut RequestOptions<'a>) -> Result<(), Invalid> {
         match self.verb {
             Verb::Transfer | Verb::Withdraw | Verb::Transact | Verb::Reverse if is_word(word, "FORCE") => {
                 options.is_forced = true
@@ -346,7 +346,7 @@ impl<'a> Words<'a> {
         let verb = self.verb.name().to_uppercase();
         Err(syntax(&format!(
             "{verb} takes a named account such as alice/EUR, not the number {}",
-            shown(word)
+            excerpt(word)
         )))
     }
 
@@ -359,7 +359,7 @@ impl<'a> Words<'a> {
     }
 
     fn unexpected(&self, word: &[u8]) -> Invalid {
-        syntax(&format!("syntax error at '{}'; the form is {}", shown(word), self.verb.form()))
+        syntax(&format!("syntax error at '{}'; the form is {}", excerpt(word), self.verb.form()))
     }
 }
 
@@ -385,10 +385,10 @@ fn named_transfer([from, to, amount]: [&[u8]; 3]) -> Result<NamedTransfer, Inval
         false => Account::from_bytes(word),
         true if looks_numbered(other) => Err(syntax(&format!(
             "{} and {} are numbered accounts; a transaction has accounts of one kind",
-            shown(from),
-            shown(to)
+            excerpt(from),
+            excerpt(to)
         ))),
-        true => Err(Invalid::Mixed { numbered: shown(word), named: Account::from_bytes(other)? }),
+        true => Err(Invalid::Mixed { numbered: excerpt(word), named: Account::from_bytes(other)? }),
     };
     Ok(NamedTransfer { from: named(from, to)?, to: named(to, from)?, amount: text(amount).parse()? })
 }
@@ -407,7 +407,7 @@ fn numbered_transfer(owner: AccountId, [from, to, amount]: &[&[u8]; 3]) -> Resul
 
 fn number(word: &[u8]) -> Result<AccountId, Invalid> {
     let wrong =
-        || syntax(&format!("an account is a whole number or a name like alice/EUR, not '{}'", shown(word)));
+        || syntax(&format!("an account is a whole number or a name like alice/EUR, not '{}'", excerpt(word)));
     digits(&text(word)).map(AccountId).ok_or_else(wrong)
 }
 
@@ -417,7 +417,7 @@ fn text(word: &[u8]) -> std::borrow::Cow<'_, str> {
 
 #[inline(always)]
 fn utf8(word: &[u8], what: &str) -> Result<SmolStr, Invalid> {
-    let wrong = |_| syntax(&format!("a {what} is text in UTF-8, and '{}' is not; convert it", shown(word)));
+    let wrong = |_| syntax(&format!("a {what} is text in UTF-8, and '{}' is not; convert it", excerpt(word)));
     str::from_utf8(word).map(SmolStr::new).map_err(wrong)
 }
 

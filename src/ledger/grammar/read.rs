@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::{Verb, Words, is_word, looks_numbered, syntax, text, utf8};
 use crate::base::types::{MAX_KEY_BYTES, digits};
-use crate::ledger::invalid::shown;
+use crate::ledger::invalid::excerpt;
 use crate::ledger::read::{JOURNAL, Read};
 use crate::ledger::{Account, Invalid, Moment, Query, Selection, Stamp};
 
 impl<'a> Words<'a> {
-    pub(super) fn past(mut self) -> Result<Read, Invalid> {
+    pub(super) fn history_query(mut self) -> Result<Read, Invalid> {
         let query = match self.verb {
             Verb::Xread => return self.xread(),
             Verb::Statement => self.statement()?,
@@ -94,7 +94,8 @@ impl<'a> Words<'a> {
         };
         // As in Redis, 0 means no limit, for `COUNT` and for `BLOCK`.
         let count = Some(limit(count)?).filter(|count| *count > 0).unwrap_or(usize::MAX);
-        let block = block.map(|ms| whole(ms, "BLOCK is a whole number of milliseconds")).transpose()?;
+        let block =
+            block.map(|ms| whole_number(ms, "BLOCK is a whole number of milliseconds")).transpose()?;
         let block = block
             .map_or(Duration::ZERO, |ms| if ms == 0 { Duration::MAX } else { Duration::from_millis(ms) });
         Ok(Read::following(from, count, block))
@@ -171,17 +172,17 @@ pub(super) fn moment(at: Option<&[u8]>) -> Result<Option<Stamp>, Invalid> {
 
 /// Parses the value of `COUNT`. Without one, there is no limit.
 pub(super) fn limit(count: Option<&[u8]>) -> Result<usize, Invalid> {
-    let count = count.map(|count| whole(count, "COUNT is a whole number of entries")).transpose()?;
+    let count = count.map(|count| whole_number(count, "COUNT is a whole number of entries")).transpose()?;
     Ok(count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX))
 }
 
-fn whole(word: &[u8], rule: &str) -> Result<u64, Invalid> {
-    digits(&text(word)).ok_or_else(|| syntax(&format!("{rule}, not '{}'", shown(word))))
+fn whole_number(word: &[u8], rule: &str) -> Result<u64, Invalid> {
+    digits(&text(word)).ok_or_else(|| syntax(&format!("{rule}, not '{}'", excerpt(word))))
 }
 
 fn unknown_stream(word: &[u8]) -> Invalid {
     syntax(&format!(
         "'{}' is no stream for this request; XREAD and XRANGE read {JOURNAL}, and XRANGE also an account such as alice/EUR",
-        shown(word)
+        excerpt(word)
     ))
 }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use Access::{Read, ReadPast, Write};
+use Access::{Read, ReadHistory, Write};
 use Arg::{After, All, ByKind, Many, Number, OneOf, Optional, Text, Word};
 
 /// A part of a request.
@@ -33,7 +33,7 @@ pub(crate) enum Access {
     Write,
     Read,
     /// It reads the journal.
-    ReadPast,
+    ReadHistory,
     Neither,
 }
 
@@ -82,7 +82,7 @@ const CURRENCY: Arg = Optional(&After("CURRENCY", &Text("code")));
 const CURSOR: Arg = Optional(&After("CURSOR", &Text("next")));
 
 /// Every write of named accounts takes these options, so the syntax in messages leaves them out.
-const REMARKS: [Arg; 3] = [MEMO, DATE, REF];
+const COMMON_OPTIONS: [Arg; 3] = [MEMO, DATE, REF];
 
 /// The requests of the [grammar](super) come first, in the order of their verbs.
 pub(crate) const REQUESTS: &[Usage] = &[
@@ -143,7 +143,7 @@ pub(crate) const REQUESTS: &[Usage] = &[
         "cancel",
         Write,
         &[ACCOUNT, KEY, MEMO, DATE, REF],
-        "Rule out an unused key of a named or numbered account",
+        "Cancel an unused key of a named or numbered account",
     )
     .example("cancel alice/EUR KEY order-2"),
     Usage::new(
@@ -178,7 +178,7 @@ pub(crate) const REQUESTS: &[Usage] = &[
         "close",
         Write,
         &[ACCOUNT, Optional(&KEY), MEMO, DATE, REF],
-        "Close an empty account for good",
+        "Close an empty account permanently",
     )
     .example("close alice/EUR"),
     Usage::new("account", Read, &[ACCOUNT], "Show the money, limit and state of an account")
@@ -191,69 +191,69 @@ pub(crate) const REQUESTS: &[Usage] = &[
     ),
     Usage::new(
         "statement",
-        ReadPast,
+        ReadHistory,
         &[ACCOUNT, SINCE, Optional(&After("TO", &TIME)), COUNT, Optional(&Word("REV"))],
         "List the lines of an account, with the balance after each",
     )
     .example("statement alice/EUR FROM 2026-11-01 TO 2026-11-30"),
     Usage::new(
         "balances",
-        ReadPast,
+        ReadHistory,
         &[Many(&ACCOUNT), AT],
         "Show the balances of up to 1000 accounts at one moment, now or in the past",
     )
     .example("balances alice/EUR bob/EUR AT 2026-11-30"),
     Usage::new(
         "books",
-        ReadPast,
+        ReadHistory,
         &[AT, CURRENCY],
         "Compare the money from world with the sum of all accounts",
     )
     .example("books"),
-    Usage::new("lookup", ReadPast, &[ACCOUNT, KEY], "Show what has happened under a key")
+    Usage::new("lookup", ReadHistory, &[ACCOUNT, KEY], "Show what has happened under a key")
         .example("lookup alice/EUR KEY order-1"),
     Usage::new(
         "find",
-        ReadPast,
+        ReadHistory,
         &[Text("reference"), SINCE, COUNT],
         "List the entries that have a reference",
     )
     .example("find order-17"),
     Usage::new(
         "accounts",
-        ReadPast,
+        ReadHistory,
         &[Optional(&PREFIX), CURRENCY, AT, COUNT, CURSOR],
         "List named accounts with their balances, in pages",
     )
     .example("accounts PREFIX seller: COUNT 20"),
     Usage::new(
         "holds",
-        ReadPast,
+        ReadHistory,
         &[Optional(&After("ACCOUNT", &Text("payer"))), COUNT, CURSOR],
         "List open reservations, in pages",
     )
     .example("holds ACCOUNT alice/EUR"),
-    Usage::new("sum", ReadPast, &[PREFIX, AT], "Add up the accounts whose names have a prefix")
+    Usage::new("sum", ReadHistory, &[PREFIX, AT], "Add up the accounts whose names have a prefix")
         .example("sum PREFIX seller: AT 2026-11-30"),
     Usage::new(
         "xrange",
-        ReadPast,
+        ReadHistory,
         &[STREAM, Text("start"), Text("end"), COUNT],
         "List entries of the stream journal or of an account, oldest first",
     )
     .example("xrange journal - + COUNT 20"),
     Usage::new(
         "xrevrange",
-        ReadPast,
+        ReadHistory,
         &[STREAM, Text("end"), Text("start"), COUNT],
         "List entries of the stream journal or of an account, newest first",
     )
     .example("xrevrange journal + - COUNT 20"),
     Usage::new(
         "xread",
-        ReadPast,
+        ReadHistory,
         &[COUNT, Optional(&After("BLOCK", &Number("ms"))), STREAMS],
-        "List the entries of the journal behind a stamp, or wait for some",
+        "List the entries of the journal after a stamp, or wait for some",
     )
     .example("xread COUNT 100 BLOCK 5000 STREAMS journal 0"),
     Usage::new("session", Write, &[], "Open a session, whose ids make transfers safe to repeat"),
@@ -292,7 +292,10 @@ impl Usage {
     /// The syntax after the request's name for named accounts, such as `account [IN|OUT] [KEY
     /// key]`.
     pub(crate) fn named_form(&self) -> String {
-        join(self.args.iter().filter(|arg| !REMARKS.contains(arg)).filter_map(|arg| arg.for_named()), " ")
+        join(
+            self.args.iter().filter(|arg| !COMMON_OPTIONS.contains(arg)).filter_map(|arg| arg.for_named()),
+            " ",
+        )
     }
 
     /// The syntax after the request's name for numbered accounts.

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::base::types::Value;
 use crate::journal::StoredFile;
-use crate::net::admin::backup_log::{LogAnswer, LogQuestion};
+use crate::net::admin::backup_log::{LogAnswer, LogRequest};
 use crate::wal::FrozenFile;
 
 /// The maximum number of bytes that one request reads. An event loop sends them in about a
@@ -18,7 +18,7 @@ pub(crate) const BLOCK_BYTES: u32 = 1024 * 1024;
 /// A request of `bank backup`. The events of the journal are read with the requests of an audit
 /// instead.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum BackupQuestion {
+pub enum BackupRequest {
     /// Captures the files of the log as they are now, and lists them.
     Freeze,
     /// Reads a part of a frozen file, unless that part has the [`fingerprint`] `unless`, because
@@ -32,7 +32,7 @@ pub enum BackupQuestion {
     /// Reports that a backup is complete, and that it began `age` ago.
     Done { age: Duration },
     /// A request about the log of the last `Freeze`. Release 0.3.0 does not support it.
-    Log(LogQuestion),
+    Log(LogRequest),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

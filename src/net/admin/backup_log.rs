@@ -12,16 +12,16 @@ use sha2::{Digest, Sha256};
 use crate::base::config::limits::CATCH_UP_BYTES;
 use crate::base::types::{Origin, Slot, SnapshotInfo, Value};
 use crate::paxos::message::Promise;
-use crate::wal::{Disk, Expected, Identity, Recovered, Wal};
+use crate::wal::{DirectoryIdentity, Disk, ExpectedIdentity, RecoveredLog, Wal};
 
 /// The maximum number of batches of [`CATCH_UP_BYTES`] that one request hashes.
-const MAX_HASHED_RUNS: usize = 64;
+const MAX_HASHED_BATCHES: usize = 64;
 
 /// Sends a request to the server that has the log.
-pub(crate) type AskLog = Rc<dyn Fn(LogQuestion) -> io::Result<LogAnswer>>;
+pub(crate) type LogRequester = Rc<dyn Fn(LogRequest) -> io::Result<LogAnswer>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum LogQuestion {
+pub enum LogRequest {
     Summary,
     /// Requests the piece with this index of the snapshot at this slot.
     Piece(Slot, u64),
@@ -84,11 +84,11 @@ impl<D: Disk> OpenLog<D> {
     /// name of a file.
     pub(crate) fn open(
         disk: D,
-        Identity { cluster_id, topology, server, .. }: Identity,
+        DirectoryIdentity { cluster_id, topology, server, .. }: DirectoryIdentity,
     ) -> io::Result<OpenLog<D>> {
-        let expected = Expected { cluster_id: Some(cluster_id), topology, server };
+        let expected = ExpectedIdentity { cluster_id: Some(cluster_id), topology, server };
         let (wal, recovered) = Wal::open(disk, expected).map_err(|e| io::Error::other(e.what()))?;
-        let Recovered { incarnation, origin, promised, decided, snapshot, votes, loss, damaged, .. } =
+        let RecoveredLog { incarnation, origin, promised, decided, snapshot, votes, loss, damaged, .. } =
             recovered;
         for ((slot, ..), expected_slot) in votes.iter().zip(decided.0 + 1..) {
             if slot.0 != expected_slot {
@@ -105,17 +105,17 @@ impl<D: Disk> OpenLog<D> {
         })
     }
 
-    pub(crate) fn answer(&mut self, question: LogQuestion) -> io::Result<LogAnswer> {
-        Ok(match question {
-            LogQuestion::Summary => LogAnswer::Summary(self.summary.clone().into()),
-            LogQuestion::Piece(slot, n) => {
+    pub(crate) fn answer(&mut self, request: LogRequest) -> io::Result<LogAnswer> {
+        Ok(match request {
+            LogRequest::Summary => LogAnswer::Summary(self.summary.clone().into()),
+            LogRequest::Piece(slot, n) => {
                 LogAnswer::Piece(self.wal.read_piece(slot, n)?.map(|piece| Value(piece.into())))
             }
-            LogQuestion::Values { first, last } => {
+            LogRequest::Values { first, last } => {
                 LogAnswer::Values(self.values(first, last).map_err(|e| e.to_string()))
             }
-            LogQuestion::Hash { first: mut next, last, mut hash } => {
-                for _ in 0..MAX_HASHED_RUNS {
+            LogRequest::Hash { first: mut next, last, mut hash } => {
+                for _ in 0..MAX_HASHED_BATCHES {
                     // An error is ignored here. The backup sees the damage when it fetches the
                     // values that the hash does not cover.
                     let values = self.values(next, last).unwrap_or_default();

@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::bank::Money;
 use crate::bank::command::SplitStep;
 use crate::base::types::{AccountId, NodeId, Slot, TxnId};
-use crate::journal::{AuditAnswer, AuditQuestion, RecentEvents};
+use crate::journal::{AuditAnswer, AuditRequest, RecentEvents};
 use crate::net::admin::activity::Activity;
-use crate::net::admin::backup::{BackupAnswer, BackupQuestion};
+use crate::net::admin::backup::{BackupAnswer, BackupRequest};
 use crate::net::admin::growth::SplitReport;
 use crate::net::admin::held_locks::HeldLocks;
 use crate::net::admin::status::Status;
@@ -16,8 +16,8 @@ use crate::shard::Shard;
 use crate::shard::history::committed_log::{Listing, PhaseEntry, SlotState};
 use crate::wal::{Ballots, Disk, StoredRecord, newest_records};
 
-/// Each command is answered with one [`Report`]. Reports come in the order of the commands, except
-/// for [`AdminCommand::AwaitApplied`], [`AdminCommand::Log`], [`AdminCommand::Audit`],
+/// Each command is answered with one [`AdminReport`]. Reports come in the order of the commands,
+/// except for [`AdminCommand::AwaitApplied`], [`AdminCommand::Log`], [`AdminCommand::Audit`],
 /// [`AdminCommand::Backup`] and [`AdminCommand::HandOver`], which take time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminCommand {
@@ -53,10 +53,10 @@ pub enum AdminCommand {
     },
     /// A request of `bank audit`. Only servers whose shard has named accounts are sure to support
     /// this command.
-    Audit(AuditQuestion),
+    Audit(AuditRequest),
     /// A request of `bank backup`. Servers of an [older release](Status::is_of_older_release) do
     /// not support this command.
-    Backup(BackupQuestion),
+    Backup(BackupRequest),
     /// Reports that these peers of the server are down, and all others are up. The server does at
     /// once what it would do after its timeouts. Servers of an [older
     /// release](Status::is_of_older_release) do not support this command.
@@ -95,7 +95,7 @@ pub enum LogDetail {
 impl AdminCommand {
     /// Whether every user may send the command. Such a command changes nothing, and is answered at
     /// once.
-    pub(crate) fn is_question(&self) -> bool {
+    pub(crate) fn is_open_to_all_users(&self) -> bool {
         use AdminCommand::{Accounts, Activity, Balances, Status};
         matches!(self, Status | Balances(_) | Activity { .. } | Accounts { at_least: 0 })
     }
@@ -109,7 +109,7 @@ impl AdminCommand {
 
 /// A server's answer to an [`AdminCommand`].
 #[derive(Clone, Debug)]
-pub enum Report {
+pub enum AdminReport {
     Done,
     /// The command failed, for this reason.
     Failed(String),
@@ -119,7 +119,7 @@ pub enum Report {
     },
     /// `None` for accounts that this server does not hold.
     Balances(Vec<Option<u64>>),
-    Log(Box<ServerLog>),
+    Log(Box<CommittedLogReport>),
     Status(Box<Status>),
     Activity(Activity),
     Accounts(u64),
@@ -134,7 +134,7 @@ pub enum Report {
 
 /// The answer to [`AdminCommand::Log`].
 #[derive(Clone, Default, Debug)]
-pub struct ServerLog {
+pub struct CommittedLogReport {
     pub listing: Listing,
     /// The idempotency keys by transaction. `None` for [`LogDetail::Transfers`].
     pub keys: Option<BTreeMap<TxnId, Vec<u8>>>,
@@ -145,19 +145,19 @@ pub struct ServerLog {
 }
 
 /// Returns the answer to [`AdminCommand::Wal`]. It needs only the server's directory.
-pub(crate) fn wal_report(server: NodeId, disk: &impl Disk) -> Report {
+pub(crate) fn wal_report(server: NodeId, disk: &impl Disk) -> AdminReport {
     match newest_records(disk) {
-        Ok(records) => Report::Wal(records),
-        Err(e) => Report::Failed(format!("{server} cannot read its log: {}", e.what())),
+        Ok(records) => AdminReport::Wal(records),
+        Err(e) => AdminReport::Failed(format!("{server} cannot read its log: {}", e.what())),
     }
 }
 
 /// Returns the refusal for requests for balances or transactions while this server's state is
 /// disputed, and `None` otherwise. A state that may be wrong is not shown to anybody (P4).
-pub(crate) fn withheld(shard: &Shard) -> Option<Report> {
+pub(crate) fn refusal_if_disputed(shard: &Shard) -> Option<AdminReport> {
     shard.is_silent().then(|| {
         let why = "other servers have another state, and it is not known yet who is right; ask again later";
-        Report::Failed(format!("{}: {why}", shard.id()))
+        AdminReport::Failed(format!("{}: {why}", shard.id()))
     })
 }
 
@@ -181,7 +181,7 @@ pub(crate) mod tests {
         let restored = DurableState::default();
         let replica = Replica::new(s1, vec![s1, s2, s3], timeouts, now, 1, restored);
         let mut shard = Shard::new(s1, topology, timeouts, now, replica, Bank::new(topology, ShardId(1)));
-        assert!(!shard.is_silent() && withheld(&shard).is_none());
+        assert!(!shard.is_silent() && refusal_if_disputed(&shard).is_none());
         let slot = Slot(limits::DIGEST_SLOTS);
         shard.remember_digest(slot, 11);
         let message =
@@ -195,7 +195,7 @@ pub(crate) mod tests {
 
     #[test]
     fn operators_are_told_nothing_of_a_disputed_state() {
-        let Some(Report::Failed(why)) = withheld(&disputed()) else { panic!("it tells") };
+        let Some(AdminReport::Failed(why)) = refusal_if_disputed(&disputed()) else { panic!("it tells") };
         assert!(why.starts_with("S1: other servers have another state"), "{why}");
     }
 }

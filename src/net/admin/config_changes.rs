@@ -6,12 +6,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::base::types::NodeId;
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::context::Endpoints;
 
 /// The result of the last check of the configuration file.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ConfigNews {
+pub struct ConfigState {
     /// The addresses in effect. The server's own addresses are those with which it started.
     pub(crate) addresses: BTreeMap<NodeId, Endpoints>,
     /// The reasons why the file, or a part of it, is not in effect.
@@ -22,16 +22,16 @@ pub struct ConfigNews {
     pub(crate) failed_reloads: u64,
 }
 
-impl ConfigNews {
+impl ConfigState {
     /// Returns the findings of a server which knows that `joined_clusters` clusters have joined the
     /// bank. It could not start with a file that lists fewer (G2), so the findings advise no
     /// restart then.
-    pub(crate) fn findings(&self, counted_clusters: u16) -> Vec<Finding> {
+    pub(crate) fn findings(&self, joined_clusters: u16) -> Vec<Finding> {
         let mut findings = self.findings.clone();
-        if counted_clusters > self.listed_clusters {
-            findings.retain(|finding| !finding.is(Kind::RestartNeeded));
-            findings.push(Finding::new(Kind::FileRefused, format!(
-                "the configuration lacks C{}, so the server could not start again; put back the file that the \
+        if joined_clusters > self.listed_clusters {
+            findings.retain(|finding| !finding.is(FindingKind::RestartNeeded));
+            findings.push(Finding::new(FindingKind::FileRefused, format!(
+                "the configuration does not list C{}, so the server could not start again; put back the file that the \
                  last `bank add` wrote",
                 self.listed_clusters + 1
             )));
@@ -41,4 +41,4 @@ impl ConfigNews {
 }
 
 /// The latest [`ConfigState`], shared with other threads. `None` until there is one.
-pub(crate) type LatestNews = Arc<Mutex<Option<Arc<ConfigNews>>>>;
+pub(crate) type SharedConfigState = Arc<Mutex<Option<Arc<ConfigState>>>>;

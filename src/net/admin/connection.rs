@@ -12,9 +12,9 @@ use crate::base::codec::{self, Capabilities, Opener, kind};
 use crate::base::config::limits;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::types::NodeId;
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::context::Context;
-use crate::net::{Address, FrameReader, Line, encode};
+use crate::net::{Address, BlockingConnection, FrameReader, encode};
 
 /// The timeout for an answer. For `AwaitApplied`, it includes the time to catch up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is reused only for this long after its last report. If the host has vanished
 /// meanwhile, a new connection detects that much sooner.
-const REUSE: Duration = Duration::from_secs(1);
+const MAX_IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// Why a command failed. A command to an unreachable server may still have been carried out.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -50,13 +50,13 @@ impl AskError {
 }
 
 /// Returns the error message, if `reply` comes from a server that is at its connection limit.
-fn turned_away(said: &[u8]) -> Option<String> {
-    let line = said.strip_prefix(b"-ERR ")?.split(|byte| *byte == b'\r').next()?;
+fn turned_away(reply: &[u8]) -> Option<String> {
+    let line = reply.strip_prefix(b"-ERR ")?.split(|byte| *byte == b'\r').next()?;
     Some(String::from_utf8_lossy(line).into())
 }
 
 /// Sends one command to one server, and waits for its report.
-pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<Report, AskError> {
+pub fn ask(context: &Context, server: NodeId, command: &AdminCommand) -> Result<AdminReport, AskError> {
     AdminConnection::open(context, server, answer_timeout(command))?.ask(command)
 }
 
@@ -82,21 +82,21 @@ impl AdminConnections {
         context: &Context,
         server: NodeId,
         command: &AdminCommand,
-    ) -> Result<Report, AskError> {
-        self.0.retain(|_, connection| connection.begun.elapsed() < REUSE);
-        let patience = answer_timeout(command);
+    ) -> Result<AdminReport, AskError> {
+        self.0.retain(|_, connection| connection.begun.elapsed() < MAX_IDLE_TIME);
+        let timeout = answer_timeout(command);
         if let Some(mut kept) = self.0.remove(&server) {
-            match kept.ask_within(command, patience) {
+            match kept.ask_within(command, timeout) {
                 Ok(report) => {
                     self.0.insert(server, kept);
                     return Ok(report);
                 }
-                Err(e) if kept.begun.elapsed() >= patience => return Err(e),
+                Err(e) if kept.begun.elapsed() >= timeout => return Err(e),
                 // The server may have restarted.
                 Err(_) => {}
             }
         }
-        let mut connection = AdminConnection::open(context, server, patience)?;
+        let mut connection = AdminConnection::open(context, server, timeout)?;
         let report = connection.ask(command)?;
         self.0.insert(server, connection);
         Ok(report)
@@ -107,10 +107,10 @@ impl AdminConnections {
 pub(crate) struct AdminConnection {
     server: NodeId,
     address: Address,
-    stream: Line,
+    stream: BlockingConnection,
     reader: FrameReader,
     /// The timeout for each report.
-    patience: Duration,
+    timeout: Duration,
     /// The time at which the wait for the next report began. For the first report, the wait
     /// includes connecting.
     begun: Instant,
@@ -124,9 +124,9 @@ impl AdminConnection {
     pub(crate) fn open(
         context: &Context,
         server: NodeId,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<AdminConnection, AskError> {
-        AdminConnection::open_as(context, server, Opener::Admin, patience)
+        AdminConnection::open_as(context, server, Opener::Admin, timeout)
     }
 
     /// Like [`AdminConnection::open`], in the role of `opener`.
@@ -134,27 +134,27 @@ impl AdminConnection {
         context: &Context,
         server: NodeId,
         opener: Opener,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<AdminConnection, AskError> {
         let address = context
             .address(server, &opener)
             .cloned()
             .ok_or_else(|| AskError::Refused(format!("{server} has no address in the configuration")))?;
         let begun = Instant::now();
-        let stream = Line::open(&address, server, CONNECT_TIMEOUT.min(patience));
-        let stream = stream.map_err(|e| failed(server, &address, begun, patience, e))?;
+        let stream = BlockingConnection::open(&address, server, CONNECT_TIMEOUT.min(timeout));
+        let stream = stream.map_err(|e| failed(server, &address, begun, timeout, e))?;
         let mut greeting = Vec::new();
         let hello = context.hello(server, opener);
         encode(kind::HELLO, &mut greeting, |out| codec::encode(&hello, out));
         let capabilities = Capabilities::up_to_level(HIGHEST_LEVEL);
         encode(kind::CAPABILITIES, &mut greeting, |out| codec::encode(&capabilities, out));
         let reader = FrameReader::new();
-        Ok(AdminConnection { server, address, stream, reader, patience, begun, greeting })
+        Ok(AdminConnection { server, address, stream, reader, timeout, begun, greeting })
     }
 
     /// Sends a command, and waits for its report. After an error, the connection cannot be used
     /// again.
-    pub(crate) fn ask(&mut self, command: &AdminCommand) -> Result<Report, AskError> {
+    pub(crate) fn ask(&mut self, command: &AdminCommand) -> Result<AdminReport, AskError> {
         self.exchange(kind::ADMIN, command, kind::REPORT)
     }
 
@@ -163,8 +163,8 @@ impl AdminConnection {
         &mut self,
         command: &AdminCommand,
         timeout: Duration,
-    ) -> Result<Report, AskError> {
-        self.patience = timeout;
+    ) -> Result<AdminReport, AskError> {
+        self.timeout = timeout;
         self.begun = Instant::now();
         self.ask(command)
     }
@@ -187,11 +187,11 @@ impl AdminConnection {
     fn report<T: DeserializeOwned>(&mut self, expected: u8) -> Result<T, AskError> {
         use AskError::{Refused, Unreachable};
         let limit = limits::PEER_FRAME_BYTES;
-        let place = format!("{} at {}", self.server, self.address);
-        let garbled = |e: &dyn fmt::Display| Refused(format!("{place} answers with garbage: {e}"));
+        let peer = format!("{} at {}", self.server, self.address);
+        let garbled = |e: &dyn fmt::Display| Refused(format!("{peer} answers with garbage: {e}"));
         loop {
             if let Some(why) = turned_away(self.reader.pending()) {
-                return Err(Unreachable(format!("{place} turns this connection away: {why}")));
+                return Err(Unreachable(format!("{peer} turns this connection away: {why}")));
             }
             let frame = self.reader.next_frame(limit).map_err(|e| garbled(&e))?;
             match frame.map(|f| (f.kind, f.payload)) {
@@ -204,21 +204,21 @@ impl AdminConnection {
                 Some((kind, _)) => return Err(garbled(&format!("a frame of kind {kind}"))),
                 None => {}
             }
-            let left = self.patience.saturating_sub(self.begun.elapsed());
+            let left = self.timeout.saturating_sub(self.begun.elapsed());
             if left.is_zero() {
                 return Err(self.broken(io::ErrorKind::TimedOut.into()));
             }
             self.stream.set_read_timeout(left).map_err(|e| self.broken(e))?;
             let count = self.stream.read(self.reader.space(limit)).map_err(|e| self.broken(e))?;
             if count == 0 {
-                return Err(Unreachable(format!("{place} closed the connection")));
+                return Err(Unreachable(format!("{peer} closed the connection")));
             }
             self.reader.filled(count);
         }
     }
 
     fn broken(&self, error: io::Error) -> AskError {
-        failed(self.server, &self.address, self.begun, self.patience, error)
+        failed(self.server, &self.address, self.begun, self.timeout, error)
     }
 }
 
@@ -228,15 +228,15 @@ fn failed(
     server: NodeId,
     address: &Address,
     begun: Instant,
-    patience: Duration,
+    timeout: Duration,
     error: io::Error,
 ) -> AskError {
     if error.kind() == io::ErrorKind::PermissionDenied {
         return AskError::Refused(format!("{server} at {address}: {error}"));
     }
-    let is_time_out = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
-    AskError::Unreachable(match is_time_out && begun.elapsed() >= patience {
-        true => format!("{server} at {address}: no answer within {} s", patience.as_secs()),
+    let is_timeout = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
+    AskError::Unreachable(match is_timeout && begun.elapsed() >= timeout {
+        true => format!("{server} at {address}: no answer within {} s", timeout.as_secs()),
         false => format!("{server} at {address} does not answer: {error}"),
     })
 }
@@ -265,7 +265,7 @@ mod tests {
                 for number in numbers {
                     encode(kind::REPORT, &mut frames, |out| {
                         codec::encode(
-                            &crate::net::wire::report_for(codec::VERSION, Report::Accounts(*number)),
+                            &crate::net::wire::report_for(codec::VERSION, AdminReport::Accounts(*number)),
                             out,
                         )
                     });
@@ -278,7 +278,7 @@ mod tests {
         let mut connections = AdminConnections::default();
         for expected in 1..=3 {
             let report = connections.ask(&context, NodeId(1), &AdminCommand::Accounts { at_least: 0 });
-            assert!(matches!(report, Ok(Report::Accounts(number)) if number == expected), "{report:?}");
+            assert!(matches!(report, Ok(AdminReport::Accounts(number)) if number == expected), "{report:?}");
             // However slow the machine is, the connection appears to have just been used.
             for connection in connections.0.values_mut() {
                 connection.begun += ANSWER_TIMEOUT;

@@ -46,7 +46,7 @@ impl Failures {
         }
         let Err(failure) = results::of_write(op, outcome, None) else { return };
         let counter = match failure.reason() {
-            Some(reason) => &mut self.aborted[place_of(reason)],
+            Some(reason) => &mut self.aborted[index_of(reason)],
             None => &mut self.unknown,
         };
         *counter = counter.saturating_add(1);
@@ -81,7 +81,7 @@ fn reasons() -> impl Iterator<Item = &'static str> {
     Reason::ALL.into_iter().map(Reason::name).chain(OTHER_REASONS)
 }
 
-fn place_of(reason: &str) -> usize {
+fn index_of(reason: &str) -> usize {
     reasons().position(|name| name == reason).expect("every reason has a counter")
 }
 

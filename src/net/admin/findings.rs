@@ -23,7 +23,7 @@ named_enum! {
 named_enum! {
     /// The kinds of findings that this release reports. Their names never change.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-    pub enum Kind {
+    pub enum FindingKind {
         /// Another server refuses this one's connections.
         Refused => "refused",
         /// This server cannot connect to another one.
@@ -84,21 +84,27 @@ named_enum! {
     }
 }
 
-impl Kind {
+impl FindingKind {
     /// Whether the kind `name` means that a server is checking or repairing its journal or its
     /// index. The server votes meanwhile, and may lead.
     pub fn is_repair(name: &str) -> bool {
-        [Kind::JournalIncomplete, Kind::JournalUnchecked, Kind::IndexBehind]
+        [FindingKind::JournalIncomplete, FindingKind::JournalUnchecked, FindingKind::IndexBehind]
             .iter()
             .any(|kind| kind.name() == name)
     }
 
     pub fn severity(self) -> Severity {
         match self {
-            Kind::CertificateExpires | Kind::ClockDiffers | Kind::RestartNeeded => Severity::Warning,
-            Kind::ShortHistory | Kind::JournalUnchecked | Kind::TimeoutsDiffer => Severity::Note,
-            Kind::UsersFileIgnored | Kind::DiskFilling | Kind::ColdSlow => Severity::Warning,
-            Kind::UsersFileBehind | Kind::UsersUnconfirmed => Severity::Note,
+            FindingKind::CertificateExpires | FindingKind::ClockDiffers | FindingKind::RestartNeeded => {
+                Severity::Warning
+            }
+            FindingKind::ShortHistory | FindingKind::JournalUnchecked | FindingKind::TimeoutsDiffer => {
+                Severity::Note
+            }
+            FindingKind::UsersFileIgnored | FindingKind::DiskFilling | FindingKind::ColdSlow => {
+                Severity::Warning
+            }
+            FindingKind::UsersFileBehind | FindingKind::UsersUnconfirmed => Severity::Note,
             _ => Severity::Fault,
         }
     }
@@ -120,14 +126,14 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub fn new(kind: Kind, text: impl Into<String>) -> Finding {
+    pub fn new(kind: FindingKind, text: impl Into<String>) -> Finding {
         let name = kind.name();
         let severity = kind.severity();
         Finding { kind: name.into(), severity, text: text.into(), about: None, is_unready: false }
     }
 
     pub(crate) fn file_refused(why: String) -> Finding {
-        Finding::new(Kind::FileRefused, format!("a changed file is not in force: {why}"))
+        Finding::new(FindingKind::FileRefused, format!("a changed file is not in force: {why}"))
     }
 
     /// Marks the finding as explained by the absence of `server`, so that verdicts which report
@@ -143,11 +149,11 @@ impl Finding {
     }
 
     /// Whether the reporter's directory or its shard is stale, or is not that of this bank (W4).
-    pub(crate) fn is_from_the_past(&self) -> bool {
-        self.is(Kind::DiskFromThePast) || self.is(Kind::ShardFromThePast)
+    pub(crate) fn is_about_stale_data(&self) -> bool {
+        self.is(FindingKind::DiskFromThePast) || self.is(FindingKind::ShardFromThePast)
     }
 
-    pub fn is(&self, kind: Kind) -> bool {
+    pub fn is(&self, kind: FindingKind) -> bool {
         self.kind == kind.name()
     }
 }

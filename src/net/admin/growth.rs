@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::bank::named::{CopyFault, SplitStatus};
 use crate::base::config::{Placement, Roster};
 use crate::base::types::ShardId;
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::status::Status;
 use crate::wal::DiskSpace;
 
@@ -33,7 +33,7 @@ impl GrowthStatus {
         let parent = copy.parent.shard.0;
         let fault = copy.fault?;
         let text = format!("its copy of C{parent} has stopped: {fault}; {}", remedy(fault));
-        Some(Finding::new(Kind::CopyFailed, text))
+        Some(Finding::new(FindingKind::CopyFailed, text))
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn remedy(fault: CopyFault) -> &'static str {
 
 /// Returns the highest number of joined clusters that any of `statuses` reports (G2), or 0 if none
 /// reports one.
-pub(crate) fn counted_clusters<'a>(statuses: impl IntoIterator<Item = &'a Status>) -> u16 {
+pub(crate) fn joined_clusters<'a>(statuses: impl IntoIterator<Item = &'a Status>) -> u16 {
     let counts = statuses.into_iter().filter_map(|status| Some(status.growth.as_ref()?.split.clusters));
     counts.max().unwrap_or(0)
 }
@@ -68,9 +68,9 @@ pub(crate) fn outdated_file<'a>(
     roster: Roster,
     statuses: impl IntoIterator<Item = &'a Status>,
 ) -> Option<String> {
-    let counted = counted_clusters(statuses);
+    let joined = joined_clusters(statuses);
     let listed = roster.clusters();
-    (counted > listed).then(|| {
+    (joined > listed).then(|| {
         format!(
             "C{} is missing from this configuration; use the file that the last `bank add` wrote",
             listed + 1

@@ -20,7 +20,7 @@ pub struct Status {
     /// The time for which the process had been running, by its own clock. Zero before the first
     /// turn.
     pub uptime: Duration,
-    pub role: Role,
+    pub role: ServerRole,
     /// The known leader, possibly this server.
     pub leader: Option<NodeId>,
     /// The uptime until which the cluster is assumed to have a leader if no further message
@@ -137,7 +137,7 @@ impl JournalStatus {
         let in_memory = shard.unwritten_events().next().map_or(length, |piece| piece.start.position);
         let unwritten = length.saturating_sub(progress.written.max(in_memory));
         let unindexed = length.saturating_sub(progress.indexed);
-        JournalStatus { length, unwritten, unindexed, lacking: progress.lacking }
+        JournalStatus { length, unwritten, unindexed, lacking: progress.missing_bytes }
     }
 }
 
@@ -181,13 +181,13 @@ pub struct Won {
 impl Status {
     /// Whether the server supports `feature`. A server closes the connection if it gets a command
     /// that it does not support.
-    pub(crate) fn speaks(&self, feature: WireFeature) -> bool {
+    pub(crate) fn supports(&self, feature: WireFeature) -> bool {
         self.wire_version.is_none_or(|newest| feature.is_in(newest))
     }
 
     /// Whether the server speaks only the oldest version, that of release 0.2.0.
     pub(crate) fn is_of_older_release(&self) -> bool {
-        !self.speaks(WireFeature::Findings)
+        !self.supports(WireFeature::Findings)
     }
 
     pub fn new(server: NodeId) -> Status {
@@ -219,7 +219,7 @@ impl Status {
 }
 
 /// Returns the message that a new bank waits for the `silent` servers.
-pub(crate) fn awaits(silent: &[NodeId]) -> String {
+pub(crate) fn awaited_servers_message(silent: &[NodeId]) -> String {
     let names: Vec<String> = silent.iter().map(NodeId::to_string).collect();
     let are = if names.len() == 1 { "is" } else { "are" };
     format!("a new bank begins when all servers of its cluster answer; {} {are} silent", names.join(", "))
@@ -227,20 +227,20 @@ pub(crate) fn awaits(silent: &[NodeId]) -> String {
 
 /// Returns the message that damaged slots stop the cluster. `slots` are inclusive ranges, and
 /// `decided` says whether they are known to be decided.
-pub(crate) fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
-    let run =
+pub(crate) fn lost_slots_message(slots: &[(Slot, Slot)], decided: bool) -> String {
+    let range =
         |(from, to): &(Slot, Slot)| if from == to { from.to_string() } else { format!("{from} to {to}") };
-    let named = match &slots.iter().map(run).collect::<Vec<_>>()[..] {
+    let slot_list = match &slots.iter().map(range).collect::<Vec<_>>()[..] {
         [one] if slots[0].0 == slots[0].1 => format!("slot {one}"),
         all => format!("slots {}", all.join(", ")),
     };
     match decided {
         true => format!(
-            "{named}: decided, and no server that answers has the values whole: the cluster stops here until one does; \
+            "{slot_list}: decided, and no server that answers has the values intact: the cluster stops here until one does; \
              start all of its servers, from copies of their directories if need be"
         ),
         false => format!(
-            "{named}: too few servers know what was voted: the cluster stops here until more of them answer"
+            "{slot_list}: too few servers know what was voted: the cluster stops here until more of them answer"
         ),
     }
 }
@@ -248,7 +248,7 @@ pub(crate) fn lost(slots: &[(Slot, Slot)], decided: bool) -> String {
 named_enum! {
     /// The role of a server in its cluster, as the server itself sees it.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
-    pub enum Role {
+    pub enum ServerRole {
         /// No leader is known, but a majority answers.
         #[default]
         Searching => "searching",
@@ -267,10 +267,12 @@ mod tests {
 
     #[test]
     fn what_is_lost_is_named() {
-        let run = |from, to| (Slot(from), Slot(to));
-        assert!(lost(&[run(5, 5)], true).starts_with("slot 5: decided"));
-        assert!(lost(&[run(5, 5), run(7, 9)], true).starts_with("slots 5, 7 to 9: decided"));
-        assert!(lost(&[run(7, 9)], true).starts_with("slots 7 to 9: decided"));
-        assert!(lost(&[run(4, 4)], false).starts_with("slot 4: too few servers"));
+        let range = |from, to| (Slot(from), Slot(to));
+        assert!(lost_slots_message(&[range(5, 5)], true).starts_with("slot 5: decided"));
+        assert!(
+            lost_slots_message(&[range(5, 5), range(7, 9)], true).starts_with("slots 5, 7 to 9: decided")
+        );
+        assert!(lost_slots_message(&[range(7, 9)], true).starts_with("slots 7 to 9: decided"));
+        assert!(lost_slots_message(&[range(4, 4)], false).starts_with("slot 4: too few servers"));
     }
 }

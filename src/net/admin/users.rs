@@ -66,8 +66,8 @@ pub(crate) struct UsersConnection {
 
 impl UsersConnection {
     /// Connects to `server`. Each of its answers may take up to `timeout`.
-    pub(crate) fn open(context: &Context, server: NodeId, patience: Duration) -> Result<Self, AskError> {
-        let mut connection = AdminConnection::open_as(context, server, Opener::Client, patience)?;
+    pub(crate) fn open(context: &Context, server: NodeId, timeout: Duration) -> Result<Self, AskError> {
+        let mut connection = AdminConnection::open_as(context, server, Opener::Client, timeout)?;
         let CallAnswer { result, .. } = connection.exchange(kind::CALL, &Call::PING, kind::CALL_ANSWER)?;
         let is_of_older_release =
             !matches!(result, CallResult::Version(version, _) if WireFeature::Users.is_in(version));

@@ -10,7 +10,7 @@ use mio::{Events, Poll, Token, Waker};
 
 use crate::base::clock::Clock;
 use crate::base::types::Time;
-use crate::net::connections::{Conns, Context, Item};
+use crate::net::connections::{Conns, Context, ReceivedItem};
 
 const WAKER: Token = Token(0);
 const FIRST_CONN: usize = 1;
@@ -22,7 +22,7 @@ pub(crate) struct Poller {
     waker: Arc<Waker>,
     clock: Clock,
     /// Connections that broke at the end of the last turn. They cause no event.
-    broken: Vec<Item>,
+    broken: Vec<ReceivedItem>,
     /// The number of messages that the last turn received. It is the capacity to reserve for the
     /// next turn.
     last_received: usize,
@@ -46,7 +46,11 @@ impl Poller {
 
     /// Begins a turn: waits for an event or for `timeout`, and returns the current time and the
     /// received messages. Returns `None` if the loop cannot continue.
-    pub(crate) fn receive(&mut self, conns: &mut Conns, timeout: Duration) -> Option<(Time, Vec<Item>)> {
+    pub(crate) fn receive(
+        &mut self,
+        conns: &mut Conns,
+        timeout: Duration,
+    ) -> Option<(Time, Vec<ReceivedItem>)> {
         let mut received = std::mem::take(&mut self.broken);
         let timeout = if received.is_empty() && !conns.has_more() { timeout } else { Duration::ZERO };
         if let Err(e) = self.poll.poll(&mut self.events, Some(timeout))
@@ -57,7 +61,7 @@ impl Poller {
         }
         let now = self.now();
         for event in self.events.iter().filter(|event| event.token() != WAKER) {
-            conns.wake(event);
+            conns.handle_event(event);
         }
         conns.dial_resolved(now);
         received.reserve(self.last_received);

@@ -12,7 +12,7 @@ use crate::gateway::api::decoder::is_http;
 use crate::gateway::api::exchange::Exchange;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::failure::Code;
-use crate::net::connections::{Audience, Conn, Conns, Item, Role};
+use crate::net::connections::{Audience, Conn, ConnectionRole, Conns, ReceivedItem};
 
 /// The maximum number of connections at a listener that is only for peers. A cluster has at most
 /// eight other servers.
@@ -24,7 +24,7 @@ const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
 pub(super) struct ConnectionLimit {
     /// The maximum number of accepted connections, excluding peers and witnesses.
-    most: usize,
+    max_connections: usize,
     /// The number of connections refused since the last report. `closed` is the number of idle ones
     /// that were closed.
     refused: u64,
@@ -33,7 +33,7 @@ pub(super) struct ConnectionLimit {
 
 impl Default for ConnectionLimit {
     fn default() -> ConnectionLimit {
-        ConnectionLimit { most: usize::MAX, refused: 0, closed: 0 }
+        ConnectionLimit { max_connections: usize::MAX, refused: 0, closed: 0 }
     }
 }
 
@@ -41,7 +41,7 @@ impl Conns {
     /// Sets the maximum number of accepted connections that do not belong to servers of the
     /// cluster.
     pub(crate) fn limit_connections(&mut self, connections: usize) {
-        self.limit.most = connections;
+        self.limit.max_connections = connections;
     }
 
     /// Exempts from the limit the connection on which `server`, of another cluster, reports as a
@@ -58,29 +58,31 @@ impl Conns {
     /// Returns whether one more connection for `audience` fits. At the limit, this closes the
     /// connection that has been idle for longest, but never that of an operator or of a client that
     /// waits for a reply.
-    pub(super) fn has_room(&mut self, audience: Audience, received: &mut Vec<Item>) -> bool {
-        let most = if audience == Audience::Peers { PEERS } else { self.limit.most };
-        let counts = |conn: &Conn| match conn.role {
-            Role::Dialled(_) => false,
-            Role::Client if conn.witness.is_some() => false,
-            Role::Peer(_) => audience == Audience::Peers && conn.audience == audience,
+    pub(super) fn has_room(&mut self, audience: Audience, received: &mut Vec<ReceivedItem>) -> bool {
+        let max_connections = if audience == Audience::Peers { PEERS } else { self.limit.max_connections };
+        let is_counted = |conn: &Conn| match conn.role {
+            ConnectionRole::Dialled(_) => false,
+            ConnectionRole::Client if conn.witness.is_some() => false,
+            ConnectionRole::Peer(_) => audience == Audience::Peers && conn.audience == audience,
             _ => (conn.audience == Audience::Peers) == (audience == Audience::Peers),
         };
         let draining = self.draining.len();
-        if self.conns.len() + draining < most
-            || self.conns.values().filter(|conn| counts(conn)).count() + draining < most
+        if self.conns.len() + draining < max_connections
+            || self.conns.values().filter(|conn| is_counted(conn)).count() + draining < max_connections
         {
             return true;
         }
         // After this time, a client retries an unanswered request.
-        let patience: Duration = 2 * self.context.timeouts.unreachable();
+        let retry_timeout: Duration = 2 * self.context.timeouts.unreachable();
         let is_idle = |conn: &Conn| match conn.role {
-            Role::Stranger => true,
-            Role::Resp | Role::Http => conn.unanswered == 0 && !conn.connection.wants_write(),
-            Role::Client | Role::Caller => self.now.since(conn.active) > patience,
-            Role::Peer(_) | Role::Admin | Role::Dialled(_) => false,
+            ConnectionRole::Stranger => true,
+            ConnectionRole::Resp | ConnectionRole::Http => {
+                conn.unanswered == 0 && !conn.connection.wants_write()
+            }
+            ConnectionRole::Client | ConnectionRole::Caller => self.now.since(conn.active) > retry_timeout,
+            ConnectionRole::Peer(_) | ConnectionRole::Admin | ConnectionRole::Dialled(_) => false,
         };
-        let idle = self.conns.iter().filter(|(_, conn)| counts(conn) && is_idle(conn));
+        let idle = self.conns.iter().filter(|(_, conn)| is_counted(conn) && is_idle(conn));
         let longest = idle.min_by_key(|(token, conn)| (conn.active, **token)).map(|(token, _)| *token);
         let Some(token) = longest else { return false };
         self.limit.closed += 1;
@@ -116,7 +118,7 @@ impl Conns {
             log::warn!(
                 "there are {} connections, as many as there may be: {closed} idle ones were closed for newcomers, and \
                  {refused} newcomers turned away",
-                self.limit.most
+                self.limit.max_connections
             );
         }
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use crate::base::codec::{Opener, kind};
 use crate::base::types::{NodeId, Time};
-use crate::net::connections::{Conns, Item, Received, Role};
-use crate::two_phase::message::Request;
-use crate::two_phase::{Answer, Coordinator, Input, Output};
+use crate::net::connections::{ConnectionRole, Conns, Received, ReceivedItem};
+use crate::two_phase::message::ShardRequest;
+use crate::two_phase::{Coordinator, Input, OpAnswer, Output};
 
 /// A coordinator and the connections that it dials.
 pub(crate) struct CoordinatorIo {
@@ -18,8 +18,8 @@ pub(crate) struct CoordinatorIo {
 impl CoordinatorIo {
     /// Passes `item` to the coordinator. Returns the reason if the item is a server's rejection of
     /// this client.
-    pub(crate) fn take(&mut self, now: Time, item: Item, out: &mut Output) -> Option<String> {
-        if let (Role::Dialled(_), Received::Reject(why)) = (item.role, &item.received) {
+    pub(crate) fn take(&mut self, now: Time, item: ReceivedItem, out: &mut Output) -> Option<String> {
+        if let (ConnectionRole::Dialled(_), Received::Reject(why)) = (item.role, &item.received) {
             return Some(why.clone());
         }
         if let Some(input) = input_of(item) {
@@ -30,32 +30,32 @@ impl CoordinatorIo {
 
     /// Ends a turn: sends requests and dials servers as the coordinator asks. If a request cannot
     /// be sent, `out` may hold further answers, and the caller runs another turn.
-    pub(crate) fn end_turn(&mut self, now: Time, out: &mut Output) -> Vec<Answer> {
-        self.end_turn_seen(now, out, |_, _| {})
+    pub(crate) fn end_turn(&mut self, now: Time, out: &mut Output) -> Vec<OpAnswer> {
+        self.end_turn_observed(now, out, |_, _| {})
     }
 
     /// Like [`CoordinatorIo::end_turn`], and passes the requests to `observe` before they are sent.
-    pub(crate) fn end_turn_seen(
+    pub(crate) fn end_turn_observed(
         &mut self,
         now: Time,
         out: &mut Output,
-        see: impl FnOnce(&Coordinator, &[(NodeId, Request)]),
-    ) -> Vec<Answer> {
-        end_turn(now, &mut self.coordinator, &mut self.conns, out, see)
+        observe: impl FnOnce(&Coordinator, &[(NodeId, ShardRequest)]),
+    ) -> Vec<OpAnswer> {
+        end_turn(now, &mut self.coordinator, &mut self.conns, out, observe)
     }
 }
 
 /// The connections that a coordinator dials. The simulator has its own implementation.
-pub(crate) trait Links {
+pub(crate) trait CoordinatorLinks {
     /// Queues a request, or returns the input that tells the coordinator why it was not sent.
-    fn send(&mut self, to: NodeId, request: Request) -> Result<(), Box<Input>>;
+    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<Input>>;
 
     /// Begins to connect to `to`, unless there is a connection already.
     fn connect(&mut self, now: Time, to: NodeId);
 }
 
-impl Links for Conns {
-    fn send(&mut self, to: NodeId, request: Request) -> Result<(), Box<Input>> {
+impl CoordinatorLinks for Conns {
+    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<Input>> {
         self.send_request(to, &request)
     }
 
@@ -66,8 +66,8 @@ impl Links for Conns {
 
 /// Converts `item` to an input of a coordinator, if it concerns one. A coordinator accepts no
 /// connections, so only items of dialled ones do.
-pub(crate) fn input_of(item: Item) -> Option<Input> {
-    let Role::Dialled(from) = item.role else { return None };
+pub(crate) fn input_of(item: ReceivedItem) -> Option<Input> {
+    let ConnectionRole::Dialled(from) = item.role else { return None };
     match item.received {
         Received::Established(server) => Some(Input::Connected(server)),
         Received::Closed => Some(Input::Disconnected(from)),
@@ -80,13 +80,13 @@ pub(crate) fn input_of(item: Item) -> Option<Input> {
 pub(crate) fn end_turn(
     now: Time,
     coordinator: &mut Coordinator,
-    links: &mut dyn Links,
+    links: &mut dyn CoordinatorLinks,
     out: &mut Output,
-    see: impl FnOnce(&Coordinator, &[(NodeId, Request)]),
-) -> Vec<Answer> {
+    observe: impl FnOnce(&Coordinator, &[(NodeId, ShardRequest)]),
+) -> Vec<OpAnswer> {
     coordinator.step(now, Input::TurnEnd, out);
     let turn = std::mem::take(out);
-    see(coordinator, &turn.send);
+    observe(coordinator, &turn.send);
     for event in &turn.events {
         log::debug!("coordinator: {event:?}");
     }
@@ -108,7 +108,7 @@ impl Conns {
     ///
     /// The error is the input that tells the coordinator why the request was not sent. A full send
     /// buffer does not close the connection (Q1).
-    pub(crate) fn send_request(&mut self, to: NodeId, request: &Request) -> Result<(), Box<Input>> {
+    pub(crate) fn send_request(&mut self, to: NodeId, request: &ShardRequest) -> Result<(), Box<Input>> {
         let token = self.dialled(to).ok_or(Input::Disconnected(to))?;
         if self.send(token, kind::REQUEST, request) {
             Ok(())
@@ -125,7 +125,7 @@ pub(crate) struct Refusals(BTreeMap<NodeId, String>);
 
 impl Refusals {
     /// Records the reason `why`. Returns whether it differs from the server's previous reason.
-    pub(crate) fn is_news(&mut self, from: NodeId, why: &str) -> bool {
+    pub(crate) fn record_if_new(&mut self, from: NodeId, why: &str) -> bool {
         self.0.insert(from, why.to_string()).is_none_or(|before| before != why)
     }
 }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use crate::base::codec::{Opener, kind};
 use crate::base::config::limits;
 use crate::base::types::{NodeId, Time};
-use crate::net::connections::reach::Attempts;
-use crate::net::connections::{Audience, Conn, Conns, Endpoints, GREETING, Item, Role};
-use crate::net::{Connection, Limits};
+use crate::net::connections::reach::Reachability;
+use crate::net::connections::{Audience, Conn, ConnectionRole, Conns, Endpoints, GREETING, ReceivedItem};
+use crate::net::{BufferLimits, Connection};
 
 /// The backoff before a failed connection is retried. It doubles with each failure up to
 /// `MAX_REDIAL_BACKOFF`, and starts over once a connection has lasted.
-pub(super) const REDIAL_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_REDIAL_PAUSE: Duration = Duration::from_millis(80);
+pub(super) const REDIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_REDIAL_BACKOFF: Duration = Duration::from_millis(80);
 
 /// A peer is dialled again if it stays silent for `SILENT_ELECTIONS` election timeouts while at
 /// least `SILENT_MESSAGES` messages are sent to it. A peer with little traffic may have nothing to
@@ -35,14 +35,14 @@ pub(super) struct Dial {
     pub(super) attempts: usize,
     /// The messages sent since anything last arrived from this peer: the time of the first one, and
     /// their number.
-    pub(super) unheard: Option<(Time, u32)>,
+    pub(super) sent_without_reply: Option<(Time, u32)>,
     /// The id of the server's last process that has requested a witness's report.
     pub(super) process: Option<u64>,
     /// Whether the next connection is unencrypted, unless TLS is required.
     pub(super) is_plain: bool,
     /// The purpose of the connection, while the server's name is being resolved.
-    pub(super) waits: Option<Opener>,
-    pub(super) reach: Attempts,
+    pub(super) pending_opener: Option<Opener>,
+    pub(super) reach: Reachability,
 }
 
 impl Dial {
@@ -56,22 +56,22 @@ impl Dial {
 
     /// Records that a message was sent to this peer.
     pub(super) fn sent(&mut self, now: Time) {
-        let (_, count) = self.unheard.get_or_insert((now, 0));
+        let (_, count) = self.sent_without_reply.get_or_insert((now, 0));
         *count += 1;
     }
 
     /// Whether at least `messages` were sent since anything last arrived from the peer, the first
     /// one longer than `time` ago.
     fn is_silent(&self, now: Time, messages: u32, time: Duration) -> bool {
-        self.unheard.is_some_and(|(since, sent)| sent >= messages && now.since(since) > time)
+        self.sent_without_reply.is_some_and(|(since, sent)| sent >= messages && now.since(since) > time)
     }
 
     /// Records that the connection is closed. `was_established` says whether it was ever
     /// established.
-    pub(super) fn lost(&mut self, now: Time, stood: bool) {
+    pub(super) fn lost(&mut self, now: Time, was_established: bool) {
         self.token = None;
         // The connection lasted longer than any backoff.
-        if stood && now.since(self.retry_at) > LONGEST_REDIAL_PAUSE {
+        if was_established && now.since(self.retry_at) > MAX_REDIAL_BACKOFF {
             self.failures = 0;
             self.attempts = 0;
         }
@@ -89,17 +89,20 @@ impl Conns {
         let address = self.context.address(server, &opener)?;
         dial.reach.begun(now);
         let Some(found) = self.resolver.resolve(address) else {
-            dial.waits = Some(opener);
+            dial.pending_opener = Some(opener);
             return None;
         };
-        dial.waits = None;
-        dial.retry_at = now + (REDIAL_PAUSE * (1 << dial.failures)).min(LONGEST_REDIAL_PAUSE);
+        dial.pending_opener = None;
+        dial.retry_at = now + (REDIAL_BACKOFF * (1 << dial.failures)).min(MAX_REDIAL_BACKOFF);
         dial.failures = (dial.failures + 1).min(8);
         let limits = match opener {
             Opener::Peer { .. } => {
-                Limits { frame_bytes: GREETING.frame_bytes, send_bytes: limits::PEER_BUFFER_BYTES }
+                BufferLimits { frame_bytes: GREETING.frame_bytes, send_bytes: limits::PEER_BUFFER_BYTES }
             }
-            _ => Limits { frame_bytes: limits::CLIENT_FRAME_BYTES, send_bytes: limits::CLIENT_BUFFER_BYTES },
+            _ => BufferLimits {
+                frame_bytes: limits::CLIENT_FRAME_BYTES,
+                send_bytes: limits::CLIENT_BUFFER_BYTES,
+            },
         };
         let security = address.security().filter(|security| security.is_required() || !dial.is_plain);
         let connected = found.map(|found| dial.next_of(&found)).and_then(|found| match security {
@@ -111,10 +114,10 @@ impl Conns {
             dial.reach.ended(now, false, &e.to_string());
         };
         let (connection, found) = connected.inspect_err(failed).ok()?;
-        let token = self.insert(connection, Role::Dialled(server), found, Audience::Anybody)?;
+        let token = self.insert(connection, ConnectionRole::Dialled(server), found, Audience::Anybody)?;
         let dial = self.dials.entry(server).or_default();
         dial.token = Some(token);
-        dial.unheard = None;
+        dial.sent_without_reply = None;
         let hello = self.context.hello(server, opener);
         self.send(token, kind::HELLO, &hello);
         let capabilities = self.capabilities;
@@ -128,7 +131,12 @@ impl Conns {
     /// and starts at a second when a connection is opened (section 2.1). After a network failure of
     /// some seconds, the connection would stay silent for as long again. A firewall may also drop a
     /// connection without notifying either end.
-    pub(crate) fn close_silent_peers(&mut self, now: Time, peers: &[NodeId], received: &mut Vec<Item>) {
+    pub(crate) fn close_silent_peers(
+        &mut self,
+        now: Time,
+        peers: &[NodeId],
+        received: &mut Vec<ReceivedItem>,
+    ) {
         let election = self.context.timeouts.election();
         for peer in peers {
             let Some(dial) = self.dials.get(peer) else { continue };
@@ -137,7 +145,7 @@ impl Conns {
             let why = if !conn.established && now.since(dial.retry_at) > election {
                 "the other end does not answer"
             } else if dial.is_silent(now, 1, election)
-                && conn.connection.unanswered().is_some_and(|time| time > election)
+                && conn.connection.unacknowledged_for().is_some_and(|time| time > election)
             {
                 "the other end does not acknowledge data"
             } else if dial.is_silent(now, SILENT_MESSAGES, SILENT_ELECTIONS * election) {
@@ -152,20 +160,26 @@ impl Conns {
     /// Records that a message has arrived from `process` of `server`. If that process is new, and
     /// the connection to the server is stuck, the connection is closed and may be dialled again at
     /// once. TCP would retry only after the server has stopped waiting for its witnesses (W4).
-    pub(crate) fn has_started(&mut self, now: Time, server: NodeId, process: u64, received: &mut Vec<Item>) {
+    pub(crate) fn record_process(
+        &mut self,
+        now: Time,
+        server: NodeId,
+        process: u64,
+        received: &mut Vec<ReceivedItem>,
+    ) {
         let dial = self.dials.entry(server).or_default();
         if dial.process.replace(process) == Some(process) {
             return;
         }
         let Some(token) = dial.token else { return };
         let Some(conn) = self.conns.get(&token) else { return };
-        if !conn.established && now > dial.retry_at || conn.connection.unanswered().is_some() {
+        if !conn.established && now > dial.retry_at || conn.connection.unacknowledged_for().is_some() {
             self.abandon(token, "the other end has started again", received);
         }
     }
 
     /// Ends the backoff for `server`, because it is reported to be up.
-    pub(crate) fn end_redial_pause(&mut self, now: Time, server: NodeId) {
+    pub(crate) fn end_redial_backoff(&mut self, now: Time, server: NodeId) {
         if let Some(dial) = self.dials.get_mut(&server) {
             dial.retry_at = dial.retry_at.min(now);
             dial.failures = 0;
@@ -174,25 +188,29 @@ impl Conns {
 
     /// Uses `addresses` for later connections. A connection that works stays open, so a server
     /// remains in its cluster until it has really moved, and also if its new address is a mistake.
-    pub(crate) fn move_to(&mut self, addresses: &BTreeMap<NodeId, Endpoints>, received: &mut Vec<Item>) {
+    pub(crate) fn move_to(
+        &mut self,
+        addresses: &BTreeMap<NodeId, Endpoints>,
+        received: &mut Vec<ReceivedItem>,
+    ) {
         let before = std::mem::replace(&mut self.context.addresses, addresses.clone());
         for (server, _) in addresses.iter().filter(|(server, new)| before.get(server) != Some(new)) {
-            let is_stuck = |conn: &Conn| !conn.established || conn.connection.unanswered().is_some();
+            let is_stuck = |conn: &Conn| !conn.established || conn.connection.unacknowledged_for().is_some();
             match self.dialled(*server) {
                 Some(token) if !self.conns.get(&token).is_some_and(is_stuck) => continue,
                 Some(token) => self.abandon(token, "the other end has a new address", received),
                 None => {}
             }
-            self.dials.entry(*server).and_modify(|dial| dial.reach = Attempts::default());
+            self.dials.entry(*server).and_modify(|dial| dial.reach = Reachability::default());
         }
     }
 
     /// Closes a connection that this end dialled, and discards its undelivered data. If its hello
     /// arrived after the hello of the next connection, the other end would close the new
     /// connection.
-    fn abandon(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
+    fn abandon(&mut self, token: usize, why: &str, received: &mut Vec<ReceivedItem>) {
         if let Some(conn) = self.conns.get(&token)
-            && let Err(e) = conn.connection.forget_undelivered()
+            && let Err(e) = conn.connection.discard_undelivered_on_close()
         {
             log::debug!("what was sent to {} may still arrive: {e}", self.name(token));
         }
@@ -201,7 +219,7 @@ impl Conns {
 
     /// Dials the servers whose names have been resolved.
     pub(crate) fn dial_resolved(&mut self, now: Time) {
-        let waiting = self.dials.iter().filter_map(|(server, dial)| Some((*server, dial.waits?)));
+        let waiting = self.dials.iter().filter_map(|(server, dial)| Some((*server, dial.pending_opener?)));
         for (server, opener) in waiting.collect::<Vec<_>>() {
             self.dial(now, server, opener);
         }
@@ -216,6 +234,6 @@ impl Conns {
     /// Other servers are dialled on demand.
     pub(crate) fn redial_due(&self, servers: &[NodeId]) -> Option<Time> {
         let dials = servers.iter().filter_map(|s| self.dials.get(s));
-        dials.filter(|d| d.token.is_none() && d.waits.is_none()).map(|d| d.retry_at).min()
+        dials.filter(|d| d.token.is_none() && d.pending_opener.is_none()).map(|d| d.retry_at).min()
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::base::types::Time;
 use crate::net::Connection;
-use crate::net::connections::{CLIENT_DELIVERY_TIMEOUT, Conns, Item};
+use crate::net::connections::{CLIENT_DELIVERY_TIMEOUT, Conns, ReceivedItem};
 
 /// The time for which a server or an operator may accept none of the queued data. Clients may pause
 /// for longer.
@@ -25,18 +25,18 @@ pub(super) struct Draining {
     send_timeout: Duration,
     until: Time,
     /// The bytes discarded since all queued data was sent. `None` while data is still being sent.
-    behind: Option<usize>,
+    discarded: Option<usize>,
 }
 
 impl Conns {
     /// Closes a connection once its queued data is sent. The owner sees it as closed at once.
-    pub(crate) fn drain(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
+    pub(crate) fn drain(&mut self, token: usize, why: &str, received: &mut Vec<ReceivedItem>) {
         let Some(mut conn) = self.forget(token, why, received) else { return };
         conn.connection.drop_input();
         let send_timeout = if conn.role.is_client() { CLIENT_DELIVERY_TIMEOUT } else { SEND_TIMEOUT };
         let until = self.now + send_timeout;
         self.draining
-            .insert(token, Draining { connection: conn.connection, send_timeout, until, behind: None });
+            .insert(token, Draining { connection: conn.connection, send_timeout, until, discarded: None });
         self.step_draining(token);
     }
 
@@ -77,14 +77,14 @@ impl Draining {
             }
             return Ok(true);
         }
-        let behind = match &mut self.behind {
-            Some(behind) => behind,
+        let discarded = match &mut self.discarded {
+            Some(discarded) => discarded,
             None => {
                 self.connection.end()?;
                 self.until = now + LINGER;
-                self.behind.insert(0)
+                self.discarded.insert(0)
             }
         };
-        self.connection.discard(behind, LINGER_BYTES)
+        self.connection.discard(discarded, LINGER_BYTES)
     }
 }

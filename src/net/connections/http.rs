@@ -8,15 +8,15 @@ use crate::gateway::api::decoder::{Decoded, Decoder};
 use crate::gateway::api::head::Authorization;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::{CONTINUE, Status};
-use crate::net::connections::read::Taken;
-use crate::net::connections::{Conn, Item, Received};
+use crate::net::connections::read::DecodeStop;
+use crate::net::connections::{Conn, Received, ReceivedItem};
 
 /// The timeout for the rest of a request, once the server has read a part of it.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The HTTP request that is being received on a connection.
 #[derive(Default)]
-pub(super) struct Arriving {
+pub(super) struct IncomingHttpRequest {
     decoder: Decoder,
     deadline: Option<Time>,
     /// Whether the gateway still has the previous request in memory, as it does while it checks a
@@ -24,7 +24,7 @@ pub(super) struct Arriving {
     pub is_previous_kept: bool,
 }
 
-impl Arriving {
+impl IncomingHttpRequest {
     pub(super) fn is_overdue(&self, now: Time) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
     }
@@ -35,7 +35,7 @@ impl Arriving {
     }
 
     /// The memory that the whole request takes, if its head has announced the length of its body.
-    pub(super) fn whole_bytes(&self) -> Option<usize> {
+    pub(super) fn total_bytes(&self) -> Option<usize> {
         self.decoder.knows_length().then(|| self.announced_bytes())
     }
 
@@ -46,34 +46,34 @@ impl Arriving {
 }
 
 /// Decodes the next request, if the previous one has been answered.
-pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<Item>) -> Taken {
+pub(super) fn take_request(conn: &mut Conn, token: usize, received: &mut Vec<ReceivedItem>) -> DecodeStop {
     let pending = conn.connection.pending();
     if conn.unanswered == 0 {
         let mut rest = pending;
         let decoded = conn.http.decoder.decode(&mut rest);
         conn.connection.consume(pending.len() - rest.len());
         match decoded {
-            Ok(Decoded::Incomplete) => return Taken::All,
+            Ok(Decoded::Incomplete) => return DecodeStop::NeedsBytes,
             Ok(Decoded::AwaitsContinue) => {
                 // There is space, because a connection with a full send buffer is not read.
                 let _ = conn.connection.queue_encoded(CONTINUE);
-                return Taken::All;
+                return DecodeStop::NeedsBytes;
             }
             Ok(Decoded::Complete(message)) => pass_on(conn, token, Ok(message), received),
             Err(problem) => pass_on(conn, token, Err(problem), received),
         }
     }
     if conn.connection.pending().is_empty() && !conn.ended {
-        return Taken::All;
+        return DecodeStop::NeedsBytes;
     }
     conn.resumes_below = Some(1);
-    Taken::Full
+    DecodeStop::PipelineFull
 }
 
 /// Sets the deadline for an incomplete request, or refuses the request if its deadline has passed.
 /// The caller has read all that has arrived, so a pause of the server does not make a client time
 /// out.
-pub(super) fn check_deadline(conn: &mut Conn, now: Time, token: usize, received: &mut Vec<Item>) {
+pub(super) fn check_deadline(conn: &mut Conn, now: Time, token: usize, received: &mut Vec<ReceivedItem>) {
     let has_begun = conn.http.decoder.awaits_body() || !conn.connection.pending().is_empty();
     if conn.http.is_overdue(now) {
         pass_on(conn, token, Err(overdue()), received);
@@ -88,10 +88,15 @@ pub(super) fn overdue() -> Problem {
 }
 
 /// Adds a complete request, or the error in its place, to `received`.
-pub(super) fn pass_on(conn: &mut Conn, token: usize, request: api::Request, received: &mut Vec<Item>) {
-    conn.http = Arriving { is_previous_kept: request.is_ok(), ..Arriving::default() };
+pub(super) fn pass_on(
+    conn: &mut Conn,
+    token: usize,
+    request: api::HttpRequest,
+    received: &mut Vec<ReceivedItem>,
+) {
+    conn.http = IncomingHttpRequest { is_previous_kept: request.is_ok(), ..IncomingHttpRequest::default() };
     conn.unanswered += 1;
     // A1: after an error, the start of the next request is unknown.
     conn.ended = request.is_err();
-    received.push(Item { token, role: conn.role, received: Received::Http(request) });
+    received.push(ReceivedItem { token, role: conn.role, received: Received::Http(request) });
 }

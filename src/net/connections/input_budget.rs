@@ -18,7 +18,7 @@ use crate::gateway::failure::Code;
 use crate::gateway::resp::ProtocolError;
 use crate::gateway::resp::codec::MAX_REQUEST_BYTES;
 use crate::net::connections::login::Login;
-use crate::net::connections::{Conn, Conns, Item, Received, Role, http, refusals};
+use crate::net::connections::{Conn, ConnectionRole, Conns, Received, ReceivedItem, http, refusals};
 use crate::net::frame::READ_BYTES;
 
 /// The largest request that needs no grant.
@@ -38,13 +38,13 @@ pub(super) enum Allowance {
     Small,
     /// The connection has a large request, and is not read until it gets a grant.
     Waiting {
-        part: Part,
+        part: BudgetPart,
         since: Time,
     },
     /// The connection has a grant of `bytes`. `since` is the time of the grant, or the start of the
     /// current request if that is later.
     Granted {
-        part: Part,
+        part: BudgetPart,
         bytes: usize,
         since: Time,
     },
@@ -53,14 +53,14 @@ pub(super) enum Allowance {
 /// One of the two parts of the budget: for clients with a login, and for HTTP requests whose
 /// password is not checked yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Part {
+pub(super) enum BudgetPart {
     Admitted,
     Strangers,
 }
 
 /// Why the rest of a request is not read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Refusal {
+enum InputRefusal {
     NoRoom,
     Overdue,
     NoLogin,
@@ -85,16 +85,16 @@ impl Default for InputBudget {
 }
 
 impl InputBudget {
-    fn pool(&mut self, part: Part) -> &mut Pool {
+    fn pool(&mut self, part: BudgetPart) -> &mut Pool {
         &mut self.0[part as usize]
     }
 
     /// Whether grants may also go to clients that only send many small requests at once.
     fn is_ample(&self) -> bool {
-        self.0[Part::Admitted as usize].free > ADMITTED_BYTES / 2
+        self.0[BudgetPart::Admitted as usize].free > ADMITTED_BYTES / 2
     }
 
-    fn grant(&mut self, token: usize, conn: &mut Conn, part: Part, now: Time) {
+    fn grant(&mut self, token: usize, conn: &mut Conn, part: BudgetPart, now: Time) {
         let pool = self.pool(part);
         let bytes = conn.wanted_bytes();
         pool.free -= bytes;
@@ -121,11 +121,11 @@ impl InputBudget {
 }
 
 /// Returns the most memory that the input of a connection with `role` can take.
-fn largest_grant(role: Role) -> usize {
+fn largest_grant(role: ConnectionRole) -> usize {
     READ_BYTES
         + match role {
-            Role::Http => 2 * MAX_HEAD_BYTES + MAX_BODY_BYTES,
-            Role::Resp => MAX_REQUEST_BYTES,
+            ConnectionRole::Http => 2 * MAX_HEAD_BYTES + MAX_BODY_BYTES,
+            ConnectionRole::Resp => MAX_REQUEST_BYTES,
             _ => CLIENT_FRAME_BYTES,
         }
 }
@@ -143,7 +143,7 @@ impl Conn {
     }
 
     fn wanted_bytes(&self) -> usize {
-        self.http.whole_bytes().unwrap_or_else(|| largest_grant(self.role))
+        self.http.total_bytes().unwrap_or_else(|| largest_grant(self.role))
     }
 
     /// Whether the server waits for the rest of a request that does not fit into a small buffer.
@@ -170,7 +170,7 @@ impl Conn {
 }
 
 /// The result of one read of a connection.
-pub(super) struct Intake {
+pub(super) struct ReadSummary {
     pub bytes: u64,
     pub has_request: bool,
     /// Whether the input fitted the small buffer before the read.
@@ -181,7 +181,12 @@ pub(super) struct Intake {
 
 impl Conns {
     /// Adapts the allowance of a connection that was just read.
-    pub(super) fn account_input(&mut self, token: usize, intake: Intake, received: &mut Vec<Item>) {
+    pub(super) fn account_input(
+        &mut self,
+        token: usize,
+        summary: ReadSummary,
+        received: &mut Vec<ReceivedItem>,
+    ) {
         let now = self.now;
         let Some(conn) = self.conns.get_mut(&token) else { return };
         match conn.allowance {
@@ -189,17 +194,17 @@ impl Conns {
             Allowance::Unlimited | Allowance::Waiting { .. } => {}
             Allowance::Small if conn.has_large_request() => self.ask_for_grant(token, received),
             Allowance::Small => {
-                let is_busy = intake.has_request && intake.bytes >= SMALL_BYTES as u64 / 2;
-                if is_busy && conn.is_admitted && conn.role != Role::Http && self.input.is_ample() {
-                    self.input.grant(token, conn, Part::Admitted, now);
+                let is_busy = summary.has_request && summary.bytes >= SMALL_BYTES as u64 / 2;
+                if is_busy && conn.is_admitted && conn.role != ConnectionRole::Http && self.input.is_ample() {
+                    self.input.grant(token, conn, BudgetPart::Admitted, now);
                 }
             }
             Allowance::Granted { part, bytes, .. } => {
-                if intake.has_request || intake.was_small {
+                if summary.has_request || summary.was_small {
                     conn.allowance = Allowance::Granted { part, bytes, since: now };
                 }
-                if intake.is_drained && conn.is_input_overdue(now) {
-                    self.refuse_input(token, Refusal::Overdue, received);
+                if summary.is_drained && conn.is_input_overdue(now) {
+                    self.refuse_input(token, InputRefusal::Overdue, received);
                 } else if !self.input.is_ample() {
                     self.input.shrink(token, conn);
                 }
@@ -216,16 +221,16 @@ impl Conns {
     }
 
     /// Queues a connection with a large request for a grant, if it may send such a request.
-    fn ask_for_grant(&mut self, token: usize, received: &mut Vec<Item>) {
+    fn ask_for_grant(&mut self, token: usize, received: &mut Vec<ReceivedItem>) {
         // A certificate logs the client in before its first request.
         let login = self.visitor(token).login;
         let Some(conn) = self.conns.get_mut(&token) else { return };
-        let may_have_password = conn.role == Role::Http
+        let may_have_password = conn.role == ConnectionRole::Http
             && conn.http.authorization().is_none_or(|given| *given != Authorization::Absent);
         let part = match login {
-            _ if conn.is_admitted => Part::Admitted,
-            Ok(Login::Missing) if may_have_password => Part::Strangers,
-            Err(why) if conn.role == Role::Http => {
+            _ if conn.is_admitted => BudgetPart::Admitted,
+            Ok(Login::Missing) if may_have_password => BudgetPart::Strangers,
+            Err(why) if conn.role == ConnectionRole::Http => {
                 return self.end_input(token, |conn| {
                     http::pass_on(conn, token, Err(Problem::forbidden(why)), received)
                 });
@@ -235,7 +240,7 @@ impl Conns {
                 conn.resumes_below = Some(1);
                 return;
             }
-            _ => return self.refuse_input(token, Refusal::NoLogin, received),
+            _ => return self.refuse_input(token, InputRefusal::NoLogin, received),
         };
         conn.set_allowance(Allowance::Waiting { part, since: self.now });
         self.input.pool(part).waiting.push(token);
@@ -243,8 +248,8 @@ impl Conns {
 
     /// Gives grants to the waiting connections, and reclaims those of stalled connections if
     /// necessary.
-    pub(super) fn grant_input(&mut self, received: &mut Vec<Item>) {
-        for part in [Part::Admitted, Part::Strangers] {
+    pub(super) fn grant_input(&mut self, received: &mut Vec<ReceivedItem>) {
+        for part in [BudgetPart::Admitted, BudgetPart::Strangers] {
             while let Some(&token) = self.input.pool(part).waiting.last() {
                 let is_waiting = |conn: &&mut Conn| matches!(conn.allowance, Allowance::Waiting { .. });
                 let Some(conn) = self.conns.get_mut(&token).filter(is_waiting) else {
@@ -263,7 +268,7 @@ impl Conns {
 
     /// Reclaims the grant of the connection that has gone longest without a complete request, if
     /// that connection has stalled. Returns whether there was one.
-    fn reclaim_grant(&mut self, part: Part, received: &mut Vec<Item>) -> bool {
+    fn reclaim_grant(&mut self, part: BudgetPart, received: &mut Vec<ReceivedItem>) -> bool {
         let granted_since = |token: &usize| {
             let conn = self.conns.get(token)?;
             // A client has not stalled while the server has yet to read its bytes or check its
@@ -281,19 +286,19 @@ impl Conns {
         let Some(conn) = self.conns.get_mut(&token) else { return false };
         self.input.shrink(token, conn);
         if conn.allowance != Allowance::Small {
-            self.refuse_input(token, Refusal::NoRoom, received);
+            self.refuse_input(token, InputRefusal::NoRoom, received);
         }
         true
     }
 
     /// Refuses the requests that have waited too long for a grant, and removes closed connections
     /// from the queue.
-    pub(super) fn expire_waiting_input(&mut self, received: &mut Vec<Item>) {
-        for part in [Part::Admitted, Part::Strangers] {
+    pub(super) fn expire_waiting_input(&mut self, received: &mut Vec<ReceivedItem>) {
+        for part in [BudgetPart::Admitted, BudgetPart::Strangers] {
             for token in std::mem::take(&mut self.input.pool(part).waiting) {
                 let Some(conn) = self.conns.get(&token) else { continue };
                 if conn.is_input_overdue(self.now) {
-                    self.refuse_input(token, Refusal::NoRoom, received);
+                    self.refuse_input(token, InputRefusal::NoRoom, received);
                 } else {
                     self.input.pool(part).waiting.push(token);
                 }
@@ -302,32 +307,36 @@ impl Conns {
     }
 
     /// Stops reading from a connection, and sends its client the reason after all earlier replies.
-    fn refuse_input(&mut self, token: usize, why: Refusal, received: &mut Vec<Item>) {
+    fn refuse_input(&mut self, token: usize, why: InputRefusal, received: &mut Vec<ReceivedItem>) {
         let Some(conn) = self.conns.get(&token) else { return };
         let error = match why {
-            Refusal::NoRoom => ProtocolError::NoRoom,
-            Refusal::Overdue => ProtocolError::Overdue,
-            Refusal::NoLogin => ProtocolError::LargeBeforeLogin,
+            InputRefusal::NoRoom => ProtocolError::NoRoom,
+            InputRefusal::Overdue => ProtocolError::Overdue,
+            InputRefusal::NoLogin => ProtocolError::LargeBeforeLogin,
         };
         match conn.role {
             // The connection's last request has already been passed on.
             _ if conn.ended => self.end_input(token, |_| {}),
-            Role::Http if conn.unanswered == 0 => {
+            ConnectionRole::Http if conn.unanswered == 0 => {
                 let problem = match why {
-                    Refusal::NoRoom => Problem::coded(Code::Busy, error),
-                    Refusal::Overdue => http::overdue(),
-                    Refusal::NoLogin => Problem::no_login(),
+                    InputRefusal::NoRoom => Problem::coded(Code::Busy, error),
+                    InputRefusal::Overdue => http::overdue(),
+                    InputRefusal::NoLogin => Problem::no_login(),
                 };
                 self.end_input(token, |conn| http::pass_on(conn, token, Err(problem), received));
             }
             // The request in progress gets its response, and the later ones are dropped.
-            Role::Http => self.end_input(token, |_| {}),
-            Role::Resp => {
+            ConnectionRole::Http => self.end_input(token, |_| {}),
+            ConnectionRole::Resp => {
                 refusals::CONNECTIONS
                     .log(format_args!("closing the connection with {}: {error}", conn.name()));
                 self.end_input(token, |conn| {
                     conn.unanswered += 1;
-                    received.push(Item { token, role: conn.role, received: Received::Resp(Err(error)) });
+                    received.push(ReceivedItem {
+                        token,
+                        role: conn.role,
+                        received: Received::Resp(Err(error)),
+                    });
                 });
             }
             _ => {

@@ -8,8 +8,8 @@ use thiserror::Error;
 use crate::base::types::NodeId;
 use crate::ledger::{Reading, Scope};
 use crate::net::connections::{Conn, Conns};
-use crate::net::security::certificate::{Certificate, Subject};
-use crate::net::security::rights::{self, Lack};
+use crate::net::security::certificate::{Certificate, CertificateSubject};
+use crate::net::security::rights::{self, MissingRight};
 use crate::net::security::users::{User, UserRole, Users};
 use crate::net::security::{Security, SecurityError};
 use crate::two_phase::{Op, Outcome};
@@ -22,11 +22,11 @@ pub(crate) enum LoginError {
     #[error("its certificate names {0}, who is no user of this bank")]
     NoUser(Arc<str>),
     #[error(
-        "its certificate belongs to an earlier user named {0}; `bank cert renew {0}` makes one for the present user"
+        "its certificate belongs to an earlier user named {0}; `bank cert renew {0}` makes one for the current user"
     )]
     EarlierUser(Arc<str>),
     #[error("its certificate is revoked; `bank cert renew {0}` makes a new one")]
-    Revoked(Subject),
+    Revoked(CertificateSubject),
     #[error("the rights of its user have changed; connect again")]
     Outdated,
     #[error("the connection is closed")]
@@ -62,7 +62,7 @@ pub(crate) enum Denied {
     #[error("the role of {0} does not allow this")]
     Role(Arc<str>),
     #[error("{0} {1}")]
-    Right(Arc<str>, Lack),
+    Right(Arc<str>, MissingRight),
 }
 
 impl Login {
@@ -78,18 +78,18 @@ impl Login {
         certificate: Option<&Certificate>,
     ) -> Result<Login, LoginError> {
         let Some(security) = security else { return Ok(Login::Open) };
-        match certificate.map(|shown| (&shown.subject, shown)) {
-            Some((Subject::Server(server), shown)) => {
+        match certificate.map(|presented| (&presented.subject, presented)) {
+            Some((CertificateSubject::Server(server), presented)) => {
                 if let Ok(users) = security.users() {
-                    check_revoked(shown, &users)?;
+                    check_revoked(presented, &users)?;
                 }
                 Ok(Login::Server(*server))
             }
             _ if !security.is_required() => Ok(Login::Open),
             _ if !is_encrypted => Err(LoginError::Unencrypted),
-            Some((Subject::User(name), shown)) => {
+            Some((CertificateSubject::User(name), presented)) => {
                 let users = security.users().map_err(Box::new)?;
-                Login::of_user(name, shown, &users).inspect_err(|_| security.count_failed_login())
+                Login::of_user(name, presented, &users).inspect_err(|_| security.count_failed_login())
             }
             None => Ok(Login::Missing),
         }
@@ -100,10 +100,10 @@ impl Login {
     /// # Errors
     ///
     /// The certificate is revoked, or belongs to no current user.
-    pub(crate) fn of_user(name: &str, shown: &Certificate, users: &Users) -> Result<Login, LoginError> {
-        check_revoked(shown, users)?;
+    pub(crate) fn of_user(name: &str, presented: &Certificate, users: &Users) -> Result<Login, LoginError> {
+        check_revoked(presented, users)?;
         match users.by_name.get(name) {
-            Some(user) if user.generation == shown.generation => {
+            Some(user) if user.generation == presented.generation => {
                 Ok(Login::User(name.into(), user.clone().into()))
             }
             Some(_) => Err(LoginError::EarlierUser(name.into())),
@@ -143,20 +143,20 @@ impl Login {
         self.check_with(rights::check_numbered)
     }
 
-    fn check_with(&self, check: impl FnOnce(&User) -> Result<(), Lack>) -> Result<(), Denied> {
+    fn check_with(&self, check: impl FnOnce(&User) -> Result<(), MissingRight>) -> Result<(), Denied> {
         match self {
             Login::Open | Login::Server(_) => Ok(()),
             Login::Missing => Err(Denied::NotLoggedIn),
-            Login::User(name, user) => check(user).map_err(|lack| match lack {
-                Lack::Role => Denied::Role(name.clone()),
-                lack => Denied::Right(name.clone(), lack),
+            Login::User(name, user) => check(user).map_err(|missing| match missing {
+                MissingRight::Role => Denied::Role(name.clone()),
+                missing => Denied::Right(name.clone(), missing),
             }),
         }
     }
 
     /// Attaches the user to `op`. A transaction of named accounts records who made it, and a search
     /// is limited to the user's scope.
-    pub(crate) fn sign(&self, op: &mut Op) {
+    pub(crate) fn attach_user(&self, op: &mut Op) {
         match (self, op) {
             (Login::User(name, _), Op::Ledger { user, .. }) => *user = name.as_ref().into(),
             (Login::User(_, user), Op::Query(query)) => rights::narrow(user, Arc::make_mut(query)),
@@ -240,7 +240,7 @@ impl Conns {
     /// # Errors
     ///
     /// See [`Login::of`].
-    pub(crate) fn present_login(&self, token: usize) -> Result<Login, LoginError> {
+    pub(crate) fn current_login(&self, token: usize) -> Result<Login, LoginError> {
         let connection = &self.conns.get(&token).ok_or(LoginError::Closed)?.connection;
         Login::of(self.security.as_deref(), connection.is_encrypted(), connection.peer())
     }
@@ -272,7 +272,7 @@ impl Conns {
         let Some(users) = self.security.as_ref().and_then(|security| security.users().ok()) else { return };
         let fault = |conn: &Conn| {
             let login = conn.login.as_ref().filter(|login| **login != Login::Open)?;
-            let revoked = conn.connection.peer().and_then(|shown| check_revoked(shown, &users).err());
+            let revoked = conn.connection.peer().and_then(|presented| check_revoked(presented, &users).err());
             revoked.or_else(|| login.is_outdated(&users).then_some(LoginError::Outdated))
         };
         for (token, conn) in &self.conns {
@@ -283,9 +283,9 @@ impl Conns {
     }
 }
 
-fn check_revoked(shown: &Certificate, users: &Users) -> Result<(), LoginError> {
-    match users.revoked().contains_key(&shown.serial) {
-        true => Err(LoginError::Revoked(shown.subject.clone())),
+fn check_revoked(presented: &Certificate, users: &Users) -> Result<(), LoginError> {
+    match users.revoked().contains_key(&presented.serial) {
+        true => Err(LoginError::Revoked(presented.subject.clone())),
         false => Ok(()),
     }
 }

@@ -36,14 +36,14 @@ use crate::base::config::{Timeouts, limits};
 use crate::base::hash::DenseMap;
 use crate::base::types::{NodeId, Time};
 use crate::net::connections::connection_limit::ConnectionLimit;
-use crate::net::connections::input_budget::{Allowance, InputBudget, Intake};
+use crate::net::connections::input_budget::{Allowance, InputBudget, ReadSummary};
 use crate::net::connections::login::Login;
 use crate::net::security::Security;
-use crate::net::{Connection, Limits, Resolver};
+use crate::net::{BufferLimits, Connection, Resolver};
 
 pub use super::context::{Context, Endpoints};
-pub use received::Role;
-pub(crate) use received::{Item, Received};
+pub use received::ConnectionRole;
+pub(crate) use received::{Received, ReceivedItem};
 
 /// The lower bound of the delivery timeout. A connection is closed when its data stays
 /// unacknowledged for four times the timeout for unreachable servers, but no sooner than this.
@@ -58,9 +58,9 @@ const PIPELINE: usize = 4096;
 
 /// The maximum number of unanswered requests of a client that has not logged in yet. They wait for
 /// its login.
-const UNKNOWN_PIPELINE: usize = 16;
+const PRE_LOGIN_PIPELINE: usize = 16;
 /// No further request of a client without a login is read once its unanswered ones have this size.
-const UNKNOWN_PIPELINE_BYTES: usize = 1024;
+const PRE_LOGIN_PIPELINE_BYTES: usize = 1024;
 
 /// While the unsent bytes of all connections together exceed this, no client with unsent replies is
 /// read (Q4).
@@ -75,14 +75,14 @@ const TURN_BYTES: usize = 4 * 1024 * 1024;
 /// of each takes a fraction of a millisecond.
 const TURN_STRANGERS: usize = 32;
 /// The minimum quota of each client that is read in a turn.
-const SHARE_REQUESTS: usize = 64;
-const SHARE_BYTES: usize = 16 * 1024;
+const MIN_QUOTA_REQUESTS: usize = 64;
+const MIN_QUOTA_BYTES: usize = 16 * 1024;
 
 /// Connections without traffic for this long free their buffers.
-const QUIET: Duration = Duration::from_secs(1);
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The limits until the hello is accepted: enough for a hello or a rejection, and no more.
-const GREETING: Limits = Limits { frame_bytes: 4096, send_bytes: 64 * 1024 };
+const GREETING: BufferLimits = BufferLimits { frame_bytes: 4096, send_bytes: 64 * 1024 };
 
 /// The kind of connections that a listener accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,21 +94,22 @@ pub enum Audience {
 
 /// The amount that one turn may read from one connection.
 #[derive(Clone, Copy)]
-struct Share {
+struct ReadQuota {
     requests: usize,
     bytes: usize,
     /// The maximum number of unanswered requests on the connection.
     pipeline: usize,
 }
 
-impl Share {
-    const WHOLE: Share = Share { requests: usize::MAX, bytes: Connection::READ_BUDGET, pipeline: PIPELINE };
+impl ReadQuota {
+    const FULL: ReadQuota =
+        ReadQuota { requests: usize::MAX, bytes: Connection::READ_BUDGET, pipeline: PIPELINE };
 }
 
 /// A connection with its role, login and flow control.
 struct Conn {
     connection: Connection,
-    role: Role,
+    role: ConnectionRole,
     established: bool,
     /// Whether [`Received::Established`] has been reported for this dialled connection.
     is_announced: bool,
@@ -125,7 +126,7 @@ struct Conn {
     allowance: Allowance,
     /// Whether the last decoding stopped because it needs more bytes.
     awaits_bytes: bool,
-    http: http::Arriving,
+    http: http::IncomingHttpRequest,
     /// The number of RESP or HTTP requests without a reply so far.
     unanswered: usize,
     /// The size of the unanswered requests, while the client has not logged in.
@@ -151,7 +152,7 @@ struct Conn {
 impl Conn {
     /// Gives a client that does not read its replies more time than a peer.
     fn allow_pauses(&mut self) {
-        if let Err(e) = self.connection.give_up_after(CLIENT_DELIVERY_TIMEOUT) {
+        if let Err(e) = self.connection.set_delivery_timeout(CLIENT_DELIVERY_TIMEOUT) {
             log::debug!("{}: {e}", self.remote);
         }
     }
@@ -161,8 +162,8 @@ impl Conn {
         let remote = self.remote;
         match (&self.login, self.role) {
             (Some(Login::User(name, _)), _) => format!("{name} at {remote}"),
-            (_, Role::Dialled(server)) => format!("{server} at {remote}"),
-            (_, Role::Peer(server)) => format!("{server} at {remote} (a peer)"),
+            (_, ConnectionRole::Dialled(server)) => format!("{server} at {remote}"),
+            (_, ConnectionRole::Peer(server)) => format!("{server} at {remote} (a peer)"),
             (_, role) => format!("{role:?} at {remote}"),
         }
     }
@@ -192,7 +193,7 @@ pub(crate) struct Conns {
     /// The time at which the current turn began.
     now: Time,
     /// The time of the next search for idle connections.
-    quiet_at: Time,
+    idle_check_at: Time,
     /// The maximum number of unanswered requests of each Redis client.
     pipeline: usize,
     /// Closed connections whose queued data is still being sent.
@@ -226,7 +227,7 @@ impl Conns {
             held: None,
             first_client: 0,
             now: Time::default(),
-            quiet_at: Time::default(),
+            idle_check_at: Time::default(),
             pipeline: PIPELINE,
             dirty: BTreeSet::new(),
             draining: BTreeMap::new(),
@@ -260,7 +261,7 @@ impl Conns {
         self.conns.get(&token).is_some_and(|conn| conn.is_announced)
     }
 
-    pub(crate) fn role(&self, token: usize) -> Option<Role> {
+    pub(crate) fn role(&self, token: usize) -> Option<ConnectionRole> {
         self.conns.get(&token).map(|c| c.role)
     }
 
@@ -288,14 +289,14 @@ impl Conns {
         stream: TcpStream,
         remote: SocketAddr,
         audience: Audience,
-        received: &mut Vec<Item>,
+        received: &mut Vec<ReceivedItem>,
     ) {
         self.now = now;
         if !self.has_room(audience, received) {
             return self.refuse(stream);
         }
         match Connection::accepted(stream, GREETING, self.security.as_ref()) {
-            Ok(connection) => _ = self.insert(connection, Role::Stranger, remote, audience),
+            Ok(connection) => _ = self.insert(connection, ConnectionRole::Stranger, remote, audience),
             Err(e) => log::warn!("a connection broke while it was accepted: {e}"),
         }
     }
@@ -303,14 +304,14 @@ impl Conns {
     fn insert(
         &mut self,
         mut connection: Connection,
-        role: Role,
+        role: ConnectionRole,
         remote: SocketAddr,
         audience: Audience,
     ) -> Option<usize> {
         let token = self.next_token;
         self.next_token += 1;
-        let patience = (4 * self.context.timeouts.unreachable()).max(MIN_DELIVERY_TIMEOUT);
-        let watched = connection.give_up_after(patience);
+        let timeout = (4 * self.context.timeouts.unreachable()).max(MIN_DELIVERY_TIMEOUT);
+        let watched = connection.set_delivery_timeout(timeout);
         if let Err(e) = watched.and_then(|()| connection.register(&self.registry, Token(token))) {
             log::warn!("a connection could not be watched: {e}");
             return None;
@@ -319,7 +320,7 @@ impl Conns {
         let mut conn = Conn {
             connection,
             role,
-            established: role == Role::Stranger,
+            established: role == ConnectionRole::Stranger,
             is_announced: false,
             may_be_plain: is_required == Some(false),
             audience,
@@ -328,7 +329,7 @@ impl Conns {
             timeouts: None,
             allowance: Allowance::Unlimited,
             awaits_bytes: false,
-            http: http::Arriving::default(),
+            http: http::IncomingHttpRequest::default(),
             unanswered: 0,
             early_bytes: 0,
             is_throttled: false,
@@ -339,7 +340,7 @@ impl Conns {
             ended: false,
             has_hung_up: false,
         };
-        if role == Role::Stranger {
+        if role == ConnectionRole::Stranger {
             conn.set_allowance(Allowance::Small);
         }
         self.conns.insert(token, conn);
@@ -350,25 +351,29 @@ impl Conns {
     /// Assigns `role`, and the limits that go with it, to a connection whose hello is accepted. A
     /// peer has only one connection, so an older one is closed: the peer has given it up, or it
     /// belongs to another process with the peer's name.
-    pub(crate) fn greet(&mut self, token: usize, role: Role) {
-        if let Role::Peer(server) = role {
-            self.dials.entry(server).or_default().unheard = None;
+    pub(crate) fn assign_role(&mut self, token: usize, role: ConnectionRole) {
+        if let ConnectionRole::Peer(server) = role {
+            self.dials.entry(server).or_default().sent_without_reply = None;
             self.close_peer(server, "a newer one took its place", &mut Vec::new());
         }
         let Some(conn) = self.conns.get_mut(&token) else { return };
         self.input.take_back(token, conn);
         conn.role = role;
         conn.is_admitted = true;
-        let is_server = matches!(role, Role::Peer(_)) || matches!(conn.login, Some(Login::Server(_)));
+        let is_server =
+            matches!(role, ConnectionRole::Peer(_)) || matches!(conn.login, Some(Login::Server(_)));
         conn.set_allowance(if is_server { Allowance::Unlimited } else { Allowance::Small });
-        if matches!(role, Role::Client | Role::Caller) {
+        if matches!(role, ConnectionRole::Client | ConnectionRole::Caller) {
             conn.allow_pauses();
         }
         conn.connection.set_limits(match role {
-            Role::Peer(_) => {
-                Limits { frame_bytes: limits::PEER_FRAME_BYTES, send_bytes: GREETING.send_bytes }
+            ConnectionRole::Peer(_) => {
+                BufferLimits { frame_bytes: limits::PEER_FRAME_BYTES, send_bytes: GREETING.send_bytes }
             }
-            _ => Limits { frame_bytes: limits::CLIENT_FRAME_BYTES, send_bytes: limits::CLIENT_BUFFER_BYTES },
+            _ => BufferLimits {
+                frame_bytes: limits::CLIENT_FRAME_BYTES,
+                send_bytes: limits::CLIENT_BUFFER_BYTES,
+            },
         });
     }
 
@@ -385,7 +390,7 @@ impl Conns {
         let queued = conn.connection.queue(kind, write);
         if queued {
             self.dirty.insert(token);
-            if let (Role::Dialled(server), kind::PEER) = (conn.role, kind) {
+            if let (ConnectionRole::Dialled(server), kind::PEER) = (conn.role, kind) {
                 self.dials.entry(server).or_default().sent(self.now);
             }
         } else {
@@ -401,7 +406,7 @@ impl Conns {
     }
 
     /// The number of bytes in the send buffer of a connection.
-    pub(crate) fn unread_bytes(&self, token: usize) -> usize {
+    pub(crate) fn queued_bytes(&self, token: usize) -> usize {
         self.conns.get(&token).map_or(0, |conn| conn.connection.queued_bytes())
     }
 
@@ -439,10 +444,10 @@ impl Conns {
     }
 
     /// Handles a poll event for one of these connections.
-    pub(crate) fn wake(&mut self, event: &Event) {
+    pub(crate) fn handle_event(&mut self, event: &Event) {
         let Token(token) = event.token();
         if let Some(conn) = self.conns.get_mut(&token) {
-            conn.connection.announce(event);
+            conn.connection.record_event(event);
             conn.has_hung_up |= event.is_read_closed() || event.is_error();
         }
         self.mark_ready(token);
@@ -463,7 +468,7 @@ impl Conns {
 
     /// Reads and decodes what has arrived. Servers and operators come first, each up to its own
     /// budget. Clients share the budget of the turn.
-    pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<Item>) {
+    pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
         self.now = now;
         self.unsent_bytes = None;
         let is_client = |conn: &Conn| conn.role.is_client();
@@ -472,18 +477,18 @@ impl Conns {
             .partition(|token| self.conns.get(token).is_some_and(is_client));
         let mut strangers = 0;
         for token in others {
-            let is_stranger = self.role(token) == Some(Role::Stranger);
+            let is_stranger = self.role(token) == Some(ConnectionRole::Stranger);
             strangers += usize::from(is_stranger);
             if is_stranger && strangers > TURN_STRANGERS {
                 self.ready.insert(token);
             } else {
-                self.receive_from(token, Share::WHOLE, received);
+                self.receive_from(token, ReadQuota::FULL, received);
             }
         }
-        let many = clients.len().max(1);
-        let share = Share {
-            requests: (TURN_REQUESTS / many).max(SHARE_REQUESTS),
-            bytes: (TURN_BYTES / many).clamp(SHARE_BYTES, Connection::READ_BUDGET),
+        let client_count = clients.len().max(1);
+        let quota = ReadQuota {
+            requests: (TURN_REQUESTS / client_count).max(MIN_QUOTA_REQUESTS),
+            bytes: (TURN_BYTES / client_count).clamp(MIN_QUOTA_BYTES, Connection::READ_BUDGET),
             pipeline: self.pipeline,
         };
         let mut requests = TURN_REQUESTS;
@@ -494,7 +499,7 @@ impl Conns {
             let Some(token) = waiting.next() else { break };
             let items_before = received.len();
             let bytes_before = self.bytes_in(token);
-            self.receive_from(token, share, received);
+            self.receive_from(token, quota, received);
             let new_requests = received[items_before..].iter().map(|item| item.received.requests()).sum();
             requests = requests.saturating_sub(new_requests);
             bytes = bytes.saturating_sub(self.bytes_in(token).saturating_sub(bytes_before));
@@ -525,7 +530,7 @@ impl Conns {
         unsent > UNSENT_BYTES
     }
 
-    fn receive_from(&mut self, token: usize, share: Share, received: &mut Vec<Item>) {
+    fn receive_from(&mut self, token: usize, quota: ReadQuota, received: &mut Vec<ReceivedItem>) {
         let must_read_first = self.must_read_first(token);
         let Some(conn) = self.conns.get_mut(&token) else { return };
         if conn.ended {
@@ -554,46 +559,48 @@ impl Conns {
         let before = conn.connection.bytes_in();
         let earlier = received.len();
         let was_small = conn.fits_small_buffer();
-        let read = read::read(conn, token, share, received);
-        let intake = Intake {
+        let read = read::read(conn, token, quota, received);
+        let summary = ReadSummary {
             bytes: conn.connection.bytes_in() - before,
             has_request: received.len() > earlier,
             was_small,
             is_drained: matches!(read, Ok(false)),
         };
-        if let Role::Dialled(server) = conn.role {
+        if let ConnectionRole::Dialled(server) = conn.role {
             self.dials.entry(server).or_default().reach.observe(self.now, &received[earlier..]);
         }
         if conn.connection.bytes_in() != before {
             conn.active = self.now;
-            if let Role::Peer(server) = conn.role {
-                self.dials.entry(server).or_default().unheard = None;
+            if let ConnectionRole::Peer(server) = conn.role {
+                self.dials.entry(server).or_default().sent_without_reply = None;
             }
         }
-        if conn.role == Role::Http {
+        if conn.role == ConnectionRole::Http {
             // Reading may have queued `100 Continue`.
             self.dirty.insert(token);
         }
         match read {
             Ok(true) => _ = self.ready.insert(token),
-            Ok(false) if conn.role == Role::Http => http::check_deadline(conn, self.now, token, received),
+            Ok(false) if conn.role == ConnectionRole::Http => {
+                http::check_deadline(conn, self.now, token, received)
+            }
             Ok(false) => {}
             Err(why) if conn.role.is_client() => self.drain(token, &why.to_string(), received),
             Err(why) => self.close(token, &why.to_string(), received),
         }
-        self.account_input(token, intake, received);
+        self.account_input(token, summary, received);
     }
 
     /// Does periodic work: frees the buffers of idle connections (most are idle most of the time),
     /// looks for slow senders, and reports refused connections.
-    pub(crate) fn tend(&mut self, now: Time, received: &mut Vec<Item>) {
+    pub(crate) fn maintain(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
         self.expire_draining(now);
-        if now < self.quiet_at {
+        if now < self.idle_check_at {
             return;
         }
-        self.quiet_at = now + QUIET;
+        self.idle_check_at = now + IDLE_AFTER;
         for (token, conn) in &mut self.conns {
-            if now.since(conn.active) >= QUIET {
+            if now.since(conn.active) >= IDLE_AFTER {
                 self.input.shrink(*token, conn);
                 conn.connection.release();
             }
@@ -607,7 +614,7 @@ impl Conns {
     }
 
     /// Writes queued data as far as the sockets accept it. Writable events trigger the rest.
-    pub(crate) fn flush(&mut self, received: &mut Vec<Item>) {
+    pub(crate) fn flush(&mut self, received: &mut Vec<ReceivedItem>) {
         self.flush_quietly();
         for (token, error) in std::mem::take(&mut self.broken) {
             self.close(token, &error.to_string(), received);
@@ -638,40 +645,40 @@ impl Conns {
     }
 
     /// Closes a connection, and adds [`Received::Closed`] to `received`.
-    pub(crate) fn close(&mut self, token: usize, why: &str, received: &mut Vec<Item>) {
+    pub(crate) fn close(&mut self, token: usize, why: &str, received: &mut Vec<ReceivedItem>) {
         let Some(mut conn) = self.forget(token, why, received) else { return };
         let _ = conn.connection.flush();
     }
 
     /// Closes the connection on which `peer` sends, and discards its unread data.
-    pub(crate) fn close_peer(&mut self, peer: NodeId, why: &str, received: &mut Vec<Item>) {
-        let of_peer = self.conns.iter().filter(|(_, conn)| conn.role == Role::Peer(peer));
+    pub(crate) fn close_peer(&mut self, peer: NodeId, why: &str, received: &mut Vec<ReceivedItem>) {
+        let of_peer = self.conns.iter().filter(|(_, conn)| conn.role == ConnectionRole::Peer(peer));
         for token in of_peer.map(|(token, _)| *token).collect::<Vec<_>>() {
             self.close(token, why, received);
         }
     }
 
     /// Removes a connection and reports it as closed.
-    fn forget(&mut self, token: usize, why: &str, received: &mut Vec<Item>) -> Option<Conn> {
+    fn forget(&mut self, token: usize, why: &str, received: &mut Vec<ReceivedItem>) -> Option<Conn> {
         let conn = self.conns.remove(&token)?;
-        self.put_away(token, &conn);
+        self.clean_up(token, &conn);
         match conn.role {
-            Role::Dialled(server) => {
+            ConnectionRole::Dialled(server) => {
                 let dial = self.dials.entry(server).or_default();
                 dial.lost(self.now, conn.established);
                 dial.reach.ended(self.now, conn.established, why);
                 // An interrupted TLS handshake suggests a server that does not use TLS yet.
-                dial.is_plain = conn.established && conn.connection.is_shaking_hands();
+                dial.is_plain = conn.established && conn.connection.is_handshaking();
                 log::debug!("connection to {server} closed: {why}");
             }
             _ => log::debug!("the connection with {} is closed: {why}", conn.name()),
         }
-        received.push(Item { token, role: conn.role, received: Received::Closed });
+        received.push(ReceivedItem { token, role: conn.role, received: Received::Closed });
         Some(conn)
     }
 
     /// Keeps the byte counts of a removed connection, and removes its token from the queues.
-    fn put_away(&mut self, token: usize, conn: &Conn) {
+    fn clean_up(&mut self, token: usize, conn: &Conn) {
         self.bytes_closed.0 += conn.connection.bytes_in();
         self.bytes_closed.1 += conn.connection.bytes_out();
         self.input.take_back(token, conn);
@@ -683,15 +690,15 @@ impl Conns {
     /// stay open: an operator who disconnects the server still needs the answer. The recorded
     /// failures to reach other servers are kept, so that a server which its peers refuse does not
     /// appear ready when it dials them again.
-    pub(crate) fn close_all(&mut self, received: &mut Vec<Item>) {
+    pub(crate) fn close_all(&mut self, received: &mut Vec<ReceivedItem>) {
         self.draining.clear();
-        let closed: Vec<_> = self.conns.extract_if(|_, conn| conn.role != Role::Admin).collect();
+        let closed: Vec<_> = self.conns.extract_if(|_, conn| conn.role != ConnectionRole::Admin).collect();
         for (token, conn) in closed {
-            self.put_away(token, &conn);
-            received.push(Item { token, role: conn.role, received: Received::Closed });
+            self.clean_up(token, &conn);
+            received.push(ReceivedItem { token, role: conn.role, received: Received::Closed });
         }
         for (server, dial) in std::mem::take(&mut self.dials) {
-            if let Some(reach) = dial.reach.broken_off(self.now) {
+            if let Some(reach) = dial.reach.abort(self.now) {
                 self.dials.insert(server, dials::Dial { reach, ..dials::Dial::default() });
             }
         }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::base::types::{NodeId, Time};
-use crate::net::connections::{Conns, Item, Received};
+use crate::net::connections::{Conns, Received, ReceivedItem};
 
 /// A connection that has been open for this long was not refused.
 const ADMITTED_AFTER: Duration = Duration::from_secs(1);
@@ -16,7 +16,7 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a server cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Trouble<'a> {
+pub(crate) enum DialFailure<'a> {
     /// One end refuses the hello or the certificate of the other.
     Refused(&'a str),
     Unreachable(&'a str),
@@ -24,11 +24,11 @@ pub(crate) enum Trouble<'a> {
 
 /// The attempts to connect to one server since a connection to it lasted.
 #[derive(Default)]
-pub(super) struct Attempts {
+pub(super) struct Reachability {
     /// The start of the first attempt.
     since: Option<Time>,
     /// The start of the current attempt.
-    present_since: Option<Time>,
+    current_since: Option<Time>,
     /// The time at which the current connection completed its handshake.
     usable_since: Option<Time>,
     /// The last refusal, unless the server was found to be down afterwards.
@@ -37,14 +37,14 @@ pub(super) struct Attempts {
     failure: Option<(Time, String)>,
 }
 
-impl Attempts {
+impl Reachability {
     pub(super) fn begun(&mut self, now: Time) {
         self.since.get_or_insert(now);
-        self.present_since.get_or_insert(now);
+        self.current_since.get_or_insert(now);
     }
 
     /// Records the handshakes and rejections among the `items` from the current connection.
-    pub(super) fn observe(&mut self, now: Time, items: &[Item]) {
+    pub(super) fn observe(&mut self, now: Time, items: &[ReceivedItem]) {
         for item in items {
             match &item.received {
                 Received::Established(_) => self.usable(now),
@@ -68,12 +68,12 @@ impl Attempts {
     /// established.
     pub(super) fn ended(&mut self, now: Time, was_accepted: bool, why: &str) {
         if self.is_admitted(now) {
-            *self = Attempts::default();
+            *self = Reachability::default();
         }
         if !was_accepted {
             self.refusal = None;
         }
-        self.present_since = None;
+        self.current_since = None;
         self.usable_since = None;
         self.failure = Some((now, why.to_string()));
     }
@@ -81,8 +81,8 @@ impl Attempts {
     /// Ends the current attempt, because this end closes its connections. Returns the attempts if
     /// the server is refusing or unreachable, so that this stays on record until a later attempt
     /// succeeds.
-    pub(super) fn broken_off(mut self, now: Time) -> Option<Attempts> {
-        let (Trouble::Refused(why) | Trouble::Unreachable(why)) = self.trouble(now)?;
+    pub(super) fn abort(mut self, now: Time) -> Option<Reachability> {
+        let (DialFailure::Refused(why) | DialFailure::Unreachable(why)) = self.current_failure(now)?;
         let why = why.to_string();
         self.ended(now, true, &why);
         Some(self)
@@ -92,14 +92,14 @@ impl Attempts {
         self.usable_since.is_some_and(|since| now.since(since) >= ADMITTED_AFTER)
     }
 
-    fn trouble(&self, now: Time) -> Option<Trouble<'_>> {
+    fn current_failure(&self, now: Time) -> Option<DialFailure<'_>> {
         let is_long = |from: Option<Time>, to: Time| from.is_some_and(|t| to.since(t) >= UNREACHABLE_AFTER);
         match (&self.refusal, &self.failure) {
             _ if self.is_admitted(now) => None,
-            (Some(why), _) => Some(Trouble::Refused(why)),
+            (Some(why), _) => Some(DialFailure::Refused(why)),
             _ if self.usable_since.is_some() => None,
-            (_, Some((at, why))) if is_long(self.since, *at) => Some(Trouble::Unreachable(why)),
-            _ => is_long(self.present_since, now).then_some(Trouble::Unreachable("no answer")),
+            (_, Some((at, why))) if is_long(self.since, *at) => Some(DialFailure::Unreachable(why)),
+            _ => is_long(self.current_since, now).then_some(DialFailure::Unreachable("no answer")),
         }
     }
 }
@@ -107,8 +107,8 @@ impl Attempts {
 impl Conns {
     /// Returns the servers to which connections fail, and why. A failure is cleared only if its
     /// server is dialled again.
-    pub(crate) fn troubles(&self, now: Time) -> impl Iterator<Item = (NodeId, Trouble<'_>)> {
-        self.dials.iter().filter_map(move |(server, dial)| Some((*server, dial.reach.trouble(now)?)))
+    pub(crate) fn dial_failures(&self, now: Time) -> impl Iterator<Item = (NodeId, DialFailure<'_>)> {
+        self.dials.iter().filter_map(move |(server, dial)| Some((*server, dial.reach.current_failure(now)?)))
     }
 }
 
@@ -120,8 +120,8 @@ mod tests {
         Time(ms * 1000)
     }
 
-    fn refused_at(now: Time) -> Attempts {
-        let mut attempts = Attempts::default();
+    fn refused_at(now: Time) -> Reachability {
+        let mut attempts = Reachability::default();
         attempts.begun(ms(0));
         attempts.usable(ms(0));
         attempts.refused("no");
@@ -134,42 +134,42 @@ mod tests {
         // The refusal of a slow server is reported, too.
         let mut attempts = refused_at(ms(5000));
         attempts.usable(ms(5100));
-        assert_eq!(attempts.trouble(ms(6099)), Some(Trouble::Refused("no")));
-        assert_eq!(attempts.trouble(ms(6100)), None);
+        assert_eq!(attempts.current_failure(ms(6099)), Some(DialFailure::Refused("no")));
+        assert_eq!(attempts.current_failure(ms(6100)), None);
         attempts.ended(ms(9000), true, "closed");
         attempts.begun(ms(9010));
-        assert_eq!(attempts.trouble(ms(9010)), None, "the old refusal does not return");
+        assert_eq!(attempts.current_failure(ms(9010)), None, "the old refusal does not return");
     }
 
     #[test]
     fn a_server_that_is_down_no_longer_refuses() {
         let mut attempts = refused_at(ms(1));
         attempts.ended(ms(100), false, "nobody listens");
-        assert_eq!(attempts.trouble(ms(9000)), None, "one failure says little");
+        assert_eq!(attempts.current_failure(ms(9000)), None, "one failure says little");
         attempts.begun(ms(1990));
         attempts.ended(ms(2000), false, "nobody listens");
-        assert_eq!(attempts.trouble(ms(2000)), Some(Trouble::Unreachable("nobody listens")));
+        assert_eq!(attempts.current_failure(ms(2000)), Some(DialFailure::Unreachable("nobody listens")));
         attempts.usable(ms(2100));
-        assert_eq!(attempts.trouble(ms(2100)), None);
+        assert_eq!(attempts.current_failure(ms(2100)), None);
     }
 
     #[test]
     fn an_attempt_without_an_answer_is_a_trouble() {
-        let mut attempts = Attempts::default();
+        let mut attempts = Reachability::default();
         attempts.begun(ms(0));
-        assert_eq!(attempts.trouble(ms(1999)), None);
-        assert_eq!(attempts.trouble(ms(2000)), Some(Trouble::Unreachable("no answer")));
+        assert_eq!(attempts.current_failure(ms(1999)), None);
+        assert_eq!(attempts.current_failure(ms(2000)), Some(DialFailure::Unreachable("no answer")));
     }
 
     #[test]
     fn connections_that_are_closed_at_once_reach_nobody() {
-        let mut attempts = Attempts::default();
-        assert_eq!(attempts.trouble(ms(9000)), None, "nobody has dialled");
+        let mut attempts = Reachability::default();
+        assert_eq!(attempts.current_failure(ms(9000)), None, "nobody has dialled");
         for at in (0..=2000).step_by(100) {
             attempts.begun(ms(at));
             attempts.usable(ms(at));
             attempts.ended(ms(at + 1), true, "closed");
         }
-        assert_eq!(attempts.trouble(ms(2050)), Some(Trouble::Unreachable("closed")));
+        assert_eq!(attempts.current_failure(ms(2050)), Some(DialFailure::Unreachable("closed")));
     }
 }

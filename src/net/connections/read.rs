@@ -12,10 +12,11 @@ use crate::gateway::{api, resp};
 use crate::net::admin::users::NOTE_TAG;
 use crate::net::call::named;
 use crate::net::connections::{
-    Audience, Conn, Item, Received, Role, Share, UNKNOWN_PIPELINE, UNKNOWN_PIPELINE_BYTES, http, refusals,
+    Audience, Conn, ConnectionRole, PRE_LOGIN_PIPELINE, PRE_LOGIN_PIPELINE_BYTES, ReadQuota, Received,
+    ReceivedItem, http, refusals,
 };
 use crate::net::frame::FrameError;
-use crate::net::{Frame, Limits, ReadStatus};
+use crate::net::{BufferLimits, Frame, ReadStatus};
 
 /// Why nothing more can be read from a connection.
 #[derive(Debug, Error)]
@@ -26,7 +27,7 @@ pub(super) enum ReadError {
     Frame(#[from] FrameError),
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    #[error("a frame of kind {0} has no place here")]
+    #[error("a frame of kind {0} is not expected here")]
     Misplaced(u8),
     #[error("a frame of kind {0} is malformed")]
     Malformed(u8),
@@ -38,42 +39,42 @@ pub(super) enum ReadError {
 
 /// Why decoding stopped.
 #[derive(PartialEq)]
-pub(super) enum Taken {
+pub(super) enum DecodeStop {
     /// No complete message is left.
-    All,
+    NeedsBytes,
     /// The quota is used up, or the role has changed. The next turn continues.
-    Enough,
+    NextTurn,
     /// The connection has as many unanswered requests as it may have.
-    Full,
+    PipelineFull,
 }
 
 /// Reads and decodes. Returns whether more data can be read without waiting for an event.
 pub(super) fn read(
     conn: &mut Conn,
     token: usize,
-    share: Share,
-    received: &mut Vec<Item>,
+    quota: ReadQuota,
+    received: &mut Vec<ReceivedItem>,
 ) -> Result<bool, ReadError> {
     conn.established = conn.established || conn.connection.finish_connect()?;
     if !conn.established {
         return Ok(false);
     }
     announce(conn, token, received);
-    let mut left = share.requests;
+    let mut left = quota.requests;
     // Data from an earlier turn comes first, so that the connection reads no more than it needs.
     if !conn.connection.pending().is_empty() {
-        let taken = take(conn, token, share.pipeline, &mut left, received)?;
-        conn.awaits_bytes = taken == Taken::All;
-        if taken != Taken::All {
-            return Ok(taken == Taken::Enough);
+        let stop = take(conn, token, quota.pipeline, &mut left, received)?;
+        conn.awaits_bytes = stop == DecodeStop::NeedsBytes;
+        if stop != DecodeStop::NeedsBytes {
+            return Ok(stop == DecodeStop::NextTurn);
         }
     }
-    let status = conn.connection.fill_up_to(share.bytes);
+    let status = conn.connection.fill_up_to(quota.bytes);
     announce(conn, token, received);
-    let taken = take(conn, token, share.pipeline, &mut left, received)?;
-    conn.awaits_bytes = taken == Taken::All;
+    let stop = take(conn, token, quota.pipeline, &mut left, received)?;
+    conn.awaits_bytes = stop == DecodeStop::NeedsBytes;
     match status {
-        _ if taken != Taken::All => Ok(taken == Taken::Enough),
+        _ if stop != DecodeStop::NeedsBytes => Ok(stop == DecodeStop::NextTurn),
         Ok(ReadStatus::Drained) => Ok(false),
         Ok(ReadStatus::More) => Ok(true),
         Ok(ReadStatus::Eof) if conn.unanswered > 0 => {
@@ -100,24 +101,24 @@ pub(super) fn read(
 }
 
 /// Reports, once, that a dialled connection has completed its handshake and can be used.
-fn announce(conn: &mut Conn, token: usize, received: &mut Vec<Item>) {
-    if let Role::Dialled(server) = conn.role
+fn announce(conn: &mut Conn, token: usize, received: &mut Vec<ReceivedItem>) {
+    if let ConnectionRole::Dialled(server) = conn.role
         && !conn.is_announced
-        && !conn.connection.is_shaking_hands()
+        && !conn.connection.is_handshaking()
     {
         conn.is_announced = true;
-        received.push(Item { token, role: conn.role, received: Received::Established(server) });
+        received.push(ReceivedItem { token, role: conn.role, received: Received::Established(server) });
     }
 }
 
 /// Reports that one end has refused the certificate of the other.
-fn report_refusal(conn: &Conn, token: usize, why: &io::Error, received: &mut Vec<Item>) {
+fn report_refusal(conn: &Conn, token: usize, why: &io::Error, received: &mut Vec<ReceivedItem>) {
     match conn.role {
         // The other end may be a server that does not use TLS yet.
-        Role::Dialled(_) if conn.may_be_plain && conn.connection.is_shaking_hands() => {}
-        Role::Dialled(server) => {
+        ConnectionRole::Dialled(_) if conn.may_be_plain && conn.connection.is_handshaking() => {}
+        ConnectionRole::Dialled(server) => {
             let why = format!("{server} at {}: {why}", conn.remote);
-            received.push(Item { token, role: conn.role, received: Received::Reject(why) });
+            received.push(ReceivedItem { token, role: conn.role, received: Received::Reject(why) });
         }
         _ => log_closing(conn, why),
     }
@@ -133,42 +134,45 @@ fn take(
     token: usize,
     pipeline: usize,
     left: &mut usize,
-    received: &mut Vec<Item>,
-) -> Result<Taken, ReadError> {
-    if conn.role == Role::Stranger && conn.audience != Audience::Peers && is_text(conn.connection.pending()) {
+    received: &mut Vec<ReceivedItem>,
+) -> Result<DecodeStop, ReadError> {
+    if conn.role == ConnectionRole::Stranger
+        && conn.audience != Audience::Peers
+        && is_text(conn.connection.pending())
+    {
         // A1: the first bytes fix the protocol for the life of the connection.
         let (role, frame_bytes) = match api::decoder::is_http(conn.connection.pending()) {
-            None => return Ok(Taken::All),
-            Some(true) => (Role::Http, api::head::MAX_HEAD_BYTES),
-            Some(false) => (Role::Resp, resp::codec::MAX_REQUEST_BYTES),
+            None => return Ok(DecodeStop::NeedsBytes),
+            Some(true) => (ConnectionRole::Http, api::head::MAX_HEAD_BYTES),
+            Some(false) => (ConnectionRole::Resp, resp::codec::MAX_REQUEST_BYTES),
         };
         conn.role = role;
         conn.allow_pauses();
-        conn.connection.set_limits(Limits { frame_bytes, send_bytes: limits::CLIENT_BUFFER_BYTES });
+        conn.connection.set_limits(BufferLimits { frame_bytes, send_bytes: limits::CLIENT_BUFFER_BYTES });
         // The next turn reads this connection together with the other clients.
-        return Ok(Taken::Enough);
+        return Ok(DecodeStop::NextTurn);
     }
     match conn.role {
-        Role::Resp => return Ok(take_requests(conn, token, pipeline, left, received)),
-        Role::Http => return Ok(http::take_request(conn, token, received)),
+        ConnectionRole::Resp => return Ok(take_requests(conn, token, pipeline, left, received)),
+        ConnectionRole::Http => return Ok(http::take_request(conn, token, received)),
         _ => {}
     }
     while *left > 0 {
         let Some(message) = next_message(conn).inspect_err(|e| log_closing(conn, e))? else {
-            return Ok(Taken::All);
+            return Ok(DecodeStop::NeedsBytes);
         };
         if let Received::Hello(hello) = &message {
             conn.timeouts = Some(hello.timeouts);
         }
         *left = left.saturating_sub(message.requests());
-        received.push(Item { token, role: conn.role, received: message });
+        received.push(ReceivedItem { token, role: conn.role, received: message });
         // Only the hello is read from a `Stranger`. Accepting the hello sets new limits before the
         // rest, including the end of the stream, is read.
-        if conn.role == Role::Stranger {
-            return Ok(Taken::Enough);
+        if conn.role == ConnectionRole::Stranger {
+            return Ok(DecodeStop::NextTurn);
         }
     }
-    Ok(Taken::Enough)
+    Ok(DecodeStop::NextTurn)
 }
 
 /// Whether `first`, the first bytes of a connection, are RESP or HTTP. A frame begins with its
@@ -183,10 +187,10 @@ fn take_requests(
     token: usize,
     pipeline: usize,
     left: &mut usize,
-    received: &mut Vec<Item>,
-) -> Taken {
+    received: &mut Vec<ReceivedItem>,
+) -> DecodeStop {
     while conn.resumes_below.is_none() {
-        let max_unanswered = if conn.is_admitted { pipeline } else { UNKNOWN_PIPELINE };
+        let max_unanswered = if conn.is_admitted { pipeline } else { PRE_LOGIN_PIPELINE };
         if conn.unanswered >= max_unanswered {
             // Further requests are not read until half of the current ones are answered.
             conn.resumes_below = Some((conn.unanswered / 2).max(1));
@@ -194,15 +198,15 @@ fn take_requests(
         }
         if conn.is_admitted || conn.unanswered == 0 {
             conn.early_bytes = 0;
-        } else if conn.early_bytes >= UNKNOWN_PIPELINE_BYTES {
+        } else if conn.early_bytes >= PRE_LOGIN_PIPELINE_BYTES {
             conn.resumes_below = Some(1);
             break;
         }
         if *left == 0 {
-            return Taken::Enough;
+            return DecodeStop::NextTurn;
         }
         let request = match resp::decode(conn.connection.pending()) {
-            Ok(None) => return Taken::All,
+            Ok(None) => return DecodeStop::NeedsBytes,
             Ok(Some((args, bytes))) => {
                 let command = (!args.is_empty()).then(|| resp::parse(&args));
                 conn.connection.consume(bytes);
@@ -219,19 +223,22 @@ fn take_requests(
         };
         conn.unanswered += 1;
         *left -= 1;
-        received.push(Item { token, role: conn.role, received: Received::Resp(request) });
+        received.push(ReceivedItem { token, role: conn.role, received: Received::Resp(request) });
         if conn.ended {
-            return Taken::Full;
+            return DecodeStop::PipelineFull;
         }
     }
-    Taken::Full
+    DecodeStop::PipelineFull
 }
 
 fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
     let Some(Frame { kind, payload }) = conn.connection.next_frame()? else { return Ok(None) };
     Ok(Some(match (conn.role, kind) {
-        (Role::Stranger, kind::HELLO) => Received::Hello(codec::decode(payload)?),
-        (Role::Peer(_) | Role::Client | Role::Caller | Role::Admin, kind::CAPABILITIES) => {
+        (ConnectionRole::Stranger, kind::HELLO) => Received::Hello(codec::decode(payload)?),
+        (
+            ConnectionRole::Peer(_) | ConnectionRole::Client | ConnectionRole::Caller | ConnectionRole::Admin,
+            kind::CAPABILITIES,
+        ) => {
             let (capabilities, rest) = codec::decode_prefix(payload)?;
             // Later releases append further messages to the capabilities, where older ones ignore
             // them.
@@ -246,20 +253,26 @@ fn next_message(conn: &mut Conn) -> Result<Option<Received>, ReadError> {
                 _ => Received::Capabilities(capabilities),
             }
         }
-        (Role::Peer(_), kind::PEER) => Received::Peer(codec::decode(payload)?),
-        (Role::Client | Role::Caller, kind::REQUEST) => Received::Request(codec::decode(payload)?),
-        (Role::Client | Role::Caller, kind::CALL) => Received::Call(codec::decode(payload)?),
-        (Role::Client | Role::Caller, kind::USERS) => Received::Users(codec::decode(payload)?),
-        (Role::Client | Role::Caller, kind::NAMED_CALLS) => {
+        (ConnectionRole::Peer(_), kind::PEER) => Received::Peer(codec::decode(payload)?),
+        (ConnectionRole::Client | ConnectionRole::Caller, kind::REQUEST) => {
+            Received::Request(codec::decode(payload)?)
+        }
+        (ConnectionRole::Client | ConnectionRole::Caller, kind::CALL) => {
+            Received::Call(codec::decode(payload)?)
+        }
+        (ConnectionRole::Client | ConnectionRole::Caller, kind::USERS) => {
+            Received::Users(codec::decode(payload)?)
+        }
+        (ConnectionRole::Client | ConnectionRole::Caller, kind::NAMED_CALLS) => {
             Received::NamedCalls(named::decode_calls(payload).ok_or(ReadError::Malformed(kind))?)
         }
-        (Role::Dialled(_), kind::STAMPS) => {
+        (ConnectionRole::Dialled(_), kind::STAMPS) => {
             Received::Stamps(named::decode_stamps(payload).ok_or(ReadError::Malformed(kind))?)
         }
-        (Role::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
-        (Role::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
-        (Role::Dialled(_), kind::CALL_ANSWER) => Received::CallAnswer(codec::decode(payload)?),
-        (Role::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),
+        (ConnectionRole::Admin, kind::ADMIN) => Received::Admin(codec::decode(payload)?),
+        (ConnectionRole::Dialled(_), kind::RESPONSE) => Received::Response(codec::decode(payload)?),
+        (ConnectionRole::Dialled(_), kind::CALL_ANSWER) => Received::CallAnswer(codec::decode(payload)?),
+        (ConnectionRole::Dialled(_), kind::REJECT) => Received::Reject(codec::decode_rejection(payload)?),
         _ => return Err(ReadError::Misplaced(kind)),
     }))
 }

@@ -10,11 +10,11 @@ use crate::net::call::named::{NamedCall, Stamped};
 use crate::net::call::{Call, CallAnswer};
 use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// The other end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Role {
+pub enum ConnectionRole {
     /// An accepted connection that has not sent its hello yet.
     Stranger,
     /// A server of this cluster, which sends its messages on this connection.
@@ -32,9 +32,12 @@ pub enum Role {
     Dialled(NodeId),
 }
 
-impl Role {
+impl ConnectionRole {
     pub(super) fn is_client(self) -> bool {
-        matches!(self, Role::Client | Role::Caller | Role::Resp | Role::Http)
+        matches!(
+            self,
+            ConnectionRole::Client | ConnectionRole::Caller | ConnectionRole::Resp | ConnectionRole::Http
+        )
     }
 }
 
@@ -51,16 +54,16 @@ pub(crate) enum Received {
     UsersNote(UsersNote),
     Users(UsersRequest),
     Peer(PeerMessage),
-    Request(Request),
-    Response(Response),
+    Request(ShardRequest),
+    Response(ShardResponse),
     Call(Call),
     CallAnswer(CallAnswer),
     NamedCalls(Vec<NamedCall>),
     Stamps(Vec<Stamped>),
     Admin(AdminCommand),
     Reject(String),
-    Resp(resp::Request),
-    Http(api::Request),
+    Resp(resp::RespRequest),
+    Http(api::HttpRequest),
     /// A connection that this end dialled is established.
     Established(NodeId),
     Closed,
@@ -75,8 +78,8 @@ impl Received {
 
 /// A message and its connection. The item includes the role because the connection may be closed by
 /// the time the item is handled.
-pub(crate) struct Item {
+pub(crate) struct ReceivedItem {
     pub token: usize,
-    pub role: Role,
+    pub role: ConnectionRole,
     pub received: Received,
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// The sustained rate is one line per interval.
-const PAUSE: Duration = Duration::from_secs(1);
+const LINE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of lines that may be logged in a burst.
 const BURST: u32 = 1000;
 
@@ -17,9 +17,9 @@ pub(crate) static CONNECTIONS: RefusalLog = RefusalLog::new();
 /// The log of wrong passwords, and of operations that a login does not allow.
 pub(crate) static LOGINS: RefusalLog = RefusalLog::new();
 
-pub(crate) struct RefusalLog(Mutex<Lines>);
+pub(crate) struct RefusalLog(Mutex<LineRateLimiter>);
 
-struct Lines {
+struct LineRateLimiter {
     /// The time at which all lines so far would have been written, at one line per
     /// [`LINE_INTERVAL`].
     due: Option<Instant>,
@@ -29,7 +29,7 @@ struct Lines {
 
 impl RefusalLog {
     const fn new() -> RefusalLog {
-        RefusalLog(Mutex::new(Lines { due: None, omitted: 0 }))
+        RefusalLog(Mutex::new(LineRateLimiter { due: None, omitted: 0 }))
     }
 
     /// Logs a refusal, unless there were too many lately.
@@ -41,14 +41,14 @@ impl RefusalLog {
     }
 }
 
-impl Lines {
+impl LineRateLimiter {
     fn next(&mut self, what: impl Display, now: Instant) -> Option<String> {
         let due = self.due.map_or(now, |due| due.max(now));
-        if due >= now + PAUSE * BURST {
+        if due >= now + LINE_INTERVAL * BURST {
             self.omitted += 1;
             return None;
         }
-        self.due = Some(due + PAUSE);
+        self.due = Some(due + LINE_INTERVAL);
         Some(match std::mem::take(&mut self.omitted) {
             0 => what.to_string(),
             omitted => format!("{what} ({omitted} refusals before this one were not logged)"),
@@ -62,10 +62,10 @@ mod tests {
 
     #[test]
     fn many_refusals_take_few_lines() {
-        let mut log = Lines { due: None, omitted: 0 };
+        let mut log = LineRateLimiter { due: None, omitted: 0 };
         let start = Instant::now();
         let mut lines = |second, count| {
-            let now = start + PAUSE * second;
+            let now = start + LINE_INTERVAL * second;
             (0..count).filter_map(|_| log.next("refused", now)).collect::<Vec<_>>()
         };
         assert_eq!(lines(0, 5000), vec!["refused"; 1000]);

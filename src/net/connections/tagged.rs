@@ -4,22 +4,22 @@
 //! by side in memory. It also contains a serial number, because a late second answer must not find
 //! the next request at that index.
 
-const PLACE_BITS: u32 = 26;
-const MAX_SERIAL: u64 = (u64::MAX >> PLACE_BITS) - 1;
+const INDEX_BITS: u32 = 26;
+const MAX_SERIAL: u64 = (u64::MAX >> INDEX_BITS) - 1;
 
 pub(crate) struct Tagged<T> {
-    places: Vec<Option<(u64, T)>>,
+    entries: Vec<Option<(u64, T)>>,
     free: Vec<usize>,
     serial: u64,
 }
 
 impl<T> Tagged<T> {
     pub(crate) fn new() -> Tagged<T> {
-        Tagged { places: Vec::new(), free: Vec::new(), serial: 0 }
+        Tagged { entries: Vec::new(), free: Vec::new(), serial: 0 }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.entries.len() - self.free.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -27,30 +27,30 @@ impl<T> Tagged<T> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.places.iter().flatten().map(|(_, request)| request)
+        self.entries.iter().flatten().map(|(_, request)| request)
     }
 
     /// Returns all requests with their tags. Later requests have higher tags.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut T)> {
-        self.places.iter_mut().flatten().map(|(tag, request)| (*tag, request))
+        self.entries.iter_mut().flatten().map(|(tag, request)| (*tag, request))
     }
 
     /// The tag that the next request gets. It is neither below 2^26 nor `u64::MAX`.
     pub(crate) fn next_tag(&self) -> u64 {
-        let place = self.free.last().copied().unwrap_or(self.places.len());
-        assert!(place < 1 << PLACE_BITS, "B3: the limits on requests in progress keep their tags apart");
-        (self.serial % MAX_SERIAL + 1) << PLACE_BITS | place as u64
+        let index = self.free.last().copied().unwrap_or(self.entries.len());
+        assert!(index < 1 << INDEX_BITS, "B3: the limits on requests in progress keep their tags apart");
+        (self.serial % MAX_SERIAL + 1) << INDEX_BITS | index as u64
     }
 
     /// Adds a request, and returns its tag.
     #[inline(always)]
     pub(crate) fn insert(&mut self, request: T) -> u64 {
         let tag = self.next_tag();
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push(None);
-            self.places.len() - 1
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.entries.push(None);
+            self.entries.len() - 1
         });
-        self.places[place] = Some((tag, request));
+        self.entries[index] = Some((tag, request));
         self.serial += 1;
         tag
     }
@@ -58,16 +58,16 @@ impl<T> Tagged<T> {
     /// Removes all requests, and returns them in the order of their tags.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = T> + use<T> {
         self.free.clear();
-        let mut all: Vec<(u64, T)> = self.places.drain(..).flatten().collect();
+        let mut all: Vec<(u64, T)> = self.entries.drain(..).flatten().collect();
         all.sort_unstable_by_key(|(tag, _)| *tag);
         all.into_iter().map(|(_, request)| request)
     }
 
     #[inline(always)]
     pub(crate) fn remove(&mut self, tag: u64) -> Option<T> {
-        let place = tag as usize % (1 << PLACE_BITS);
-        let (_, request) = self.places.get_mut(place)?.take_if(|(other, _)| *other == tag)?;
-        self.free.push(place);
+        let index = tag as usize % (1 << INDEX_BITS);
+        let (_, request) = self.entries.get_mut(index)?.take_if(|(other, _)| *other == tag)?;
+        self.free.push(index);
         Some(request)
     }
 }

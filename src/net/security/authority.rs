@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::certificate::{
-    AUTHORITY, Certificate, GENERATION, Subject, dns_name, files, read_chain, read_secret,
+    AUTHORITY, Certificate, CertificateSubject, GENERATION, dns_name, files, read_chain, read_secret,
 };
 use super::error::{SecurityError, invalid, io_error};
 use super::files::{PUBLIC, SECRET, write};
@@ -86,7 +86,7 @@ impl Authority {
     pub fn issue(&self, dir: &Path, wanted: &Certificate) -> Result<(), SecurityError> {
         let Certificate { subject, hosts, generation, expires, .. } = wanted;
         let mut names: Vec<String> = hosts.clone();
-        if let Subject::Server(server) = subject {
+        if let CertificateSubject::Server(server) = subject {
             let own = dns_name(*server);
             names.retain(|name| *name != own);
             names.insert(0, own);
@@ -101,7 +101,7 @@ impl Authority {
         }
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if matches!(subject, Subject::Server(_)) {
+        if matches!(subject, CertificateSubject::Server(_)) {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         params.use_authority_key_identifier_extension = true;

@@ -24,16 +24,16 @@ const SERIAL_DIGITS: usize = 40;
 
 /// The server or user that a certificate identifies.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Subject {
+pub enum CertificateSubject {
     Server(NodeId),
     User(String),
 }
 
-impl fmt::Display for Subject {
+impl fmt::Display for CertificateSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Subject::Server(server) => write!(f, "{server}"),
-            Subject::User(name) => f.write_str(name),
+            CertificateSubject::Server(server) => write!(f, "{server}"),
+            CertificateSubject::User(name) => f.write_str(name),
         }
     }
 }
@@ -44,7 +44,7 @@ pub(crate) fn dns_name(server: NodeId) -> String {
 }
 
 /// Returns the paths of the certificate and of the key of a server or user.
-pub(crate) fn files(dir: &Path, subject: &Subject) -> [PathBuf; 2] {
+pub(crate) fn files(dir: &Path, subject: &CertificateSubject) -> [PathBuf; 2] {
     ["crt", "key"].map(|kind| dir.join(format!("{subject}.{kind}")))
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn read_secret(path: &Path) -> Result<String, SecurityError> {
 /// The contents of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Certificate {
-    pub subject: Subject,
+    pub subject: CertificateSubject,
     /// The names and IP addresses by which a server can be reached.
     pub hosts: Vec<String>,
     /// The [generation](super::users::User::generation) of a user.
@@ -120,8 +120,8 @@ pub fn parse(der: &[u8]) -> Result<Certificate, SecurityError> {
         parsed.extended_key_usage().ok().flatten().is_some_and(|usage| usage.value.server_auth);
     let number = name.strip_prefix('S').and_then(|digits| digits.parse().ok());
     let subject = match number.filter(|_| is_for_servers) {
-        Some(number) => Subject::Server(NodeId(number)),
-        None => Subject::User(name),
+        Some(number) => CertificateSubject::Server(NodeId(number)),
+        None => CertificateSubject::User(name),
     };
     let names = parsed.subject_alternative_name().ok().flatten();
     let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect();

@@ -11,12 +11,12 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
-use super::certificate::{self, AUTHORITY, Certificate, Subject};
+use super::certificate::{self, AUTHORITY, Certificate, CertificateSubject};
 use super::error::{SecurityError, invalid};
-use super::verifier::Direct;
+use super::verifier::ShortChainVerifier;
 use super::{CREATE, explain};
 
-pub(super) struct Credentials {
+pub(super) struct TlsCredentials {
     pub acceptor: Arc<ServerConfig>,
     pub dialler: Arc<ClientConfig>,
     pub own: Certificate,
@@ -27,15 +27,15 @@ pub(super) struct Credentials {
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
-impl Credentials {
+impl TlsCredentials {
     /// Reads the files of `me`. If there are credentials `in_force`, the new ones are returned only
     /// if other programs of the bank would accept them.
     pub(crate) fn load(
         dir: &Path,
-        me: &Subject,
-        in_force: Option<&Credentials>,
-    ) -> Result<Credentials, SecurityError> {
-        let new = Credentials::read(dir, me)?;
+        me: &CertificateSubject,
+        in_force: Option<&TlsCredentials>,
+    ) -> Result<TlsCredentials, SecurityError> {
+        let new = TlsCredentials::read(dir, me)?;
         let Some(in_force) = in_force else { return Ok(new) };
         // An authority is named after its bank, so a new one of the same bank passes.
         let is_known = |name| in_force.roots.roots.iter().any(|root| root.subject == name);
@@ -51,7 +51,7 @@ impl Credentials {
 
     /// Returns the reason why the other end of a connection would refuse the certificate, if it
     /// would.
-    fn flaw(&self, me: &Subject) -> Option<String> {
+    fn flaw(&self, me: &CertificateSubject) -> Option<String> {
         use CertificateError::{BadSignature, Expired, ExpiredContext, UnknownIssuer};
         let flaw = match self.verifier.verify_client_cert(&self.chain[0], &self.chain[1..], UnixTime::now()) {
             Ok(_) if self.own.subject == *me => return None,
@@ -65,12 +65,12 @@ impl Credentials {
         Some(format!("{flaw}; `bank cert renew {me}` makes a new one"))
     }
 
-    fn read(dir: &Path, me: &Subject) -> Result<Credentials, SecurityError> {
+    fn read(dir: &Path, me: &CertificateSubject) -> Result<TlsCredentials, SecurityError> {
         let authority = dir.join(AUTHORITY);
         let [own_file, key_file] = certificate::files(dir, me);
         let remedy = match me {
-            Subject::Server(_) => "copy it from where `bank cert create` made it",
-            Subject::User(_) => {
+            CertificateSubject::Server(_) => "copy it from where `bank cert create` made it",
+            CertificateSubject::User(_) => {
                 "the variable BANK_USER names another user, and `bank cert renew` makes a certificate"
             }
         };
@@ -86,7 +86,7 @@ impl Credentials {
         let roots = Arc::new(roots);
         let chain = certificate::read_chain(&own_file)?;
         let key = certificate::read_key(&key_file)?;
-        let named = |e: rustls::Error| invalid(&own_file, explain(&e));
+        let tls_error = |e: rustls::Error| invalid(&own_file, explain(&e));
         #[expect(
             deprecated,
             reason = "rustls prefers providers with post-quantum key exchange, and ring has none"
@@ -98,29 +98,29 @@ impl Credentials {
             .allow_unauthenticated()
             .build()
             .map_err(|e| invalid(&authority, e))?;
-        let verifier: Arc<dyn ClientCertVerifier> = Arc::new(Direct(verifier));
+        let verifier: Arc<dyn ClientCertVerifier> = Arc::new(ShortChainVerifier(verifier));
         let issued = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
             .map_err(|e| invalid(&authority, e))?;
         let mut acceptor = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .map_err(named)?
+            .map_err(tls_error)?
             .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(named)?;
+            .map_err(tls_error)?;
         // A resumed session would outlive the certificate that began it.
         acceptor.session_storage = Arc::new(NoServerSessionStorage {});
         acceptor.send_tls13_tickets = 0;
         let mut dialler = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .map_err(named)?
+            .map_err(tls_error)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Direct(issued)))
+            .with_custom_certificate_verifier(Arc::new(ShortChainVerifier(issued)))
             .with_client_auth_cert(chain.clone(), key)
-            .map_err(named)?;
+            .map_err(tls_error)?;
         dialler.resumption = Resumption::disabled();
         let acceptor = Arc::new(acceptor);
         let dialler = Arc::new(dialler);
-        Ok(Credentials { acceptor, dialler, own, authority_expires, chain, roots, verifier })
+        Ok(TlsCredentials { acceptor, dialler, own, authority_expires, chain, roots, verifier })
     }
 }

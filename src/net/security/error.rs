@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use x509_parser::error::X509Error;
 
-use super::certificate::Subject;
+use super::certificate::CertificateSubject;
 use super::explain;
 
 /// Why a certificate, a key or the list of users cannot be used. A message about a file names it.
@@ -33,7 +33,7 @@ pub enum SecurityError {
     #[error("it names nobody")]
     Nameless,
     #[error("its certificate is for {found}, not for {expected}")]
-    WrongSubject { found: Subject, expected: Subject },
+    WrongSubject { found: CertificateSubject, expected: CertificateSubject },
     #[error("{}", explain(.0))]
     Tls(#[from] rustls::Error),
 }

@@ -16,7 +16,7 @@ pub(super) const OTHERS: u32 = 0o007;
 
 /// An exclusive lock on the files in a directory. Dropping it releases the lock.
 #[must_use]
-pub(crate) struct Lock {
+pub(crate) struct SecretsLock {
     _directory: File,
 }
 
@@ -26,12 +26,12 @@ pub(crate) struct Lock {
 /// # Errors
 ///
 /// The directory cannot be opened or locked.
-pub(crate) fn lock(dir: &Path) -> Result<Lock, SecurityError> {
+pub(crate) fn lock(dir: &Path) -> Result<SecretsLock, SecurityError> {
     require(dir, super::CREATE)?;
     // The files themselves are replaced, so a lock on one of them would not last.
     let directory = File::open(dir).map_err(io_error(dir, "locked"))?;
     directory.lock().map_err(io_error(dir, "locked"))?;
-    Ok(Lock { _directory: directory })
+    Ok(SecretsLock { _directory: directory })
 }
 
 /// Restricts a file or directory to its owner, if every user of the machine has access to it. One
@@ -76,8 +76,8 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityEr
 /// Gives `file` the owner, group and mode of the `old` file that it replaces. Root often changes
 /// the files of a server that runs as another user. `default_mode` is the mode that a new file
 /// would get.
-fn inherit(file: &File, old: &Metadata, usual: u32) -> io::Result<()> {
-    let is_secret = usual == SECRET;
+fn inherit(file: &File, old: &Metadata, default_mode: u32) -> io::Result<()> {
+    let is_secret = default_mode == SECRET;
     let mode = if is_secret && old.mode() & OTHERS != 0 { SECRET } else { old.mode() & 0o777 };
     // The group matters only if it has access.
     let group = (mode & 0o070 != 0).then_some(old.gid());

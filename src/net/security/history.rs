@@ -35,7 +35,7 @@ const REVOKED: &str = "revoked ";
 /// The history of the users. Times are microseconds since 1970. A user that no command has dated
 /// has the version `(0, 0)`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct History {
+pub(super) struct UserHistory {
     /// The time at which the bank took the users over.
     since: Option<u64>,
     versions: BTreeMap<String, Version>,
@@ -46,7 +46,7 @@ pub(super) struct History {
 /// The differences between a file and the users of the bank, after the bank has accepted the file's
 /// new changes.
 #[derive(Default, PartialEq, Eq, Debug)]
-pub(crate) struct Difference {
+pub(crate) struct UsersFileDifference {
     /// Whether some changes are missing from the file.
     pub is_behind: bool,
     /// The users for which the file has a change that the bank does not accept, such as an edit by
@@ -54,7 +54,7 @@ pub(crate) struct Difference {
     pub ignored: Vec<String>,
 }
 
-impl History {
+impl UserHistory {
     /// Applies one `line` of the history, without its prefix. Returns `None` if it is malformed.
     pub(super) fn read_line(&mut self, line: &str) -> Option<()> {
         let time = |word: &str| word.parse().ok().filter(|time| *time < MAX_TIME);
@@ -94,7 +94,7 @@ impl History {
 
 impl Users {
     /// Whether the bank has taken these users over.
-    pub(crate) fn live_in_the_bank(&self) -> bool {
+    pub(crate) fn are_stored_in_bank(&self) -> bool {
         self.history.since.is_some()
     }
 
@@ -190,7 +190,7 @@ impl Users {
     /// Whether a command with a correct clock can have written `records`. A date in the far future
     /// would win over all later changes.
     pub(crate) fn are_plausible(records: &Records) -> bool {
-        let latest = History::default().next_time() + MAX_LEAD;
+        let latest = UserHistory::default().next_time() + MAX_LEAD;
         records.iter().all(|(key, Record { version: (added, at), .. })| match key.as_str() {
             SINCE => (MAX_TIME - latest..=MAX_TIME).contains(added),
             _ => {
@@ -204,26 +204,26 @@ impl Users {
     /// Returns the records that the `bank` accepts from this file: revocations, removals, and the
     /// changes that commands have made since it took the users over. Anything older may be a user
     /// who was removed before.
-    pub(crate) fn news_for(&self, bank: &Users) -> Records {
+    pub(crate) fn changes_for(&self, bank: &Users) -> Records {
         let since = bank.history.since.unwrap_or(REMOVED);
-        let news = self.names().into_iter().filter_map(|name| {
+        let changes = self.names().into_iter().filter_map(|name| {
             let record = self.record_of(name)?;
             // A user whom the bank has never had may be one who was removed before the bank took
             // the users over.
             let (added, changed) = record.version;
             let date = if changed == REMOVED || bank.record_of(name).is_some() { changed } else { added };
-            let is_news = date > since && record.version > bank.history.version(name);
-            is_news.then(|| (format!("{USER}{name}"), record))
+            let is_new = date > since && record.version > bank.history.version(name);
+            is_new.then(|| (format!("{USER}{name}"), record))
         });
         let revocations: Records = self.revocations().collect();
         let revocations = revocations.newer_than(&bank.revocations().collect());
-        news.chain(revocations.iter().map(|(key, record)| (key.clone(), record.clone()))).collect()
+        changes.chain(revocations.iter().map(|(key, record)| (key.clone(), record.clone()))).collect()
     }
 
     /// Compares this file with the users of the bank.
-    pub(crate) fn difference_from(&self, bank: &Users) -> Difference {
+    pub(crate) fn difference_from(&self, bank: &Users) -> UsersFileDifference {
         let is_behind = bank.revoked().keys().any(|serial| !self.revoked().contains_key(serial));
-        let mut difference = Difference { is_behind, ignored: Vec::new() };
+        let mut difference = UsersFileDifference { is_behind, ignored: Vec::new() };
         for name in self.names().union(&bank.names()) {
             if self.by_name.get(*name) == bank.by_name.get(*name) {
                 continue;
@@ -259,7 +259,7 @@ mod tests {
 
     fn after_reading(bank: &Users, file: &Users) -> Users {
         let mut records = bank.to_records();
-        records.merge(&file.news_for(bank));
+        records.merge(&file.changes_for(bank));
         Users::from_records(&records)
     }
 
@@ -274,7 +274,7 @@ mod tests {
         bank.remove("shop").expect("a user");
         bank.revoke(SERIAL, "operator");
         assert_eq!(after_reading(&bank, &file), bank);
-        assert_eq!(file.difference_from(&bank), Difference { is_behind: true, ignored: Vec::new() });
+        assert_eq!(file.difference_from(&bank), UsersFileDifference { is_behind: true, ignored: Vec::new() });
         // Somebody changes the user later, in a file that lacks its removal.
         later_than(&bank, &mut file);
         file.set("shop", User::new(UserRole::Read));
@@ -315,7 +315,7 @@ mod tests {
         file.revoke(SERIAL, "operator");
         let merged = after_reading(&bank, &file);
         assert_eq!(merged.by_name.keys().collect::<Vec<_>>(), ["app", "operator", "till"]);
-        assert!(merged.revoked().contains_key(SERIAL) && file.news_for(&merged).is_empty());
+        assert!(merged.revoked().contains_key(SERIAL) && file.changes_for(&merged).is_empty());
     }
 
     #[test]

@@ -43,13 +43,13 @@ use rustls::{ClientConnection, ServerConnection};
 
 use crate::base::types::{NodeId, named_enum};
 
-use certificate::Subject;
-use credentials::Credentials;
+use certificate::CertificateSubject;
+use credentials::TlsCredentials;
 use reloaded::Reloaded;
 use users::Users;
 
 pub use error::SecurityError;
-pub(crate) use files::{Lock, keep_private, lock};
+pub(crate) use files::{SecretsLock, keep_private, lock};
 
 /// The user whose certificate a program presents if the environment names no other.
 pub(crate) const OPERATOR: &str = "operator";
@@ -87,8 +87,8 @@ impl FromStr for Tls {
 pub struct Security {
     is_required: bool,
     dir: PathBuf,
-    me: Subject,
-    credentials: Reloaded<Credentials>,
+    me: CertificateSubject,
+    credentials: Reloaded<TlsCredentials>,
     users: Reloaded<Users>,
     /// The users that are stored in the bank. They replace the users of the file.
     users_of_bank: Mutex<Option<Arc<Users>>>,
@@ -98,7 +98,7 @@ pub struct Security {
 
 /// The state of a server's secrets, for monitoring.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Condition {
+pub(crate) struct SecurityStatus {
     /// The files that were refused, each with the reason.
     pub refused: Vec<String>,
     /// The number of times that changed files were refused.
@@ -114,7 +114,7 @@ pub(crate) struct Condition {
 
 impl Security {
     /// Creates the settings for `me`. The files in `dir` are read when they are first needed.
-    pub fn new(dir: PathBuf, is_required: bool, me: Subject) -> Security {
+    pub fn new(dir: PathBuf, is_required: bool, me: CertificateSubject) -> Security {
         let [certificate, key] = certificate::files(&dir, &me);
         let credentials = Reloaded::new(vec![dir.join(certificate::AUTHORITY), certificate, key]);
         let users = Reloaded::new(vec![dir.join(users::FILE)]);
@@ -131,7 +131,7 @@ impl Security {
     }
 
     /// Returns the settings of the same bank for another of its servers or users.
-    pub(crate) fn acting_as(&self, me: Subject) -> Security {
+    pub(crate) fn acting_as(&self, me: CertificateSubject) -> Security {
         Security::new(self.dir.clone(), self.is_required, me)
     }
 
@@ -143,7 +143,7 @@ impl Security {
     /// The user as whom this program logs in, if the servers require logins.
     pub(crate) fn user(&self) -> Option<&str> {
         match &self.me {
-            Subject::User(name) if self.is_required => Some(name),
+            CertificateSubject::User(name) if self.is_required => Some(name),
             _ => None,
         }
     }
@@ -170,7 +170,7 @@ impl Security {
     }
 
     /// Replaces the users of the file with `users`, which are stored in the bank.
-    pub(crate) fn follow_the_bank(&self, users: Arc<Users>) {
+    pub(crate) fn set_users_of_bank(&self, users: Arc<Users>) {
         *self.users_of_bank.lock() = Some(users);
     }
 
@@ -199,7 +199,7 @@ impl Security {
 
     /// Returns the state of a server's secrets. It checks the files first, unless it did so within
     /// the last second.
-    pub(crate) fn condition(&self) -> Condition {
+    pub(crate) fn status(&self) -> SecurityStatus {
         let credentials = self.credentials();
         let users = self.users_of_file();
         let (credentials_refusal, failed_credentials) = self.credentials.refusal();
@@ -208,7 +208,7 @@ impl Security {
         let no_credentials = credentials.as_ref().err().map(ToString::to_string);
         let no_users = users.as_ref().err().map(ToString::to_string);
         let refused = [no_credentials, credentials_refusal, no_users, users_refusal];
-        Condition {
+        SecurityStatus {
             failed_reloads: failed_credentials + failed_users,
             failed_logins: self.failed_logins.load(Ordering::Relaxed),
             expires: in_force.map(|credentials| credentials.own.expires),
@@ -222,8 +222,8 @@ impl Security {
         self.failed_logins.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn credentials(&self) -> Result<Arc<Credentials>, SecurityError> {
-        self.credentials.get(|in_force| Credentials::load(&self.dir, &self.me, in_force))
+    fn credentials(&self) -> Result<Arc<TlsCredentials>, SecurityError> {
+        self.credentials.get(|in_force| TlsCredentials::load(&self.dir, &self.me, in_force))
     }
 
     /// Begins the handshake of a connection that was accepted.

@@ -14,11 +14,11 @@ use crate::ledger::{Account, Scope};
 /// character only itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Names(Vec<String>);
+pub struct NamePatterns(Vec<String>);
 
-impl Names {
-    pub(crate) fn all() -> Names {
-        Names(vec!["*".into()])
+impl NamePatterns {
+    pub(crate) fn all() -> NamePatterns {
+        NamePatterns(vec!["*".into()])
     }
 
     pub(crate) fn contain(&self, account: &Account) -> bool {
@@ -36,35 +36,35 @@ fn can_match(pattern: &str) -> bool {
     ["", "X", "/X", "X/X"].into_iter().any(with)
 }
 
-impl FromStr for Names {
+impl FromStr for NamePatterns {
     type Err = UserError;
 
-    fn from_str(text: &str) -> Result<Names, UserError> {
+    fn from_str(text: &str) -> Result<NamePatterns, UserError> {
         let patterns: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
         match patterns.iter().find(|pattern| !can_match(pattern)) {
             Some(wrong) => Err(UserError::Names((*wrong).into())),
             None if patterns.is_empty() => Err(UserError::Names(text.into())),
-            None => Ok(Names(patterns.into_iter().map(String::from).collect())),
+            None => Ok(NamePatterns(patterns.into_iter().map(String::from).collect())),
         }
     }
 }
 
-impl TryFrom<String> for Names {
+impl TryFrom<String> for NamePatterns {
     type Error = UserError;
 
-    fn try_from(text: String) -> Result<Names, UserError> {
+    fn try_from(text: String) -> Result<NamePatterns, UserError> {
         text.parse()
     }
 }
 
-impl fmt::Display for Names {
+impl fmt::Display for NamePatterns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.join(", "))
     }
 }
 
-impl From<Names> for String {
-    fn from(names: Names) -> String {
+impl From<NamePatterns> for String {
+    fn from(names: NamePatterns) -> String {
         names.to_string()
     }
 }
@@ -85,7 +85,7 @@ mod tests {
             ("[ab]?/**", &["[ab]?/EUR"], &["ax/EUR"]),
             ("a/EUR, b/*", &["a/EUR", "b/USD"], &["a/USD"]),
         ] {
-            let names: Names = pattern.parse().expect(pattern);
+            let names: NamePatterns = pattern.parse().expect(pattern);
             let has = |name: &&str| names.contain(&name.parse().expect(name));
             assert!(inside.iter().all(has) && !outside.iter().any(has), "{pattern}");
         }
@@ -93,10 +93,10 @@ mod tests {
 
     #[test]
     fn a_pattern_that_can_match_no_name_is_a_mistake() {
-        assert_eq!(" a b/EUR ,c*, ".parse::<Names>().map(String::from).as_deref(), Ok("a b/EUR, c*"));
+        assert_eq!(" a b/EUR ,c*, ".parse::<NamePatterns>().map(String::from).as_deref(), Ok("a b/EUR, c*"));
         for wrong in ["", "shop", "*/eur", "*:savings", "/*", "a\n*", "1-1000"] {
-            assert_eq!(wrong.parse::<Names>(), Err(UserError::Names(wrong.into())));
+            assert_eq!(wrong.parse::<NamePatterns>(), Err(UserError::Names(wrong.into())));
         }
-        assert!(format!("{}/EUR*", "x".repeat(124)).parse::<Names>().is_ok());
+        assert!(format!("{}/EUR*", "x".repeat(124)).parse::<NamePatterns>().is_ok());
     }
 }

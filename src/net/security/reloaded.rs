@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// The minimum time between two checks of the files.
-pub(crate) const TRUSTED: Duration = Duration::from_secs(1);
+pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Reloaded<T> {
     files: Vec<PathBuf>,
@@ -18,7 +18,7 @@ pub(crate) struct Reloaded<T> {
 
 struct Current<T> {
     value: Arc<T>,
-    versions: Vec<Option<Version>>,
+    versions: Vec<Option<FileVersion>>,
     looked: Instant,
     /// The reason why the current files were refused, if they were.
     refusal: Option<String>,
@@ -29,7 +29,7 @@ struct Current<T> {
 
 /// The inode, the size, and the `ctime` in seconds and nanoseconds. The `ctime` also changes with a
 /// file's mode and owner.
-type Version = (u64, u64, i64, i64);
+type FileVersion = (u64, u64, i64, i64);
 
 impl<T> Reloaded<T> {
     pub(crate) fn new(files: Vec<PathBuf>) -> Reloaded<T> {
@@ -52,7 +52,7 @@ impl<T> Reloaded<T> {
             *current = Some(Current { value: value.clone(), versions, looked, refusal: None, failures: 0 });
             return Ok(value);
         };
-        if current.looked.elapsed() >= TRUSTED {
+        if current.looked.elapsed() >= RELOAD_INTERVAL {
             current.looked = Instant::now();
             self.reload(current, read);
         }
@@ -89,7 +89,7 @@ impl<T> Reloaded<T> {
         }
     }
 
-    fn versions(&self) -> Vec<Option<Version>> {
+    fn versions(&self) -> Vec<Option<FileVersion>> {
         let version = |file: &PathBuf| {
             let found = std::fs::metadata(file).ok()?;
             Some((found.ino(), found.size(), found.ctime(), found.ctime_nsec()))

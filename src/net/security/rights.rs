@@ -5,13 +5,13 @@ use thiserror::Error;
 use crate::bank::command::Intent;
 use crate::base::types::AccountId;
 use crate::ledger::{Account, Kind, Limit, Query, Request, Subject};
-use crate::net::security::names::Names;
+use crate::net::security::names::NamePatterns;
 use crate::net::security::users::{User, UserRole};
 use crate::two_phase::Op;
 
 /// A right that a user does not have. The message is meant to follow the name of the user.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub(crate) enum Lack {
+pub(crate) enum MissingRight {
     #[error("has a role that does not allow this")]
     Role,
     #[error("may not take money from account {0}")]
@@ -28,8 +28,8 @@ pub(crate) enum Lack {
     Treasury(&'static str),
 }
 
-fn require(is_met: bool, lack: impl FnOnce() -> Lack) -> Result<(), Lack> {
-    if is_met { Ok(()) } else { Err(lack()) }
+fn require(is_met: bool, missing: impl FnOnce() -> MissingRight) -> Result<(), MissingRight> {
+    if is_met { Ok(()) } else { Err(missing()) }
 }
 
 /// Checks an operation against the rights of a user.
@@ -37,10 +37,10 @@ fn require(is_met: bool, lack: impl FnOnce() -> Lack) -> Result<(), Lack> {
 /// # Errors
 ///
 /// The first right that is missing.
-pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
+pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
     // Only transfers need a session.
     let writes = matches!(op, Op::Open) || op.is_transaction();
-    require(!writes || user.role >= UserRole::Transfer, || Lack::Role)?;
+    require(!writes || user.role >= UserRole::Transfer, || MissingRight::Role)?;
     match op {
         Op::Confirm { .. } | Op::Settle => Ok(()),
         // A gateway checks each of its transactions.
@@ -57,7 +57,7 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
         Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. } | Op::Keyed { .. } => {
             check_numbered(user)?;
             let mut payers = op.transfers().iter().map(|transfer| transfer.from);
-            payers.try_for_each(|payer| require(user.may_debit(payer), || Lack::Debit(payer)))
+            payers.try_for_each(|payer| require(user.may_debit(payer), || MissingRight::Debit(payer)))
         }
     }
 }
@@ -67,39 +67,41 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), Lack> {
 /// # Errors
 ///
 /// The user is restricted to named accounts.
-pub(crate) fn check_numbered(user: &User) -> Result<(), Lack> {
-    require(user.has_numbers(), || Lack::Numbered)
+pub(crate) fn check_numbered(user: &User) -> Result<(), MissingRight> {
+    require(user.has_numbers(), || MissingRight::Numbered)
 }
 
-fn check_query(user: &User, query: &Query) -> Result<(), Lack> {
+fn check_query(user: &User, query: &Query) -> Result<(), MissingRight> {
     match (query, query.accounts()) {
         (_, Some(accounts)) => accounts.iter().try_for_each(|account| check_read(user, account)),
-        (Query::Search(Subject::Original(_), _), _) if user.role < UserRole::Transfer => Err(Lack::Role),
-        (Query::Search(Subject::HeldTexts(_), _), _) => Err(Lack::Role),
+        (Query::Search(Subject::Original(_), _), _) if user.role < UserRole::Transfer => {
+            Err(MissingRight::Role)
+        }
+        (Query::Search(Subject::HeldTexts(_), _), _) => Err(MissingRight::Role),
         // These searches are not refused, but limited to the user's accounts by `narrow`.
         (Query::Search(subject, _), _) if !matches!(subject, Subject::Books(_)) => {
-            require(user.has_names(), || Lack::Bound)
+            require(user.has_names(), || MissingRight::Bound)
         }
-        _ => require(user.has_names() && user.names.is_none(), || Lack::Bound),
+        _ => require(user.has_names() && user.names.is_none(), || MissingRight::Bound),
     }
 }
 
 /// Limits a search to the accounts of its user (U3).
 pub(crate) fn narrow(user: &User, query: &mut Query) {
     if let Query::Search(_, scope) = query {
-        *scope = user.names.as_ref().map(Names::scope).unwrap_or_default();
+        *scope = user.names.as_ref().map(NamePatterns::scope).unwrap_or_default();
     }
 }
 
-fn check_read(user: &User, account: &Account) -> Result<(), Lack> {
-    require(user.has_name(account), || Lack::Name("read", account.clone()))
+fn check_read(user: &User, account: &Account) -> Result<(), MissingRight> {
+    require(user.has_name(account), || MissingRight::Name("read", account.clone()))
 }
 
-fn check_named(user: &User, request: &Request) -> Result<(), Lack> {
+fn check_named(user: &User, request: &Request) -> Result<(), MissingRight> {
     let check_account =
-        |act, account: &Account| require(user.has_name(account), || Lack::Name(act, account.clone()));
+        |act, account: &Account| require(user.has_name(account), || MissingRight::Name(act, account.clone()));
     if let Some(act) = act_of_treasury(request) {
-        require(user.has_treasury(), || Lack::Treasury(act))?;
+        require(user.has_treasury(), || MissingRight::Treasury(act))?;
     }
     for transfer in request.transfers() {
         check_account("take money from", &transfer.from)?;
@@ -158,7 +160,7 @@ mod tests {
         ["alice/EUR", "bob/EUR", "world/EUR"].map(|name| name.parse().expect("a name"))
     }
 
-    fn judge(user: &User, request: &Request) -> Result<(), Lack> {
+    fn judge(user: &User, request: &Request) -> Result<(), MissingRight> {
         assert_eq!(request.check(), Ok(()), "{request}");
         check(user, &Op::ledger(request.clone()))
     }
@@ -197,16 +199,19 @@ mod tests {
             Request::close(alice),
         ] {
             for names in [None, Some("alice/*, world/*")] {
-                assert!(matches!(judge(&user(None, names), &request), Err(Lack::Treasury(_))), "{request}");
+                assert!(
+                    matches!(judge(&user(None, names), &request), Err(MissingRight::Treasury(_))),
+                    "{request}"
+                );
                 assert_eq!(judge(&treasurer(None, names), &request), Ok(()), "{request}");
             }
             assert_eq!(judge(&User::new(UserRole::Operator), &request), Ok(()));
             // The right lifts no restriction to accounts, and has no effect without the role.
             for bound in [treasurer(None, Some("bob/*")), treasurer(Some("1-9"), None)] {
-                assert!(matches!(judge(&bound, &request), Err(Lack::Name(..))), "{request}");
+                assert!(matches!(judge(&bound, &request), Err(MissingRight::Name(..))), "{request}");
             }
             let reader = User { role: UserRole::Read, ..treasurer(None, None) };
-            assert_eq!(judge(&reader, &request), Err(Lack::Role));
+            assert_eq!(judge(&reader, &request), Err(MissingRight::Role));
         }
     }
 
@@ -216,13 +221,16 @@ mod tests {
         let bound = user(None, Some("alice/*"));
         for (own, foreign) in ordinary(alice, bob).iter().zip(&ordinary(bob, alice)) {
             assert_eq!([judge(&bound, own), judge(&user(None, None), foreign)], [Ok(()), Ok(())], "{own}");
-            assert!(matches!(judge(&bound, foreign), Err(Lack::Name(_, name)) if name == *bob), "{foreign}");
+            assert!(
+                matches!(judge(&bound, foreign), Err(MissingRight::Name(_, name)) if name == *bob),
+                "{foreign}"
+            );
             assert!(judge(&treasurer(Some("1-9"), None), own).is_err(), "{own}");
-            assert_eq!(judge(&User::new(UserRole::Read), own), Err(Lack::Role));
+            assert_eq!(judge(&User::new(UserRole::Read), own), Err(MissingRight::Role));
         }
         // A debit needs the right even if the transaction pays it back.
         let corridor = Request::transfer("k", alice, bob, CENT).and_transfer(bob, alice, CENT);
-        assert_eq!(judge(&bound, &corridor), Err(Lack::Name("take money from", bob.clone())));
+        assert_eq!(judge(&bound, &corridor), Err(MissingRight::Name("take money from", bob.clone())));
         let reads = |user| [alice, bob, world].map(|name| check(&user, &Op::Account(name.clone())).is_ok());
         assert_eq!(reads(User { role: UserRole::Read, ..bound }), [true, false, false]);
         assert_eq!(reads(User::new(UserRole::Read)), [true; 3]);
@@ -245,17 +253,20 @@ mod tests {
         let bound = treasurer(None, Some("alice/*"));
         for (own, foreign) in about(alice).iter().zip(&about(bob)) {
             assert_eq!([ask(&bound, own), ask(&reader, foreign)], [Ok(()), Ok(())], "{own:?}");
-            assert_eq!(ask(&bound, foreign), Err(Lack::Name("read", bob.clone())));
-            assert_eq!(ask(&numbered, own), Err(Lack::Name("read", alice.clone())));
+            assert_eq!(ask(&bound, foreign), Err(MissingRight::Name("read", bob.clone())));
+            assert_eq!(ask(&numbered, own), Err(MissingRight::Name("read", alice.clone())));
         }
-        assert_eq!(ask(&bound, &about(world)[2]), Err(Lack::Name("read", world.clone())));
+        assert_eq!(ask(&bound, &about(world)[2]), Err(MissingRight::Name("read", world.clone())));
         for query in [
             Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 },
             Query::Books,
             Query::Accounts { first: ListCursor::FIRST, at: None },
         ] {
             assert_eq!(ask(&reader, &query), Ok(()));
-            assert_eq!([ask(&bound, &query), ask(&numbered, &query)], [Err(Lack::Bound), Err(Lack::Bound)]);
+            assert_eq!(
+                [ask(&bound, &query), ask(&numbered, &query)],
+                [Err(MissingRight::Bound), Err(MissingRight::Bound)]
+            );
         }
     }
 
@@ -267,16 +278,16 @@ mod tests {
         // The owner of a key has to pay, but the rights do not rely on that.
         let gift = Request { account: alice.clone(), ..Request::transfer("k", bob, alice, CENT) };
         for op in [gift, Request::void("k", alice), Request::cancel("k", alice)].map(Op::ledger) {
-            let lack = Lack::Name("use the keys of", alice.clone());
-            assert_eq!(check(&user(None, Some("bob/*")), &op), Err(lack));
+            let missing = MissingRight::Name("use the keys of", alice.clone());
+            assert_eq!(check(&user(None, Some("bob/*")), &op), Err(missing));
             assert_eq!(check(&treasurer(None, Some("bob/*")), &op), Ok(()));
         }
         for intent in [Intent::Void, Intent::Cancel] {
             let op = Op::on_key(AccountId(5), b"k"[..].into(), intent);
-            assert_eq!(check(&user(Some("1-4"), None), &op), Err(Lack::Debit(AccountId(5))));
+            assert_eq!(check(&user(Some("1-4"), None), &op), Err(MissingRight::Debit(AccountId(5))));
             assert_eq!(check(&user(Some("5"), None), &op), Ok(()));
             assert_eq!(check(&treasurer(Some("1-4"), None), &op), Ok(()));
-            assert_eq!(check(&treasurer(None, Some("*")), &op), Err(Lack::Numbered));
+            assert_eq!(check(&treasurer(None, Some("*")), &op), Err(MissingRight::Numbered));
         }
     }
 
@@ -298,9 +309,9 @@ mod tests {
             Op::Keyed { owner: None, key: key(), transfers: [transfer].into(), intent: Intent::Post },
             Op::Keyed { owner: Some(account), key: key(), transfers: [transfer].into(), intent: Intent::Pay },
         ] {
-            assert_eq!(check(&treasurer(None, Some("*")), &op), Err(Lack::Numbered), "{op:?}");
+            assert_eq!(check(&treasurer(None, Some("*")), &op), Err(MissingRight::Numbered), "{op:?}");
             assert_eq!(check(&user(Some("5"), Some("a/EUR")), &op), Ok(()), "{op:?}");
-            let expected = if op.is_transaction() { Err(Lack::Debit(account)) } else { Ok(()) };
+            let expected = if op.is_transaction() { Err(MissingRight::Debit(account)) } else { Ok(()) };
             assert_eq!(check(&treasurer(Some("1-4"), None), &op), expected, "{op:?}");
         }
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use rustls::Connection;
 use rustls::pki_types::CertificateDer;
 
-use super::certificate::{self, Certificate, Subject};
+use super::certificate::{self, Certificate, CertificateSubject};
 use super::{SecurityError, refuses_certificate};
 
 /// The maximum size of one read of the socket. A TLS record has up to 16 KiB.
@@ -24,7 +24,7 @@ const MAX_UNDECRYPTED_BYTES: usize = 32 * 1024;
 /// The certificate names somebody else.
 pub(crate) fn subject(
     chain: Option<&[CertificateDer<'_>]>,
-    expected: Option<&Subject>,
+    expected: Option<&CertificateSubject>,
 ) -> Result<Option<Certificate>, SecurityError> {
     let Some(certificate) = chain.and_then(|chain| chain.first()) else { return Ok(None) };
     let parsed = certificate::parse(certificate)?;
@@ -34,7 +34,7 @@ pub(crate) fn subject(
     }
 }
 
-pub(crate) struct Session {
+pub(crate) struct TlsSession {
     tls: Connection,
     /// The buffer for bytes from the socket. The range `waiting` is not decrypted yet.
     arrived: Vec<u8>,
@@ -42,23 +42,23 @@ pub(crate) struct Session {
     /// The number of bytes that rustls has consumed since it last yielded plaintext.
     undecrypted: usize,
     /// Whether the last read of the socket took everything.
-    is_dry: bool,
+    is_drained: bool,
     /// Whether the other end has sent `close_notify`, which no further event announces.
     has_ended: bool,
     /// The required identity of the other end, if there is one.
-    expected: Option<Subject>,
+    expected: Option<CertificateSubject>,
     peer: Option<Certificate>,
 }
 
-impl Session {
+impl TlsSession {
     /// Creates a session whose other end must be `expected`, if that is given.
-    pub(crate) fn new(tls: Connection, expected: Option<Subject>) -> Session {
-        Session {
+    pub(crate) fn new(tls: Connection, expected: Option<CertificateSubject>) -> TlsSession {
+        TlsSession {
             tls,
             arrived: Vec::new(),
             waiting: 0..0,
             undecrypted: 0,
-            is_dry: false,
+            is_drained: false,
             has_ended: false,
             expected,
             peer: None,
@@ -90,14 +90,14 @@ impl Session {
         &mut self,
         socket: &mut S,
         space: &mut [u8],
-        is_thorough: bool,
+        distrusts_short_reads: bool,
     ) -> io::Result<(usize, bool)> {
         loop {
             match self.tls.reader().read(space) {
                 Ok(count) => {
                     self.undecrypted = 0;
                     let has_taken_all = count < space.len() && self.waiting.is_empty() && !self.has_ended;
-                    return Ok((count, !(has_taken_all && self.is_dry)));
+                    return Ok((count, !(has_taken_all && self.is_drained)));
                 }
                 // The other end closed the socket without `close_notify`.
                 Err(e) if e.kind() == ErrorKind::UnexpectedEof => return Ok((0, false)),
@@ -105,13 +105,13 @@ impl Session {
                 Err(e) => return Err(e),
             }
             if self.waiting.is_empty() {
-                if self.is_dry {
+                if self.is_drained {
                     return Err(ErrorKind::WouldBlock.into());
                 }
                 self.arrived.resize(READ_BYTES, 0);
                 let count = socket.read(&mut self.arrived)?;
                 self.waiting = 0..count;
-                self.is_dry = count > 0 && count < READ_BYTES && !is_thorough;
+                self.is_drained = count > 0 && count < READ_BYTES && !distrusts_short_reads;
             }
             self.decrypt(socket)?;
         }
@@ -147,8 +147,8 @@ impl Session {
     }
 
     /// Makes the next read try the socket again, because new bytes may have arrived.
-    pub(crate) fn look_again(&mut self) {
-        self.is_dry = false;
+    pub(crate) fn expect_input(&mut self) {
+        self.is_drained = false;
     }
 
     /// Encrypts and sends `bytes`. Returns the number that were accepted, at least one.
@@ -193,7 +193,7 @@ impl Session {
 
     /// Queues the TLS `close_notify`, without which some programs mistake the end of the stream for
     /// an attack.
-    pub(crate) fn say_farewell(&mut self) {
+    pub(crate) fn queue_close_notify(&mut self) {
         self.tls.send_close_notify();
     }
 

@@ -10,21 +10,21 @@ use tempfile::TempDir;
 
 use super::authority::{Authority, usual_expiry};
 use super::certificate::Certificate;
-use super::session::Session;
+use super::session::TlsSession;
 use super::users::{User, UserRole, Users};
 use super::*;
-use crate::net::{Connection, Limits, ReadStatus, accept, listen};
+use crate::net::{BufferLimits, Connection, ReadStatus, accept, listen};
 
 const S1: NodeId = NodeId(1);
 const S2: NodeId = NodeId(2);
-const LIMITS: Limits = Limits { frame_bytes: 1 << 20, send_bytes: 1 << 20 };
+const LIMITS: BufferLimits = BufferLimits { frame_bytes: 1 << 20, send_bytes: 1 << 20 };
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn a_minute_ago() -> i64 {
     UNIX_EPOCH.elapsed().expect("a clock").as_secs() as i64 - 60
 }
 
-fn issue(dir: &TempDir, subject: Subject, expires: i64) {
+fn issue(dir: &TempDir, subject: CertificateSubject, expires: i64) {
     let wanted = Certificate {
         subject,
         hosts: vec!["127.0.0.1".into()],
@@ -39,14 +39,18 @@ fn issue(dir: &TempDir, subject: Subject, expires: i64) {
 fn secrets(expires: i64) -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     Authority::open_or_create(dir.path(), rand::random()).expect("an authority");
-    for subject in [Subject::Server(S1), Subject::Server(S2), Subject::User("alice".into())] {
+    for subject in [
+        CertificateSubject::Server(S1),
+        CertificateSubject::Server(S2),
+        CertificateSubject::User("alice".into()),
+    ] {
         issue(&dir, subject, expires);
     }
     Users::default().store(dir.path()).expect("users");
     dir
 }
 
-fn of(dir: &TempDir, me: Subject) -> Arc<Security> {
+fn of(dir: &TempDir, me: CertificateSubject) -> Arc<Security> {
     Arc::new(Security::new(dir.path().into(), true, me))
 }
 
@@ -63,7 +67,7 @@ impl Pair {
         let (listener, address) = listen(([127, 0, 0, 1], 0).into()).expect("a port");
         let dialled = Connection::connect_encrypted(address, LIMITS, dialler, S1).expect("a connection");
         let accepted = loop {
-            if let crate::net::Accepted::Stream(stream, _) = accept(&listener) {
+            if let crate::net::AcceptOutcome::Stream(stream, _) = accept(&listener) {
                 break Connection::accepted(stream, LIMITS, Some(acceptor)).expect("a connection");
             }
         };
@@ -104,7 +108,7 @@ impl Pair {
             self.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
             assert!(!events.is_empty(), "nothing happens any more: {failed:?}");
             for event in &events {
-                self.ends[event.token().0].announce(event);
+                self.ends[event.token().0].record_event(event);
             }
         }
         failed
@@ -114,8 +118,10 @@ impl Pair {
 #[test]
 fn both_ends_prove_their_names_and_exchange_frames_of_any_size() {
     let dir = secrets(usual_expiry());
-    for (me, size) in [(Subject::Server(S2), 1), (Subject::User("alice".into()), 700_000)] {
-        let mut pair = Pair::new(&of(&dir, me.clone()), &of(&dir, Subject::Server(S1)));
+    for (me, size) in
+        [(CertificateSubject::Server(S2), 1), (CertificateSubject::User("alice".into()), 700_000)]
+    {
+        let mut pair = Pair::new(&of(&dir, me.clone()), &of(&dir, CertificateSubject::Server(S1)));
         let sent: Vec<u8> = (0..size).map(|n| (n % 251) as u8).collect();
         for end in &mut pair.ends {
             assert!(end.queue(7, |out| out.extend(&sent)));
@@ -131,7 +137,7 @@ fn both_ends_prove_their_names_and_exchange_frames_of_any_size() {
             got == [true, true]
         });
         assert_eq!(failed, [None, None]);
-        assert_eq!(pair.ends[0].peer().map(|shown| &shown.subject), Some(&Subject::Server(S1)));
+        assert_eq!(pair.ends[0].peer().map(|shown| &shown.subject), Some(&CertificateSubject::Server(S1)));
         assert_eq!(pair.ends[1].peer().map(|shown| &shown.subject), Some(&me));
     }
 }
@@ -141,8 +147,8 @@ fn a_wrong_certificate_is_refused_with_its_cause() {
     let bank = secrets(usual_expiry());
     let other = secrets(usual_expiry());
     let old = secrets(a_minute_ago());
-    let [s1, s2] = [S1, S2].map(Subject::Server);
-    let alice = Subject::User("alice".into());
+    let [s1, s2] = [S1, S2].map(CertificateSubject::Server);
+    let alice = CertificateSubject::User("alice".into());
     let refusals = |dialler: &Security, acceptor: Arc<Security>| {
         Pair::new(dialler, &acceptor).run(|_| false).map(|failed| failed.unwrap_or_default())
     };
@@ -173,7 +179,7 @@ fn changed_secrets_are_read_again() {
     let user = User::new(UserRole::Read);
     let mut users = Users { by_name: [("alice".to_string(), user)].into(), ..Users::default() };
     users.store(dir.path()).expect("users");
-    let security = of(&dir, Subject::Server(S1));
+    let security = of(&dir, CertificateSubject::Server(S1));
     assert_eq!(*security.users().expect("users"), users);
     users.by_name.clear();
     users.store(dir.path()).expect("users");
@@ -182,16 +188,16 @@ fn changed_secrets_are_read_again() {
         assert!(began.elapsed() < TEST_TIMEOUT);
     }
     std::fs::write(dir.path().join(users::FILE), "[alice]\nrole = \"king\"\n").expect("a file");
-    let e = of(&dir, Subject::Server(S1)).users().expect_err("there is no such role").to_string();
+    let e = of(&dir, CertificateSubject::Server(S1)).users().expect_err("there is no such role").to_string();
     assert!(e.ends_with("users.toml:2: \"king\" is no role; there are read, transfer and operator"), "{e}");
     assert_eq!(*security.users().expect("the earlier ones"), users);
 }
 
 /// Waits until `is_wanted` accepts the status of the secrets, and returns that status.
-fn condition_when(security: &Security, is_wanted: impl Fn(&Condition) -> bool) -> Condition {
+fn condition_when(security: &Security, is_wanted: impl Fn(&SecurityStatus) -> bool) -> SecurityStatus {
     let began = Instant::now();
     loop {
-        let condition = security.condition();
+        let condition = security.status();
         if is_wanted(&condition) {
             return condition;
         }
@@ -222,7 +228,7 @@ fn a_refused_file_is_tried_again_although_it_has_not_changed() {
 
 #[test]
 fn a_good_certificate_stays_in_force_until_another_good_one_comes() {
-    let s1 = Subject::Server(S1);
+    let s1 = CertificateSubject::Server(S1);
     let copy = |from: &TempDir, to: &TempDir, names: &[(&str, &str)]| {
         for (source, target) in names {
             std::fs::copy(from.path().join(source), to.path().join(target)).expect("a copy");
@@ -242,9 +248,9 @@ fn a_good_certificate_stays_in_force_until_another_good_one_comes() {
         let renewed = usual_expiry();
         let dir = secrets(good);
         let server = of(&dir, s1.clone());
-        let client = of(&dir, Subject::Server(S2));
+        let client = of(&dir, CertificateSubject::Server(S2));
         let authority = std::fs::read(dir.path().join("ca.crt")).expect("it");
-        assert_eq!((server.condition().refused, client.check().ok()), (Vec::new(), Some(())));
+        assert_eq!((server.status().refused, client.check().ok()), (Vec::new(), Some(())));
         spoil(&dir);
         let refused = condition_when(&server, |now| now.refused.iter().any(|why| why.contains(reason)));
         assert!(refused.failed_reloads > 0 && refused.expires == Some(good), "{refused:?}");
@@ -281,9 +287,9 @@ fn secrets_that_others_can_read_are_refused() {
     let dir = secrets(usual_expiry());
     let key = dir.path().join("S1.key");
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).expect("a mode");
-    let e = of(&dir, Subject::Server(S1)).check().expect_err("others can read it").to_string();
+    let e = of(&dir, CertificateSubject::Server(S1)).check().expect_err("others can read it").to_string();
     assert!(e.contains("S1.key: every user of this machine can read it; `chmod 600"), "{e}");
-    let e = of(&dir, Subject::User("bob".into())).check().expect_err("there is none").to_string();
+    let e = of(&dir, CertificateSubject::User("bob".into())).check().expect_err("there is none").to_string();
     assert!(e.contains("bob.crt: there is none") && e.contains("BANK_USER"), "{e}");
 }
 
@@ -311,11 +317,11 @@ impl Write for Wire {
 }
 
 /// A server and a client in memory, whose handshake is done.
-fn sessions() -> [(Session, Wire); 2] {
+fn sessions() -> [(TlsSession, Wire); 2] {
     let dir = secrets(usual_expiry());
-    let dialled = of(&dir, Subject::User("alice".into())).dial(S1).expect("a client");
-    let accepted = of(&dir, Subject::Server(S1)).accept().expect("a server");
-    let mut ends = [dialled.into(), accepted].map(|tls| (Session::new(tls, None), Wire::default()));
+    let dialled = of(&dir, CertificateSubject::User("alice".into())).dial(S1).expect("a client");
+    let accepted = of(&dir, CertificateSubject::Server(S1)).accept().expect("a server");
+    let mut ends = [dialled.into(), accepted].map(|tls| (TlsSession::new(tls, None), Wire::default()));
     ends[0].0.send(&mut ends[0].1).expect("a first message");
     while ends.iter().any(|(_, wire)| !wire.sent.is_empty()) {
         exchange(&mut ends);
@@ -325,13 +331,13 @@ fn sessions() -> [(Session, Wire); 2] {
     ends
 }
 
-fn exchange([one, other]: &mut [(Session, Wire); 2]) {
+fn exchange([one, other]: &mut [(TlsSession, Wire); 2]) {
     one.1.arrived.extend(std::mem::take(&mut other.1.sent));
     other.1.arrived.extend(std::mem::take(&mut one.1.sent));
 }
 
-fn hear((session, wire): &mut (Session, Wire)) -> Result<usize, ErrorKind> {
-    session.look_again();
+fn hear((session, wire): &mut (TlsSession, Wire)) -> Result<usize, ErrorKind> {
+    session.expect_input();
     session.read(wire, &mut [0; 100], false).map(|(count, _)| count).map_err(|e| e.kind())
 }
 
@@ -358,11 +364,11 @@ fn long_chains_are_refused_unread() {
     let dir = secrets(usual_expiry());
     let [own, authority] =
         ["alice.crt", "ca.crt"].map(|name| std::fs::read(dir.path().join(name)).expect("it"));
-    let alice = Subject::User("alice".into());
+    let alice = CertificateSubject::User("alice".into());
     for (behind, refusal) in [(0, None), (1, None), (2, Some("does not come from this bank's authority"))] {
         let chain = [own.clone(), authority.repeat(behind)].concat();
         std::fs::write(dir.path().join("alice.crt"), chain).expect("a file");
-        let mut pair = Pair::new(&of(&dir, alice.clone()), &of(&dir, Subject::Server(S1)));
+        let mut pair = Pair::new(&of(&dir, alice.clone()), &of(&dir, CertificateSubject::Server(S1)));
         let [_, noted] = pair.run(|ends| ends[1].peer().is_some());
         assert_eq!(noted.is_some(), refusal.is_some(), "{noted:?}");
         assert!(noted.unwrap_or_default().contains(refusal.unwrap_or_default()));

@@ -15,8 +15,8 @@ use super::CREATE;
 use super::certificate::{read_secret, require};
 use super::error::{SecurityError, invalid};
 use super::files::{SECRET, write};
-use super::history::{self, History};
-use super::names::Names;
+use super::history::{self, UserHistory};
+use super::names::NamePatterns;
 use crate::base::types::{AccountId, named_enum};
 use crate::ledger::Account;
 
@@ -34,14 +34,14 @@ pub(crate) const PASSWORD_BYTES: usize = 256;
 /// Why a user, or a part of one, is invalid.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UserError {
-    #[error("{0:?} is no name for a user: it has 1 to {NAME_BYTES} small letters, digits, - and _")]
+    #[error("{0:?} is no name for a user: it has 1 to {NAME_BYTES} lowercase letters, digits, - and _")]
     Name(String),
     #[error("a user cannot be called \"ca\", because the authority's files have this name")]
     ReservedName,
     #[error("{0:?} is no role; there are read, transfer and operator")]
     Role(String),
     #[error("{0:?} is no account or range; a list of accounts looks like \"1-1000, 2001\"")]
-    Accounts(String),
+    AccountRanges(String),
     #[error(
         "{0:?} matches no named account, whose name ends with a currency such as /EUR; a list of patterns looks like \"customer:42:*, shop/EUR\""
     )]
@@ -52,7 +52,7 @@ pub enum UserError {
         "release 0.2.0 would see this user without its names, and allow it all accounts; begin all its lines with {NEWER:?}, or none"
     )]
     HiddenNames,
-    #[error("a password stands here as its hash, which `bank user add --password` writes")]
+    #[error("a password must be given here as its hash, which `bank user add --password` writes")]
     PlainPassword,
 }
 
@@ -89,19 +89,19 @@ impl TryFrom<String> for UserRole {
 /// Numbered accounts, as a list of numbers and ranges such as `1-1000, 2001`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Accounts(Vec<RangeInclusive<u64>>);
+pub struct AccountRanges(Vec<RangeInclusive<u64>>);
 
-impl Accounts {
-    pub(crate) fn all() -> Accounts {
-        Accounts(vec![1..=u64::MAX])
+impl AccountRanges {
+    pub(crate) fn all() -> AccountRanges {
+        AccountRanges(vec![1..=u64::MAX])
     }
 }
 
-impl FromStr for Accounts {
+impl FromStr for AccountRanges {
     type Err = UserError;
 
-    fn from_str(text: &str) -> Result<Accounts, UserError> {
-        let wrong = |part: &str| UserError::Accounts(part.into());
+    fn from_str(text: &str) -> Result<AccountRanges, UserError> {
+        let wrong = |part: &str| UserError::AccountRanges(part.into());
         let number = |part: &str| part.trim().parse::<u64>().ok().filter(|number| *number > 0);
         let range = |part: &str| {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -109,25 +109,25 @@ impl FromStr for Accounts {
             range.filter(|range| !range.is_empty()).ok_or_else(|| wrong(part.trim()))
         };
         if text.trim().eq_ignore_ascii_case("all") {
-            return Ok(Accounts::all());
+            return Ok(AccountRanges::all());
         }
         let parts = text.split([',', ';']).filter(|part| !part.trim().is_empty());
         let ranges: Vec<_> = parts.map(range).collect::<Result<_, _>>()?;
-        if ranges.is_empty() { Err(wrong(text)) } else { Ok(Accounts(ranges)) }
+        if ranges.is_empty() { Err(wrong(text)) } else { Ok(AccountRanges(ranges)) }
     }
 }
 
-impl TryFrom<String> for Accounts {
+impl TryFrom<String> for AccountRanges {
     type Error = UserError;
 
-    fn try_from(text: String) -> Result<Accounts, UserError> {
+    fn try_from(text: String) -> Result<AccountRanges, UserError> {
         text.parse()
     }
 }
 
-impl fmt::Display for Accounts {
+impl fmt::Display for AccountRanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if *self == Accounts::all() {
+        if *self == AccountRanges::all() {
             return f.write_str("all");
         }
         for (index, range) in self.0.iter().enumerate() {
@@ -140,8 +140,8 @@ impl fmt::Display for Accounts {
     }
 }
 
-impl From<Accounts> for String {
-    fn from(accounts: Accounts) -> String {
+impl From<AccountRanges> for String {
+    fn from(accounts: AccountRanges) -> String {
         accounts.to_string()
     }
 }
@@ -157,10 +157,10 @@ pub struct User {
     /// The numbered accounts that the user may debit. The user may read all numbered accounts. A
     /// user who may only read keeps the list for a later change of its role.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub accounts: Option<Accounts>,
+    pub accounts: Option<AccountRanges>,
     /// The named accounts that the user may read, and with the role `transfer` debit and change.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub names: Option<Names>,
+    pub names: Option<NamePatterns>,
     /// The right to create money and to freeze or close accounts: see [`User::has_treasury`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub treasury: bool,
@@ -202,7 +202,7 @@ impl User {
 
     /// Whether the user may take money from `account`.
     pub(crate) fn may_debit(&self, account: AccountId) -> bool {
-        let is_listed = |listed: &Accounts| listed.0.iter().any(|range| range.contains(&account.0));
+        let is_listed = |listed: &AccountRanges| listed.0.iter().any(|range| range.contains(&account.0));
         self.role >= UserRole::Transfer && self.accounts.as_ref().map_or(!self.is_bound(), is_listed)
     }
 
@@ -234,7 +234,7 @@ impl User {
     /// Whether release 0.2.0, which has no named accounts, would mistake this bound user for an
     /// unbound one. That release must then not see the user at all.
     fn depends_on_names(&self) -> bool {
-        let has_list = self.accounts.as_ref().is_some_and(|accounts| *accounts != Accounts::all());
+        let has_list = self.accounts.as_ref().is_some_and(|accounts| *accounts != AccountRanges::all());
         self.names.is_some() && !(has_list && self.role == UserRole::Transfer)
     }
 }
@@ -243,12 +243,12 @@ impl User {
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Users {
     pub by_name: BTreeMap<String, User>,
-    pub(super) history: History,
+    pub(super) history: UserHistory,
 }
 
 impl From<BTreeMap<String, User>> for Users {
     fn from(by_name: BTreeMap<String, User>) -> Users {
-        Users { by_name, history: History::default() }
+        Users { by_name, history: UserHistory::default() }
     }
 }
 
@@ -361,11 +361,11 @@ mod tests {
     #[test]
     fn accounts_are_read_as_people_write_them() {
         for (text, shown) in [("1-1000, 2001", "1-1000, 2001"), (" 5 ; 7 - 9 ", "5, 7-9"), ("3-3,", "3")] {
-            let accounts: Accounts = text.parse().expect(text);
+            let accounts: AccountRanges = text.parse().expect(text);
             assert_eq!(accounts.to_string(), shown);
         }
         for (text, wrong) in [("", ""), ("9-7", "9-7"), ("0", "0"), ("1, all", "all"), ("1-2-3", "1-2-3")] {
-            assert_eq!(text.parse::<Accounts>(), Err(UserError::Accounts(wrong.into())));
+            assert_eq!(text.parse::<AccountRanges>(), Err(UserError::AccountRanges(wrong.into())));
         }
     }
 
@@ -407,7 +407,7 @@ mod tests {
         let names = r#"o'b"r\ien#*, shop/EUR"#.parse().ok();
         let app = User { names, password: Some(hash_password("x")), ..User::new(UserRole::Transfer) };
         let both = User { accounts: "2-4".parse().ok(), password: None, ..app.clone() };
-        let wide = User { accounts: Some(Accounts::all()), ..both.clone() };
+        let wide = User { accounts: Some(AccountRanges::all()), ..both.clone() };
         let viewer = User { role: UserRole::Read, ..both.clone() };
         let users = [("app", app), ("both", both), ("viewer", viewer), ("wide", wide)];
         let users = Users::from(BTreeMap::from(users.map(|(name, user)| (name.into(), user))));

@@ -16,7 +16,7 @@ const MAX_INTERMEDIATES: usize = 1;
 
 /// Wraps a verifier, and passes on only certificates that the authority may have signed directly.
 #[derive(Debug)]
-pub(super) struct Direct<V: ?Sized>(pub Arc<V>);
+pub(super) struct ShortChainVerifier<V: ?Sized>(pub Arc<V>);
 
 fn check(intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
     match intermediates.len() {
@@ -52,7 +52,7 @@ macro_rules! forward_signatures {
     };
 }
 
-impl<V: ClientCertVerifier + ?Sized> ClientCertVerifier for Direct<V> {
+impl<V: ClientCertVerifier + ?Sized> ClientCertVerifier for ShortChainVerifier<V> {
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -74,7 +74,7 @@ impl<V: ClientCertVerifier + ?Sized> ClientCertVerifier for Direct<V> {
     forward_signatures!();
 }
 
-impl<V: ServerCertVerifier + ?Sized> ServerCertVerifier for Direct<V> {
+impl<V: ServerCertVerifier + ?Sized> ServerCertVerifier for ShortChainVerifier<V> {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

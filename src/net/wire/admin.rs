@@ -10,10 +10,10 @@ use crate::bank::Money;
 use crate::bank::command::SplitStep;
 use crate::base::codec::{OLDEST_VERSION, VERSION, WireFeature};
 use crate::base::types::{AccountId, NodeId, Slot, TxnId};
-use crate::journal::{AuditAnswer, AuditQuestion, RecentEvents};
+use crate::journal::{AuditAnswer, AuditRequest, RecentEvents};
 use crate::net::admin::activity::{Activity, Tally};
-use crate::net::admin::backup::{BackupAnswer, BackupQuestion};
-use crate::net::admin::command::{AdminCommand, LogDetail, Report, ServerLog};
+use crate::net::admin::backup::{BackupAnswer, BackupRequest};
+use crate::net::admin::command::{AdminCommand, AdminReport, CommittedLogReport, LogDetail};
 use crate::net::admin::findings::Finding;
 use crate::net::admin::growth::{GrowthStatus, SplitReport};
 use crate::net::admin::held_locks::HeldLocks;
@@ -33,8 +33,8 @@ pub(super) enum FrozenCommand {
     Accounts { at_least: u64 },
     KeyedLog,
     Money { about: Vec<TxnId> },
-    Audit(AuditQuestion),
-    Backup(BackupQuestion),
+    Audit(AuditRequest),
+    Backup(BackupRequest),
     Absent(Vec<NodeId>),
     FullLog { with_phases: bool, journal_end: u64 },
     Slot(Slot),
@@ -64,8 +64,8 @@ impl From<&AdminCommand> for FrozenCommand {
             AdminCommand::Activity { after } => FrozenCommand::Activity { after: *after },
             AdminCommand::Accounts { at_least } => FrozenCommand::Accounts { at_least: *at_least },
             AdminCommand::Money { about } => FrozenCommand::Money { about: about.clone() },
-            AdminCommand::Audit(question) => FrozenCommand::Audit(*question),
-            AdminCommand::Backup(question) => FrozenCommand::Backup(question.clone()),
+            AdminCommand::Audit(request) => FrozenCommand::Audit(*request),
+            AdminCommand::Backup(request) => FrozenCommand::Backup(request.clone()),
             AdminCommand::Absent(peers) => FrozenCommand::Absent(peers.clone()),
             AdminCommand::Slot(slot) => FrozenCommand::Slot(*slot),
             AdminCommand::Split(step) => FrozenCommand::Split(*step),
@@ -92,8 +92,8 @@ impl From<FrozenCommand> for AdminCommand {
             FrozenCommand::Activity { after } => AdminCommand::Activity { after },
             FrozenCommand::Accounts { at_least } => AdminCommand::Accounts { at_least },
             FrozenCommand::Money { about } => AdminCommand::Money { about },
-            FrozenCommand::Audit(question) => AdminCommand::Audit(question),
-            FrozenCommand::Backup(question) => AdminCommand::Backup(question),
+            FrozenCommand::Audit(request) => AdminCommand::Audit(request),
+            FrozenCommand::Backup(request) => AdminCommand::Backup(request),
             FrozenCommand::Absent(peers) => AdminCommand::Absent(peers),
             FrozenCommand::Slot(slot) => AdminCommand::Slot(slot),
             FrozenCommand::Split(step) => AdminCommand::Split(step),
@@ -104,8 +104,8 @@ impl From<FrozenCommand> for AdminCommand {
     }
 }
 
-/// The wire layout of [`Report`]. The fields that later releases added to a status or an activity
-/// are sent next to it in newer variants, because the layouts of those types skip them.
+/// The wire layout of [`AdminReport`]. The fields that later releases added to a status or an
+/// activity are sent next to it in newer variants, because the layouts of those types skip them.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FrozenReport {
     Done,
@@ -146,28 +146,28 @@ pub(super) struct FullLog {
 
 /// Converts `report` to the richest layout that a program whose newest wire version is `version`
 /// can decode.
-pub(crate) fn report_for(version: u32, report: Report) -> impl Serialize {
+pub(crate) fn report_for(version: u32, report: AdminReport) -> impl Serialize {
     match report {
-        Report::Status(status) => status_for(version, status),
-        Report::Log(log) => log_for(version, *log),
-        Report::Activity(mut activity) if WireFeature::Tallies.is_in(version) => {
+        AdminReport::Status(status) => status_for(version, status),
+        AdminReport::Log(log) => log_for(version, *log),
+        AdminReport::Activity(mut activity) if WireFeature::Tallies.is_in(version) => {
             let tallies = activity.samples.iter().map(|sample| sample.tally).collect();
             let named_in_doubt = std::mem::take(&mut activity.named_in_doubt);
             FrozenReport::ActivityWithTallies(activity, tallies, named_in_doubt)
         }
-        Report::Activity(activity) => FrozenReport::Activity(activity),
-        Report::Done => FrozenReport::Done,
-        Report::Behind { applied } => FrozenReport::Behind { applied },
-        Report::Failed(why) => FrozenReport::Failed(why),
-        Report::Balances(balances) => FrozenReport::Balances(balances),
-        Report::Accounts(count) => FrozenReport::Accounts(count),
-        Report::Money(money) => FrozenReport::Money(money),
-        Report::Audit(answer) => FrozenReport::Audit(answer),
-        Report::Backup(answer) => FrozenReport::Backup(answer),
-        Report::Slot(state) => FrozenReport::Slot(state),
-        Report::Split(split) => FrozenReport::Split(split),
-        Report::Locks(locks) => FrozenReport::Locks(locks),
-        Report::Wal(records) => FrozenReport::Wal(records),
+        AdminReport::Activity(activity) => FrozenReport::Activity(activity),
+        AdminReport::Done => FrozenReport::Done,
+        AdminReport::Behind { applied } => FrozenReport::Behind { applied },
+        AdminReport::Failed(why) => FrozenReport::Failed(why),
+        AdminReport::Balances(balances) => FrozenReport::Balances(balances),
+        AdminReport::Accounts(count) => FrozenReport::Accounts(count),
+        AdminReport::Money(money) => FrozenReport::Money(money),
+        AdminReport::Audit(answer) => FrozenReport::Audit(answer),
+        AdminReport::Backup(answer) => FrozenReport::Backup(answer),
+        AdminReport::Slot(state) => FrozenReport::Slot(state),
+        AdminReport::Split(split) => FrozenReport::Split(split),
+        AdminReport::Locks(locks) => FrozenReport::Locks(locks),
+        AdminReport::Wal(records) => FrozenReport::Wal(records),
     }
 }
 
@@ -187,7 +187,10 @@ fn status_for(version: u32, mut status: Box<Status>) -> FrozenReport {
     }
 }
 
-fn log_for(version: u32, ServerLog { listing, keys, events, phases, ballots }: ServerLog) -> FrozenReport {
+fn log_for(
+    version: u32,
+    CommittedLogReport { listing, keys, events, phases, ballots }: CommittedLogReport,
+) -> FrozenReport {
     let Some(keys) = keys else { return FrozenReport::Log(listing) };
     let Some(events) = events else { return FrozenReport::KeyedLog(listing, keys) };
     let log = Box::new(FullLog { listing, keys, phases, events });
@@ -197,19 +200,19 @@ fn log_for(version: u32, ServerLog { listing, keys, events, phases, ballots }: S
     }
 }
 
-impl<'de> Deserialize<'de> for Report {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Report, D::Error> {
-        FrozenReport::deserialize(deserializer).map(Report::from)
+impl<'de> Deserialize<'de> for AdminReport {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<AdminReport, D::Error> {
+        FrozenReport::deserialize(deserializer).map(AdminReport::from)
     }
 }
 
-impl From<FrozenReport> for Report {
-    fn from(frozen: FrozenReport) -> Report {
-        let whole_status = |status: Box<Status>, findings, ledger, version| {
-            Report::Status(Box::new(Status { findings, ledger, wire_version: Some(version), ..*status }))
+impl From<FrozenReport> for AdminReport {
+    fn from(frozen: FrozenReport) -> AdminReport {
+        let status_report = |status: Box<Status>, findings, ledger, version| {
+            AdminReport::Status(Box::new(Status { findings, ledger, wire_version: Some(version), ..*status }))
         };
-        let whole_log = |FullLog { listing, keys, phases, events }, ballots| {
-            Report::Log(Box::new(ServerLog {
+        let log_report = |FullLog { listing, keys, phases, events }, ballots| {
+            AdminReport::Log(Box::new(CommittedLogReport {
                 listing,
                 keys: Some(keys),
                 events: Some(events),
@@ -218,44 +221,46 @@ impl From<FrozenReport> for Report {
             }))
         };
         match frozen {
-            FrozenReport::Status(status) => whole_status(status, Vec::new(), None, OLDEST_VERSION),
+            FrozenReport::Status(status) => status_report(status, Vec::new(), None, OLDEST_VERSION),
             FrozenReport::StatusWithFindings(status, findings) => {
-                whole_status(status, findings, None, WireFeature::Findings.version())
+                status_report(status, findings, None, WireFeature::Findings.version())
             }
             FrozenReport::StatusWithLedger(status, findings, ledger) => {
-                whole_status(status, findings, ledger, WireFeature::LedgerFigures.version())
+                status_report(status, findings, ledger, WireFeature::LedgerFigures.version())
             }
             FrozenReport::StatusWithVersion(mut status, findings, ledger, version, growth) => {
                 status.growth = growth.map(|growth| *growth);
-                whole_status(status, findings, ledger, version)
+                status_report(status, findings, ledger, version)
             }
             FrozenReport::Log(listing) => {
-                Report::Log(Box::new(ServerLog { listing, ..ServerLog::default() }))
+                AdminReport::Log(Box::new(CommittedLogReport { listing, ..CommittedLogReport::default() }))
             }
-            FrozenReport::KeyedLog(listing, keys) => {
-                Report::Log(Box::new(ServerLog { listing, keys: Some(keys), ..ServerLog::default() }))
-            }
-            FrozenReport::FullLog(log) => whole_log(*log, Ballots::default()),
-            FrozenReport::FullLogWithBallots(log, ballots) => whole_log(*log, ballots),
-            FrozenReport::Activity(activity) => Report::Activity(activity),
+            FrozenReport::KeyedLog(listing, keys) => AdminReport::Log(Box::new(CommittedLogReport {
+                listing,
+                keys: Some(keys),
+                ..CommittedLogReport::default()
+            })),
+            FrozenReport::FullLog(log) => log_report(*log, Ballots::default()),
+            FrozenReport::FullLogWithBallots(log, ballots) => log_report(*log, ballots),
+            FrozenReport::Activity(activity) => AdminReport::Activity(activity),
             FrozenReport::ActivityWithTallies(mut activity, tallies, named_in_doubt) => {
                 for (sample, tally) in activity.samples.iter_mut().zip(tallies) {
                     sample.tally = tally;
                 }
-                Report::Activity(Activity { named_in_doubt, ..activity })
+                AdminReport::Activity(Activity { named_in_doubt, ..activity })
             }
-            FrozenReport::Done => Report::Done,
-            FrozenReport::Behind { applied } => Report::Behind { applied },
-            FrozenReport::Failed(why) => Report::Failed(why),
-            FrozenReport::Balances(balances) => Report::Balances(balances),
-            FrozenReport::Accounts(count) => Report::Accounts(count),
-            FrozenReport::Money(money) => Report::Money(money),
-            FrozenReport::Audit(answer) => Report::Audit(answer),
-            FrozenReport::Backup(answer) => Report::Backup(answer),
-            FrozenReport::Slot(state) => Report::Slot(state),
-            FrozenReport::Split(split) => Report::Split(split),
-            FrozenReport::Locks(locks) => Report::Locks(locks),
-            FrozenReport::Wal(records) => Report::Wal(records),
+            FrozenReport::Done => AdminReport::Done,
+            FrozenReport::Behind { applied } => AdminReport::Behind { applied },
+            FrozenReport::Failed(why) => AdminReport::Failed(why),
+            FrozenReport::Balances(balances) => AdminReport::Balances(balances),
+            FrozenReport::Accounts(count) => AdminReport::Accounts(count),
+            FrozenReport::Money(money) => AdminReport::Money(money),
+            FrozenReport::Audit(answer) => AdminReport::Audit(answer),
+            FrozenReport::Backup(answer) => AdminReport::Backup(answer),
+            FrozenReport::Slot(state) => AdminReport::Slot(state),
+            FrozenReport::Split(split) => AdminReport::Split(split),
+            FrozenReport::Locks(locks) => AdminReport::Locks(locks),
+            FrozenReport::Wal(records) => AdminReport::Wal(records),
         }
     }
 }

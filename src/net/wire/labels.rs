@@ -26,7 +26,7 @@ fn decode_labels(text: &str) -> Labels {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Request")]
-struct FrozenRequest {
+struct FrozenLedgerRequest {
     kind: Kind,
     /// The name of the account. A line break and the labels may follow it, and a leading tab marks
     /// a replayed request. No name contains either character, so older releases refuse such a
@@ -51,14 +51,14 @@ impl Serialize for Request {
         if is_replayed {
             account = format_smolstr!("\t{account}");
         }
-        FrozenRequest { kind, account, transfers, key, memo, date, is_forced }.serialize(serializer)
+        FrozenLedgerRequest { kind, account, transfers, key, memo, date, is_forced }.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Request {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Request, D::Error> {
-        let FrozenRequest { kind, account, transfers, key, memo, date, is_forced } =
-            FrozenRequest::deserialize(deserializer)?;
+        let FrozenLedgerRequest { kind, account, transfers, key, memo, date, is_forced } =
+            FrozenLedgerRequest::deserialize(deserializer)?;
         let is_replayed = account.starts_with('\t');
         let account = account.strip_prefix('\t').unwrap_or(&account);
         let (name, labels) = match account.split_once('\n') {
@@ -87,7 +87,7 @@ encode_as!(Annex => FrozenAnnex);
 
 impl From<&Annex> for FrozenAnnex {
     fn from(annex: &Annex) -> FrozenAnnex {
-        let mut numbers = annex.places.clone();
+        let mut numbers = annex.indices.clone();
         if annex.is_replayed {
             numbers.push(REPLAYED);
         }
@@ -105,12 +105,12 @@ impl From<&Annex> for FrozenAnnex {
 }
 
 impl From<FrozenAnnex> for Annex {
-    fn from(FrozenAnnex(mut places): FrozenAnnex) -> Annex {
+    fn from(FrozenAnnex(mut indices): FrozenAnnex) -> Annex {
         let mut annex = Annex::default();
-        if let Some(separator) = places.iter().position(|place| *place == SEPARATOR) {
-            annex.labels = decode_labels(&String::from_utf16_lossy(&places.split_off(separator)[1..]));
+        if let Some(separator) = indices.iter().position(|number| *number == SEPARATOR) {
+            annex.labels = decode_labels(&String::from_utf16_lossy(&indices.split_off(separator)[1..]));
         }
-        while let Some(mark) = places.pop_if(|last| *last >= REPLAYED) {
+        while let Some(mark) = indices.pop_if(|last| *last >= REPLAYED) {
             match mark {
                 REPLAYED => annex.is_replayed = true,
                 FREEZES_IN => annex.direction = Some(Direction::In),
@@ -118,6 +118,6 @@ impl From<FrozenAnnex> for Annex {
                 _ => {}
             }
         }
-        Annex { places, ..annex }
+        Annex { indices, ..annex }
     }
 }

@@ -11,7 +11,9 @@ use crate::bank::{BlockResult, Fingerprint};
 use crate::base::config::Cut;
 use crate::base::types::{AccountId, Ballot, Reason, ShardId, Slot, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Stamp, Unread};
-use crate::two_phase::message::{Ask, Detail, Refusal, Request, Response, Told};
+use crate::two_phase::message::{
+    Detail, QueryRound, QueryRoundAnswer, ServerRefusal, ShardRequest, ShardResponse,
+};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum FrozenRequest {
@@ -34,7 +36,7 @@ pub(super) enum FrozenRequest {
         request: u64,
         campaign: bool,
     },
-    /// The current layout of [`Request::Status`].
+    /// The current layout of [`ShardRequest::Status`].
     Inquire {
         request: u64,
         id: TxnId,
@@ -59,7 +61,7 @@ pub(super) enum FrozenRequest {
     },
     Books {
         request: u64,
-        ask: Ask,
+        ask: QueryRound,
     },
     Key {
         request: u64,
@@ -81,7 +83,7 @@ pub(super) enum FrozenRequest {
     /// `Books` with a `range_code` other than 0.
     BooksIn {
         request: u64,
-        ask: Ask,
+        ask: QueryRound,
         range_code: u16,
     },
 }
@@ -111,12 +113,12 @@ pub(super) enum FrozenResponse<'a> {
     },
     Refused {
         request: u64,
-        why: Refusal,
+        why: ServerRefusal,
     },
     Unsure {
         request: u64,
     },
-    /// The current layout of [`Response::Status`].
+    /// The current layout of [`ShardResponse::Status`].
     Found {
         request: u64,
         status: Option<u8>,
@@ -144,7 +146,7 @@ pub(super) enum FrozenResponse<'a> {
     },
     Books {
         request: u64,
-        told: Cow<'a, Result<Told, Unread>>,
+        told: Cow<'a, Result<QueryRoundAnswer, Unread>>,
     },
     Key {
         request: u64,
@@ -169,126 +171,130 @@ pub(super) enum FrozenResponse<'a> {
     },
 }
 
-encode_as!(Request => FrozenRequest);
+encode_as!(ShardRequest => FrozenRequest);
 
-impl From<&Request> for FrozenRequest {
-    fn from(message: &Request) -> FrozenRequest {
+impl From<&ShardRequest> for FrozenRequest {
+    fn from(message: &ShardRequest) -> FrozenRequest {
         match message {
-            &Request::Status { request, id } => FrozenRequest::Inquire { request, id },
-            &Request::LocalRead { request, account } => FrozenRequest::Read { request, account, local: true },
-            &Request::Read { request, account, detail } => match detail {
+            &ShardRequest::Status { request, id } => FrozenRequest::Inquire { request, id },
+            &ShardRequest::LocalRead { request, account } => {
+                FrozenRequest::Read { request, account, local: true }
+            }
+            &ShardRequest::Read { request, account, detail } => match detail {
                 Detail::Balance => FrozenRequest::Read { request, account, local: false },
                 Detail::WithReserved => FrozenRequest::ReadFull { request, account },
             },
-            &Request::Account { request, ref account, settled, range_code } => match range_code {
+            &ShardRequest::Account { request, ref account, settled, range_code } => match range_code {
                 0 => FrozenRequest::Account { request, account: account.clone(), settled },
                 _ => FrozenRequest::AccountIn { request, account: account.clone(), settled, range_code },
             },
-            &Request::Books { request, ref ask, range_code } => match range_code {
+            &ShardRequest::Books { request, ref ask, range_code } => match range_code {
                 0 => FrozenRequest::Books { request, ask: ask.clone() },
                 _ => FrozenRequest::BooksIn { request, ask: ask.clone(), range_code },
             },
-            Request::Submit { request, blocks } => {
+            ShardRequest::Submit { request, blocks } => {
                 FrozenRequest::Submit { request: *request, blocks: blocks.clone() }
             }
-            Request::Probe { request, campaign } => {
+            ShardRequest::Probe { request, campaign } => {
                 FrozenRequest::Probe { request: *request, campaign: *campaign }
             }
-            Request::Statement { request, account, count } => {
+            ShardRequest::Statement { request, account, count } => {
                 FrozenRequest::Statement { request: *request, account: *account, count: *count }
             }
-            Request::Clock { request } => FrozenRequest::Clock { request: *request },
-            Request::Key { request, key, ends_reservation } => {
+            ShardRequest::Clock { request } => FrozenRequest::Clock { request: *request },
+            ShardRequest::Key { request, key, ends_reservation } => {
                 FrozenRequest::Key { request: *request, key: *key, ends_reservation: *ends_reservation }
             }
-            Request::Journal { request, event, position } => {
+            ShardRequest::Journal { request, event, position } => {
                 FrozenRequest::Journal { request: *request, event: *event, position: *position }
             }
         }
     }
 }
 
-impl From<FrozenRequest> for Request {
-    fn from(frozen: FrozenRequest) -> Request {
+impl From<FrozenRequest> for ShardRequest {
+    fn from(frozen: FrozenRequest) -> ShardRequest {
         match frozen {
             FrozenRequest::Status { request, id } | FrozenRequest::Inquire { request, id } => {
-                Request::Status { request, id }
+                ShardRequest::Status { request, id }
             }
-            FrozenRequest::Read { request, account, local: true } => Request::LocalRead { request, account },
+            FrozenRequest::Read { request, account, local: true } => {
+                ShardRequest::LocalRead { request, account }
+            }
             FrozenRequest::Read { request, account, local: false } => {
-                Request::Read { request, account, detail: Detail::Balance }
+                ShardRequest::Read { request, account, detail: Detail::Balance }
             }
             FrozenRequest::ReadFull { request, account } => {
-                Request::Read { request, account, detail: Detail::WithReserved }
+                ShardRequest::Read { request, account, detail: Detail::WithReserved }
             }
             FrozenRequest::Account { request, account, settled } => {
-                Request::Account { request, account, settled, range_code: 0 }
+                ShardRequest::Account { request, account, settled, range_code: 0 }
             }
             FrozenRequest::AccountIn { request, account, settled, range_code } => {
-                Request::Account { request, account, settled, range_code }
+                ShardRequest::Account { request, account, settled, range_code }
             }
-            FrozenRequest::Books { request, ask } => Request::Books { request, ask, range_code: 0 },
+            FrozenRequest::Books { request, ask } => ShardRequest::Books { request, ask, range_code: 0 },
             FrozenRequest::BooksIn { request, ask, range_code } => {
-                Request::Books { request, ask, range_code }
+                ShardRequest::Books { request, ask, range_code }
             }
-            FrozenRequest::Submit { request, blocks } => Request::Submit { request, blocks },
-            FrozenRequest::Probe { request, campaign } => Request::Probe { request, campaign },
+            FrozenRequest::Submit { request, blocks } => ShardRequest::Submit { request, blocks },
+            FrozenRequest::Probe { request, campaign } => ShardRequest::Probe { request, campaign },
             FrozenRequest::Statement { request, account, count } => {
-                Request::Statement { request, account, count }
+                ShardRequest::Statement { request, account, count }
             }
-            FrozenRequest::Clock { request } => Request::Clock { request },
+            FrozenRequest::Clock { request } => ShardRequest::Clock { request },
             FrozenRequest::Key { request, key, ends_reservation } => {
-                Request::Key { request, key, ends_reservation }
+                ShardRequest::Key { request, key, ends_reservation }
             }
             FrozenRequest::Journal { request, event, position } => {
-                Request::Journal { request, event, position }
+                ShardRequest::Journal { request, event, position }
             }
         }
     }
 }
 
-encode_as!(Response => FrozenResponse);
+encode_as!(ShardResponse => FrozenResponse);
 
-impl<'a> From<&'a Response> for FrozenResponse<'a> {
-    fn from(message: &'a Response) -> FrozenResponse<'a> {
+impl<'a> From<&'a ShardResponse> for FrozenResponse<'a> {
+    fn from(message: &'a ShardResponse) -> FrozenResponse<'a> {
         match message {
-            &Response::Leading { request, ballot, decided, level, ref cuts } => match cuts[..] {
+            &ShardResponse::Leading { request, ballot, decided, level, ref cuts } => match cuts[..] {
                 [] => FrozenResponse::Leading { request, ballot, decided, level },
                 _ => FrozenResponse::LeadingWithCuts { request, ballot, decided, level, cuts: cuts.clone() },
             },
-            &Response::Status { request, status, name, ref participants } => {
+            &ShardResponse::Status { request, status, name, ref participants } => {
                 FrozenResponse::Found { request, status, name, participants: participants.clone() }
             }
-            &Response::Balance { request, balance, reserved } => match (balance, reserved) {
+            &ShardResponse::Balance { request, balance, reserved } => match (balance, reserved) {
                 (Ok(balance), Some(reserved)) => FrozenResponse::FullBalance { request, balance, reserved },
                 _ => FrozenResponse::Balance { request, balance },
             },
-            Response::Books { request, told } => {
+            ShardResponse::Books { request, told } => {
                 FrozenResponse::Books { request: *request, told: Cow::Borrowed(told) }
             }
-            Response::Done { request, results } => {
+            ShardResponse::Done { request, results } => {
                 FrozenResponse::Done { request: *request, results: Cow::Borrowed(results) }
             }
-            Response::Refused { request, why } => {
+            ShardResponse::Refused { request, why } => {
                 FrozenResponse::Refused { request: *request, why: why.clone() }
             }
-            Response::Unsure { request } => FrozenResponse::Unsure { request: *request },
-            Response::Statement { request, statement } => {
+            ShardResponse::Unsure { request } => FrozenResponse::Unsure { request: *request },
+            ShardResponse::Statement { request, statement } => {
                 FrozenResponse::Statement { request: *request, statement: Cow::Borrowed(statement) }
             }
-            Response::Clock { request, now, is_full } => {
+            ShardResponse::Clock { request, now, is_full } => {
                 FrozenResponse::Clock { request: *request, now: *now, is_full: *is_full }
             }
-            Response::Key { request, is_used } => {
+            ShardResponse::Key { request, is_used } => {
                 FrozenResponse::Key { request: *request, is_used: *is_used }
             }
-            Response::Account { request, info } => {
+            ShardResponse::Account { request, info } => {
                 FrozenResponse::Account { request: *request, info: info.clone() }
             }
-            Response::Moved { request, cuts } => {
+            ShardResponse::Moved { request, cuts } => {
                 FrozenResponse::Moved { request: *request, cuts: cuts.clone() }
             }
-            Response::Journal { request, position, bytes, boundary } => FrozenResponse::Journal {
+            ShardResponse::Journal { request, position, bytes, boundary } => FrozenResponse::Journal {
                 request: *request,
                 position: *position,
                 bytes: bytes.clone(),
@@ -298,44 +304,44 @@ impl<'a> From<&'a Response> for FrozenResponse<'a> {
     }
 }
 
-impl From<FrozenResponse<'_>> for Response {
-    fn from(frozen: FrozenResponse<'_>) -> Response {
+impl From<FrozenResponse<'_>> for ShardResponse {
+    fn from(frozen: FrozenResponse<'_>) -> ShardResponse {
         match frozen {
             FrozenResponse::Leading { request, ballot, decided, level } => {
-                Response::Leading { request, ballot, decided, level, cuts: Vec::new() }
+                ShardResponse::Leading { request, ballot, decided, level, cuts: Vec::new() }
             }
             FrozenResponse::LeadingWithCuts { request, ballot, decided, level, cuts } => {
-                Response::Leading { request, ballot, decided, level, cuts }
+                ShardResponse::Leading { request, ballot, decided, level, cuts }
             }
             FrozenResponse::Status { request, status, name, participants } => {
-                Response::Status { request, status, name, participants: participants.map(Vec::from) }
+                ShardResponse::Status { request, status, name, participants: participants.map(Vec::from) }
             }
             FrozenResponse::Found { request, status, name, participants } => {
-                Response::Status { request, status, name, participants }
+                ShardResponse::Status { request, status, name, participants }
             }
             FrozenResponse::Balance { request, balance } => {
-                Response::Balance { request, balance, reserved: None }
+                ShardResponse::Balance { request, balance, reserved: None }
             }
             FrozenResponse::FullBalance { request, balance, reserved } => {
-                Response::Balance { request, balance: Ok(balance), reserved: Some(reserved) }
+                ShardResponse::Balance { request, balance: Ok(balance), reserved: Some(reserved) }
             }
             FrozenResponse::Books { request, told } => {
-                Response::Books { request, told: Box::new(told.into_owned()) }
+                ShardResponse::Books { request, told: Box::new(told.into_owned()) }
             }
             FrozenResponse::Done { request, results } => {
-                Response::Done { request, results: results.into_owned() }
+                ShardResponse::Done { request, results: results.into_owned() }
             }
-            FrozenResponse::Refused { request, why } => Response::Refused { request, why },
-            FrozenResponse::Unsure { request } => Response::Unsure { request },
+            FrozenResponse::Refused { request, why } => ShardResponse::Refused { request, why },
+            FrozenResponse::Unsure { request } => ShardResponse::Unsure { request },
             FrozenResponse::Statement { request, statement } => {
-                Response::Statement { request, statement: statement.into_owned() }
+                ShardResponse::Statement { request, statement: statement.into_owned() }
             }
-            FrozenResponse::Clock { request, now, is_full } => Response::Clock { request, now, is_full },
-            FrozenResponse::Key { request, is_used } => Response::Key { request, is_used },
-            FrozenResponse::Account { request, info } => Response::Account { request, info },
-            FrozenResponse::Moved { request, cuts } => Response::Moved { request, cuts },
+            FrozenResponse::Clock { request, now, is_full } => ShardResponse::Clock { request, now, is_full },
+            FrozenResponse::Key { request, is_used } => ShardResponse::Key { request, is_used },
+            FrozenResponse::Account { request, info } => ShardResponse::Account { request, info },
+            FrozenResponse::Moved { request, cuts } => ShardResponse::Moved { request, cuts },
             FrozenResponse::Journal { request, position, bytes, boundary } => {
-                Response::Journal { request, position, bytes, boundary }
+                ShardResponse::Journal { request, position, bytes, boundary }
             }
         }
     }

@@ -14,12 +14,12 @@ use super::requests::{FrozenRequest, FrozenResponse};
 use crate::base::codec::{self, Capabilities, Hello, WireFeature};
 use crate::base::types::NodeId;
 use crate::net::admin::activity::{Activity, Sample, Tally};
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::status::{LedgerStatus, Status};
 use crate::net::admin::users::{UsersAnswer, UsersRequest};
 use crate::net::call::{Call, CallAnswer};
 use crate::shard::PeerMessage;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// The newest wire version of each release, and its messages.
 const RELEASES: [(u32, &str); 2] = [
@@ -109,10 +109,10 @@ fn messages_between_peers_keep_their_bytes() {
 #[test]
 fn requests_and_responses_keep_their_bytes() {
     let is_still_sent = |message: &Recorded| message.variant() != "Status";
-    assert_compatible::<FrozenRequest, Request>(
+    assert_compatible::<FrozenRequest, ShardRequest>(
         recorded("request").into_iter().filter(is_still_sent).collect(),
     );
-    assert_compatible::<FrozenResponse<'_>, Response>(
+    assert_compatible::<FrozenResponse<'_>, ShardResponse>(
         recorded("response").into_iter().filter(is_still_sent).collect(),
     );
 }
@@ -123,7 +123,7 @@ fn notes_mean_the_same_stamps_and_declines() {
         recorded("response").into_iter().filter(|done| done.printed.contains("Noted(")).collect();
     assert!(!noted.is_empty());
     for message in noted {
-        let Response::Done { results, .. } = message.decode() else { panic!("{}", message.printed) };
+        let ShardResponse::Done { results, .. } = message.decode() else { panic!("{}", message.printed) };
         for note in results.iter().flat_map(|result| result.notes()).flatten() {
             let printed = match note.stamp() {
                 Some(stamp) => format!("Stamp({stamp:?})"),
@@ -139,10 +139,10 @@ fn the_first_layouts_of_a_lookup_are_still_understood() {
     let of_lookups = |kind| recorded(kind).into_iter().filter(|message| message.variant() == "Status");
     assert!(of_lookups("request").count() > 0 && of_lookups("response").count() > 0);
     for message in of_lookups("request") {
-        message.assert_means(&message.decode::<Request>());
+        message.assert_means(&message.decode::<ShardRequest>());
     }
     for message in of_lookups("response") {
-        message.assert_means(&message.decode::<Response>());
+        message.assert_means(&message.decode::<ShardResponse>());
     }
 }
 
@@ -158,10 +158,10 @@ fn twins_become_the_variants_that_they_stand_for() {
             assert!(text.contains(new), "{} has become {text}", twin.printed);
         }
     }
-    assert_becomes::<Request>("request", "local: true", "LocalRead");
-    assert_becomes::<Request>("request", "local: false", "detail: Balance");
-    assert_becomes::<Request>("request", "ReadFull", "detail: WithReserved");
-    assert_becomes::<Response>("response", "FullBalance", "reserved: Some");
+    assert_becomes::<ShardRequest>("request", "local: true", "LocalRead");
+    assert_becomes::<ShardRequest>("request", "local: false", "detail: Balance");
+    assert_becomes::<ShardRequest>("request", "ReadFull", "detail: WithReserved");
+    assert_becomes::<ShardResponse>("response", "FullBalance", "reserved: Some");
     assert_becomes::<Call>("call", "op: Read(", ", Balance)");
     assert_becomes::<Call>("call", "op: ReadFull(", ", WithReserved)");
     assert_becomes::<Call>("call", "op: Keyed {", "owner: None");
@@ -197,7 +197,7 @@ fn the_messages_of_operators_keep_their_bytes() {
 #[test]
 fn the_figures_of_named_accounts_reach_only_those_who_know_them() {
     let ledger = Some(LedgerStatus { accounts: 7, ..LedgerStatus::default() });
-    let report = |ledger| Report::Status(Box::new(Status { ledger, ..Status::new(NodeId(1)) }));
+    let report = |ledger| AdminReport::Status(Box::new(Status { ledger, ..Status::new(NodeId(1)) }));
     assert_eq!(
         encoded(&report_for(codec::OLDEST_VERSION, report(ledger))),
         encoded(&report_for(codec::OLDEST_VERSION, report(None)))
@@ -209,7 +209,7 @@ fn the_figures_of_named_accounts_reach_only_those_who_know_them() {
         (codec::VERSION, ledger),
     ] {
         let received = codec::decode(&encoded(&report_for(version, report(ledger))));
-        let Ok(Report::Status(status)) = received else { panic!("{received:?}") };
+        let Ok(AdminReport::Status(status)) = received else { panic!("{received:?}") };
         assert_eq!((status.ledger, status.wire_version), (expected, Some(version)));
     }
 }
@@ -223,8 +223,8 @@ fn tallies_reach_only_those_who_know_them() {
         Activity { samples, in_doubt: Vec::new(), named_in_doubt }
     };
     let full = activity(Some(Tally { half_commits: 7, ..Tally::default() }));
-    let packed = |version| encoded(&report_for(version, Report::Activity(full.clone())));
+    let packed = |version| encoded(&report_for(version, AdminReport::Activity(full.clone())));
     assert_eq!(packed(codec::OLDEST_VERSION), encoded(&FrozenReport::Activity(activity(None))));
     let received = codec::decode(&packed(codec::VERSION));
-    assert!(matches!(received, Ok(Report::Activity(activity)) if activity == full));
+    assert!(matches!(received, Ok(AdminReport::Activity(activity)) if activity == full));
 }

@@ -11,34 +11,34 @@ use crossbeam::channel::{Sender, TryRecvError};
 use crate::bank::command::SplitStep;
 use crate::base::codec::{OLDEST_VERSION, kind};
 use crate::base::types::{NodeId, Slot, Time, Transfer, TxnId};
-use crate::journal::AuditQuestion;
+use crate::journal::AuditRequest;
 use crate::net::admin::activity::{Activity, LISTED_IN_DOUBT};
-use crate::net::admin::backup::{BackupAnswer, BackupQuestion};
-use crate::net::admin::command::{AdminCommand, Report, withheld};
+use crate::net::admin::backup::{BackupAnswer, BackupRequest};
+use crate::net::admin::command::{AdminCommand, AdminReport, refusal_if_disputed};
 use crate::net::admin::growth::SplitReport;
 use crate::net::connections::login::Login;
 use crate::net::connections::refusals;
 use crate::net::wire;
 use crate::node::event_loop::listing::ListingJob;
-use crate::node::event_loop::state::{Reading, State};
+use crate::node::event_loop::state::{NodeState, ReadProgress};
 use crate::node::event_loop::{Control, Node};
-use crate::runner::trace::What;
+use crate::runner::trace::TraceEventKind;
 use crate::shard::{Input, Shard};
 use crate::wal::SharedDisk;
 
 /// The destination of the report that answers a command.
-pub(super) enum ReplyTo {
-    Channel(Sender<Report>),
+pub(super) enum ReportDestination {
+    Channel(Sender<AdminReport>),
     Connection(usize),
 }
 
 /// Commands that are answered in a later turn.
 #[derive(Default)]
 pub(super) struct PendingCommands {
-    awaited_slots: Vec<(Slot, ReplyTo)>,
-    handovers: Vec<ReplyTo>,
+    awaited_slots: Vec<(Slot, ReportDestination)>,
+    handovers: Vec<ReportDestination>,
     /// Listings of the log, which run one after the other.
-    listings: Vec<(Box<ListingJob>, ReplyTo)>,
+    listings: Vec<(Box<ListingJob>, ReportDestination)>,
     /// The newest wire version that each operator's connection supports, by token.
     pub(super) versions: BTreeMap<usize, u32>,
     /// The last step of a split that was logged. Operators send each step many times, and it is
@@ -60,9 +60,9 @@ impl PendingCommands {
             | AdminCommand::Recover
             | AdminCommand::HandOver(_)
             | AdminCommand::Accounts { at_least: 1.. }
-            | AdminCommand::Audit(AuditQuestion::Begin)
+            | AdminCommand::Audit(AuditRequest::Begin | AuditRequest::BeginWithVotes)
             | AdminCommand::Backup(
-                BackupQuestion::Freeze | BackupQuestion::Users | BackupQuestion::Done { .. },
+                BackupRequest::Freeze | BackupRequest::Users | BackupRequest::Done { .. },
             ) => true,
             AdminCommand::Absent(peers) => !peers.is_empty(),
             AdminCommand::Split(Some(step)) => self.logged_step.replace(*step) != Some(*step),
@@ -74,15 +74,20 @@ impl PendingCommands {
 impl<D: SharedDisk> Node<D> {
     /// Handles the messages in the control channel. Returns `false` if the server must stop at
     /// once.
-    pub(super) fn take_commands(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) -> bool {
+    pub(super) fn handle_control_messages(
+        &mut self,
+        state: &mut NodeState<D>,
+        now: Time,
+        inputs: &mut Vec<Input>,
+    ) -> bool {
         loop {
             match self.control.try_recv() {
                 Ok(Control::Admin(command, reply)) => {
-                    self.command(state, now, command, ReplyTo::Channel(reply), inputs)
+                    self.command(state, now, command, ReportDestination::Channel(reply), inputs)
                 }
                 Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
-                Ok(Control::Configured(news)) => self.follow_config(state, now, news, inputs),
-                Ok(Control::Leave) => self.begin_to_leave(now, inputs),
+                Ok(Control::Configured(config)) => self.apply_config(state, now, config, inputs),
+                Ok(Control::Leave) => self.begin_shutdown(now, inputs),
                 Ok(Control::Finish) => self.finish(now),
                 Err(TryRecvError::Empty) => return true,
                 // A closed channel means that the owner of this server is gone.
@@ -93,9 +98,9 @@ impl<D: SharedDisk> Node<D> {
 
     /// Executes the commands that were held until the server knew which users have been removed
     /// (U2).
-    pub(super) fn resume_commands(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) {
+    pub(super) fn resume_commands(&mut self, state: &mut NodeState<D>, now: Time, inputs: &mut Vec<Input>) {
         for (token, command) in self.users.as_mut().map(|users| users.release(now)).unwrap_or_default() {
-            if self.conns.present_login(token).is_ok_and(|login| login.is_operator()) {
+            if self.conns.current_login(token).is_ok_and(|login| login.is_operator()) {
                 self.command_over_the_wire(state, now, command, token, inputs);
             }
         }
@@ -105,33 +110,33 @@ impl<D: SharedDisk> Node<D> {
     /// if [`PendingCommands::should_log`] selects the command.
     pub(super) fn command_over_the_wire(
         &mut self,
-        state: &mut State<D>,
+        state: &mut NodeState<D>,
         now: Time,
         command: AdminCommand,
         token: usize,
         inputs: &mut Vec<Input>,
     ) {
         let who = self.conns.name(token);
-        let reply = ReplyTo::Connection(token);
-        if !command.is_question() && !self.conns.login(token).is_ok_and(Login::is_operator) {
+        let reply = ReportDestination::Connection(token);
+        if !command.is_open_to_all_users() && !self.conns.login(token).is_ok_and(Login::is_operator) {
             refusals::LOGINS.log(format_args!("{}: {who} may not send {command:?}", self.me));
             let why = format!("{}: this command needs a user with the role operator", self.me);
-            return self.report(reply, Report::Failed(why));
+            return self.report(reply, AdminReport::Failed(why));
         }
         // U2: the operator may have been removed. `Recover` is exempt, because a disconnected
         // server cannot reach a leader to confirm its users.
-        let is_doubted =
-            !(command.is_question() || command == AdminCommand::Recover) && self.conns.is_unconfirmed(token);
+        let is_unconfirmed = !(command.is_open_to_all_users() || command == AdminCommand::Recover)
+            && self.conns.is_unconfirmed(token);
         let command = match &mut self.users {
             None => command,
-            Some(_) if !is_doubted => command,
+            Some(_) if !is_unconfirmed => command,
             // Holding this command would defeat its purpose, so it is refused.
             Some(_) if matches!(command, AdminCommand::Absent(_)) => {
                 let why = format!("{}: it does not know yet who its operators are", self.me);
-                return self.report(reply, Report::Failed(why));
+                return self.report(reply, AdminReport::Failed(why));
             }
             Some(users) if let Some(why) = users.refusal(now) => {
-                return self.report(reply, Report::Failed(format!("{}: {why}", self.me)));
+                return self.report(reply, AdminReport::Failed(format!("{}: {why}", self.me)));
             }
             Some(users) => match users.hold(now, token, command) {
                 Some(command) => command,
@@ -144,7 +149,7 @@ impl<D: SharedDisk> Node<D> {
             && let Err(denied) = self.conns.login(token).unwrap_or(&Login::Missing).check_numbered()
         {
             refusals::LOGINS.log(format_args!("{}: refused {who}: {denied}", self.me));
-            return self.report(reply, Report::Failed(format!("{}: {denied}", self.me)));
+            return self.report(reply, AdminReport::Failed(format!("{}: {denied}", self.me)));
         }
         if self.pending.should_log(&command) {
             log::info!("{}: {who} sends {command:?}", self.me);
@@ -154,40 +159,40 @@ impl<D: SharedDisk> Node<D> {
 
     pub(super) fn command(
         &mut self,
-        state: &mut State<D>,
+        state: &mut NodeState<D>,
         now: Time,
         command: AdminCommand,
-        reply: ReplyTo,
+        reply: ReportDestination,
         inputs: &mut Vec<Input>,
     ) {
         let report = match command {
             AdminCommand::Fail => {
-                if !self.failed {
+                if !self.is_disconnected {
                     log::info!("{} fails: an operator has disconnected it", self.me);
-                    self.failed = true;
-                    self.record_change(What::Down);
+                    self.is_disconnected = true;
+                    self.record_change(TraceEventKind::Down);
                     // The core does not run while the server is disconnected. `Recover` sends it
                     // `Input::Resume`.
                     self.conns.close_all(&mut Vec::new());
-                    self.gateway.cut_off();
+                    self.gateway.drop_clients();
                     self.gateway_links.close_all(now, &mut self.gateway);
                     if let Some(probes) = &mut self.probes {
                         probes.conns.close_all(&mut Vec::new());
                     }
                     inputs.clear();
                 }
-                Report::Done
+                AdminReport::Done
             }
             AdminCommand::Recover => {
-                if self.failed {
+                if self.is_disconnected {
                     log::info!("{} recovers", self.me);
-                    self.failed = false;
+                    self.is_disconnected = false;
                     // An inspection redials the unreachable servers, which may be reachable again.
                     self.inspect_at = now;
-                    self.record_change(What::Up);
+                    self.record_change(TraceEventKind::Up);
                     inputs.push(Input::Resume);
                 }
-                Report::Done
+                AdminReport::Done
             }
             AdminCommand::Absent(peers) => self.note_absent(state, now, peers, inputs),
             AdminCommand::Balances(_)
@@ -196,19 +201,19 @@ impl<D: SharedDisk> Node<D> {
             | AdminCommand::Locks
             | AdminCommand::Wal
             | AdminCommand::Log(_) => match state.read(command) {
-                Reading::Done(report) => report,
-                Reading::Listing(job) => return self.pending.listings.push((job, reply)),
+                ReadProgress::Done(report) => report,
+                ReadProgress::Listing(job) => return self.pending.listings.push((job, reply)),
             },
-            AdminCommand::Audit(AuditQuestion::Verify(position)) => {
+            AdminCommand::Audit(AuditRequest::Verify(position)) => {
                 self.journal.verify(position);
-                Report::Done
+                AdminReport::Done
             }
-            AdminCommand::Audit(question) => match withheld(&state.shard) {
+            AdminCommand::Audit(question) => match refusal_if_disputed(&state.shard) {
                 Some(refusal) => refusal,
-                None => return self.audits.ask(reply, question, &state.shard, state.wal.disk()),
+                None => return self.audits.submit_audit(reply, question, &state.shard, state.wal.disk()),
             },
             AdminCommand::Backup(question) => {
-                return self.audits.ask_for_backup(reply, question, state.wal.disk());
+                return self.audits.submit_backup(reply, question, state.wal.disk());
             }
             AdminCommand::AwaitApplied(slot) => return self.pending.awaited_slots.push((slot, reply)),
             AdminCommand::HandOver(to) => {
@@ -218,17 +223,17 @@ impl<D: SharedDisk> Node<D> {
             AdminCommand::Status => {
                 self.inspect(state, now);
                 self.publish(state, now);
-                Report::Status(Box::new(self.publisher.status()))
+                AdminReport::Status(Box::new(self.publisher.status()))
             }
             AdminCommand::Accounts { at_least } => {
                 if at_least > 0 {
                     log::info!("{}: an operator wants {at_least} accounts", self.me);
                     inputs.push(Input::Grow { total: at_least });
                 }
-                Report::Accounts(state.shard.bank().total_accounts())
+                AdminReport::Accounts(state.shard.bank().total_accounts())
             }
             AdminCommand::Split(step) => self.split(state, step, inputs),
-            AdminCommand::Activity { after } => Report::Activity(Activity {
+            AdminCommand::Activity { after } => AdminReport::Activity(Activity {
                 samples: self.publisher.samples(after),
                 in_doubt: in_doubt(&state.shard),
                 named_in_doubt: named_in_doubt(&state.shard),
@@ -237,42 +242,42 @@ impl<D: SharedDisk> Node<D> {
         self.report(reply, report);
     }
 
-    fn split(&self, state: &State<D>, step: Option<SplitStep>, inputs: &mut Vec<Input>) -> Report {
+    fn split(&self, state: &NodeState<D>, step: Option<SplitStep>, inputs: &mut Vec<Input>) -> AdminReport {
         let ledger = state.shard.bank().ledger();
-        let leads = !self.failed && !state.shard.is_silent() && state.shard.leads_up_to_date();
+        let leads = !self.is_disconnected && !state.shard.is_silent() && state.shard.leads_up_to_date();
         inputs.extend(step.map(Input::Split));
         let space = if ledger.has_buckets() { None } else { state.wal.disk().space() };
-        Report::Split(SplitReport { status: leads.then(|| state.shard.bank().split_status()), space })
+        AdminReport::Split(SplitReport { status: leads.then(|| state.shard.bank().split_status()), space })
     }
 
     /// Closes the connections of the `absent` peers, because the messages that they sent before
     /// they went down would make them seem alive. Ends the redial backoff for all other peers.
     fn note_absent(
         &mut self,
-        state: &mut State<D>,
+        state: &mut NodeState<D>,
         now: Time,
         absent: Vec<NodeId>,
         inputs: &mut Vec<Input>,
-    ) -> Report {
+    ) -> AdminReport {
         let mut closed = Vec::new();
         for peer in &self.peers {
             match absent.contains(peer) {
                 true => self.conns.close_peer(*peer, "an operator reports that it is down", &mut closed),
-                false => self.conns.end_redial_pause(now, *peer),
+                false => self.conns.end_redial_backoff(now, *peer),
             }
         }
         for item in closed {
-            self.take(state, now, item, inputs);
+            self.handle_item(state, now, item, inputs);
         }
         inputs.push(Input::Absent(absent));
-        Report::Done
+        AdminReport::Done
     }
 
-    fn report(&mut self, reply: ReplyTo, report: Report) {
+    fn report(&mut self, reply: ReportDestination, report: AdminReport) {
         match reply {
             // The sender of the command may have stopped waiting.
-            ReplyTo::Channel(channel) => _ = channel.send(report),
-            ReplyTo::Connection(token) => {
+            ReportDestination::Channel(channel) => _ = channel.send(report),
+            ReportDestination::Connection(token) => {
                 let version = self.pending.versions.get(&token).copied().unwrap_or(OLDEST_VERSION);
                 self.conns.send(token, kind::REPORT, &wire::report_for(version, report));
             }
@@ -280,21 +285,24 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Answers the pending commands that this turn has completed.
-    pub(super) fn answer_pending_commands(&mut self, state: &mut State<D>) {
+    pub(super) fn answer_pending_commands(&mut self, state: &mut NodeState<D>) {
         let applied = state.shard.bank().applied();
         // Without disk space, the remaining slots may never be applied.
         let is_over = |slot: Slot| slot <= applied || !state.shard.replica().has_space();
         let over: Vec<_> = self.pending.awaited_slots.extract_if(.., |(slot, _)| is_over(*slot)).collect();
         for (slot, reply) in over {
-            self.report(reply, if slot <= applied { Report::Done } else { Report::Behind { applied } });
+            self.report(
+                reply,
+                if slot <= applied { AdminReport::Done } else { AdminReport::Behind { applied } },
+            );
         }
-        if self.failed || !state.shard.is_handing_over() {
+        if self.is_disconnected || !state.shard.is_handing_over() {
             for reply in std::mem::take(&mut self.pending.handovers) {
-                self.report(reply, Report::Done);
+                self.report(reply, AdminReport::Done);
             }
         }
         while let Some((reply, report)) = self.audits.next_report() {
-            if let Report::Backup(BackupAnswer::Noted(seconds)) = report {
+            if let AdminReport::Backup(BackupAnswer::Noted(seconds)) = report {
                 self.publisher.publish_backup(seconds);
             }
             self.report(reply, report);
@@ -320,4 +328,16 @@ fn named_in_doubt(shard: &Shard) -> Vec<TxnId> {
     let limit = if shard.is_silent() { 0 } else { LISTED_IN_DOUBT };
     let locks = shard.bank().locks().iter();
     locks.filter_map(|(id, lock)| lock.ledger().map(|_| id)).take(limit).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_of_every_audit_is_logged_with_its_sender() {
+        for begin in [AuditRequest::Begin, AuditRequest::BeginWithVotes] {
+            assert!(PendingCommands::default().should_log(&AdminCommand::Audit(begin)));
+        }
+    }
 }

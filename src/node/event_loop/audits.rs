@@ -9,29 +9,29 @@ use std::sync::Arc;
 use crossbeam::channel::Receiver;
 use mio::Waker;
 
-use super::admin::ReplyTo;
+use super::admin::ReportDestination;
 use super::backups;
 use crate::base::types::{NodeId, Value};
 use crate::base::worker::{ResultSender, Worker};
-use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, Pages};
-use crate::net::admin::backup::BackupQuestion;
-use crate::net::admin::command::Report;
+use crate::journal::{AuditAnswer, AuditPages, AuditRequest, AuditedState};
+use crate::net::admin::backup::BackupRequest;
+use crate::net::admin::command::AdminReport;
 use crate::net::connections::Context;
 use crate::net::security::users;
 use crate::shard::Shard;
 use crate::wal::{Disk, SharedDisk};
 
 /// The maximum number of queued requests. An auditor sends one at a time.
-const MAX_QUEUED_QUESTIONS: usize = 64;
+const MAX_QUEUED_REQUESTS: usize = 64;
 
-enum Question {
+enum AuditThreadRequest {
     /// A request of an audit, with a snapshot of the shard's state if the request begins an audit.
-    Audit(AuditQuestion, Option<Box<Disclosure>>),
-    Backup(BackupQuestion),
+    Audit(AuditRequest, Option<Box<AuditedState>>),
+    Backup(BackupRequest),
 }
 
-enum Job {
-    Answer(ReplyTo, Question),
+enum AuditJob {
+    Answer(ReportDestination, AuditThreadRequest),
     /// Drop the state of the connection with this token, which has closed.
     Forget(usize),
 }
@@ -41,7 +41,7 @@ pub(super) struct Audits {
     me: NodeId,
     /// The path of `users.toml`, in a secured bank.
     users: Option<PathBuf>,
-    worker: Worker<Job, (ReplyTo, Report)>,
+    worker: Worker<AuditJob, (ReportDestination, AdminReport)>,
 }
 
 impl Audits {
@@ -52,59 +52,59 @@ impl Audits {
 
     /// Passes a request of an audit to the thread. [`Audits::next_report`] later returns its
     /// report.
-    pub(super) fn ask(
+    pub(super) fn submit_audit(
         &mut self,
-        reply: ReplyTo,
-        question: AuditQuestion,
+        reply: ReportDestination,
+        request: AuditRequest,
         shard: &Shard,
         disk: &impl SharedDisk,
     ) {
-        let state = match question {
-            AuditQuestion::Begin if !shard.bank().ledger().map().cuts().is_empty() => {
+        let state = match request {
+            AuditRequest::Begin if !shard.bank().ledger().map().cuts().is_empty() => {
                 let why =
                     "the bank has grown, and auditors of older releases know no splits; upgrade this program";
-                return self.worker.refuse((reply, Report::Failed(format!("{}: {why}", self.me))));
+                return self.worker.refuse((reply, AdminReport::Failed(format!("{}: {why}", self.me))));
             }
-            AuditQuestion::Begin => Some(Disclosure::of(shard).without_votes().into()),
-            AuditQuestion::BeginWithVotes => Some(Disclosure::of(shard).into()),
-            AuditQuestion::Continue | AuditQuestion::Read(_) | AuditQuestion::Verify(_) => None,
+            AuditRequest::Begin => Some(AuditedState::of(shard).without_votes().into()),
+            AuditRequest::BeginWithVotes => Some(AuditedState::of(shard).into()),
+            AuditRequest::Continue | AuditRequest::Read(_) | AuditRequest::Verify(_) => None,
         };
-        self.pass(reply, Question::Audit(question, state), disk);
+        self.enqueue(reply, AuditThreadRequest::Audit(request, state), disk);
     }
 
     /// Passes a request of a backup to the thread.
-    pub(super) fn ask_for_backup(
+    pub(super) fn submit_backup(
         &mut self,
-        reply: ReplyTo,
-        question: BackupQuestion,
+        reply: ReportDestination,
+        request: BackupRequest,
         disk: &impl SharedDisk,
     ) {
-        self.pass(reply, Question::Backup(question), disk);
+        self.enqueue(reply, AuditThreadRequest::Backup(request), disk);
     }
 
-    fn pass(&mut self, reply: ReplyTo, question: Question, disk: &impl SharedDisk) {
+    fn enqueue(&mut self, reply: ReportDestination, request: AuditThreadRequest, disk: &impl SharedDisk) {
         let me = self.me;
         let disk = disk.clone();
         let users = self.users.clone();
         let started =
             self.worker.ensure_started(move |jobs, reports| run(me, &disk, users.as_deref(), jobs, reports));
         let why = match started {
-            Ok(()) if self.worker.queued() < MAX_QUEUED_QUESTIONS => {
-                self.worker.submit(Job::Answer(reply, question));
+            Ok(()) if self.worker.queued() < MAX_QUEUED_REQUESTS => {
+                self.worker.submit(AuditJob::Answer(reply, request));
                 return;
             }
             Ok(()) => "too many audits and backups run at once; try again later".into(),
             Err(e) => format!("no thread for audits: {e}"),
         };
-        self.worker.refuse((reply, Report::Failed(format!("{me}: {why}"))));
+        self.worker.refuse((reply, AdminReport::Failed(format!("{me}: {why}"))));
     }
 
     /// Frees the snapshot and the frozen log of a connection that has closed.
     pub(super) fn forget(&self, token: usize) {
-        self.worker.submit(Job::Forget(token));
+        self.worker.submit(AuditJob::Forget(token));
     }
 
-    pub(super) fn next_report(&self) -> Option<(ReplyTo, Report)> {
+    pub(super) fn next_report(&self) -> Option<(ReportDestination, AdminReport)> {
         self.worker.results().next()
     }
 }
@@ -114,25 +114,25 @@ fn run(
     me: NodeId,
     disk: &impl SharedDisk,
     users: Option<&Path>,
-    jobs: &Receiver<Job>,
-    reports: &ResultSender<(ReplyTo, Report)>,
+    jobs: &Receiver<AuditJob>,
+    reports: &ResultSender<(ReportDestination, AdminReport)>,
 ) {
-    let mut states: BTreeMap<Option<usize>, (Option<Pages>, backups::FrozenLog)> = BTreeMap::new();
+    let mut states: BTreeMap<Option<usize>, (Option<AuditPages>, backups::FrozenLog)> = BTreeMap::new();
     for job in jobs {
         match job {
-            Job::Forget(token) => _ = states.remove(&Some(token)),
-            Job::Answer(reply, question) => {
-                let token = if let ReplyTo::Connection(token) = reply { Some(token) } else { None };
+            AuditJob::Forget(token) => _ = states.remove(&Some(token)),
+            AuditJob::Answer(reply, request) => {
+                let token = if let ReportDestination::Connection(token) = reply { Some(token) } else { None };
                 let (pages, log) = states.entry(token).or_default();
-                let report = match question {
-                    Question::Audit(question, state) => {
-                        answer(disk, question, state, pages).map(Report::Audit)
+                let report = match request {
+                    AuditThreadRequest::Audit(request, state) => {
+                        answer(disk, request, state, pages).map(AdminReport::Audit)
                     }
-                    Question::Backup(question) => {
-                        backups::answer(disk, users, question, log).map(Report::Backup)
+                    AuditThreadRequest::Backup(request) => {
+                        backups::answer(disk, users, request, log).map(AdminReport::Backup)
                     }
                 };
-                reports.send((reply, report.unwrap_or_else(|e| Report::Failed(format!("{me}: {e}")))));
+                reports.send((reply, report.unwrap_or_else(|e| AdminReport::Failed(format!("{me}: {e}")))));
             }
         }
     }
@@ -142,11 +142,11 @@ fn run(
 /// `pages` holds the remaining pages of this auditor's snapshot.
 fn answer(
     disk: &impl Disk,
-    question: AuditQuestion,
-    state: Option<Box<Disclosure>>,
-    pages: &mut Option<Pages>,
+    request: AuditRequest,
+    state: Option<Box<AuditedState>>,
+    pages: &mut Option<AuditPages>,
 ) -> io::Result<AuditAnswer> {
-    if let AuditQuestion::Read(extent) = question {
+    if let AuditRequest::Read(extent) = request {
         return extent.read(disk).map(|bytes| AuditAnswer::Bytes(Value(bytes.into())));
     }
     if let Some(state) = state {

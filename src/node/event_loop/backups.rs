@@ -9,12 +9,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::base::types::Value;
 use crate::journal::Inventory;
-use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
+use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupRequest, fingerprint};
 use crate::net::admin::backup_log::OpenLog;
 use crate::wal::{Disk, FrozenDisk, FrozenFile, Overlay, SharedDisk, freeze, read_frozen, read_identity};
 
 /// The prefix of the name of the file that records the time of the last backup.
-const LAST_BACKUP: &str = "backup-";
+const LAST_BACKUP_PREFIX: &str = "backup-";
 /// The maximum number of journal files that one answer lists.
 const PAGE_FILES: usize = 8192;
 
@@ -41,34 +41,34 @@ impl FrozenLog {
 pub(super) fn answer(
     disk: &impl SharedDisk,
     users: Option<&Path>,
-    question: BackupQuestion,
+    request: BackupRequest,
     log: &mut FrozenLog,
 ) -> io::Result<BackupAnswer> {
-    Ok(match question {
-        BackupQuestion::Freeze => {
+    Ok(match request {
+        BackupRequest::Freeze => {
             // Drop the earlier log first, so that it cannot be mistaken for the current one if
             // freezing fails.
             *log = FrozenLog::default();
             let files = freeze(disk).map_err(|e| io::Error::other(e.what()))?;
             BackupAnswer::Frozen(log.files.insert(files).clone())
         }
-        BackupQuestion::Log(question) => BackupAnswer::Log(log.open(disk)?.answer(question)?),
-        BackupQuestion::Read { name, offset, length, unless } => {
+        BackupRequest::Log(request) => BackupAnswer::Log(log.open(disk)?.answer(request)?),
+        BackupRequest::Read { name, offset, length, unless } => {
             let bytes = read_frozen(disk, &name, offset, length.min(BLOCK_BYTES) as usize)?;
             match unless.is_some_and(|known| known == fingerprint(&bytes)) {
                 true => BackupAnswer::Same,
                 false => BackupAnswer::Bytes(Value(bytes.into())),
             }
         }
-        BackupQuestion::Journal { from } => {
+        BackupRequest::Journal { from } => {
             let later = Inventory::of(disk)?.files.into_iter().filter(|file| file.position >= from);
             BackupAnswer::Journal(later.take(PAGE_FILES).collect())
         }
-        BackupQuestion::Users => BackupAnswer::Users(match users.map(std::fs::read_to_string) {
+        BackupRequest::Users => BackupAnswer::Users(match users.map(std::fs::read_to_string) {
             Some(Err(e)) if e.kind() == io::ErrorKind::NotFound => None,
             text => text.transpose()?,
         }),
-        BackupQuestion::Done { age } => BackupAnswer::Noted(note(disk, age)),
+        BackupRequest::Done { age } => BackupAnswer::Noted(record_backup(disk, age)),
     })
 }
 
@@ -79,14 +79,14 @@ pub(crate) fn last_backup(disk: &impl Disk) -> u64 {
 }
 
 fn time_in(name: &str) -> Option<u64> {
-    name.strip_prefix(LAST_BACKUP)?.parse().ok()
+    name.strip_prefix(LAST_BACKUP_PREFIX)?.parse().ok()
 }
 
 /// Records a complete backup that began `age` ago. Returns its start time in seconds since 1970.
-fn note(disk: &impl Disk, age: Duration) -> u64 {
+fn record_backup(disk: &impl Disk, age: Duration) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let seconds = now.saturating_sub(age).as_secs();
-    let name = format!("{LAST_BACKUP}{seconds}");
+    let name = format!("{LAST_BACKUP_PREFIX}{seconds}");
     let stored = disk.list().and_then(|names| match names.iter().find(|name| time_in(name).is_some()) {
         Some(earlier) => disk.rename(earlier, &name),
         None => disk.create(&name).map(drop),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::base::config::{Roster, Timeouts};
 use crate::base::metrics::median;
 use crate::base::types::{NodeId, ShardId, Time};
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::status::ClockDifferences;
 use crate::node::health::list;
 use crate::shard::Shard;
@@ -25,14 +25,14 @@ const READING_LIFETIME: u32 = 10;
 /// time.
 const PERSISTENCE: u32 = 5;
 /// The maximum number of servers that a finding lists by name.
-const MAX_NAMED: usize = 6;
+const MAX_LISTED_SERVERS: usize = 6;
 /// Stamps (the times of transactions) may be ahead of the clocks by this much before that is
 /// reported.
 const MAX_LEAD: Duration = Duration::from_secs(600);
 
 /// The state of a server's comparison of clocks. Wall times are nanoseconds since 1970.
 pub(super) struct Clocks {
-    election: Duration,
+    election_timeout: Duration,
     /// The last wall time from each server of another cluster, and the local time at which it
     /// arrived.
     remote: BTreeMap<NodeId, (u64, Time)>,
@@ -42,18 +42,18 @@ pub(super) struct Clocks {
 
 impl Clocks {
     pub(super) fn new(timeouts: &Timeouts) -> Clocks {
-        Clocks { election: timeouts.election(), remote: BTreeMap::new(), differs_since: None }
+        Clocks { election_timeout: timeouts.election(), remote: BTreeMap::new(), differs_since: None }
     }
 
     /// Records the wall time of a server of another cluster.
-    pub(super) fn read(&mut self, now: Time, server: NodeId, wall: u64) {
+    pub(super) fn record(&mut self, now: Time, server: NodeId, wall: u64) {
         self.remote.insert(server, (wall, now));
     }
 
     /// Returns the differences between the clocks, and a finding if this server's own clock is
     /// wrong.
     pub(super) fn compare(&mut self, now: Time, shard: &Shard) -> (ClockDifferences, Option<Finding>) {
-        self.remote.retain(|_, (_, at)| now.since(*at) <= self.election * READING_LIFETIME);
+        self.remote.retain(|_, (_, at)| now.since(*at) <= self.election_timeout * READING_LIFETIME);
         let extrapolate = |wall: u64, at: Time| wall.saturating_add(now.since(at).as_nanos() as u64);
         let remote = self.remote.iter().map(|(server, (wall, at))| (*server, extrapolate(*wall, *at)));
         let clocks: BTreeMap<NodeId, u64> = shard.wall_clocks(now).chain(remote).collect();
@@ -62,14 +62,14 @@ impl Clocks {
             within_cluster: has_two_clocks.then(|| shard.clock_difference(now)),
             between_clusters: between_clusters(shard.topology().roster(), shard.shard(), &clocks),
         };
-        let finding = judge(shard.id(), &clocks);
+        let finding = check_own_clock(shard.id(), &clocks);
         if finding.is_some() {
             self.differs_since.get_or_insert(now);
         } else {
             self.differs_since = None;
         }
         let persists =
-            self.differs_since.is_some_and(|since| now.since(since) >= self.election * PERSISTENCE);
+            self.differs_since.is_some_and(|since| now.since(since) >= self.election_timeout * PERSISTENCE);
         (differences, if persists { finding } else { None })
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn stamps_ahead(now: Time, shard: &Shard) -> Option<Finding> {
              bank was just restored or recovered, repeat that on a machine with the right time",
             roughly(lead)
         );
-        Finding::new(Kind::StampsAhead, text)
+        Finding::new(FindingKind::StampsAhead, text)
     })
 }
 
@@ -100,7 +100,7 @@ fn between_clusters(roster: Roster, home: ShardId, clocks: &BTreeMap<NodeId, u64
 
 /// Returns a finding about the clock of `me` unless a majority of the clocks agrees with it. If the
 /// clocks form two groups of equal size, both groups report.
-fn judge(me: NodeId, clocks: &BTreeMap<NodeId, u64>) -> Option<Finding> {
+fn check_own_clock(me: NodeId, clocks: &BTreeMap<NodeId, u64>) -> Option<Finding> {
     let own = *clocks.get(&me)?;
     let differs = |wall: u64| Duration::from_nanos(wall.abs_diff(own)) > TOLERANCE;
     let (earlier, later): (BTreeMap<NodeId, u64>, BTreeMap<NodeId, u64>) =
@@ -111,14 +111,14 @@ fn judge(me: NodeId, clocks: &BTreeMap<NodeId, u64>) -> Option<Finding> {
     let (others, side) = if earlier.len() > later.len() { (earlier, "ahead of") } else { (later, "behind") };
     let by = roughly(Duration::from_nanos(median(others.values().copied())?.abs_diff(own)));
     let whom = match others.len() {
-        ..=MAX_NAMED => list(&others.into_keys().collect::<Vec<_>>()),
+        ..=MAX_LISTED_SERVERS => list(&others.into_keys().collect::<Vec<_>>()),
         many => format!("{many} other servers"),
     };
     let text = format!(
         "its clock is {by} {side} {whom}; synchronise the clocks with NTP, because they date transactions and end \
          reservations"
     );
-    Some(Finding::new(Kind::ClockDiffers, text))
+    Some(Finding::new(FindingKind::ClockDiffers, text))
 }
 
 /// Formats a duration coarsely, so that servers with the same wrong time report identical findings.
@@ -173,7 +173,7 @@ mod tests {
                     1 => Input::WallTime(wall),
                     2 | 3 => Input::Peer { from, message: NamedMessage::WallTime(wall).into() },
                     _ => {
-                        self.clocks.read(self.now, from, wall);
+                        self.clocks.record(self.now, from, wall);
                         continue;
                     }
                 };

@@ -7,26 +7,26 @@
 use std::time::Duration;
 
 use crate::base::types::Time;
-use crate::net::admin::findings::{Finding, Kind};
-use crate::shard::{Progress, Shard};
+use crate::net::admin::findings::{Finding, FindingKind};
+use crate::shard::{JournalProgress, Shard};
 
 /// A healthy index covers the keys that the state has forgotten within this time.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// The facts about a journal at one point in time.
 #[derive(Clone, Copy)]
-pub(super) struct Facts {
-    progress: Progress,
+pub(super) struct JournalFacts {
+    progress: JournalProgress,
     /// The journal position before which the state has forgotten the keys.
     forgotten: u64,
-    is_whole: bool,
+    is_complete: bool,
 }
 
-impl Facts {
-    pub(super) fn of(shard: &Shard) -> Facts {
+impl JournalFacts {
+    pub(super) fn of(shard: &Shard) -> JournalFacts {
         let progress = shard.journal_progress();
         let forgotten = shard.bank().ledger().forgotten();
-        Facts { progress, forgotten, is_whole: shard.has_whole_journal() }
+        JournalFacts { progress, forgotten, is_complete: shard.has_complete_journal() }
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Completeness {
     keeps_up: bool,
     /// The time at which the index fell behind, and the position that it has to reach. The position
     /// is fixed, because under load the index may never catch up completely.
-    owed: Option<(Time, u64)>,
+    target: Option<(Time, u64)>,
     /// The position that the index had reached at the last check.
     indexed: u64,
     /// Whether the check has passed at least once in this process.
@@ -47,23 +47,27 @@ pub(super) struct Completeness {
 impl Completeness {
     /// Records that a snapshot has replaced the state. The files may not show the resulting gap in
     /// the journal yet.
-    pub(super) fn jumped(&mut self) {
+    pub(super) fn record_snapshot(&mut self) {
         *self = Completeness { has_passed: self.has_passed, ..Completeness::default() };
     }
 
     /// Updates the state with the latest `facts`, and returns the finding about the journal, if
     /// there is one.
-    pub(super) fn judge(&mut self, now: Time, facts: Facts) -> Option<Finding> {
-        let Facts { progress: Progress { written, indexed, lacking, .. }, forgotten, is_whole } = facts;
-        if let Some((since, _)) = self.owed.take_if(|(_, position)| *position <= indexed) {
+    pub(super) fn check(&mut self, now: Time, facts: JournalFacts) -> Option<Finding> {
+        let JournalFacts {
+            progress: JournalProgress { written, indexed, missing_bytes, .. },
+            forgotten,
+            is_complete,
+        } = facts;
+        if let Some((since, _)) = self.target.take_if(|(_, position)| *position <= indexed) {
             self.keeps_up = now.since(since) <= GRACE;
         }
         if indexed < forgotten {
-            self.owed.get_or_insert((now, forgotten));
+            self.target.get_or_insert((now, forgotten));
         }
-        let is_late = self.owed.is_some_and(|(since, _)| now.since(since) > GRACE);
+        let is_late = self.target.is_some_and(|(since, _)| now.since(since) > GRACE);
         let has_shrunk = indexed < std::mem::replace(&mut self.indexed, indexed);
-        self.keeps_up = is_whole || self.keeps_up && !is_late && !has_shrunk && lacking == 0;
+        self.keeps_up = is_complete || self.keeps_up && !is_late && !has_shrunk && missing_bytes == 0;
         // J9: an unreadable cold directory has a separate finding.
         let is_uncompared = facts.progress.is_uncompared && !facts.progress.lacks_cold_files;
         let (kind, text) = if self.keeps_up && !is_uncompared {
@@ -72,30 +76,33 @@ impl Completeness {
         } else if self.keeps_up && self.has_passed {
             // The server stays ready, because the cold volumes of all servers may come back at the
             // same time.
-            let text = "its cold directory is back, and it looks whether all files are there";
-            return Some(Finding::new(Kind::ColdUnavailable, text));
+            let text = "its cold directory is back, and it is checking whether all files are there";
+            return Some(Finding::new(FindingKind::ColdUnavailable, text));
         } else if self.keeps_up {
-            (Kind::JournalUnchecked, "it looks whether all files of its journal are there".into())
-        } else if lacking > 0 {
+            (
+                FindingKind::JournalUnchecked,
+                "it is checking whether all files of its journal are there".into(),
+            )
+        } else if missing_bytes > 0 {
             let text = format!(
-                "{lacking} bytes of its journal are missing or damaged, and it asks the other servers of its \
+                "{missing_bytes} bytes of its journal are missing or damaged, and it asks the other servers of its \
                  cluster for them; if none of those has them, copy the journal's files from a backup, as \
                  docs/operating/operations.md describes"
             );
-            (Kind::JournalIncomplete, text)
+            (FindingKind::JournalIncomplete, text)
         } else if indexed < forgotten && written > 0 {
             let text = format!(
                 "its index lacks {} bytes of the journal, so it cannot find old keys; it builds the index by \
                  itself, as long as its disk has space",
                 forgotten - indexed
             );
-            (Kind::IndexBehind, text)
+            (FindingKind::IndexBehind, text)
         } else {
             // After a start, even an intact index covers nothing until a majority has confirmed the
             // state.
             let text =
                 "it compares the files of its journal with its state, once a majority has confirmed that";
-            (Kind::JournalUnchecked, text.into())
+            (FindingKind::JournalUnchecked, text.into())
         };
         Some(Finding::new(kind, text).unready())
     }
@@ -105,15 +112,23 @@ impl Completeness {
 mod tests {
     use super::*;
 
-    const BEHIND: Option<Kind> = Some(Kind::IndexBehind);
+    const BEHIND: Option<FindingKind> = Some(FindingKind::IndexBehind);
 
     impl Completeness {
-        fn at(&mut self, seconds: u64, indexed: u64, forgotten: u64, lacking: u64) -> Option<Kind> {
-            let progress = Progress { written: 2000, indexed, lacking, ..Progress::default() };
-            let facts = Facts { progress, forgotten, is_whole: lacking == 0 && indexed >= forgotten };
-            let finding = self.judge(Time::default() + Duration::from_secs(seconds), facts)?;
+        fn at(
+            &mut self,
+            seconds: u64,
+            indexed: u64,
+            forgotten: u64,
+            missing_bytes: u64,
+        ) -> Option<FindingKind> {
+            let progress =
+                JournalProgress { written: 2000, indexed, missing_bytes, ..JournalProgress::default() };
+            let facts =
+                JournalFacts { progress, forgotten, is_complete: missing_bytes == 0 && indexed >= forgotten };
+            let finding = self.check(Time::default() + Duration::from_secs(seconds), facts)?;
             assert!(finding.is_unready, "{finding:?}");
-            Kind::ALL.into_iter().find(|kind| finding.is(*kind))
+            FindingKind::ALL.into_iter().find(|kind| finding.is(*kind))
         }
     }
 
@@ -144,14 +159,14 @@ mod tests {
         assert_eq!(Completeness::default().at(0, 0, 10, 0), BEHIND, "it was deleted");
         assert_eq!(whole().at(1, 5, 10, 0), BEHIND, "it was damaged");
         let mut replaced = whole();
-        replaced.jumped();
+        replaced.record_snapshot();
         assert_eq!(replaced.at(1, 10, 50, 0), BEHIND);
     }
 
     #[test]
     fn a_gap_is_not_ready_until_it_is_fetched_and_indexed() {
         let mut server = whole();
-        assert_eq!(server.at(1, 10, 10, 7), Some(Kind::JournalIncomplete));
+        assert_eq!(server.at(1, 10, 10, 7), Some(FindingKind::JournalIncomplete));
         assert_eq!([server.at(2, 10, 20, 0), server.at(3, 20, 20, 0)], [BEHIND, None]);
     }
 
@@ -159,8 +174,10 @@ mod tests {
     fn a_server_is_not_ready_before_it_has_looked_for_its_files() {
         let mut server = Completeness::default();
         let is_unready = [false, true, false].map(|lacks_cold_files| {
-            let progress = Progress { is_uncompared: true, lacks_cold_files, ..Progress::default() };
-            let finding = server.judge(Time::default(), Facts { progress, forgotten: 0, is_whole: true });
+            let progress =
+                JournalProgress { is_uncompared: true, lacks_cold_files, ..JournalProgress::default() };
+            let finding =
+                server.check(Time::default(), JournalFacts { progress, forgotten: 0, is_complete: true });
             finding.map(|finding| finding.is_unready)
         });
         assert_eq!(
@@ -172,8 +189,8 @@ mod tests {
 
     #[test]
     fn files_that_were_not_compared_with_the_state_are_not_ready() {
-        let facts = Facts { progress: Progress::default(), forgotten: 10, is_whole: false };
-        let finding = Completeness::default().judge(Time::default(), facts).expect("a finding");
-        assert!(finding.is(Kind::JournalUnchecked) && finding.is_unready);
+        let facts = JournalFacts { progress: JournalProgress::default(), forgotten: 10, is_complete: false };
+        let finding = Completeness::default().check(Time::default(), facts).expect("a finding");
+        assert!(finding.is(FindingKind::JournalUnchecked) && finding.is_unready);
     }
 }

@@ -8,23 +8,23 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::base::codec::Opener;
 use crate::base::config::Cut;
 use crate::base::types::{NodeId, Time};
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::growth::GrowthStatus;
-use crate::net::connections::reach::Trouble;
-use crate::net::connections::{Conns, Context, Item, Received};
-use crate::net::security::Condition;
+use crate::net::connections::reach::DialFailure;
+use crate::net::connections::{Conns, Context, Received, ReceivedItem};
+use crate::net::security::SecurityStatus;
 use crate::node::event_loop::Node;
 use crate::node::event_loop::clocks::stamps_ahead;
-use crate::node::event_loop::completeness::Facts;
-use crate::node::event_loop::state::State;
+use crate::node::event_loop::completeness::JournalFacts;
+use crate::node::event_loop::state::NodeState;
 use crate::node::health::list;
 use crate::paxos::Standing;
-use crate::shard::Rollback;
+use crate::shard::DetectedRollback;
 use crate::wal::SharedDisk;
 
 /// The minimum interval between two periodic inspections. A request for the status causes an
 /// additional one.
-const INSPECT_EVERY: Duration = Duration::from_millis(100);
+const INSPECT_INTERVAL: Duration = Duration::from_millis(100);
 /// A certificate is reported for this many days before it expires.
 const WARNING_DAYS: i64 = 30;
 const DAY_SECONDS: i64 = 86_400;
@@ -51,7 +51,7 @@ impl Probes {
     }
 
     /// Dials, reads and writes. Returns the rejections that have arrived.
-    fn turn(&mut self, now: Time) -> Vec<Item> {
+    fn turn(&mut self, now: Time) -> Vec<ReceivedItem> {
         let mut received = Vec::new();
         self.conns.receive(now, &mut received);
         for server in &self.servers {
@@ -65,34 +65,34 @@ impl Probes {
 
 impl<D: SharedDisk> Node<D> {
     /// Keeps the findings up to date. Called in every turn.
-    pub(super) fn inspect_when_due(&mut self, state: &mut State<D>, now: Time) {
+    pub(super) fn inspect_when_due(&mut self, state: &mut NodeState<D>, now: Time) {
         // Inspect at once after a snapshot, so that no status shows the server as ready with the
         // gap that the snapshot left in its journal.
-        let is_due = self.inspect_at <= now || self.publisher.turn().has_jumped;
+        let is_due = self.inspect_at <= now || self.publisher.turn().has_installed_snapshot;
         // The probes need a turn after an event on their sockets, and periodically to redial.
         if let Some(probes) = &mut self.probes
-            && !self.failed
+            && !self.is_disconnected
             && (is_due || probes.conns.has_more())
         {
             for refusal in probes.turn(now) {
-                self.take(state, now, refusal, &mut Vec::new());
+                self.handle_item(state, now, refusal, &mut Vec::new());
             }
         }
         if is_due {
-            self.inspect_at = now + INSPECT_EVERY;
+            self.inspect_at = now + INSPECT_INTERVAL;
             self.redial(now);
             self.inspect(state, now);
         }
     }
 
     /// Publishes the current findings, and the differences between clocks.
-    pub(super) fn inspect(&mut self, state: &State<D>, now: Time) {
+    pub(super) fn inspect(&mut self, state: &NodeState<D>, now: Time) {
         let (clocks, wrong_clock) = self.clocks.compare(now, &state.shard);
         let mut findings = self.findings(state, now);
-        if std::mem::take(&mut self.publisher.turn().has_jumped) {
-            self.completeness.jumped();
+        if std::mem::take(&mut self.publisher.turn().has_installed_snapshot) {
+            self.completeness.record_snapshot();
         }
-        findings.extend(self.completeness.judge(now, Facts::of(&state.shard)));
+        findings.extend(self.completeness.check(now, JournalFacts::of(&state.shard)));
         findings.extend(wrong_clock);
         findings.extend(stamps_ahead(now, &state.shard));
         findings.extend(self.gateway.finding());
@@ -124,48 +124,50 @@ impl<D: SharedDisk> Node<D> {
     /// Redials the unreachable servers of other clusters, to notice when they are reachable again.
     fn redial(&mut self, now: Time) {
         let is_remote = |server: &NodeId| *server != self.me && !self.peers.contains(server);
-        for server in self.troubles(now).into_keys().filter(is_remote).collect::<Vec<_>>() {
+        for server in self.dial_failures(now).into_keys().filter(is_remote).collect::<Vec<_>>() {
             self.conns.dial(now, server, Opener::Client);
         }
     }
 
-    fn findings(&self, state: &State<D>, now: Time) -> Vec<Finding> {
+    fn findings(&self, state: &NodeState<D>, now: Time) -> Vec<Finding> {
         let mut findings = self.connection_findings(now);
         // G2: a cluster that has not joined the bank yet may be stopped or deleted, so its servers
         // are not reported.
         let counted =
-            state.shard.topology().roster().with_clusters(state.shard.bank().ledger().counted_clusters());
+            state.shard.topology().roster().with_clusters(state.shard.bank().ledger().joined_clusters());
         let matters = |server| counted.has_server(server) || counted.same_cluster(server, self.me);
         findings.retain(|finding| finding.about.is_none_or(matters));
         findings.extend(self.isolation(state, now, &findings));
         if state.shard.is_silent() {
             let text = "other servers of its cluster have another state after the same slot; \
                         it answers no client until a majority has settled whose is right";
-            findings.push(Finding::new(Kind::StatesDiffer, text));
+            findings.push(Finding::new(FindingKind::StatesDiffer, text));
         }
         findings.extend(state.shard.rollback(now).map(|rollback| match rollback {
-            Rollback::Disk(_) | Rollback::Founding(_) => {
-                Finding::new(Kind::DiskFromThePast, rollback.to_string())
+            DetectedRollback::Disk(_) | DetectedRollback::Founding(_) => {
+                Finding::new(FindingKind::DiskFromThePast, rollback.to_string())
             }
-            Rollback::Shard { .. } => Finding::new(Kind::ShardFromThePast, rollback.to_string()),
+            DetectedRollback::Shard { .. } => {
+                Finding::new(FindingKind::ShardFromThePast, rollback.to_string())
+            }
         }));
         findings.extend(self.storage_findings(state));
-        let counted = state.shard.bank().ledger().counted_clusters();
-        findings.extend(self.config_news.iter().flat_map(|news| news.findings(counted)));
+        let counted = state.shard.bank().ledger().joined_clusters();
+        findings.extend(self.latest_config.iter().flat_map(|config| config.findings(counted)));
         findings.extend(self.other_timeouts.finding(state.shard.timeouts()));
         findings.extend(self.users.iter().flat_map(|users| users.findings(now)));
         if let Some(security) = self.conns.context.security() {
             let date = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            findings.extend(security_findings(security.condition(), date as i64));
+            findings.extend(security_findings(security.status(), date as i64));
         }
         findings
     }
 
-    fn storage_findings(&self, state: &State<D>) -> Vec<Finding> {
+    fn storage_findings(&self, state: &NodeState<D>) -> Vec<Finding> {
         let mut findings = Vec::new();
         if state.shard.replica().free_space().is_some() {
             let text = "the disk is full, and a cluster without space refuses transfers; free some space";
-            findings.push(Finding::new(Kind::DiskFull, text));
+            findings.push(Finding::new(FindingKind::DiskFull, text));
         }
         // A limit of 0 turns idempotency keys off, and only the limit of the leader applies.
         let limit = state.shard.key_limit();
@@ -174,43 +176,43 @@ impl<D: SharedDisk> Node<D> {
                 "{} remembers its limit of {limit} keys, and refuses new ones; raise `keys` or lower `key_hours` in the configuration",
                 state.shard.shard()
             );
-            findings.push(Finding::new(Kind::KeysFull, text));
+            findings.push(Finding::new(FindingKind::KeysFull, text));
         }
-        if let Some(slot) = state.wal.foreign_snapshot() {
+        if let Some(slot) = state.wal.received_snapshot() {
             let text = format!(
                 "its log continues from a snapshot, so `bank log` and HISTORY lack transactions up to slot {slot} there"
             );
-            findings.push(Finding::new(Kind::ShortHistory, text));
+            findings.push(Finding::new(FindingKind::ShortHistory, text));
         }
         findings
     }
 
     /// Returns the servers to which this server cannot connect, each with the cause and the way in
     /// which it is dialled. A disconnected server dials nobody.
-    fn troubles(&self, now: Time) -> BTreeMap<NodeId, (Trouble<'_>, Opener)> {
+    fn dial_failures(&self, now: Time) -> BTreeMap<NodeId, (DialFailure<'_>, Opener)> {
         let mut failures = BTreeMap::new();
-        if self.failed {
+        if self.is_disconnected {
             return failures;
         }
-        for (server, trouble) in self.probes.iter().flat_map(|probes| probes.conns.troubles(now)) {
-            failures.insert(server, (trouble, Opener::Client));
+        for (server, failure) in self.probes.iter().flat_map(|probes| probes.conns.dial_failures(now)) {
+            failures.insert(server, (failure, Opener::Client));
         }
-        for (server, trouble) in self.conns.troubles(now) {
+        for (server, failure) in self.conns.dial_failures(now) {
             let opener = if self.peers.contains(&server) { self.opener } else { Opener::Client };
-            failures.insert(server, (trouble, opener));
+            failures.insert(server, (failure, opener));
         }
         failures
     }
 
     /// Returns one finding for each server to which this server cannot connect.
     fn connection_findings(&self, now: Time) -> Vec<Finding> {
-        let finding = |(server, (trouble, opener))| {
-            let (kind, why, remedy) = match trouble {
-                Trouble::Refused(why) => {
-                    (Kind::Refused, why, "compare the configurations and certificates of both servers")
+        let finding = |(server, (failure, opener))| {
+            let (kind, why, remedy) = match failure {
+                DialFailure::Refused(why) => {
+                    (FindingKind::Refused, why, "compare the configurations and certificates of both servers")
                 }
-                Trouble::Unreachable(why) => (
-                    Kind::Unreachable,
+                DialFailure::Unreachable(why) => (
+                    FindingKind::Unreachable,
                     why,
                     "check that it runs, its address in the configuration, and the network",
                 ),
@@ -219,12 +221,12 @@ impl<D: SharedDisk> Node<D> {
             let text = format!("no connection to {server} at {address} ({why}); {remedy}");
             Some(Finding::new(kind, text).about(server))
         };
-        self.troubles(now).into_iter().filter_map(finding).collect()
+        self.dial_failures(now).into_iter().filter_map(finding).collect()
     }
 
     /// Returns a finding if the failing `connections` keep the server from its leader, or from a
     /// majority of its cluster. Other clusters do not matter, nor does a minority that is down.
-    fn isolation(&self, state: &State<D>, now: Time, connections: &[Finding]) -> Option<Finding> {
+    fn isolation(&self, state: &NodeState<D>, now: Time, connections: &[Finding]) -> Option<Finding> {
         let is_connected = |peer| self.conns.dialled(peer).is_some_and(|token| self.conns.is_usable(token));
         let is_lost = |server: &NodeId| {
             connections.iter().any(|finding| finding.about == Some(*server))
@@ -239,13 +241,17 @@ impl<D: SharedDisk> Node<D> {
             Standing::Leading if lost.contains(&self.me) => ("its own client address".into(), self.me),
             _ => return None,
         };
-        Some(Finding::new(Kind::Isolated, format!("it cannot connect to {whom}")).about(first).unready())
+        Some(
+            Finding::new(FindingKind::Isolated, format!("it cannot connect to {whom}"))
+                .about(first)
+                .unready(),
+        )
     }
 }
 
 /// Returns the findings about a server's certificates and security files at `date`, in seconds
 /// since 1970.
-fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Finding> {
+fn security_findings(condition: SecurityStatus, date: i64) -> impl Iterator<Item = Finding> {
     let ends = [
         (condition.expires, "its certificate", "`bank cert renew` makes a new one"),
         (
@@ -261,7 +267,7 @@ fn security_findings(condition: Condition, date: i64) -> impl Iterator<Item = Fi
             days @ ..WARNING_DAYS => format!("expires within {} days", days + 1),
             _ => return None,
         };
-        Some(Finding::new(Kind::CertificateExpires, format!("{what} {when}; {remedy}")))
+        Some(Finding::new(FindingKind::CertificateExpires, format!("{what} {when}; {remedy}")))
     };
     let expiring =
         ends.into_iter().filter_map(move |(expires, what, remedy)| expiry_finding(expires, what, remedy));
@@ -277,7 +283,7 @@ mod tests {
         let expires = Some(100 * DAY_SECONDS);
         let authority_expires = Some(110 * DAY_SECONDS);
         let said = |date: i64| -> Vec<String> {
-            let condition = Condition { expires, authority_expires, ..Condition::default() };
+            let condition = SecurityStatus { expires, authority_expires, ..SecurityStatus::default() };
             let cause = |finding: Finding| finding.text.split(';').next().unwrap_or_default().to_string();
             security_findings(condition, date).map(cause).collect()
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::base::types::{NodeId, Time};
 use crate::gateway::server::Gateway;
 use crate::net::connections::coordinator_io::{Refusals, input_of};
-use crate::net::connections::{Conns, Endpoints, Item, Received, Role};
+use crate::net::connections::{ConnectionRole, Conns, Endpoints, Received, ReceivedItem};
 
 pub(super) struct GatewayLinks {
     pub conns: Conns,
@@ -50,10 +50,10 @@ impl GatewayLinks {
         self.pass_on(now, closed, gateway);
     }
 
-    fn pass_on(&mut self, now: Time, items: Vec<Item>, gateway: &mut Gateway) {
+    fn pass_on(&mut self, now: Time, items: Vec<ReceivedItem>, gateway: &mut Gateway) {
         for item in items {
-            if let (Role::Dialled(from), Received::Reject(why)) = (item.role, &item.received)
-                && self.rejections.is_news(from, why)
+            if let (ConnectionRole::Dialled(from), Received::Reject(why)) = (item.role, &item.received)
+                && self.rejections.record_if_new(from, why)
             {
                 log::error!("gateway: {why}");
             }

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use crate::base::types::Time;
-use crate::net::connections::Item;
+use crate::net::connections::ReceivedItem;
 use crate::node::event_loop::Node;
-use crate::node::event_loop::state::State;
+use crate::node::event_loop::state::NodeState;
 use crate::shard::Input;
 use crate::wal::SharedDisk;
 
@@ -20,41 +20,46 @@ const GRACE: Duration = Duration::from_secs(5);
 const LEADERSHIP_TRANSFER: u32 = 3;
 
 /// The state of a graceful shutdown in progress.
-pub(super) struct Leaving {
-    by: Time,
-    transfer_by: Time,
+pub(super) struct ShutdownState {
+    deadline: Time,
+    transfer_deadline: Time,
     /// Whether the client connections are being closed.
     closing: bool,
 }
 
 impl<D: SharedDisk> Node<D> {
-    pub(super) fn begin_to_leave(&mut self, now: Time, inputs: &mut Vec<Input>) {
-        if self.leaving.is_some() {
+    pub(super) fn begin_shutdown(&mut self, now: Time, inputs: &mut Vec<Input>) {
+        if self.shutdown.is_some() {
             return;
         }
         log::info!("{} is told to stop", self.me);
         self.listeners.close();
         inputs.push(Input::Leave);
-        let transfer_by = now + self.conns.context.timeouts.election() * LEADERSHIP_TRANSFER;
-        self.leaving = Some(Leaving { by: now + GRACE, transfer_by, closing: false });
+        let transfer_deadline = now + self.conns.context.timeouts.election() * LEADERSHIP_TRANSFER;
+        self.shutdown = Some(ShutdownState { deadline: now + GRACE, transfer_deadline, closing: false });
     }
 
     /// Makes the server stop after this turn, without waiting for clients or a new leader.
     pub(super) fn finish(&mut self, now: Time) {
-        self.leaving = Some(Leaving { by: now, transfer_by: now, closing: false });
+        self.shutdown = Some(ShutdownState { deadline: now, transfer_deadline: now, closing: false });
     }
 
     /// Whether the server has finished everything that it waits for, or has run out of time.
-    pub(super) fn may_stop(&mut self, state: &State<D>, now: Time, received: &mut Vec<Item>) -> bool {
-        let Some(leaving) = &mut self.leaving else { return false };
-        if self.failed || now >= leaving.by {
+    pub(super) fn may_stop(
+        &mut self,
+        state: &NodeState<D>,
+        now: Time,
+        received: &mut Vec<ReceivedItem>,
+    ) -> bool {
+        let Some(shutdown) = &mut self.shutdown else { return false };
+        if self.is_disconnected || now >= shutdown.deadline {
             return true;
         }
-        if !state.shard.has_left(now) && now < leaving.transfer_by {
+        if !state.shard.may_stop(now) && now < shutdown.transfer_deadline {
             return false;
         }
-        if !std::mem::replace(&mut leaving.closing, true) {
-            self.gateway.dismiss();
+        if !std::mem::replace(&mut shutdown.closing, true) {
+            self.gateway.stop_accepting();
         }
         self.conns.flush(received);
         !self.gateway.has_clients() && self.conns.has_drained()

@@ -10,13 +10,13 @@ use crossbeam::channel::{Receiver, bounded};
 use mio::Waker;
 
 use crate::base::clock::{Clock, until};
-use crate::journal::cold::{self, Volume, Workers};
+use crate::journal::cold::{self, ColdWorkers, Volume};
 use crate::journal::{self, Journal};
 use crate::shard::Shard;
 use crate::wal::SharedDisk;
 
 /// The timeout with which the keeper waits for a job if it has no deadline.
-const IDLE: Duration = Duration::from_secs(3600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The time for which a stopping server waits for the threads of the cold directory, which may
 /// hang.
 const COLD_STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,10 +45,12 @@ pub(super) fn start<D: SharedDisk>(
     let wake_with = |waker: Arc<Waker>| move || _ = waker.wake();
     let keeper_wakes = wake_with(waker.clone());
     let reader_wakes = wake_with(waker.clone());
-    let keeps = move || {
-        while keeper.wait(keeper.next_deadline(clock.now()).map_or(IDLE, |due| until(clock.now(), due))) {
+    let keeper_loop = move || {
+        while keeper
+            .wait(keeper.next_deadline(clock.now()).map_or(IDLE_TIMEOUT, |due| until(clock.now(), due)))
+        {
             keeper.work(clock.now());
-            if keeper.has_news() {
+            if keeper.has_updates() {
                 keeper_wakes();
             }
         }
@@ -56,12 +58,12 @@ pub(super) fn start<D: SharedDisk>(
     let reads = move || {
         while reader.work_and_wake(&reader_wakes) {}
     };
-    let threads = vec![thread("journal").spawn(keeps)?, thread("books").spawn(reads)?];
+    let threads = vec![thread("journal").spawn(keeper_loop)?, thread("books").spawn(reads)?];
     Ok((journal, JournalThreads { threads, cold_ended }))
 }
 
-fn start_cold<D: SharedDisk>(workers: Workers<D>, waker: Arc<Waker>) -> io::Result<Receiver<()>> {
-    let Workers { files, reads, mut reader } = workers;
+fn start_cold<D: SharedDisk>(workers: ColdWorkers<D>, waker: Arc<Waker>) -> io::Result<Receiver<()>> {
+    let ColdWorkers { files, reads, mut reader } = workers;
     let (running, ended) = bounded(0);
     let spawn = |name: &str, mut work: Box<dyn FnMut() -> bool + Send>| {
         let running = running.clone();

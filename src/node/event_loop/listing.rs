@@ -1,44 +1,44 @@
 //! Lists a server's committed transactions for an operator, one segment of the log at a time.
 
-use super::state::State;
+use super::state::NodeState;
 use crate::journal::RecentEvents;
-use crate::net::admin::command::{LogDetail, Report, ServerLog, withheld};
-use crate::shard::history::committed_log::{Listing, Phase, Replay};
+use crate::net::admin::command::{AdminReport, CommittedLogReport, LogDetail, refusal_if_disputed};
+use crate::shard::history::committed_log::{CommitLister, Listing, Phase};
 use crate::wal::SharedDisk;
 
 /// The maximum number of transactions in one report. This many fit into one frame and into a
 /// server's memory.
 const MAX_TRANSACTIONS: usize = 500_000;
 /// The size of an idempotency key or an account name, measured in transactions.
-const TEXT_COUNTS_FOR: usize = 4;
+const TEXT_WEIGHT: usize = 4;
 
 /// A listing that is being read from the log.
 pub(super) struct ListingJob {
     detail: LogDetail,
-    replay: Replay,
+    replay: CommitLister,
     listing: Listing,
     /// The size of the listing so far, measured in transactions.
     size: usize,
 }
 
 impl ListingJob {
-    pub(super) fn new<D: SharedDisk>(detail: LogDetail, state: &State<D>) -> ListingJob {
+    pub(super) fn new<D: SharedDisk>(detail: LogDetail, state: &NodeState<D>) -> ListingJob {
         let with_phases = matches!(detail, LogDetail::Full { with_phases: true, .. });
-        let replay = Replay::new(&state.wal, state.shard.bank().applied()).with_phases(with_phases);
+        let replay = CommitLister::new(&state.wal, state.shard.bank().applied()).with_phases(with_phases);
         ListingJob { detail, replay, listing: Listing::default(), size: 0 }
     }
 
     /// Reads the next part. Returns the report once the listing is complete or has failed.
-    pub(super) fn advance<D: SharedDisk>(&mut self, state: &mut State<D>) -> Option<Report> {
+    pub(super) fn advance<D: SharedDisk>(&mut self, state: &mut NodeState<D>) -> Option<AdminReport> {
         let me = state.shard.id();
         let (mut part, is_last) = match self.replay.advance(&state.wal, &state.shard) {
-            _ if state.shard.is_silent() => return withheld(&state.shard),
+            _ if state.shard.is_silent() => return refusal_if_disputed(&state.shard),
             Ok(read) => read,
             // This damage affects only the history. The core detects damage to its own state by
             // itself.
             Err(e) => {
                 state.damage.push(e.what());
-                return Some(Report::Failed(format!("{me}: {}", e.what())));
+                return Some(AdminReport::Failed(format!("{me}: {}", e.what())));
             }
         };
         if self.detail == LogDetail::Transfers {
@@ -46,7 +46,7 @@ impl ListingJob {
         }
         self.size += size_of_part(&part);
         if self.size > MAX_TRANSACTIONS {
-            return Some(Report::Failed(format!(
+            return Some(AdminReport::Failed(format!(
                 "{me}: its log has more than {MAX_TRANSACTIONS} transactions; list them where its directory is, with \
                  `bank log DIR`"
             )));
@@ -55,25 +55,25 @@ impl ListingJob {
         is_last.then(|| self.report(state))
     }
 
-    fn report<D: SharedDisk>(&mut self, state: &State<D>) -> Report {
+    fn report<D: SharedDisk>(&mut self, state: &NodeState<D>) -> AdminReport {
         let keys = self.listing.take_keys();
         let phases = std::mem::take(&mut self.listing.phases);
         let listing = std::mem::take(&mut self.listing);
         let keys = if self.detail == LogDetail::Transfers { None } else { Some(keys) };
-        let mut log = ServerLog { listing, keys, phases, ..ServerLog::default() };
+        let mut log = CommittedLogReport { listing, keys, phases, ..CommittedLogReport::default() };
         if let LogDetail::Full { journal_end, .. } = self.detail {
             log.events = Some(RecentEvents::read(&state.shard, state.wal.disk(), journal_end));
             log.ballots = self.replay.ballots().clone();
         }
-        Report::Log(Box::new(log))
+        AdminReport::Log(Box::new(log))
     }
 }
 
 fn size_of_part(part: &Listing) -> usize {
     let phases = part.phases.iter().map(|entry| match &entry.phase {
         Phase::Prepare(transfers) => transfers.len(),
-        Phase::PrepareNamed(transfers) => 2 * TEXT_COUNTS_FOR * transfers.len(),
+        Phase::PrepareNamed(transfers) => 2 * TEXT_WEIGHT * transfers.len(),
         Phase::Commit | Phase::Abort => 1,
     });
-    part.committed.len() + TEXT_COUNTS_FOR * part.keys.len() + phases.sum::<usize>()
+    part.committed.len() + TEXT_WEIGHT * part.keys.len() + phases.sum::<usize>()
 }

@@ -47,22 +47,22 @@ use crate::base::types::{ClientId, NodeId, Time};
 use crate::gateway::server::Gateway;
 use crate::journal::Journal;
 use crate::journal::cold::Volume;
-use crate::net::admin::command::{AdminCommand, Report};
-use crate::net::admin::config_changes::ConfigNews;
+use crate::net::admin::command::{AdminCommand, AdminReport};
+use crate::net::admin::config_changes::ConfigState;
 use crate::net::admin::status::Status;
 use crate::net::admin::users::{UsersAnswer, UsersNote, UsersRequest};
 use crate::net::connections::coordinator_io::Refusals;
-use crate::net::connections::{Audience, Conns, Context, Item, Received, Role, refusals};
+use crate::net::connections::{Audience, ConnectionRole, Conns, Context, Received, ReceivedItem, refusals};
 use crate::node::event_loop::gateway_links::GatewayLinks;
 use crate::node::handshake::{Handshake, Rejection};
 use crate::node::listeners::Listeners;
-use crate::node::turn_log::{Damage, LoopState, StatusPublisher};
+use crate::node::turn_log::{LoopState, ReportedDamage, StatusPublisher};
 use crate::paxos::Message;
-use crate::runner::trace::{Recorder, ServerTap, What};
+use crate::runner::trace::{Recorder, ServerTap, TraceEventKind};
 use crate::shard::witness::Testimony;
 use crate::shard::{Input, UnlistedCluster, drive};
 use crate::two_phase;
-use crate::two_phase::message::{Refusal, Request, Response};
+use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 use crate::wal::SharedDisk;
 
 use admin::PendingCommands;
@@ -71,13 +71,13 @@ pub(crate) use backups::last_backup;
 use clocks::Clocks;
 use completeness::Completeness;
 use findings::Probes;
-use graceful_shutdown::Leaving;
+use graceful_shutdown::ShutdownState;
 use journal::JournalThreads;
 use outputs::NodePorts;
 use settings::OtherTimeouts;
-pub use state::State;
-pub(crate) use state::{StateReader, Unreadable};
-use statements::{Asked, Statements};
+pub use state::NodeState;
+pub(crate) use state::{StateReadError, StateReader};
+use statements::{StatementRequests, Statements};
 use users::UserKeeper;
 pub use volumes::Directories;
 use volumes::Volumes;
@@ -95,17 +95,17 @@ const FIRST_PROBE: usize = 1 << 49;
 
 /// The interval at which the server removes the parts of its log that are older than the retention
 /// period.
-const RETIRE_EVERY: Duration = Duration::from_secs(3600);
+const RETIRE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// A message on the control channel of a server's thread.
 pub enum Control {
-    Admin(AdminCommand, Sender<Report>),
+    Admin(AdminCommand, Sender<AdminReport>),
     /// Pause (`true`) or resume the recovery of transactions in doubt (T4). This is not an
     /// [`AdminCommand`], because a program that exited during the pause would leave accounts locked
     /// in servers that outlive it.
     PauseRecovery(bool),
     /// The configuration file has changed.
-    Configured(Arc<ConfigNews>),
+    Configured(Arc<ConfigState>),
     /// Stop gracefully; see [`graceful_shutdown`].
     Leave,
     /// Stop cleanly after this turn, without handing anything over, because the whole bank is
@@ -118,7 +118,7 @@ pub enum Control {
 /// Everything that a server's loop owns when it starts.
 pub struct Setup<D: SharedDisk> {
     pub context: Context,
-    pub state: Arc<Mutex<State<D>>>,
+    pub state: Arc<Mutex<NodeState<D>>>,
     pub clock: Clock,
     pub poll: Poll,
     pub waker: Arc<Waker>,
@@ -146,7 +146,7 @@ struct Node<D: SharedDisk> {
     me: NodeId,
     peers: Vec<NodeId>,
     opener: Opener,
-    state: Arc<Mutex<State<D>>>,
+    state: Arc<Mutex<NodeState<D>>>,
     journal: Journal<D>,
     _journal_threads: JournalThreads,
     conns: Conns,
@@ -164,17 +164,17 @@ struct Node<D: SharedDisk> {
     probes: Option<Probes>,
     clocks: Clocks,
     other_timeouts: OtherTimeouts,
-    config_news: Option<Arc<ConfigNews>>,
+    latest_config: Option<Arc<ConfigState>>,
     completeness: Completeness,
     volumes: Volumes,
     inspect_at: Time,
     logged_cuts: usize,
     /// Whether an operator has disconnected the server with [`AdminCommand::Fail`].
-    failed: bool,
-    leaving: Option<Leaving>,
+    is_disconnected: bool,
+    shutdown: Option<ShutdownState>,
     pending: PendingCommands,
     audits: Audits,
-    asked: Asked,
+    statement_requests: StatementRequests,
     statements: Statements<D>,
     /// Inputs that report requests to other clusters which could not be sent. The core gets them in
     /// the next turn.
@@ -201,9 +201,9 @@ pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Reco
     if let Err(e) = &result {
         let is_unlisted = e.get_ref().is_some_and(|cause| cause.is::<UnlistedCluster>());
         if is_unlisted || drive::divergence(e).is_some() || drive::newer_rules(e).is_some() {
-            log::error!("{} stops for good: {e}", node.me);
+            log::error!("{} stops permanently: {e}", node.me);
         } else {
-            log::error!("{} stops for good, its disk failed: {e}", node.me);
+            log::error!("{} stops permanently, its disk failed: {e}", node.me);
         }
         node.publisher.stopped(e);
     }
@@ -225,7 +225,7 @@ impl<D: SharedDisk> Node<D> {
             admin,
             directories,
         } = setup;
-        let State { shard, wal, .. } = &*state.lock();
+        let NodeState { shard, wal, .. } = &*state.lock();
         let now = clock.now();
         let registry = poll.registry();
         let listeners = Listeners::open(registry, [LISTENER, SECOND_LISTENER], listeners, now)?;
@@ -256,7 +256,7 @@ impl<D: SharedDisk> Node<D> {
             gateway_links: GatewayLinks::new(gateway_conns),
             clocks: Clocks::new(&conns.context.timeouts),
             other_timeouts: OtherTimeouts::default(),
-            config_news: None,
+            latest_config: None,
             conns,
             state: state.clone(),
             journal,
@@ -266,7 +266,7 @@ impl<D: SharedDisk> Node<D> {
             rejections: Refusals::default(),
             handshake: Handshake::new(me, admin),
             older_clients: BTreeSet::new(),
-            retire_at: now + RETIRE_EVERY,
+            retire_at: now + RETIRE_INTERVAL,
             control,
             publisher: StatusPublisher::new(status),
             probes,
@@ -274,11 +274,11 @@ impl<D: SharedDisk> Node<D> {
             volumes: Volumes::new(me, directories.data, cold),
             inspect_at: now,
             logged_cuts: 0,
-            failed: false,
-            leaving: None,
+            is_disconnected: false,
+            shutdown: None,
             pending: PendingCommands::default(),
             audits,
-            asked: Asked::default(),
+            statement_requests: StatementRequests::default(),
             statements,
             unsent: Vec::new(),
             tap: None,
@@ -288,9 +288,9 @@ impl<D: SharedDisk> Node<D> {
 
     fn run(&mut self, poll: &mut Poll) -> io::Result<()> {
         let mut events = Events::with_capacity(256);
-        let mut received: Vec<Item> = Vec::new();
+        let mut received: Vec<ReceivedItem> = Vec::new();
         let mut inputs: Vec<Input> = Vec::new();
-        let guarded = self.state.clone();
+        let shared_state = self.state.clone();
         let mut timeout = Duration::ZERO;
         loop {
             if let Err(e) = poll.poll(&mut events, Some(timeout))
@@ -298,7 +298,7 @@ impl<D: SharedDisk> Node<D> {
             {
                 return Err(e);
             }
-            let state = &mut *guarded.lock();
+            let state = &mut *shared_state.lock();
             state.is_in_turn = true;
             let now = self.clock.now();
             for event in &events {
@@ -307,11 +307,13 @@ impl<D: SharedDisk> Node<D> {
                     token @ (LISTENER | SECOND_LISTENER) => self.listeners.wake(token, now),
                     Token(token) if token >= FIRST_PROBE => {
                         if let Some(probes) = &mut self.probes {
-                            probes.conns.wake(event);
+                            probes.conns.handle_event(event);
                         }
                     }
-                    Token(token) if token >= GATEWAY_FIRST_CONN => self.gateway_links.conns.wake(event),
-                    _ => self.conns.wake(event),
+                    Token(token) if token >= GATEWAY_FIRST_CONN => {
+                        self.gateway_links.conns.handle_event(event)
+                    }
+                    _ => self.conns.handle_event(event),
                 }
             }
             self.listeners.accept(self.me, now, &mut self.conns, &mut received);
@@ -320,19 +322,19 @@ impl<D: SharedDisk> Node<D> {
             // than the start of the turn.
             let now = self.clock.now();
             inputs.push(Input::WallTime(wall_time()));
-            self.conns.tend(now, &mut received);
+            self.conns.maintain(now, &mut received);
             for item in received.drain(..) {
-                self.take(state, now, item, &mut inputs);
+                self.handle_item(state, now, item, &mut inputs);
             }
             self.resume_commands(state, now, &mut inputs);
-            if !self.take_commands(state, now, &mut inputs) {
+            if !self.handle_control_messages(state, now, &mut inputs) {
                 return Ok(());
             }
-            if self.failed {
+            if self.is_disconnected {
                 inputs.clear();
             } else {
                 if let Some(users) = &mut self.users {
-                    inputs.extend(users.tend(now, &state.shard, &mut self.conns));
+                    inputs.extend(users.tick(now, &state.shard, &mut self.conns));
                 }
                 self.gateway_links.receive(now, &mut self.gateway);
                 let finished =
@@ -349,8 +351,8 @@ impl<D: SharedDisk> Node<D> {
             self.inspect_when_due(state, now);
             self.publish(state, now);
             self.conns.flush(&mut received);
-            if !self.failed {
-                self.tend_log(state, now)?;
+            if !self.is_disconnected {
+                self.maintain_log(state, now)?;
             }
             if self.may_stop(state, now, &mut received) {
                 log::info!("{} stops", self.me);
@@ -362,10 +364,10 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Returns the timeout for the next `poll`.
-    fn timeout(&self, state: &State<D>) -> Duration {
+    fn timeout(&self, state: &NodeState<D>) -> Duration {
         let now = self.clock.now();
         let work = state.shard.has_backlog() || state.wal.has_work() || !self.unsent.is_empty();
-        let backlog = !self.failed
+        let backlog = !self.is_disconnected
             && (work
                 || self.journal.has_work()
                 || self.gateway.has_more(&self.conns)
@@ -374,7 +376,7 @@ impl<D: SharedDisk> Node<D> {
             return Duration::ZERO;
         }
         let mut deadline = self.listeners.next_deadline();
-        if !self.failed {
+        if !self.is_disconnected {
             let shard = Some(state.shard.next_deadline());
             let redial = self.conns.redial_due(&self.peers);
             let gateway = self.gateway.next_deadline();
@@ -382,12 +384,12 @@ impl<D: SharedDisk> Node<D> {
             deadline = [shard, redial, gateway, users, deadline].into_iter().flatten().min();
         }
         // Any other work ends the wait through the waker or a socket.
-        let idle = Duration::from_millis(if self.leaving.is_some() { 10 } else { 1_000 });
+        let idle = Duration::from_millis(if self.shutdown.is_some() { 10 } else { 1_000 });
         deadline.map_or(idle, |deadline| until(now, deadline)).min(idle)
     }
 
     /// Runs one turn of the core on `inputs`.
-    fn turn(&mut self, state: &mut State<D>, now: Time, inputs: &mut Vec<Input>) -> io::Result<()> {
+    fn turn(&mut self, state: &mut NodeState<D>, now: Time, inputs: &mut Vec<Input>) -> io::Result<()> {
         self.conns.dial_resolved(now);
         for peer in self.peers.clone() {
             self.conns.dial(now, peer, self.opener);
@@ -403,7 +405,7 @@ impl<D: SharedDisk> Node<D> {
             conns: &mut self.conns,
             turn: self.publisher.turn(),
             unsent: &mut self.unsent,
-            asked: &mut self.asked,
+            statement_requests: &mut self.statement_requests,
             me: self.me,
             clock: self.clock,
             flushed: Instant::now(),
@@ -417,43 +419,43 @@ impl<D: SharedDisk> Node<D> {
                 tap.turn(now, shard, wal, std::mem::take(inputs), &mut ports, |_| recorder.now())
             }
         }?;
-        self.journal.tend(shard, &mut ports)
+        self.journal.poll(shard, &mut ports)
     }
 
     /// Passes the statement requests that the core has answered to the thread that reads
     /// statements, and sends the statements that are ready.
-    fn answer_statements(&mut self, state: &State<D>) {
-        self.statements.begin(&mut self.asked, &state.wal);
+    fn answer_statements(&mut self, state: &NodeState<D>) {
+        self.statements.begin(&mut self.statement_requests, &state.wal);
         for (client, response) in self.statements.answers() {
             self.conns.send(client.0 as usize, kind::RESPONSE, &response);
         }
     }
 
     /// Does the maintenance of the log that no reply has to wait for.
-    fn tend_log(&mut self, state: &mut State<D>, now: Time) -> io::Result<()> {
-        drive::remember(&mut state.shard, &mut state.wal)?;
+    fn maintain_log(&mut self, state: &mut NodeState<D>, now: Time) -> io::Result<()> {
+        drive::store_witness_memory(&mut state.shard, &mut state.wal)?;
         if self.retire_at <= now {
-            self.retire_at = now + RETIRE_EVERY;
+            self.retire_at = now + RETIRE_INTERVAL;
             state.wal.retire_audit()?;
         }
         state.wal.prepare_ahead().map(drop)
     }
 
     /// Records in the trace that an operator has disconnected or reconnected this server.
-    fn record_change(&self, what: What) {
+    fn record_change(&self, what: TraceEventKind) {
         if let Some(tap) = self.tap.as_ref().filter(|tap| tap.is_on()) {
             tap.changed(tap.recorder().now(), what);
         }
     }
 
-    fn publish(&mut self, state: &mut State<D>, now: Time) {
+    fn publish(&mut self, state: &mut NodeState<D>, now: Time) {
         let (bytes_in, bytes_out) = self.conns.bytes();
         let (gateway_in, gateway_out) = self.gateway_links.conns.bytes();
-        self.publisher.turn().damage.extend(state.damage.drain(..).map(Damage::Other));
+        self.publisher.turn().damage.extend(state.damage.drain(..).map(ReportedDamage::Other));
         let figures = LoopState {
             uptime: uptime(self.clock.now()),
-            failed: self.failed,
-            leaving: self.leaving.is_some(),
+            is_disconnected: self.is_disconnected,
+            leaving: self.shutdown.is_some(),
             bytes: (bytes_in + gateway_in, bytes_out + gateway_out),
             dropped: self.conns.dropped,
             served: self.gateway.served(),
@@ -466,40 +468,46 @@ impl<D: SharedDisk> Node<D> {
     // ---- connections ----
 
     /// Handles one message, or the end of a connection.
-    fn take(&mut self, state: &mut State<D>, now: Time, item: Item, inputs: &mut Vec<Input>) {
-        let Item { token, role, received } = item;
+    fn handle_item(
+        &mut self,
+        state: &mut NodeState<D>,
+        now: Time,
+        item: ReceivedItem,
+        inputs: &mut Vec<Input>,
+    ) {
+        let ReceivedItem { token, role, received } = item;
         match received {
-            Received::Hello(hello) => return self.greet(now, token, &hello),
-            Received::Capabilities(theirs) => return self.take_capabilities(token, role, theirs, inputs),
+            Received::Hello(hello) => return self.handle_hello(now, token, &hello),
+            Received::Capabilities(theirs) => return self.handle_capabilities(token, role, theirs, inputs),
             Received::Testimony(testimony, wall) => {
                 if self.admit_witness(now, token, role, testimony.from, wall) {
-                    self.take_testimony(state, now, testimony, inputs);
+                    self.handle_testimony(state, now, testimony, inputs);
                 }
                 return;
             }
-            Received::Failures(failures) if role == Role::Client => {
+            Received::Failures(failures) if role == ConnectionRole::Client => {
                 return self.gateway.failures.add(&failures);
             }
-            Received::UsersNote(note) => return self.take_users_note(state, now, token, note),
+            Received::UsersNote(note) => return self.handle_users_note(state, now, token, note),
             Received::Users(request) => return self.answer_about_users(state, now, token, request),
             Received::Admin(command) => {
                 return self.command_over_the_wire(state, now, command, token, inputs);
             }
-            Received::Closed => return self.closed(token, role, inputs),
+            Received::Closed => return self.handle_closed(token, role, inputs),
             Received::Established(server) if self.peers.contains(&server) => return,
             Received::Established(server) => {
                 inputs.push(Input::Remote(two_phase::Input::Connected(server)));
             }
             Received::Reject(why) => {
-                let Role::Dialled(from) = role else { return };
-                if self.rejections.is_news(from, &why) {
+                let ConnectionRole::Dialled(from) = role else { return };
+                if self.rejections.record_if_new(from, &why) {
                     log::error!("{}: {why}", self.me);
                 }
                 return;
             }
             Received::Peer(message) => {
-                let Role::Peer(from) = role else { return };
-                self.handshake.heard_from(from, now);
+                let ConnectionRole::Peer(from) = role else { return };
+                self.handshake.record_message(from, now);
                 if let Some(decided) = message.as_paxos().and_then(Message::decided) {
                     self.publisher.note_decided(decided);
                     if let Some(users) = &mut self.users {
@@ -508,16 +516,16 @@ impl<D: SharedDisk> Node<D> {
                 }
                 inputs.push(Input::Peer { from, message });
             }
-            Received::Request(_) if role == Role::Caller => {
+            Received::Request(_) if role == ConnectionRole::Caller => {
                 let why = "only operators write to the logs of shards; this user has another role";
-                return self.turn_away(token, why);
+                return self.reject(token, why);
             }
-            Received::Request(request) => self.take_request(state, token, request, inputs),
+            Received::Request(request) => self.handle_request(state, token, request, inputs),
             Received::Response(response) => {
-                let Role::Dialled(from) = role else { return };
+                let ConnectionRole::Dialled(from) = role else { return };
                 inputs.push(Input::Remote(two_phase::Input::Response { from, response }));
             }
-            Received::Resp(_) | Received::Http(_) if self.failed => {
+            Received::Resp(_) | Received::Http(_) if self.is_disconnected => {
                 return self.conns.close(token, "the server is disconnected", &mut Vec::new());
             }
             Received::Resp(request) => {
@@ -525,7 +533,7 @@ impl<D: SharedDisk> Node<D> {
                 self.gateway.request(now, visitor, request, &state.shard);
             }
             Received::Http(request) => self.gateway.http_request(now, &mut self.conns, token, request),
-            Received::Call(_) | Received::NamedCalls(_) if self.failed => return,
+            Received::Call(_) | Received::NamedCalls(_) if self.is_disconnected => return,
             Received::Call(call) => self.gateway.call(now, &mut self.conns, token, call),
             Received::NamedCalls(calls) => self.gateway.call_named(now, &mut self.conns, token, calls),
             Received::CallAnswer(_) | Received::Stamps(_) | Received::Failures(_) => return,
@@ -533,13 +541,19 @@ impl<D: SharedDisk> Node<D> {
         self.publisher.turn().messages_in += 1;
     }
 
-    fn take_capabilities(&mut self, token: usize, role: Role, theirs: Capabilities, inputs: &mut Vec<Input>) {
+    fn handle_capabilities(
+        &mut self,
+        token: usize,
+        role: ConnectionRole,
+        theirs: Capabilities,
+        inputs: &mut Vec<Input>,
+    ) {
         match role {
-            Role::Admin => _ = self.pending.versions.insert(token, theirs.newest_version),
-            Role::Client if !Feature::Splits.is_in(theirs.highest_level) => {
+            ConnectionRole::Admin => _ = self.pending.versions.insert(token, theirs.newest_version),
+            ConnectionRole::Client if !Feature::Splits.is_in(theirs.highest_level) => {
                 _ = self.older_clients.insert(token)
             }
-            Role::Peer(server) => {
+            ConnectionRole::Peer(server) => {
                 self.note_timeouts(server, token);
                 inputs.push(Input::Supports { server, level: theirs.highest_level });
             }
@@ -547,33 +561,39 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    fn take_request(&mut self, state: &State<D>, token: usize, request: Request, inputs: &mut Vec<Input>) {
+    fn handle_request(
+        &mut self,
+        state: &NodeState<D>,
+        token: usize,
+        request: ShardRequest,
+        inputs: &mut Vec<Input>,
+    ) {
         // G6: an older coordinator cannot decode the answer *moved*, which a shard gives even
         // before the cut.
         if state.shard.bank().ledger().added_clusters() > 0 && self.older_clients.contains(&token) {
             let why = "the bank has grown, and the coordinators of release 0.3.0 and earlier know no splits; \
                        upgrade this program";
-            return self.turn_away(token, why);
+            return self.reject(token, why);
         }
         // U2: a probe is exempt, because it only asks who leads, and may start the election that
         // this server is waiting for.
-        if self.conns.is_unconfirmed(token) && !matches!(request, Request::Probe { .. }) {
-            let refusal = Response::Refused { request: request.number(), why: Refusal::NoQuorum };
+        if self.conns.is_unconfirmed(token) && !matches!(request, ShardRequest::Probe { .. }) {
+            let refusal = ShardResponse::Refused { request: request.number(), why: ServerRefusal::NoQuorum };
             self.conns.send(token, kind::RESPONSE, &refusal);
             return;
         }
         let client = ClientId(token as u64);
-        self.asked.note(client, &request);
+        self.statement_requests.note(client, &request);
         inputs.push(Input::Request { client, request });
     }
 
-    fn take_users_note(&mut self, state: &State<D>, now: Time, token: usize, note: UsersNote) {
+    fn handle_users_note(&mut self, state: &NodeState<D>, now: Time, token: usize, note: UsersNote) {
         if let Some(users) = &mut self.users {
-            users.hear(now, token, note, &state.shard, &mut self.conns);
+            users.handle_note(now, token, note, &state.shard, &mut self.conns);
         }
     }
 
-    fn answer_about_users(&mut self, state: &State<D>, now: Time, token: usize, request: UsersRequest) {
+    fn answer_about_users(&mut self, state: &NodeState<D>, now: Time, token: usize, request: UsersRequest) {
         let answer =
             self.users.as_mut().map(|users| users.answer(now, token, request, &state.shard, &mut self.conns));
         self.conns.send(token, kind::USERS_ANSWER, &answer.unwrap_or(UsersAnswer::OnlyFile));
@@ -586,60 +606,62 @@ impl<D: SharedDisk> Node<D> {
         &mut self,
         now: Time,
         token: usize,
-        role: Role,
+        role: ConnectionRole,
         from: NodeId,
         wall: Option<u64>,
     ) -> bool {
         // A server of another cluster connects as a client.
         let is_remote = self.conns.context.roster().has_server(from) && !self.peers.contains(&from);
-        if role == Role::Client
+        if role == ConnectionRole::Client
             && is_remote
             && self.conns.login(token).is_ok_and(|login| login.may_speak_for(from))
         {
             self.conns.exempt_witness(token, from);
             self.note_timeouts(from, token);
             if let Some(wall) = wall {
-                self.clocks.read(now, from, wall);
+                self.clocks.record(now, from, wall);
             }
             return true;
         }
-        role == Role::Peer(from)
+        role == ConnectionRole::Peer(from)
     }
 
     /// Passes the message of an admitted witness to the core.
-    fn take_testimony(
+    fn handle_testimony(
         &mut self,
-        state: &mut State<D>,
+        state: &mut NodeState<D>,
         now: Time,
         testimony: Box<Testimony>,
         inputs: &mut Vec<Input>,
     ) {
         let mut closed = Vec::new();
         if let Some(process) = testimony.asks {
-            self.conns.has_started(now, testimony.from, process, &mut closed);
+            self.conns.record_process(now, testimony.from, process, &mut closed);
         }
         for item in closed {
-            self.take(state, now, item, inputs);
+            self.handle_item(state, now, item, inputs);
         }
         inputs.push(Input::Testimony(testimony));
     }
 
-    fn closed(&mut self, token: usize, role: Role, inputs: &mut Vec<Input>) {
+    fn handle_closed(&mut self, token: usize, role: ConnectionRole, inputs: &mut Vec<Input>) {
         self.other_timeouts.closed(token);
         self.older_clients.remove(&token);
         match role {
-            Role::Resp | Role::Http | Role::Caller => self.gateway.disconnected(token),
-            Role::Peer(from) => self.handshake.peer_closed(from, token),
-            Role::Admin => {
+            ConnectionRole::Resp | ConnectionRole::Http | ConnectionRole::Caller => {
+                self.gateway.disconnected(token)
+            }
+            ConnectionRole::Peer(from) => self.handshake.peer_closed(from, token),
+            ConnectionRole::Admin => {
                 self.pending.versions.remove(&token);
                 self.audits.forget(token);
             }
-            Role::Client => {
+            ConnectionRole::Client => {
                 self.gateway.disconnected(token);
-                self.asked.forget(ClientId(token as u64));
+                self.statement_requests.forget(ClientId(token as u64));
                 inputs.push(Input::ClientGone(ClientId(token as u64)));
             }
-            Role::Dialled(server) if !self.peers.contains(&server) => {
+            ConnectionRole::Dialled(server) if !self.peers.contains(&server) => {
                 inputs.push(Input::Remote(two_phase::Input::Disconnected(server)));
             }
             _ => {}
@@ -647,21 +669,23 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Sends the reason `why` to the other end, and closes the connection.
-    fn turn_away(&mut self, token: usize, why: &str) {
+    fn reject(&mut self, token: usize, why: &str) {
         refusals::LOGINS.log(format_args!("{} rejects {}: {why}", self.me, self.conns.name(token)));
         self.conns.send(token, kind::REJECT, &format!("{} turned it away: {why}", self.me));
         self.conns.drain(token, why, &mut Vec::new());
     }
 
     /// Admits or rejects the other end of a connection, which has sent its hello.
-    fn greet(&mut self, now: Time, token: usize, hello: &Hello) {
+    fn handle_hello(&mut self, now: Time, token: usize, hello: &Hello) {
         let audience = self.conns.audience(token);
         let login = self.conns.login(token).cloned().map_err(Rejection::from);
         let admitted = login
             .and_then(|login| self.handshake.admit(now, &self.conns.context, token, audience, &login, hello));
         match admitted {
-            Err(why) => self.turn_away(token, &why.to_string()),
-            Ok(role) if !self.failed || role == Role::Admin => self.conns.greet(token, role),
+            Err(why) => self.reject(token, &why.to_string()),
+            Ok(role) if !self.is_disconnected || role == ConnectionRole::Admin => {
+                self.conns.assign_role(token, role)
+            }
             Ok(_) => self.conns.close(token, "the server is disconnected", &mut Vec::new()),
         }
     }

@@ -6,14 +6,14 @@ use crate::base::clock::{Clock, uptime, wall_time};
 use crate::base::codec::{Opener, kind};
 use crate::base::config::Rules;
 use crate::base::types::{ClientId, NodeId, Time};
-use crate::net::admin::status::{Won, lost};
+use crate::net::admin::status::{Won, lost_slots_message};
 use crate::net::connections::Conns;
-use crate::node::event_loop::statements::Asked;
-use crate::node::turn_log::{Damage, TurnLog};
+use crate::node::event_loop::statements::StatementRequests;
+use crate::node::turn_log::{ReportedDamage, TurnLog};
 use crate::paxos;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
-use crate::shard::{self, Notice, PeerMessage, Rollback, Shard};
+use crate::shard::{self, DetectedRollback, Notice, PeerMessage, Shard};
 use crate::two_phase::{self, message};
 use crate::wal::CommitStats;
 
@@ -27,7 +27,7 @@ pub(super) struct NodePorts<'a> {
     pub turn: &'a mut TurnLog,
     /// Collects the inputs that report requests to other clusters which could not be sent.
     pub unsent: &'a mut Vec<two_phase::Input>,
-    pub asked: &'a mut Asked,
+    pub statement_requests: &'a mut StatementRequests,
     /// The time at which the sockets were last flushed, which is when the sync of this turn began.
     pub flushed: Instant,
 }
@@ -41,18 +41,18 @@ impl Ports for NodePorts<'_> {
         }
     }
 
-    fn client(&mut self, to: ClientId, response: message::Response) {
-        let Some(response) = self.asked.complete(to, response) else { return };
+    fn client(&mut self, to: ClientId, response: message::ShardResponse) {
+        let Some(response) = self.statement_requests.intercept(to, response) else { return };
         if self.conns.send(to.0 as usize, kind::RESPONSE, &response) {
             self.turn.messages_out += 1;
         }
     }
 
     fn stepped(&mut self, shard: &Shard) {
-        self.asked.stepped(shard);
+        self.statement_requests.record_state(shard);
     }
 
-    fn remote(&mut self, to: NodeId, request: message::Request) {
+    fn remote(&mut self, to: NodeId, request: message::ShardRequest) {
         match self.conns.send_request(to, &request) {
             Ok(()) => self.turn.messages_out += 1,
             Err(failure) => self.unsent.push(*failure),
@@ -106,7 +106,7 @@ impl Ports for NodePorts<'_> {
                     "{me}: slot {slot} was damaged; its value came from another server and is stored again"
                 )
             }
-            Lost { slots, decided } => self.turn.lost = Some(lost(slots, *decided)),
+            Lost { slots, decided } => self.turn.lost = Some(lost_slots_message(slots, *decided)),
             Ignored { from, what } => log::warn!("{me}: ignored {what} from {from}"),
             _ => log::debug!("{me}: {event:?}"),
         }
@@ -121,7 +121,7 @@ impl Ports for NodePorts<'_> {
                 // The core's clock does not advance during a turn, and a server without peers
                 // proposes and decides in the same turn. So add the time that this turn has taken.
                 let latency = *latency + self.clock.now().since(self.now);
-                self.turn.led.push((*transactions, latency));
+                self.turn.led_slots.push((*transactions, latency));
             }
             Applied { .. } => {}
             RulesProposed(Rules { level, locks }) => {
@@ -130,27 +130,29 @@ impl Ports for NodePorts<'_> {
             TooSlow => {
                 log::warn!("{me} is too slow to lead; it transfers its leadership if another server can lead")
             }
-            DiskFromThePast { witness } => log::error!("{me}: {witness} reports that {}", Rollback::Disk(me)),
+            DiskFromThePast { witness } => {
+                log::error!("{me}: {witness} reports that {}", DetectedRollback::Disk(me))
+            }
             Recovering { id } => log::info!("{me} finishes {id}, which has been in doubt for too long"),
             SnapshotBegun { from, slot } => {
                 log::info!("{me} lags: {from} sends it the snapshot of slot {slot}")
             }
-            SnapshotInstalled { slot } => log::info!("{me} goes on from the snapshot of slot {slot}"),
+            SnapshotInstalled { slot } => log::info!("{me} continues from the snapshot of slot {slot}"),
             SnapshotRefused { from, slot, why } => {
                 log::error!("{me} refuses the snapshot of slot {slot} from {from}: {why}")
             }
             SnapshotDamaged { slot, why } => {
                 log::warn!("{me} cannot send the snapshot of slot {slot}: {why}");
-                self.turn.damage.push(Damage::Other(why.clone()));
+                self.turn.damage.push(ReportedDamage::Other(why.clone()));
             }
             LogDamaged { slot, why } => {
                 log::debug!("{me} cannot read slot {slot} back: {why}");
-                self.turn
-                    .damage
-                    .push(Damage::Other(format!("slot {slot} is decided and cannot be read back: {why}")));
+                self.turn.damage.push(ReportedDamage::Other(format!(
+                    "slot {slot} is decided and cannot be read back: {why}"
+                )));
             }
-            Journal(Notice::Damaged(why)) => self.turn.damage.push(Damage::Journal(why.clone())),
-            Journal(Notice::IndexDamaged(why)) => self.turn.damage.push(Damage::Other(why.clone())),
+            Journal(Notice::Damaged(why)) => self.turn.damage.push(ReportedDamage::Journal(why.clone())),
+            Journal(Notice::IndexDamaged(why)) => self.turn.damage.push(ReportedDamage::Other(why.clone())),
             Journal(Notice::Fetched { from, start, end }) => {
                 log::info!("{me} has fetched bytes {start} to {end} of its journal from {from}")
             }

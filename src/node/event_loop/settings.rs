@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Time};
-use crate::net::admin::config_changes::ConfigNews;
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::config_changes::ConfigState;
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::node::event_loop::findings::Probes;
-use crate::node::event_loop::state::State;
+use crate::node::event_loop::state::NodeState;
 use crate::node::event_loop::{FIRST_PROBE, Node};
 use crate::node::health::list;
 use crate::shard::Input;
 use crate::wal::SharedDisk;
 
 /// The maximum number of servers that a finding lists by name.
-const MAX_NAMED: usize = 6;
+const MAX_LISTED_SERVERS: usize = 6;
 
 /// The timeouts of the servers that are connected to this one: its peers, and its witnesses in
 /// other clusters.
@@ -54,12 +54,12 @@ impl OtherTimeouts {
             .map(|(server, _)| server)
             .collect();
         let whom = match servers.len() {
-            ..=MAX_NAMED => list(&servers),
+            ..=MAX_LISTED_SERVERS => list(&servers),
             many => format!("{many} other servers"),
         };
         let (name, ours, theirs) = first;
         let text = format!("[timeouts] {name} is {ours} here, and {theirs} at {whom}");
-        Some(Finding::new(Kind::TimeoutsDiffer, text))
+        Some(Finding::new(FindingKind::TimeoutsDiffer, text))
     }
 }
 
@@ -73,23 +73,23 @@ impl<D: SharedDisk> Node<D> {
 
     /// Switches to the addresses in the reloaded configuration file, and keeps its findings for the
     /// next inspection.
-    pub(super) fn follow_config(
+    pub(super) fn apply_config(
         &mut self,
-        state: &mut State<D>,
+        state: &mut NodeState<D>,
         now: Time,
-        news: Arc<ConfigNews>,
+        config: Arc<ConfigState>,
         inputs: &mut Vec<Input>,
     ) {
-        if news.addresses != self.conns.context.addresses {
+        if config.addresses != self.conns.context.addresses {
             let mut closed = Vec::new();
-            self.conns.move_to(&news.addresses, &mut closed);
+            self.conns.move_to(&config.addresses, &mut closed);
             for item in closed {
-                self.take(state, now, item, inputs);
+                self.handle_item(state, now, item, inputs);
             }
-            self.gateway_links.move_to(now, &news.addresses, &mut self.gateway);
+            self.gateway_links.move_to(now, &config.addresses, &mut self.gateway);
             let mut probing = self.probes.take().map(|probes| probes.conns);
             if let Some(conns) = &mut probing {
-                conns.move_to(&news.addresses, &mut Vec::new());
+                conns.move_to(&config.addresses, &mut Vec::new());
             }
             let conns = || probing.map_or_else(|| self.conns.sibling(FIRST_PROBE), Ok);
             self.probes = Probes::of(self.me, &self.conns.context, conns).unwrap_or_else(|e| {
@@ -97,6 +97,6 @@ impl<D: SharedDisk> Node<D> {
                 None
             });
         }
-        self.config_news = Some(news);
+        self.latest_config = Some(config);
     }
 }

@@ -14,14 +14,14 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::listing::ListingJob;
 use crate::bank::Money;
-use crate::net::admin::command::{AdminCommand, Report, wal_report, withheld};
+use crate::net::admin::command::{AdminCommand, AdminReport, refusal_if_disputed, wal_report};
 use crate::net::admin::held_locks::HeldLocks;
 use crate::shard::Shard;
 use crate::shard::history::committed_log::SlotState;
 use crate::wal::{SharedDisk, Wal};
 
 /// The replicated state of one server, and the log that makes it durable.
-pub struct State<D: SharedDisk> {
+pub struct NodeState<D: SharedDisk> {
     pub(super) shard: Shard,
     pub(super) wal: Wal<D>,
     /// Damage that readers of the log have found, and that the loop has not published yet.
@@ -32,35 +32,37 @@ pub struct State<D: SharedDisk> {
 }
 
 /// The progress of a command that only reads the state.
-pub(super) enum Reading {
-    Done(Report),
+pub(super) enum ReadProgress {
+    Done(AdminReport),
     /// A log is read one segment at a time, so that turns can run in between.
     Listing(Box<ListingJob>),
 }
 
-impl<D: SharedDisk> State<D> {
-    pub fn guarded(shard: Shard, wal: Wal<D>) -> Arc<Mutex<State<D>>> {
-        Arc::new(Mutex::new(State { shard, wal, damage: Vec::new(), is_in_turn: false }))
+impl<D: SharedDisk> NodeState<D> {
+    pub fn new_shared(shard: Shard, wal: Wal<D>) -> Arc<Mutex<NodeState<D>>> {
+        Arc::new(Mutex::new(NodeState { shard, wal, damage: Vec::new(), is_in_turn: false }))
     }
 
     /// Begins to answer a command that [reads the state](AdminCommand::reads_state).
-    pub(super) fn read(&self, command: AdminCommand) -> Reading {
+    pub(super) fn read(&self, command: AdminCommand) -> ReadProgress {
         let shard = &self.shard;
-        Reading::Done(match command {
-            _ if let Some(refusal) = withheld(shard) => refusal,
-            AdminCommand::Balances(accounts) => {
-                Report::Balances(accounts.into_iter().map(|account| shard.bank().balance(account)).collect())
-            }
+        ReadProgress::Done(match command {
+            _ if let Some(refusal) = refusal_if_disputed(shard) => refusal,
+            AdminCommand::Balances(accounts) => AdminReport::Balances(
+                accounts.into_iter().map(|account| shard.bank().balance(account)).collect(),
+            ),
             AdminCommand::Money { about } => {
-                Report::Money(Money::count(shard.bank(), shard.topology(), shard.shard(), about))
+                AdminReport::Money(Money::count(shard.bank(), shard.topology(), shard.shard(), about))
             }
             AdminCommand::Slot(slot) => match SlotState::read(slot, shard, &self.wal) {
-                Ok(state) => Report::Slot(state),
-                Err(e) => Report::Failed(format!("{} cannot read slot {slot}: {e}", shard.id())),
+                Ok(state) => AdminReport::Slot(state),
+                Err(e) => AdminReport::Failed(format!("{} cannot read slot {slot}: {e}", shard.id())),
             },
-            AdminCommand::Locks => Report::Locks(HeldLocks::of(shard.bank())),
+            AdminCommand::Locks => AdminReport::Locks(HeldLocks::of(shard.bank())),
             AdminCommand::Wal => wal_report(shard.id(), self.wal.disk()),
-            AdminCommand::Log(detail) => return Reading::Listing(Box::new(ListingJob::new(detail, self))),
+            AdminCommand::Log(detail) => {
+                return ReadProgress::Listing(Box::new(ListingJob::new(detail, self)));
+            }
             other => unreachable!("{other:?} needs the event loop"),
         })
     }
@@ -68,7 +70,7 @@ impl<D: SharedDisk> State<D> {
 
 /// The reason why another thread could not read a server's state.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Unreadable {
+pub(crate) enum StateReadError {
     /// The server has not finished its turn in time.
     TimedOut,
     Stopped,
@@ -76,19 +78,23 @@ pub(crate) enum Unreadable {
 
 /// Reads the state of a server from another thread. It holds a weak reference, so it does not keep
 /// the files of a stopped server open.
-pub(crate) struct StateReader<D: SharedDisk>(Weak<Mutex<State<D>>>);
+pub(crate) struct StateReader<D: SharedDisk>(Weak<Mutex<NodeState<D>>>);
 
 impl<D: SharedDisk> StateReader<D> {
-    pub(crate) fn new(state: &Arc<Mutex<State<D>>>) -> StateReader<D> {
+    pub(crate) fn new(state: &Arc<Mutex<NodeState<D>>>) -> StateReader<D> {
         StateReader(Arc::downgrade(state))
     }
 
     /// Answers a command that [reads the state](AdminCommand::reads_state). `timeout` limits each
     /// wait for the lock.
-    pub(crate) fn read(&self, command: AdminCommand, timeout: Duration) -> Result<Report, Unreadable> {
+    pub(crate) fn read(
+        &self,
+        command: AdminCommand,
+        timeout: Duration,
+    ) -> Result<AdminReport, StateReadError> {
         match self.between_turns(timeout, |state| state.read(command))? {
-            Reading::Done(report) => Ok(report),
-            Reading::Listing(mut job) => loop {
+            ReadProgress::Done(report) => Ok(report),
+            ReadProgress::Listing(mut job) => loop {
                 if let Some(report) = self.between_turns(timeout, |state| job.advance(state))? {
                     return Ok(report);
                 }
@@ -99,12 +105,12 @@ impl<D: SharedDisk> StateReader<D> {
     fn between_turns<T>(
         &self,
         timeout: Duration,
-        read: impl FnOnce(&mut State<D>) -> T,
-    ) -> Result<T, Unreadable> {
-        let shared_state = self.0.upgrade().ok_or(Unreadable::Stopped)?;
-        let mut state = shared_state.try_lock_for(timeout).ok_or(Unreadable::TimedOut)?;
+        read: impl FnOnce(&mut NodeState<D>) -> T,
+    ) -> Result<T, StateReadError> {
+        let shared_state = self.0.upgrade().ok_or(StateReadError::Stopped)?;
+        let mut state = shared_state.try_lock_for(timeout).ok_or(StateReadError::TimedOut)?;
         if state.is_in_turn {
-            return Err(Unreadable::Stopped);
+            return Err(StateReadError::Stopped);
         }
         let result = read(&mut state);
         // Hand the lock to a waiting event loop, so that a long listing cannot delay its
@@ -121,34 +127,35 @@ mod tests {
     use crate::base::types::{AccountId, NodeId, Origin, Time};
     use crate::net::admin::command::LogDetail;
     use crate::net::admin::command::tests::disputed;
-    use crate::runner::cluster::{Blank, open_log};
+    use crate::runner::cluster::{IfUnformatted, open_log};
     use crate::shard::drive::{self, ServerConfig};
 
     #[test]
     fn another_thread_reads_only_a_sound_state_between_two_turns() {
         let dir = tempfile::tempdir().expect("a directory");
         let config = ServerConfig::new(NodeId(1), Topology::default());
-        let blank = Blank::Format(1, Origin::Founder);
+        let blank = IfUnformatted::Format(1, Origin::Founder);
         let (mut wal, recovered) =
             open_log(dir.path(), config.server, config.topology, None, blank).expect("a log");
         let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered).expect("a core");
-        let state = State::guarded(shard, wal);
+        let state = NodeState::new_shared(shard, wal);
         let reader = StateReader::new(&state);
         let read = || reader.read(AdminCommand::Balances(vec![AccountId(1)]), Duration::from_millis(1));
         // No event loop runs, so these answers come through the lock.
-        assert!(matches!(read(), Ok(Report::Balances(balances)) if balances == [Some(10)]));
+        assert!(matches!(read(), Ok(AdminReport::Balances(balances)) if balances == [Some(10)]));
         assert!(matches!(
             reader.read(AdminCommand::Log(LogDetail::Transfers), Duration::ZERO),
-            Ok(Report::Log(_))
+            Ok(AdminReport::Log(_))
         ));
         state.lock().shard = disputed();
-        assert!(matches!(read(), Ok(Report::Failed(_))), "P4: a disputed state is shown");
+        assert!(matches!(read(), Ok(AdminReport::Failed(_))), "P4: a disputed state is shown");
         let mut turn = state.lock();
         turn.is_in_turn = true;
-        assert_eq!(read().err(), Some(Unreadable::TimedOut));
+        assert_eq!(read().err(), Some(StateReadError::TimedOut));
         drop(turn);
-        assert_eq!(read().err(), Some(Unreadable::Stopped), "P1: the state of a failed turn is shown");
+        assert_eq!(read().err(), Some(StateReadError::Stopped), "P1: the state of a failed turn is shown");
         drop(state);
-        open_log(dir.path(), NodeId(1), Topology::default(), None, Blank::Refuse).expect("a free directory");
+        open_log(dir.path(), NodeId(1), Topology::default(), None, IfUnformatted::Refuse)
+            .expect("a free directory");
     }
 }

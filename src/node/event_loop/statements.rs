@@ -15,9 +15,9 @@ use mio::Waker;
 use crate::bank::numbered::statement::{End, Statement};
 use crate::base::types::{AccountId, ClientId, MAX_HISTORY, NodeId, Slot};
 use crate::base::worker::{ResultSender, Worker};
-use crate::shard::history::statement::{Reader, Wanted};
-use crate::shard::{Run, Shard};
-use crate::two_phase::message::{Request, Response};
+use crate::shard::history::statement::{StatementQuery, StatementReader};
+use crate::shard::{CommitBatch, Shard};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::{LogReader, SharedDisk, Wal};
 
 /// The time limit for reading a statement. After it, the statement contains the transfers found so
@@ -30,33 +30,33 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_QUEUED_REQUESTS: usize = 64;
 
 /// A request whose transfers have yet to be read from the log.
-struct Task {
+struct StatementTask {
     client: ClientId,
     request: u64,
-    wanted: Wanted,
+    wanted: StatementQuery,
     since: Instant,
 }
 
 /// Returns a statement without transfers. `end` is the reason.
-fn nothing(request: u64, end: End) -> Response {
-    Response::Statement { request, statement: Statement { end, ..Statement::default() } }
+fn empty_statement(request: u64, end: End) -> ShardResponse {
+    ShardResponse::Statement { request, statement: Statement { end, ..Statement::default() } }
 }
 
 /// Tracks statement requests until the core has answered them with a balance.
 #[derive(Default)]
-pub(super) struct Asked {
+pub(super) struct StatementRequests {
     /// The account and the number of transfers of each unanswered request, by client and request
     /// number.
     waiting: HashMap<(ClientId, u64), (AccountId, u32)>,
     /// The state from which the core answers in this turn: the last applied slot, and the committed
     /// transactions that the log does not list yet.
-    state: (Slot, Vec<Run>),
-    answered: Vec<Task>,
+    state: (Slot, Vec<CommitBatch>),
+    answered: Vec<StatementTask>,
 }
 
-impl Asked {
-    pub(crate) fn note(&mut self, client: ClientId, request: &Request) {
-        if let Request::Statement { request, account, count } = request {
+impl StatementRequests {
+    pub(crate) fn note(&mut self, client: ClientId, request: &ShardRequest) {
+        if let ShardRequest::Statement { request, account, count } = request {
             self.waiting.insert((client, *request), (*account, (*count).min(MAX_HISTORY)));
         }
     }
@@ -68,7 +68,7 @@ impl Asked {
     }
 
     /// Records the state of the core just before its answers are sent.
-    pub(crate) fn stepped(&mut self, shard: &Shard) {
+    pub(crate) fn record_state(&mut self, shard: &Shard) {
         if !self.waiting.is_empty() {
             self.state = (shard.bank().applied(), shard.unwritten_commits().collect());
         }
@@ -76,21 +76,22 @@ impl Asked {
 
     /// Intercepts the core's answer to a statement request, and queues a task for the thread.
     /// Returns any other response unchanged, to be sent to the client.
-    pub(crate) fn complete(&mut self, client: ClientId, response: Response) -> Option<Response> {
+    pub(crate) fn intercept(&mut self, client: ClientId, response: ShardResponse) -> Option<ShardResponse> {
         if self.waiting.is_empty() {
             return Some(response);
         }
         let awaited = self.waiting.remove(&(client, response.number()));
         let (
             Some((account, count)),
-            Response::Balance { request, balance: Ok(balance), reserved: Some(reserved) },
+            ShardResponse::Balance { request, balance: Ok(balance), reserved: Some(reserved) },
         ) = (awaited, &response)
         else {
             return Some(response);
         };
         let (slot, unwritten) = self.state.clone();
-        let wanted = Wanted { account, count: count as usize, money: balance + reserved, slot, unwritten };
-        self.answered.push(Task { client, request: *request, wanted, since: Instant::now() });
+        let wanted =
+            StatementQuery { account, count: count as usize, money: balance + reserved, slot, unwritten };
+        self.answered.push(StatementTask { client, request: *request, wanted, since: Instant::now() });
         None
     }
 }
@@ -98,11 +99,11 @@ impl Asked {
 /// A handle to the thread that reads statements. The thread starts with the first request.
 pub(super) struct Statements<D> {
     me: NodeId,
-    worker: Worker<(Task, LogReader<D>), Answer>,
+    worker: Worker<(StatementTask, LogReader<D>), StatementResponse>,
     is_stopping: Arc<AtomicBool>,
 }
 
-type Answer = (ClientId, Response);
+type StatementResponse = (ClientId, ShardResponse);
 
 impl<D: SharedDisk> Statements<D> {
     pub(crate) fn new(me: NodeId, waker: Arc<Waker>) -> Statements<D> {
@@ -110,25 +111,25 @@ impl<D: SharedDisk> Statements<D> {
     }
 
     /// Passes the requests that the core has answered to the thread.
-    pub(crate) fn begin(&mut self, asked: &mut Asked, wal: &Wal<D>) {
+    pub(crate) fn begin(&mut self, requests: &mut StatementRequests, wal: &Wal<D>) {
         let me = self.me;
-        for task in std::mem::take(&mut asked.answered) {
-            let Task { client, request, .. } = task;
+        for task in std::mem::take(&mut requests.answered) {
+            let StatementTask { client, request, .. } = task;
             let is_stopping = self.is_stopping.clone();
             let started =
                 self.worker.ensure_started(move |tasks, answers| run(me, &is_stopping, tasks, answers));
             if let Err(e) = started {
                 log::error!("{me}: no thread for statements: {e}");
-                self.worker.refuse((client, nothing(request, End::Unreadable)));
+                self.worker.refuse((client, empty_statement(request, End::Unreadable)));
             } else if self.worker.queued() >= MAX_QUEUED_REQUESTS || !self.worker.submit((task, wal.reader()))
             {
-                self.worker.refuse((client, nothing(request, End::TimeUp)));
+                self.worker.refuse((client, empty_statement(request, End::TimeUp)));
             }
         }
     }
 
     /// Returns the answers that the thread has finished.
-    pub(crate) fn answers(&self) -> impl Iterator<Item = Answer> + '_ {
+    pub(crate) fn answers(&self) -> impl Iterator<Item = StatementResponse> + '_ {
         self.worker.results()
     }
 }
@@ -145,23 +146,23 @@ impl<D> Drop for Statements<D> {
 fn run<D: SharedDisk>(
     me: NodeId,
     is_stopping: &AtomicBool,
-    tasks: &Receiver<(Task, LogReader<D>)>,
-    answers: &ResultSender<Answer>,
+    tasks: &Receiver<(StatementTask, LogReader<D>)>,
+    answers: &ResultSender<StatementResponse>,
 ) {
-    let mut reader = Reader::default();
-    for (Task { client, request, wanted, since }, log) in tasks {
+    let mut reader = StatementReader::default();
+    for (StatementTask { client, request, wanted, since }, log) in tasks {
         let deadline = Instant::now() + READ_TIMEOUT;
         let has_time = || Instant::now() < deadline && !is_stopping.load(Ordering::Relaxed);
         let response = if since.elapsed() < QUEUE_TIMEOUT && has_time() {
             match reader.read(&log, &wanted, has_time) {
-                Ok(statement) => Response::Statement { request, statement },
+                Ok(statement) => ShardResponse::Statement { request, statement },
                 Err(e) => {
                     log::error!("{me}: no statement of account {}: {}", wanted.account, e.what());
-                    nothing(request, End::Unreadable)
+                    empty_statement(request, End::Unreadable)
                 }
             }
         } else {
-            nothing(request, End::TimeUp)
+            empty_statement(request, End::TimeUp)
         };
         answers.send((client, response));
     }

@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::bank::command::{self, SplitStep};
-use crate::bank::{Bank, Effects};
+use crate::bank::{Bank, SlotEffects};
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Timeouts, Topology, limits};
 use crate::base::types::{Origin, ShardId, Slot, Value};
 use crate::paxos::{DurableState, Replica};
-use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
+use crate::runner::cluster::{EventLoop, IfUnformatted, open_log, prepare};
 use crate::shard::Shard;
 use crate::wal::FileDisk;
 
@@ -15,7 +15,7 @@ const ME: NodeId = NodeId(1);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
 
 fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
-    let log = open_log(dir, ME, TOPOLOGY, None, Blank::Format(1, Origin::Founder)).expect("a log");
+    let log = open_log(dir, ME, TOPOLOGY, None, IfUnformatted::Format(1, Origin::Founder)).expect("a log");
     let context = Context {
         cluster_id: 1,
         topology: TOPOLOGY,
@@ -43,7 +43,7 @@ fn grown_shard() -> Shard {
     let mut bank = Bank::new(TOPOLOGY, ShardId(1)).with_shipped_rules();
     let mut blocks = Vec::new();
     command::put_split(&mut blocks, SplitStep::Count(2));
-    bank.apply(Slot(1), &Value(blocks.into()), &mut Effects::default());
+    bank.apply(Slot(1), &Value(blocks.into()), &mut SlotEffects::default());
     assert_eq!(bank.ledger().added_clusters(), 1);
     let durable = DurableState { decided: Slot(1), ..DurableState::default() };
     let replica = Replica::new(ME, vec![ME], Timeouts::default(), Time(0), 1, durable);
@@ -58,8 +58,18 @@ fn an_older_coordinator_is_served_only_until_the_bank_grows() {
     let mut is_served = |level: u32| {
         let token = FIRST_CONN + level as usize;
         let mut inputs = Vec::new();
-        node.take_capabilities(token, Role::Client, Capabilities::up_to_level(level), &mut inputs);
-        node.take_request(&state.lock(), token, Request::Probe { request: 1, campaign: false }, &mut inputs);
+        node.handle_capabilities(
+            token,
+            ConnectionRole::Client,
+            Capabilities::up_to_level(level),
+            &mut inputs,
+        );
+        node.handle_request(
+            &state.lock(),
+            token,
+            ShardRequest::Probe { request: 1, campaign: false },
+            &mut inputs,
+        );
         !inputs.is_empty()
     };
     assert!(is_served(LEVEL_OF_0_4 - 1));

@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::clocks::roughly;
 use crate::base::os;
 use crate::base::types::{NodeId, Time};
-use crate::journal::cold::{ColdOptions, Trouble, Volume};
-use crate::net::admin::findings::{Finding, Kind};
+use crate::journal::cold::{ColdOptions, Volume, VolumeProblem};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::status::{ColdStatus, VolumeStatus};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -73,10 +73,10 @@ impl Forecast {
         let left = Duration::from_secs(self.samples.back()?.1.checked_div(self.bytes_per_second)?);
         (left < WARNING_TIME).then(|| {
             let text = format!(
-                "at the present rate, the disk of its {directory} directory will be full in {}; {remedy}",
+                "at the current rate, the disk of its {directory} directory will be full in {}; {remedy}",
                 roughly(left)
             );
-            Finding::new(Kind::DiskFilling, text)
+            Finding::new(FindingKind::DiskFilling, text)
         })
     }
 }
@@ -112,8 +112,8 @@ impl Volumes {
             self.data_forecast.add(now, self.data.as_deref().and_then(os::disk_space));
             self.cold_forecast.add(now, self.cold.as_deref().and_then(Volume::space));
         }
-        let trouble = self.cold.as_deref().and_then(cold_finding);
-        let fault = trouble.as_ref().filter(|finding| finding.is(Kind::ColdUnavailable));
+        let cold_problem = self.cold.as_deref().and_then(cold_finding);
+        let fault = cold_problem.as_ref().filter(|finding| finding.is(FindingKind::ColdUnavailable));
         match (std::mem::replace(&mut self.has_logged_fault, fault.is_some()), fault) {
             (false, Some(fault)) => log::warn!("{}: {}", self.me, fault.text),
             (true, None) => log::info!("{}: its cold directory works again", self.me),
@@ -124,7 +124,7 @@ impl Volumes {
             None => "enlarge it, or move old history to another volume with --cold-dir",
         };
         [
-            trouble,
+            cold_problem,
             self.data_forecast.finding("data", remedy),
             self.cold_forecast.finding("cold", "enlarge it"),
         ]
@@ -145,23 +145,24 @@ impl Volumes {
 /// Returns the finding about the cold directory, if there is one. It leaves the server ready,
 /// because all servers may share one storage system.
 fn cold_finding(volume: &Volume) -> Option<Finding> {
-    let (kind, what) = match volume.trouble()? {
-        Trouble::Unreadable(why) => (
-            Kind::ColdUnavailable,
+    let (kind, what) = match volume.problem()? {
+        VolumeProblem::Unreadable(why) => (
+            FindingKind::ColdUnavailable,
             format!(
-                "cannot be used ({why}); requests under new keys go on, but old keys and old history need it; \
+                "cannot be used ({why}); requests under new keys still work, but old keys and old history need it; \
              mount its volume or correct its path, or see docs/runbooks.md#bankcolddirectory"
             ),
         ),
-        Trouble::Unwritable(why) => (
-            Kind::ColdUnavailable,
+        VolumeProblem::Unwritable(why) => (
+            FindingKind::ColdUnavailable,
             format!(
                 "takes no files ({why}), so they stay in the data directory; enlarge or repair its volume"
             ),
         ),
-        Trouble::Slow => {
-            (Kind::ColdSlow, "is slow, and so are old keys and reads of old history; check its volume".into())
-        }
+        VolumeProblem::Slow => (
+            FindingKind::ColdSlow,
+            "is slow, and so are old keys and reads of old history; check its volume".into(),
+        ),
     };
     Some(Finding::new(kind, format!("its cold directory {} {what}", volume.path().display())))
 }

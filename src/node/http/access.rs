@@ -6,27 +6,31 @@
 use std::sync::Arc;
 
 use crate::gateway::api::guards::check_host;
-use crate::gateway::api::head::Head;
+use crate::gateway::api::head::RequestHead;
 use crate::gateway::resp::command::Credentials;
 use crate::net::Connection;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::security::Security;
-use crate::node::http::pages::{Answer, Pages};
+use crate::node::http::pages::{PageResponse, ServerPages};
 
 pub(super) const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
 /// The decision on whether a request may see its page.
-pub(super) enum Access {
+pub(super) enum PageAccess {
     Granted(Login),
-    Refused(Answer),
+    Refused(PageResponse),
     /// Access is granted if this password is right.
     CheckPassword(Credentials),
 }
 
 /// Identifies the user of a request by the connection's certificate or by the request's password.
-pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Head) -> Access {
+pub(super) fn authenticate(
+    pages: &ServerPages,
+    connection: &Connection,
+    request: &RequestHead,
+) -> PageAccess {
     if PROBES.contains(&path_of(request)) {
-        return Access::Granted(Login::Missing);
+        return PageAccess::Granted(Login::Missing);
     }
     let security = pages.security().map(|security| &**security);
     match Login::of(security, connection.is_encrypted(), connection.peer()) {
@@ -38,21 +42,21 @@ pub(super) fn authenticate(pages: &Pages, connection: &Connection, request: &Hea
                 && !connection.is_encrypted()
                 && let Err(problem) = check_host(request.host(), pages.host_names()) =>
         {
-            return Access::Refused(Answer::new(403, &problem.to_string()));
+            return PageAccess::Refused(PageResponse::new(403, &problem.to_string()));
         }
-        Ok(login) => return Access::Granted(login),
+        Ok(login) => return PageAccess::Granted(login),
         Err(LoginError::Unencrypted) => {
-            return Access::Refused(Answer::new(403, "this bank encrypts its pages: use https"));
+            return PageAccess::Refused(PageResponse::new(403, "this bank encrypts its pages: use https"));
         }
-        Err(why) => return Access::Refused(Answer::new(403, &why.to_string())),
+        Err(why) => return PageAccess::Refused(PageResponse::new(403, &why.to_string())),
     }
     match request.credentials() {
-        Some(credentials) => Access::CheckPassword(credentials.clone()),
-        None => Access::Refused(no_login()),
+        Some(credentials) => PageAccess::CheckPassword(credentials.clone()),
+        None => PageAccess::Refused(no_login()),
     }
 }
 
-fn path_of(request: &Head) -> &str {
+fn path_of(request: &RequestHead) -> &str {
     request.target.split('?').next().unwrap_or_default()
 }
 
@@ -71,6 +75,6 @@ pub(super) fn hash_of(security: Option<&Arc<Security>>, user: &str) -> Option<St
 
 /// Returns the response to a request with a missing or wrong login. Browsers then prompt for a
 /// password.
-pub(super) fn no_login() -> Answer {
-    Answer::new(401, "log in with the name and password of a user, or with a certificate")
+pub(super) fn no_login() -> PageResponse {
+    PageResponse::new(401, "log in with the name and password of a user, or with a certificate")
 }

@@ -19,22 +19,22 @@ use rustix::process::{Resource, getrlimit};
 use crate::base::config::Roster;
 use crate::base::metrics::Durations;
 use crate::base::{os, usage};
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::growth::share;
-use crate::net::admin::status::{LedgerStatus, Role, Status};
-use crate::net::security::Condition;
-use crate::node::http::pages::{VERSION, name, readiness};
+use crate::net::admin::status::{LedgerStatus, ServerRole, Status};
+use crate::net::security::SecurityStatus;
+use crate::node::http::pages::{VERSION, readiness, role_name};
 
 /// The inputs of the metrics that are not part of the status.
 #[derive(Clone, Debug)]
-pub(super) struct Surroundings {
+pub(super) struct MetricsContext {
     pub roster: Roster,
     /// The start time of the process, in seconds since 1970.
     pub started: f64,
     /// The current wall time, in seconds since 1970.
     pub wall: f64,
     /// The state of the server's certificates and users, in a secured bank.
-    pub security: Option<Condition>,
+    pub security: Option<SecurityStatus>,
     /// The number of times that a changed configuration file was refused.
     pub refused_configs: u64,
     /// The available and the total bytes of the file system that holds the log.
@@ -42,15 +42,15 @@ pub(super) struct Surroundings {
 }
 
 /// Renders the metrics page. `uptime` is the current uptime of the process.
-pub(super) fn page(status: Status, now: Duration, around: Surroundings) -> String {
-    let shard = around.roster.shard_of(status.server);
-    let started = around.started;
+pub(super) fn page(status: Status, uptime: Duration, context: MetricsContext) -> String {
+    let shard = context.roster.shard_of(status.server);
+    let started = context.started;
     let labels = [("server", status.server.to_string()), ("shard", shard.to_string())];
     let labels = labels.into_iter().map(|(name, value)| (name.into(), value.into()));
     let mut server = Registry::with_prefix_and_labels("shardpaxosbank", labels);
-    server.register_collector(Box::new(Server { status, now, around }));
+    server.register_collector(Box::new(ServerCollector { status, uptime, context }));
     let mut process = Registry::with_prefix("process");
-    process.register_collector(Box::new(Process { started }));
+    process.register_collector(Box::new(ProcessCollector { started }));
     let mut text = String::new();
     for registry in [server, process] {
         encode(&mut text, &registry).expect("a string takes everything");
@@ -59,24 +59,28 @@ pub(super) fn page(status: Status, now: Duration, around: Surroundings) -> Strin
 }
 
 #[derive(Debug)]
-struct Server {
+struct ServerCollector {
     status: Status,
-    now: Duration,
-    around: Surroundings,
+    uptime: Duration,
+    context: MetricsContext,
 }
 
-impl Collector for Server {
+impl Collector for ServerCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page(encoder);
+        let mut page = MetricsWriter(encoder);
         page.labelled("build_info", "The version that runs", "version", [(VERSION, ConstGauge::new(1u64))])?;
-        page.gauge("uptime_seconds", "How long the process has been running", self.now.as_secs_f64())?;
-        let age = self.now.saturating_sub(self.status.uptime).as_secs_f64();
+        page.gauge("uptime_seconds", "How long the process has been running", self.uptime.as_secs_f64())?;
+        let age = self.uptime.saturating_sub(self.status.uptime).as_secs_f64();
         page.gauge(
             "last_turn_age_seconds",
             "How old the numbers of this server are: time since its event loop turned",
             age,
         )?;
-        page.gauge("stopped", "1 if the server stopped for good", u64::from(self.status.stopped.is_some()))?;
+        page.gauge(
+            "stopped",
+            "1 if the server stopped permanently",
+            u64::from(self.status.stopped.is_some()),
+        )?;
         page.gauge(
             "cut_off",
             "1 while an operator has disconnected the server",
@@ -96,12 +100,13 @@ impl Collector for Server {
     }
 }
 
-impl Server {
-    fn health(&self, page: &mut Page<'_>) -> fmt::Result {
-        let is_ready = readiness(&self.status, self.now).is_ok();
+impl ServerCollector {
+    fn health(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
+        let is_ready = readiness(&self.status, self.uptime).is_ok();
         page.gauge("ready", "1 while the page /readyz succeeds", u64::from(is_ready))?;
-        let roster = &self.around.roster;
-        let fails = |finding: &&Finding| finding.is(Kind::Refused) || finding.is(Kind::Unreachable);
+        let roster = &self.context.roster;
+        let fails =
+            |finding: &&Finding| finding.is(FindingKind::Refused) || finding.is(FindingKind::Unreachable);
         let lost = || self.status.findings.iter().filter(fails).filter_map(|finding| finding.about);
         let count = |shard| lost().filter(|server| roster.shard_of(*server) == shard).count();
         page.labelled(
@@ -112,11 +117,11 @@ impl Server {
         )
     }
 
-    fn security(&self, page: &mut Page<'_>) -> fmt::Result {
-        let secrets = self.around.security.as_ref().map_or(0, |condition| condition.failed_reloads);
+    fn security(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
+        let secrets = self.context.security.as_ref().map_or(0, |condition| condition.failed_reloads);
         let help = "Changes of the configuration, of users.toml or of certificates that were refused";
-        page.counter("failed_reloads", help, self.around.refused_configs + secrets)?;
-        let Some(condition) = &self.around.security else { return Ok(()) };
+        page.counter("failed_reloads", help, self.context.refused_configs + secrets)?;
+        let Some(condition) = &self.context.security else { return Ok(()) };
         if let Some(expires) = condition.expires {
             let help = "When the certificate of this server expires, in seconds since 1970";
             page.gauge("certificate_expiry_timestamp_seconds", help, expires)?;
@@ -129,10 +134,10 @@ impl Server {
         page.counter("failed_logins", help, condition.failed_logins)
     }
 
-    fn findings(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn findings(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
         let help = "What the server reports as wrong at present; its page /status has the texts";
         let mut family = page.0.encode_descriptor("findings", help, None, MetricType::Gauge)?;
-        for kind in Kind::ALL {
+        for kind in FindingKind::ALL {
             let count = self.status.findings.iter().filter(|finding| finding.is(kind)).count();
             let labels = [("kind", kind.name()), ("severity", kind.severity().name())];
             ConstGauge::new(count as u64).encode(family.encode_family(&labels)?)?;
@@ -140,13 +145,14 @@ impl Server {
         Ok(())
     }
 
-    fn cluster(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn cluster(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
         let counts = &self.status.metrics.counts;
         page.labelled(
             "role",
             "1 for the role that this server has in its cluster",
             "role",
-            Role::ALL.map(|role| (name(role), ConstGauge::new(u64::from(role == self.status.role)))),
+            ServerRole::ALL
+                .map(|role| (role_name(role), ConstGauge::new(u64::from(role == self.status.role)))),
         )?;
         page.gauge("ballot_round", "Round of the highest ballot promised", self.status.ballot.round)?;
         page.gauge("decided_slot", "The last slot that this server knows as decided", self.status.decided.0)?;
@@ -165,7 +171,7 @@ impl Server {
         )
     }
 
-    fn disk(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn disk(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
         let metrics = &self.status.metrics;
         page.counter("syncs", "Syncs of the disk, of any file", metrics.syncs)?;
         page.histogram(
@@ -176,7 +182,7 @@ impl Server {
         page.counter("wal_appended_bytes", "Bytes appended to the write-ahead log", metrics.wal_bytes)?;
         page.gauge("wal_size_bytes", "Size of the write-ahead log on disk", self.status.log_bytes)?;
         page.gauge("disk_full", "1 while the disk is full", u64::from(self.status.room.is_some()))?;
-        if let Some((free, size)) = self.around.space {
+        if let Some((free, size)) = self.context.space {
             page.gauge("disk_free_bytes", "Bytes available on the file system of the log", free)?;
             page.gauge("disk_size_bytes", "Size of the file system of the log", size)?;
         }
@@ -206,7 +212,7 @@ impl Server {
         )
     }
 
-    fn volumes(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn volumes(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
         let help = "How fast the file system of the log fills up, over the last hour";
         page.gauge("disk_fill_bytes_per_second", help, self.status.volumes.fill_rate)?;
         let Some(cold) = self.status.volumes.cold else { return Ok(()) };
@@ -218,7 +224,7 @@ impl Server {
         page.gauge("cold_fill_bytes_per_second", help, cold.fill_rate)
     }
 
-    fn network(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn network(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
         let metrics = &self.status.metrics;
         page.counter("messages_received", "Frames from peers and clients", metrics.messages_in)?;
         page.counter("messages_sent", "Frames to peers and clients", metrics.messages_out)?;
@@ -231,7 +237,7 @@ impl Server {
         page.counter("sent_bytes", "Bytes of frames sent", metrics.bytes_out)
     }
 
-    fn transactions(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn transactions(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
         let Status { metrics, .. } = &self.status;
         page.counter(
             "transactions_committed",
@@ -246,7 +252,7 @@ impl Server {
         )?;
         page.counter(
             "led_transactions",
-            "Transactions in decided slots that this server proposed, including repetitions",
+            "Transactions in decided slots that this server proposed, including retries",
             metrics.led_transactions,
         )?;
         page.histogram(
@@ -254,8 +260,12 @@ impl Server {
             "From proposing a slot to applying its decision, on the server that proposed it",
             &metrics.led_durations,
         )?;
-        page.gauge("queue_requests", "Requests that wait for a place in a slot", self.status.queued)?;
-        page.gauge("queue_bytes", "Bytes of the requests that wait for a place", self.status.queued_bytes)?;
+        page.gauge("queue_requests", "Requests that wait to be proposed in a slot", self.status.queued)?;
+        page.gauge(
+            "queue_bytes",
+            "Bytes of the requests that wait to be proposed",
+            self.status.queued_bytes,
+        )?;
         page.gauge("slots_in_flight", "Slots proposed and not decided", self.status.in_flight)?;
         page.gauge(
             "in_doubt_transactions",
@@ -284,7 +294,7 @@ impl Server {
         )
     }
 
-    fn ledger(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn ledger(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
         let LedgerStatus { accounts, keys, reservations, clocks, journal } =
             self.status.ledger.unwrap_or_default();
         page.gauge("named_accounts", "Named accounts in this shard, closed ones included", accounts)?;
@@ -306,7 +316,7 @@ impl Server {
         ] {
             page.gauge(name, help, bytes)?;
         }
-        let wall = self.around.wall;
+        let wall = self.context.wall;
         page.gauge("clock_timestamp_seconds", "The wall clock of this server, in seconds since 1970", wall)?;
         let differences = [("servers", clocks.within_cluster), ("clusters", clocks.between_clusters)];
         page.labelled(
@@ -317,8 +327,8 @@ impl Server {
         )
     }
 
-    fn growth(&self, page: &mut Page<'_>) -> fmt::Result {
-        let shard = self.around.roster.shard_of(self.status.server);
+    fn growth(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
+        let shard = self.context.roster.shard_of(self.status.server);
         let split = self.status.growth.as_ref().map(|growth| &growth.split);
         let help = "The part of all names of accounts that belongs to this shard";
         page.gauge("named_share_ratio", help, split.map_or(0.0, |split| share(split, shard)))?;
@@ -332,7 +342,7 @@ impl Server {
         )
     }
 
-    fn served(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn served(&self, page: &mut MetricsWriter<'_>) -> fmt::Result {
         let served = &self.status.metrics.served;
         page.labelled(
             "client_request_duration_seconds",
@@ -357,7 +367,7 @@ impl Server {
         )?;
         page.counter(
             "client_transfers_repeated",
-            "Repetitions of clients' transfers that others in progress had prevented",
+            "Retries of clients' transfers that had conflicted with others in progress",
             served.repeated,
         )?;
         page.gauge("client_requests_in_flight", "Requests of clients in progress", served.under_way)?;
@@ -366,9 +376,9 @@ impl Server {
 }
 
 /// Writes one metric family after the other.
-struct Page<'a>(DescriptorEncoder<'a>);
+struct MetricsWriter<'a>(DescriptorEncoder<'a>);
 
-impl Page<'_> {
+impl MetricsWriter<'_> {
     /// Writes a counter. The encoder appends `_total` to its name.
     fn counter<V>(&mut self, name: &str, help: &str, value: V) -> fmt::Result
     where
@@ -423,18 +433,18 @@ impl EncodeMetric for Durations {
 /// Collects the figures that the operating system reports about this process. Unavailable figures
 /// are omitted.
 #[derive(Debug)]
-struct Process {
+struct ProcessCollector {
     started: f64,
 }
 
-impl Collector for Process {
+impl Collector for ProcessCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page(encoder);
+        let mut page = MetricsWriter(encoder);
         page.gauge("start_time_seconds", "When the process started, since 1970", self.started)?;
-        let (user, system) = usage::processor_time();
+        let (user, system) = usage::cpu_time();
         page.counter(
             "cpu_seconds",
-            "Processor time that the process has used, in its own code and in the system",
+            "CPU time that the process has used, in its own code and in the system",
             (user + system).as_secs_f64(),
         )?;
         if let Some((mapped, resident)) = usage::memory_bytes() {
@@ -468,12 +478,16 @@ mod tests {
 
     #[test]
     fn the_dashboard_and_the_alerts_name_metrics_that_exist() {
-        let security =
-            Some(Condition { expires: Some(1), authority_expires: Some(1), ..Condition::default() });
-        let around = Surroundings { security, space: Some((1, 2)), ..crate::node::http::tests::around(0.0) };
+        let security = Some(SecurityStatus {
+            expires: Some(1),
+            authority_expires: Some(1),
+            ..SecurityStatus::default()
+        });
+        let context =
+            MetricsContext { security, space: Some((1, 2)), ..crate::node::http::tests::around(0.0) };
         let mut status = Status::new(NodeId(1));
         status.volumes.cold.get_or_insert_default().space = Some((1, 2));
-        let page = page(status, Duration::ZERO, around);
+        let page = page(status, Duration::ZERO, context);
         let shown: BTreeSet<&str> = page.lines().filter_map(|line| line.split(['{', ' ']).next()).collect();
         let files = [
             include_str!("../../../data/deploy/alerts.yaml"),

@@ -24,18 +24,18 @@ use std::time::{Duration, Instant, SystemTime};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 
-use crate::gateway::api::head::{Head, HeadLimits};
-use crate::gateway::passwords::{LONGEST_PAUSE, Passwords, UNCHECKED, Verdict};
-use crate::net::{Accepted, Connection, Limits, ReadStatus, accept, listen};
+use crate::gateway::api::head::{HeadLimits, RequestHead};
+use crate::gateway::passwords::{MAX_BACKOFF, PasswordResult, Passwords, UNCHECKED_MESSAGE};
+use crate::net::{AcceptOutcome, BufferLimits, Connection, ReadStatus, accept, listen};
 
 mod access;
 mod console;
 mod exposition;
 mod pages;
 pub(crate) mod readyz;
-use access::Access;
-use pages::Answer;
-pub(crate) use pages::{Pages, Unready, describe, describe_finding, readiness};
+use access::PageAccess;
+use pages::PageResponse;
+pub(crate) use pages::{ServerPages, Unready, describe, describe_finding, readiness};
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
@@ -43,13 +43,13 @@ const FIRST_CONN: usize = 2;
 
 /// The maximum size of a request, which consists only of its first line and its headers.
 pub const HEAD_BYTES: usize = 8192;
-const HEADERS: usize = 64;
+const MAX_HEADERS: usize = 64;
 
 /// The maximum number of open connections.
-const CONNECTIONS: usize = 16;
+const MAX_CONNECTIONS: usize = 16;
 /// The buffer limits of a connection. A response may exceed `send_bytes`, because an empty buffer
 /// accepts a message of any size.
-const LIMITS: Limits = Limits { frame_bytes: HEAD_BYTES, send_bytes: 1 };
+const LIMITS: BufferLimits = BufferLimits { frame_bytes: HEAD_BYTES, send_bytes: 1 };
 /// The time within which a request has to arrive, and for which sending its response may make no
 /// progress.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +58,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: usize = 1 << 20;
 /// The time to wait before accepting again after the process has run out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The HTTP server of one bank server. Dropping it ends the thread and frees the port.
 pub(crate) struct Http {
@@ -74,20 +74,20 @@ pub(crate) struct Http {
 ///
 /// Fails if the address cannot be used (the error names it), or if the system cannot create a poll
 /// or a thread.
-pub(crate) fn serve(address: SocketAddr, pages: Pages) -> io::Result<Http> {
+pub(crate) fn serve(address: SocketAddr, pages: ServerPages) -> io::Result<Http> {
     serve_within(address, pages, REQUEST_TIMEOUT)
 }
 
-fn serve_within(address: SocketAddr, pages: Pages, patience: Duration) -> io::Result<Http> {
+fn serve_within(address: SocketAddr, pages: ServerPages, request_timeout: Duration) -> io::Result<Http> {
     let (mut listener, address) = listen(address)?;
     let poll = Poll::new()?;
     let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
     poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
     let stop = Arc::new(AtomicBool::new(false));
     let name = format!("{} http", pages.server());
-    let server = Server {
+    let server = PageServer {
         pages,
-        patience,
+        request_timeout,
         listener,
         registry: poll.registry().try_clone()?,
         stop: stop.clone(),
@@ -119,38 +119,38 @@ impl Drop for Http {
     }
 }
 
-struct Server {
-    pages: Pages,
-    patience: Duration,
+struct PageServer {
+    pages: ServerPages,
+    request_timeout: Duration,
     listener: TcpListener,
     registry: Registry,
     stop: Arc<AtomicBool>,
     /// The open connections by token, which is the order of their arrival.
-    conns: BTreeMap<usize, Conn>,
+    conns: BTreeMap<usize, PageConnection>,
     next_token: usize,
     accept_at: Option<Instant>,
     passwords: Passwords,
 }
 
-struct Conn {
+struct PageConnection {
     connection: Connection,
     remote: SocketAddr,
     deadline: Instant,
-    stage: Stage,
+    stage: ConnectionStage,
 }
 
-enum Stage {
+enum ConnectionStage {
     /// The request is being received.
-    Asking,
+    Receiving,
     /// The password of the request is being checked against this hash.
-    LoggingIn(Box<Head>, Option<String>),
+    LoggingIn(Box<RequestHead>, Option<String>),
     /// The response is being sent.
-    Answering,
+    Sending,
     /// The response has been sent. Holds the number of incoming bytes that were discarded since.
-    Leaving(usize),
+    Lingering(usize),
 }
 
-impl Server {
+impl PageServer {
     fn run(mut self, mut poll: Poll) {
         let mut events = Events::with_capacity(64);
         loop {
@@ -172,7 +172,7 @@ impl Server {
                     WAKER => {}
                     Token(token) => {
                         if let Some(conn) = self.conns.get_mut(&token) {
-                            conn.connection.announce(event);
+                            conn.connection.record_event(event);
                         }
                         self.step(token, now);
                     }
@@ -187,17 +187,17 @@ impl Server {
 
     /// Accepts waiting connections. Returns the time at which to continue if more may be waiting.
     fn accept(&mut self, now: Instant) -> Option<Instant> {
-        for _ in 0..CONNECTIONS {
+        for _ in 0..MAX_CONNECTIONS {
             match accept(&self.listener) {
-                Accepted::Stream(stream, remote) => {
+                AcceptOutcome::Stream(stream, remote) => {
                     self.insert(stream, remote, now)
                         .unwrap_or_else(|e| log::debug!("a connection could not be watched: {e}"));
                 }
-                Accepted::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
-                Accepted::Drained => return None,
-                Accepted::Pause(e) => {
+                AcceptOutcome::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
+                AcceptOutcome::Drained => return None,
+                AcceptOutcome::Pause(e) => {
                     log::debug!("out of file descriptors, accepting pauses: {e}");
-                    return Some(now + ACCEPT_PAUSE);
+                    return Some(now + ACCEPT_BACKOFF);
                 }
             }
         }
@@ -210,11 +210,14 @@ impl Server {
         self.next_token += 1;
         let mut connection = Connection::accepted(stream, LIMITS, self.pages.security())?;
         connection.register(&self.registry, Token(token))?;
-        if self.conns.len() >= CONNECTIONS {
+        if self.conns.len() >= MAX_CONNECTIONS {
             self.conns.pop_first();
         }
-        let deadline = now + self.patience;
-        self.conns.insert(token, Conn { connection, remote, deadline, stage: Stage::Asking });
+        let deadline = now + self.request_timeout;
+        self.conns.insert(
+            token,
+            PageConnection { connection, remote, deadline, stage: ConnectionStage::Receiving },
+        );
         self.step(token, now);
         Ok(())
     }
@@ -230,50 +233,50 @@ impl Server {
     /// Advances one connection, and returns whether it stays open.
     fn advance(&mut self, token: usize, now: Instant) -> io::Result<bool> {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(false) };
-        if let Stage::Asking = conn.stage {
+        if let ConnectionStage::Receiving = conn.stage {
             let status = conn.connection.fill()?;
             match parse_request(conn.connection.pending()) {
                 Ok(None) if status == ReadStatus::Eof => return Ok(false),
                 Ok(None) => {}
                 Ok(Some(request)) => self.admit(token, now, request)?,
-                Err(refused) => conn.answer(&refused, false, now + self.patience),
+                Err(refused) => conn.answer(&refused, false, now + self.request_timeout),
             }
         }
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(false) };
-        if let Stage::Answering = conn.stage {
+        if let ConnectionStage::Sending = conn.stage {
             let sent = conn.connection.bytes_out();
             if !conn.connection.flush()? {
                 if conn.connection.bytes_out() > sent {
-                    conn.deadline = now + self.patience;
+                    conn.deadline = now + self.request_timeout;
                 }
                 return Ok(true);
             }
             conn.connection.end()?;
-            conn.stage = Stage::Leaving(0);
-            conn.deadline = now + LINGER.min(self.patience);
+            conn.stage = ConnectionStage::Lingering(0);
+            conn.deadline = now + LINGER.min(self.request_timeout);
         }
         match &mut conn.stage {
-            Stage::Leaving(behind) => conn.connection.discard(behind, LINGER_BYTES),
+            ConnectionStage::Lingering(discarded) => conn.connection.discard(discarded, LINGER_BYTES),
             _ => Ok(true),
         }
     }
 
     /// Answers a request, or begins to check its password.
-    fn admit(&mut self, token: usize, now: Instant, request: Head) -> io::Result<()> {
+    fn admit(&mut self, token: usize, now: Instant, request: RequestHead) -> io::Result<()> {
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(()) };
         let security = self.pages.security();
         let answer = match access::authenticate(&self.pages, &conn.connection, &request) {
-            Access::Granted(login) => self.pages.answer(&request.method, &request.target, &login),
-            Access::Refused(answer) => answer,
-            Access::CheckPassword(credentials) => {
+            PageAccess::Granted(login) => self.pages.answer(&request.method, &request.target, &login),
+            PageAccess::Refused(answer) => answer,
+            PageAccess::CheckPassword(credentials) => {
                 let hash = access::hash_of(security, &credentials.user);
                 self.passwords.check(token, conn.remote.ip(), credentials, hash.clone())?;
-                conn.stage = Stage::LoggingIn(request.into(), hash);
-                conn.deadline = now + LONGEST_PAUSE + self.patience;
+                conn.stage = ConnectionStage::LoggingIn(request.into(), hash);
+                conn.deadline = now + MAX_BACKOFF + self.request_timeout;
                 return Ok(());
             }
         };
-        conn.answer(&answer, request.method == "HEAD", now + self.patience);
+        conn.answer(&answer, request.method == "HEAD", now + self.request_timeout);
         Ok(())
     }
 
@@ -281,10 +284,10 @@ impl Server {
     fn finish_logins(&mut self, now: Instant) {
         for (token, verdict) in self.passwords.results() {
             let Some(conn) = self.conns.get_mut(&token) else { continue };
-            let Stage::LoggingIn(request, hash) = &conn.stage else { continue };
+            let ConnectionStage::LoggingIn(request, hash) = &conn.stage else { continue };
             let user = request.credentials().map_or("", |credentials| &credentials.user);
             let login = access::login_of(self.pages.security(), user, hash.as_deref());
-            let login = if verdict == Verdict::Right { login } else { None };
+            let login = if verdict == PasswordResult::Right { login } else { None };
             if login.is_none()
                 && let Some(security) = self.pages.security()
             {
@@ -292,20 +295,20 @@ impl Server {
             }
             let answer = match (login, verdict) {
                 (Some(login), _) => self.pages.answer(&request.method, &request.target, &login),
-                (None, Verdict::Right | Verdict::Wrong) => access::no_login(),
-                (None, Verdict::Unchecked) => Answer::new(429, UNCHECKED),
+                (None, PasswordResult::Right | PasswordResult::Wrong) => access::no_login(),
+                (None, PasswordResult::Unchecked) => PageResponse::new(429, UNCHECKED_MESSAGE),
             };
-            conn.answer(&answer, request.method == "HEAD", now + self.patience);
+            conn.answer(&answer, request.method == "HEAD", now + self.request_timeout);
             self.step(token, now);
         }
     }
 }
 
-impl Conn {
-    fn answer(&mut self, answer: &Answer, head_only: bool, deadline: Instant) {
+impl PageConnection {
+    fn answer(&mut self, answer: &PageResponse, head_only: bool, deadline: Instant) {
         // The buffer is empty, so it accepts one response of any size.
         let _ = self.connection.queue_encoded(&encode(answer, head_only));
-        self.stage = Stage::Answering;
+        self.stage = ConnectionStage::Sending;
         self.deadline = deadline;
     }
 }
@@ -315,15 +318,15 @@ impl Conn {
 /// # Errors
 ///
 /// Returns the error response for a malformed request.
-pub fn parse_request(arrived: &[u8]) -> Result<Option<Head>, Answer> {
-    match Head::parse(arrived, HeadLimits { bytes: HEAD_BYTES, headers: HEADERS }) {
+pub fn parse_request(arrived: &[u8]) -> Result<Option<RequestHead>, PageResponse> {
+    match RequestHead::parse(arrived, HeadLimits { bytes: HEAD_BYTES, headers: MAX_HEADERS }) {
         Ok(parsed) => Ok(parsed.map(|(head, _)| head)),
-        Err(problem) => Err(Answer::new(problem.status() as u16, &problem.to_string())),
+        Err(problem) => Err(PageResponse::new(problem.status() as u16, &problem.to_string())),
     }
 }
 
-fn encode(answer: &Answer, head_only: bool) -> Vec<u8> {
-    let Answer { code, content_type, body } = answer;
+fn encode(answer: &PageResponse, head_only: bool) -> Vec<u8> {
+    let PageResponse { code, content_type, body } = answer;
     let (reason, more) = match code {
         200 => ("OK", ""),
         400 => ("Bad Request", ""),

@@ -13,10 +13,10 @@ use crate::base::clock::{Clock, uptime, wall_time};
 use crate::base::config::Roster;
 use crate::base::os;
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::config_changes::LatestNews;
+use crate::net::admin::config_changes::SharedConfigState;
 use crate::net::admin::findings::Finding;
 use crate::net::admin::growth::share;
-use crate::net::admin::status::{LedgerStatus, Role, Status, awaits};
+use crate::net::admin::status::{LedgerStatus, ServerRole, Status, awaited_servers_message};
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
 use crate::net::security::Security;
@@ -29,14 +29,14 @@ pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A healthy event loop completes a turn at least once a second. A loop that has completed none for
 /// this long has stalled.
-const STALLED: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const HTML: &str = "text/html; charset=utf-8";
 
 /// Produces the HTTP pages of one server.
-pub(crate) struct Pages {
+pub(crate) struct ServerPages {
     server: NodeId,
     roster: Roster,
     status: Arc<Mutex<Status>>,
@@ -47,12 +47,12 @@ pub(crate) struct Pages {
     security: Option<Arc<Security>>,
     /// The server's data directory, if the metrics show its free space.
     dir: Option<PathBuf>,
-    news: LatestNews,
+    config: SharedConfigState,
 }
 
 /// An HTTP response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct PageResponse {
     pub code: u16,
     pub content_type: &'static str,
     pub body: String,
@@ -71,20 +71,20 @@ fn unready(kind: &str, text: impl Into<String>) -> Result<String, Unready> {
     Err(Unready { kind: kind.into(), text: text.into() })
 }
 
-impl Pages {
+impl ServerPages {
     /// Creates the pages. `status` is published by the server's loop, which must use the same
     /// `clock`. Before the first turn, the age of the status is measured from the start of the
     /// clock, so a server that is reading a long log may appear stalled.
     ///
     /// The console finds the other servers through `context`.
-    pub(crate) fn new(status: Arc<Mutex<Status>>, context: Context, clock: Clock) -> Pages {
+    pub(crate) fn new(status: Arc<Mutex<Status>>, context: Context, clock: Clock) -> ServerPages {
         let server = status.lock().server;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started = now.saturating_sub(uptime(clock.now())).as_secs_f64();
         let roster = context.roster();
         let security = context.security().cloned();
         let console = Console::new(server, context);
-        Pages {
+        ServerPages {
             server,
             roster,
             status,
@@ -93,28 +93,28 @@ impl Pages {
             console,
             security,
             dir: None,
-            news: LatestNews::default(),
+            config: SharedConfigState::default(),
         }
     }
 
     /// Makes the metrics show the space on the file system of `dir`.
-    pub(crate) fn with_directory(self, dir: &Path) -> Pages {
-        Pages { dir: Some(dir.into()), ..self }
+    pub(crate) fn with_directory(self, dir: &Path) -> ServerPages {
+        ServerPages { dir: Some(dir.into()), ..self }
     }
 
     /// Makes the console and the metrics follow changes of the configuration file.
-    pub(crate) fn with_news(self, news: LatestNews) -> Pages {
-        Pages { console: self.console.with_news(news.clone()), news, ..self }
+    pub(crate) fn with_config_updates(self, config: SharedConfigState) -> ServerPages {
+        ServerPages { console: self.console.with_config_updates(config.clone()), config, ..self }
     }
 
-    fn surroundings(&self) -> exposition::Surroundings {
-        let refused_configs = self.news.lock().as_ref().map_or(0, |news| news.failed_reloads);
-        exposition::Surroundings {
+    fn metrics_context(&self) -> exposition::MetricsContext {
+        let refused_configs = self.config.lock().as_ref().map_or(0, |config| config.failed_reloads);
+        exposition::MetricsContext {
             refused_configs,
             roster: self.roster,
             started: self.started,
             wall: Duration::from_nanos(wall_time()).as_secs_f64(),
-            security: self.security.as_ref().map(|security| security.condition()),
+            security: self.security.as_ref().map(|security| security.status()),
             space: self.dir.as_deref().and_then(os::disk_space),
         }
     }
@@ -133,44 +133,47 @@ impl Pages {
         self.server
     }
 
-    pub(super) fn answer(&self, method: &str, target: &str, login: &Login) -> Answer {
+    pub(super) fn answer(&self, method: &str, target: &str, login: &Login) -> PageResponse {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         if !matches!(path, "/" | "/console.json" | "/metrics" | "/livez" | "/readyz" | "/status") {
-            return Answer::new(404, "no such page; there are /, /metrics, /livez, /readyz and /status");
+            return PageResponse::new(
+                404,
+                "no such page; there are /, /metrics, /livez, /readyz and /status",
+            );
         }
         // HAProxy sends its health checks with OPTIONS by default.
         if !(matches!(method, "GET" | "HEAD") || method == "OPTIONS" && PROBES.contains(&path)) {
-            return Answer::new(405, "these pages can only be read: GET or HEAD");
+            return PageResponse::new(405, "these pages can only be read: GET or HEAD");
         }
         let status = self.status.lock().brief();
         // Read the clock after the status, so that the status is never newer than `now`.
         let now = uptime(self.clock.now());
         let (content_type, body) = match path {
-            "/livez" => return Answer::verdict(liveness(&status, now)),
-            "/readyz" => return Answer::verdict(readiness(&status, now)),
+            "/livez" => return PageResponse::verdict(liveness(&status, now)),
+            "/readyz" => return PageResponse::verdict(readiness(&status, now)),
             "/" => (HTML, console::PAGE.to_string()),
             "/console.json" => match self.console.answer(query, status.accounts, login) {
                 Ok(body) => (JSON, body),
                 Err(refusal) => return refusal,
             },
             "/status" => (JSON, format!("{:#}\n", describe(&status, self.roster.shard_of(self.server), now))),
-            _ => (METRICS, exposition::page(status, now, self.surroundings())),
+            _ => (METRICS, exposition::page(status, now, self.metrics_context())),
         };
-        Answer { code: 200, content_type, body }
+        PageResponse { code: 200, content_type, body }
     }
 }
 
-impl Answer {
+impl PageResponse {
     /// Creates a response with one line of text.
-    pub fn new(code: u16, line: &str) -> Answer {
+    pub fn new(code: u16, line: &str) -> PageResponse {
         // Error messages of the operating system may have several lines.
-        Answer { code, content_type: TEXT, body: line.replace(['\r', '\n'], " ") + "\n" }
+        PageResponse { code, content_type: TEXT, body: line.replace(['\r', '\n'], " ") + "\n" }
     }
 
-    fn verdict(verdict: Result<String, Unready>) -> Answer {
+    fn verdict(verdict: Result<String, Unready>) -> PageResponse {
         match verdict {
-            Ok(how) => Answer::new(200, &format!("ok: {how}")),
-            Err(why) => Answer::new(503, &why.to_string()),
+            Ok(how) => PageResponse::new(200, &format!("ok: {how}")),
+            Err(why) => PageResponse::new(503, &why.to_string()),
         }
     }
 }
@@ -181,7 +184,7 @@ pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready
     let age = now.saturating_sub(status.uptime);
     match &status.stopped {
         Some(why) => unready("stopped", why),
-        None if age < STALLED => Ok(format!("the loop turned {} ms ago", age.as_millis())),
+        None if age < STALL_TIMEOUT => Ok(format!("the loop turned {} ms ago", age.as_millis())),
         None => unready("stalled", format!("the loop has not turned for {} s", age.as_secs())),
     }
 }
@@ -195,24 +198,28 @@ pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unread
     let (kind, text) = match status.role {
         _ if status.leaving => ("leaving", "it is about to stop"),
         _ if status.failed => (FAILED, "an operator has disconnected it"),
-        _ if !status.awaited.is_empty() => return unready("founding", awaits(&status.awaited)),
-        Role::Learner if finding.is_none() => {
-            (LEARNER, "its disk is new or from the past, and it does not vote until the others readmit it")
+        _ if !status.awaited.is_empty() => {
+            return unready("founding", awaited_servers_message(&status.awaited));
+        }
+        ServerRole::Learner if finding.is_none() => {
+            (LEARNER, "its disk is new or stale, and it does not vote until the others readmit it")
         }
         _ if status.repairing && finding.is_none() => {
-            (REPAIRING, "damage destroyed some of its votes, and the others do not all count")
+            (REPAIRING, "damage destroyed some of its votes, and not all of the remaining ones are valid")
         }
         _ if status.disputed => {
             ("disputed", "other servers report a different state, and no majority has settled whose is right")
         }
-        Role::NoQuorum => ("no-quorum", "no majority of its cluster answers"),
-        Role::Searching => ("no-leader", "it knows no leader"),
-        Role::Leader if !led => ("unconfirmed", "it leads, but no majority has confirmed that lately"),
-        Role::Follower if !led => ("leader-silent", "its leader has been silent for an election time-out"),
+        ServerRole::NoQuorum => ("no-quorum", "no majority of its cluster answers"),
+        ServerRole::Searching => ("no-leader", "it knows no leader"),
+        ServerRole::Leader if !led => ("unconfirmed", "it leads, but no majority has confirmed that lately"),
+        ServerRole::Follower if !led => {
+            ("leader-silent", "its leader has been silent for an election timeout")
+        }
         _ if let Some(Finding { kind, text, .. }) = finding => return unready(kind, text),
-        Role::Leader => return Ok(format!("{LEADS} in ballot {}", status.ballot)),
+        ServerRole::Leader => return Ok(format!("{LEADS} in ballot {}", status.ballot)),
         _ if let Some(leader) = status.leader => return Ok(format!("follows {leader}")),
-        Role::Follower | Role::Learner => return Ok("follows its leader".into()),
+        ServerRole::Follower | ServerRole::Learner => return Ok("follows its leader".into()),
     };
     unready(kind, text)
 }
@@ -227,7 +234,7 @@ pub(crate) fn describe(status: &Status, shard: ShardId, now: Duration) -> Value 
         "turned_ms_ago": now.saturating_sub(status.uptime).as_millis() as u64,
         "stopped": status.stopped,
         "failed": status.failed,
-        "role": name(status.role),
+        "role": role_name(status.role),
         "ballot": status.ballot.to_string(),
         "leader": status.leader.map(|leader| leader.to_string()),
         "decided": status.decided.0,
@@ -297,6 +304,6 @@ pub(crate) fn describe_finding(finding: &Finding) -> Value {
 }
 
 /// Returns the name of a role as one word.
-pub(super) fn name(role: Role) -> String {
+pub(super) fn role_name(role: ServerRole) -> String {
     role.name().replace(' ', "-")
 }

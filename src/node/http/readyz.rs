@@ -3,8 +3,8 @@
 //! The page is one line: `ok: ROLE …` or `KIND: …`. The role and the kind are codes that all
 //! releases share. The rest of the line is for people, and may change.
 
-use crate::net::admin::findings::Kind;
-use crate::net::admin::status::Role;
+use crate::net::admin::findings::FindingKind;
+use crate::net::admin::status::ServerRole;
 
 /// The role of a leader that is ready.
 pub(super) const LEADS: &str = "leads";
@@ -30,7 +30,7 @@ impl Cause {
         match kind {
             FAILED => Cause::Disconnected,
             LEARNER | REPAIRING => Cause::CatchingUp,
-            _ if Kind::is_repair(kind) => Cause::CatchingUp,
+            _ if FindingKind::is_repair(kind) => Cause::CatchingUp,
             _ => Cause::Other,
         }
     }
@@ -38,13 +38,13 @@ impl Cause {
 
 /// Decodes an HTTP response from `/readyz`. Returns the role of a ready server, or else the cause
 /// and the page's line.
-pub(crate) fn decode(response: &str) -> Result<Role, (Cause, &str)> {
+pub(crate) fn decode(response: &str) -> Result<ServerRole, (Cause, &str)> {
     let line = response.lines().last().unwrap_or("its page is empty");
     let (kind, rest) = line.split_once(':').unwrap_or_default();
     if !response.starts_with("HTTP/1.1 200") {
         return Err((Cause::of(kind), line));
     }
-    Ok(if rest.split_whitespace().next() == Some(LEADS) { Role::Leader } else { Role::Follower })
+    Ok(if rest.split_whitespace().next() == Some(LEADS) { ServerRole::Leader } else { ServerRole::Follower })
 }
 
 #[cfg(test)]
@@ -54,8 +54,8 @@ mod tests {
     #[test]
     fn the_released_codes_are_understood() {
         for (code, line, expected) in [
-            (200, "ok: leads in ballot 7.S4", Ok(Role::Leader)),
-            (200, "ok: follows S5", Ok(Role::Follower)),
+            (200, "ok: leads in ballot 7.S4", Ok(ServerRole::Leader)),
+            (200, "ok: follows S5", Ok(ServerRole::Follower)),
             (503, "failed: why", Err(Cause::Disconnected)),
             (503, "learner: why", Err(Cause::CatchingUp)),
             (503, "repairing: why", Err(Cause::CatchingUp)),

@@ -8,7 +8,7 @@ use crossbeam::channel::{Sender, bounded, unbounded};
 use parking_lot::Mutex;
 use prometheus_parse::{Sample, Scrape, Value};
 
-use super::HEADERS;
+use super::MAX_HEADERS;
 use super::pages::{describe, liveness, readiness};
 use super::*;
 use crate::base::clock::Clock;
@@ -17,11 +17,11 @@ use crate::base::metrics::Durations;
 use crate::base::types::{AccountId, Ballot, NodeId, Origin, Reason, ShardId, Slot, Transfer};
 use crate::net::Address;
 use crate::net::admin::command::AdminCommand;
-use crate::net::admin::status::{ClockDifferences, JournalStatus, LedgerStatus, Role, Status, Won};
+use crate::net::admin::status::{ClockDifferences, JournalStatus, LedgerStatus, ServerRole, Status, Won};
 use crate::net::connections::{Audience, Context};
 use crate::node::event_loop::{self, Control, poll_and_waker};
-use crate::runner::cluster::{Blank, EventLoop, open_log, prepare};
-use crate::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
+use crate::runner::cluster::{EventLoop, IfUnformatted, open_log, prepare};
+use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp};
 use crate::two_phase::{Op, Outcome};
 
 /// A limit for anything that must happen eventually.
@@ -35,7 +35,7 @@ fn s(seconds: f64) -> Duration {
 fn leader() -> Status {
     let mut status = Status::new(NodeId(4));
     status.uptime = s(100.0);
-    status.role = Role::Leader;
+    status.role = ServerRole::Leader;
     status.leader = Some(NodeId(4));
     status.led_until = s(100.3);
     status.ballot = Ballot::new(7, NodeId(4));
@@ -84,11 +84,11 @@ fn leader() -> Status {
 }
 
 fn follower() -> Status {
-    Status { role: Role::Follower, leader: Some(NodeId(5)), ..leader() }
+    Status { role: ServerRole::Follower, leader: Some(NodeId(5)), ..leader() }
 }
 
-pub(super) fn around(started: f64) -> exposition::Surroundings {
-    exposition::Surroundings {
+pub(super) fn around(started: f64) -> exposition::MetricsContext {
+    exposition::MetricsContext {
         refused_configs: 0,
         roster: crate::base::config::Topology::default().roster(),
         started,
@@ -325,13 +325,13 @@ fn what_keeps_a_server_from_being_ready_is_named() {
         ("stopped", soon, Status { stopped: Some("no disk".into()), ..leader() }),
         ("stalled", late, Status { led_until: s(200.0), ..leader() }),
         ("failed", soon, Status { failed: true, ..leader() }),
-        ("learner", soon, Status { role: Role::Learner, ..follower() }),
-        ("founding", soon, Status { role: Role::Learner, awaited: vec![NodeId(5)], ..follower() }),
+        ("learner", soon, Status { role: ServerRole::Learner, ..follower() }),
+        ("founding", soon, Status { role: ServerRole::Learner, awaited: vec![NodeId(5)], ..follower() }),
         ("repairing", soon, Status { repairing: true, ..follower() }),
         ("repairing", soon, Status { repairing: true, ..leader() }),
         ("disputed", soon, Status { disputed: true, ..leader() }),
-        ("no-quorum", soon, Status { role: Role::NoQuorum, ..leader() }),
-        ("no-leader", soon, Status { role: Role::Searching, ..leader() }),
+        ("no-quorum", soon, Status { role: ServerRole::NoQuorum, ..leader() }),
+        ("no-leader", soon, Status { role: ServerRole::Searching, ..leader() }),
         ("unconfirmed", now, leader()),
         ("unconfirmed", soon, Status { led_until: Duration::ZERO, ..leader() }),
         ("leader-silent", now, follower()),
@@ -396,13 +396,13 @@ fn start(mut status: Status, patience: Duration) -> Http {
     // The status must not age while a slow machine runs the test.
     status.uptime = LIMIT;
     status.led_until = LIMIT;
-    let pages = Pages::new(Arc::new(Mutex::new(status)), context(), clock);
+    let pages = ServerPages::new(Arc::new(Mutex::new(status)), context(), clock);
     serve_within(SocketAddr::from(([127, 0, 0, 1], 0)), pages, patience).expect("a port and a thread")
 }
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).expect("a connection");
-    stream.set_read_timeout(Some(LIMIT)).expect("a time-out");
+    stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
     stream
 }
 
@@ -473,12 +473,12 @@ fn long_requests_are_refused() {
     for request in [
         format!("GET /livez HTTP/1.1\r\nX: {long}\r\n\r\n"),
         format!("GET /{long} HTTP/1.1\r\n\r\n"),
-        format!("GET /livez HTTP/1.1\r\n{}\r\n", "X: y\r\n".repeat(HEADERS + 1)),
+        format!("GET /livez HTTP/1.1\r\n{}\r\n", "X: y\r\n".repeat(MAX_HEADERS + 1)),
     ] {
         let (code, _, line) = ask(at, &request);
         assert!(code == 431 && line.contains("8192 bytes"), "{code} {line}");
     }
-    let fits = "X: y\r\n".repeat(HEADERS);
+    let fits = "X: y\r\n".repeat(MAX_HEADERS);
     assert_eq!(ask(at, &format!("GET /livez HTTP/1.1\r\n{fits}\r\n")).0, 200);
 }
 
@@ -497,12 +497,12 @@ fn a_client_that_sends_nothing_is_cut_off_and_keeps_nobody_waiting() {
 #[test]
 fn clients_that_hold_connections_open_keep_nobody_out() {
     let http = start(leader(), LIMIT);
-    let held: Vec<TcpStream> = (0..3 * CONNECTIONS).map(|_| connect(http.address())).collect();
+    let held: Vec<TcpStream> = (0..3 * MAX_CONNECTIONS).map(|_| connect(http.address())).collect();
     for path in ["/livez", "/metrics", "/status"] {
         assert_eq!(get(http.address(), path).0, 200, "{path}");
     }
     // The oldest connections closed first, long before their timeout.
-    for oldest in held.into_iter().take(2 * CONNECTIONS) {
+    for oldest in held.into_iter().take(2 * MAX_CONNECTIONS) {
         assert_eq!(rest(oldest), "");
     }
 }
@@ -513,7 +513,7 @@ fn the_port_is_free_once_the_pages_are_dropped() {
     let at = http.address();
     let held = connect(at);
     assert_eq!(get(at, "/livez").0, 200);
-    let pages = || Pages::new(Arc::new(Mutex::new(leader())), context(), Clock::start());
+    let pages = || ServerPages::new(Arc::new(Mutex::new(leader())), context(), Clock::start());
     let taken = serve(at, pages()).err().expect("the port is taken");
     assert!(taken.to_string().contains(&at.to_string()), "{taken}");
     drop(http);
@@ -546,13 +546,18 @@ impl Alone {
         let cluster_id = 1;
         let addresses = BTreeMap::from([(me, Address::from(address).into())]);
         let context = Context { cluster_id, topology, timeouts, addresses };
-        let log =
-            open_log(dir.path(), me, topology, Some(cluster_id), Blank::Format(cluster_id, Origin::Founder))
-                .expect("a log");
+        let log = open_log(
+            dir.path(),
+            me,
+            topology,
+            Some(cluster_id),
+            IfUnformatted::Format(cluster_id, Origin::Founder),
+        )
+        .expect("a log");
         let (poll, waker) = poll_and_waker().expect("a poll");
         let (control, commands) = unbounded();
         let status = Arc::new(Mutex::new(Status::new(me)));
-        let pages = Pages::new(status.clone(), context.clone(), clock);
+        let pages = ServerPages::new(status.clone(), context.clone(), clock);
         let listeners = vec![(listener, Audience::Anybody)];
         let waking = waker.clone();
         let event_loop =
@@ -575,13 +580,13 @@ impl Alone {
         let from = AccountId(1);
         let to = AccountId(2);
         let op = Op::Transfer(Transfer { from, to, amount });
-        let rows = vec![Row { tag, op }];
-        self.client.send(Command::Rows { rows, in_flight: 1, race: false });
+        let rows = vec![TaggedOp { tag, op }];
+        self.client.send(CoordinatorCommand::Rows { rows, in_flight: 1, race: false });
         let mut outcome = Outcome::Unknown;
         loop {
-            match self.client.news.recv_timeout(LIMIT).expect("news") {
-                News::Row { outcome: this, .. } => outcome = this,
-                News::RowsDone(_) => return outcome,
+            match self.client.updates.recv_timeout(LIMIT).expect("news") {
+                CoordinatorUpdate::RowAnswered { outcome: this, .. } => outcome = this,
+                CoordinatorUpdate::RowsDone(_) => return outcome,
                 _ => {}
             }
         }

@@ -3,16 +3,16 @@
 
 use std::path::Path;
 
-use super::Bank;
-use super::servers::Servers;
+use super::SecuredBank;
+use super::servers::QueriedServers;
 use crate::base::exit::CommandError;
 use crate::base::print;
 use crate::base::print::layout::count;
 use crate::base::types::NodeId;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
-use crate::net::security::Lock;
-use crate::net::security::certificate::{self, Subject};
+use crate::net::security::SecretsLock;
+use crate::net::security::certificate::{self, CertificateSubject};
 use crate::net::security::users::{FILE, Users};
 use crate::operate::data_dirs;
 use crate::wal::{FileDisk, read_identity};
@@ -29,40 +29,40 @@ const SERVICE_DIRECTORIES: &str = "/var/lib/bank";
 
 /// Whether a command contacts the servers, or changes only the users file (`--offline`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reach {
+pub enum ChangeScope {
     Servers,
     FileOnly,
 }
 
 /// A change to the users that is in progress. The caller edits `users`, and then calls `check`,
 /// `store` and `send_to_servers`.
-pub(super) struct Change<'a> {
-    bank: &'a Bank,
+pub(super) struct UsersChange<'a> {
+    bank: &'a SecuredBank,
     /// The configuration, with the identity of the operator who makes the change.
     context: Context,
     /// The servers' answers, or `None` if no server was queried.
-    servers: Option<Servers>,
+    servers: Option<QueriedServers>,
     /// Whether the servers get the change. Otherwise only the file does.
     is_for_servers: bool,
-    reach: Reach,
+    reach: ChangeScope,
     before: Users,
     pub users: Users,
-    _lock: Lock,
+    _lock: SecretsLock,
 }
 
-impl Bank {
+impl SecuredBank {
     /// Queries the servers for their users. Returns `None` if the bank does not require logins.
     ///
     /// # Errors
     ///
     /// This machine has no certificate to log in with.
-    fn ask_servers(&self) -> Result<Option<Servers>, CommandError> {
+    fn ask_servers(&self) -> Result<Option<QueriedServers>, CommandError> {
         let context = &self.config.context;
         let Some(security) = context.security().filter(|security| security.is_required()) else {
             return Ok(None);
         };
         security.check().map_err(|e| CommandError::usage(format!("no server can be asked: {e}")))?;
-        Ok(Some(Servers::ask(context)))
+        Ok(Some(QueriedServers::query(context)))
     }
 
     /// Whether a server of this bank has its data directory on this machine, and so reads this
@@ -73,45 +73,47 @@ impl Bank {
         let parents = beside.chain([Path::new(SERVICE_DIRECTORIES).into()]);
         let mut server_dirs = parents.filter_map(|parent| data_dirs::servers(&parent).ok()).flatten();
         server_dirs.any(|dir| {
-            read_identity(&FileDisk::look(dir))
+            read_identity(&FileDisk::open_read_only(dir))
                 .is_ok_and(|(identity, _)| identity.cluster_id == self.config.context.cluster_id)
         })
     }
 
     /// Returns the users that the bank stores, or those of the users file if the bank reports none.
-    pub(super) fn present_users(&self) -> Result<Users, CommandError> {
+    pub(super) fn current_users(&self) -> Result<Users, CommandError> {
         let servers = self.ask_servers().ok().flatten().unwrap_or_default();
         let held = Users::from_records(&servers.records);
-        if !held.live_in_the_bank() {
+        if !held.are_stored_in_bank() {
             let file = self.users()?;
-            if file.live_in_the_bank() && !servers.are_up() {
+            if file.are_stored_in_bank() && !servers.any_answered() {
                 let why = servers.refusal().unwrap_or("no server answers");
-                print::note(format_args!("{FILE} stands in for the bank, and may lack later changes: {why}"));
+                print::note(format_args!(
+                    "{FILE} is used instead of the bank's users, and may be out of date: {why}"
+                ));
             }
             return Ok(file);
         }
-        if self.users().is_ok_and(|file| !file.news_for(&held).is_empty()) {
+        if self.users().is_ok_and(|file| !file.changes_for(&held).is_empty()) {
             print::note(format_args!("{FILE} has changes that the bank lacks; `bank user sync` sends them"));
         }
         Ok(held)
     }
 }
 
-impl<'a> Change<'a> {
+impl<'a> UsersChange<'a> {
     /// Takes the lock that excludes other commands on this machine, and loads the current users.
-    pub(super) fn begin(bank: &'a Bank, reach: Reach) -> Result<Change<'a>, CommandError> {
+    pub(super) fn begin(bank: &'a SecuredBank, reach: ChangeScope) -> Result<UsersChange<'a>, CommandError> {
         let _lock = bank.lock()?;
         let file = bank.users();
-        let answers = if reach == Reach::Servers { bank.ask_servers() } else { Ok(None) };
+        let answers = if reach == ChangeScope::Servers { bank.ask_servers() } else { Ok(None) };
         let servers = match answers {
-            Err(e) if file.as_ref().is_ok_and(Users::live_in_the_bank) => {
+            Err(e) if file.as_ref().is_ok_and(Users::are_stored_in_bank) => {
                 return Err(CommandError::usage(format!("{e}; --offline changes only {FILE}")));
             }
             Err(e) => {
                 print::note(format_args!("Only {FILE} gets the change, because {e}"));
                 None
             }
-            Ok(None) if file.as_ref().is_ok_and(Users::live_in_the_bank) => {
+            Ok(None) if file.as_ref().is_ok_and(Users::are_stored_in_bank) => {
                 print::note(format_args!(
                     "Only {FILE} gets the change; `bank user sync` gives it to the servers"
                 ));
@@ -121,10 +123,10 @@ impl<'a> Change<'a> {
         };
         let mut records = servers.as_ref().map(|servers| servers.records.clone()).unwrap_or_default();
         let held = Users::from_records(&records);
-        let (users, is_for_servers) = if held.live_in_the_bank() {
+        let (users, is_for_servers) = if held.are_stored_in_bank() {
             // The users file is optional on an operator's machine.
             let file = if bank.dir.join(FILE).exists() { file? } else { held.clone() };
-            records.merge(&file.news_for(&held));
+            records.merge(&file.changes_for(&held));
             let users = Users::from_records(&records);
             let ignored = file.difference_from(&users).ignored.join(", ");
             if !ignored.is_empty() {
@@ -134,13 +136,13 @@ impl<'a> Change<'a> {
             }
             (users, true)
         } else {
-            let refusal = servers.as_ref().and_then(Servers::refusal);
+            let refusal = servers.as_ref().and_then(QueriedServers::refusal);
             let mut users = file.map_err(|e| match refusal {
                 Some(why) if !bank.dir.join(FILE).exists() => CommandError::failure(why),
                 _ => e,
             })?;
             let fits = users.to_records().bytes() <= USERS_BYTES && users.has_operator();
-            let takes_over = fits && servers.as_ref().is_some_and(Servers::can_take_over);
+            let takes_over = fits && servers.as_ref().is_some_and(QueriedServers::can_take_over);
             if takes_over {
                 users.hand_over();
                 let count = count(users.by_name.len() as u64, "user");
@@ -153,11 +155,11 @@ impl<'a> Change<'a> {
             (users, takes_over)
         };
         let context = bank.config.context.clone();
-        Ok(Change { bank, context, servers, is_for_servers, reach, before: users.clone(), users, _lock })
+        Ok(UsersChange { bank, context, servers, is_for_servers, reach, before: users.clone(), users, _lock })
     }
 
     /// Whether the servers still have the user `name`.
-    pub(super) fn is_in_force(&self, name: &str) -> bool {
+    pub(super) fn servers_have_user(&self, name: &str) -> bool {
         self.servers
             .as_ref()
             .is_some_and(|servers| Users::from_records(&servers.records).by_name.contains_key(name))
@@ -172,20 +174,20 @@ impl<'a> Change<'a> {
     /// and that an operator can still log in. If the acting operator loses its rights, switches to
     /// another one.
     pub(super) fn check(&mut self, limit: usize) -> Result<(), CommandError> {
-        if self.is_in_vain() {
+        if self.would_reach_no_server() {
             let why = self.refusal().unwrap_or("no server can be reached");
             return Err(CommandError::usage(format!(
                 "nothing was changed: {why}, and this machine has no directory of a server; run the command where it \
                  reaches the servers, or change only {FILE} with --offline and give that file to them"
             )));
         }
-        if !self.users.live_in_the_bank() {
+        if !self.users.are_stored_in_bank() {
             return Ok(());
         }
         let bytes = self.users.to_records().bytes();
         if bytes > limit.max(self.before.to_records().bytes()) {
             return Err(CommandError::usage(format!(
-                "users and revocations would take {bytes} bytes, and the bank has room for {limit}; remove \
+                "users and revocations would take {bytes} bytes, and the limit is {limit}; remove \
                  users, or shorten their lists of accounts"
             )));
         }
@@ -206,15 +208,15 @@ impl<'a> Change<'a> {
             )));
         };
         print::note(format_args!("{me} loses its rights, so the operator {other} makes this change"));
-        self.context.act_as(Subject::User(other.clone()));
-        self.servers = Some(Servers::ask(&self.context));
+        self.context.act_as(CertificateSubject::User(other.clone()));
+        self.servers = Some(QueriedServers::query(&self.context));
         Ok(())
     }
 
     /// Whether `name` is an operator after the change, and can log in with the certificate files on
     /// this machine.
     fn is_operator(&self, name: &str) -> bool {
-        let subject = Subject::User(name.into());
+        let subject = CertificateSubject::User(name.into());
         let has_files = certificate::files(&self.bank.dir, &subject).iter().all(|file| file.exists());
         let login = self.bank.certificate(&subject).map(|shown| Login::of_user(name, &shown, &self.users));
         has_files && login.is_some_and(|login| login.is_ok_and(|login| login.is_operator()))
@@ -222,7 +224,7 @@ impl<'a> Change<'a> {
 
     /// Whether any server has answered.
     pub(super) fn reaches_servers(&self) -> bool {
-        self.servers.as_ref().is_some_and(Servers::are_up)
+        self.servers.as_ref().is_some_and(QueriedServers::any_answered)
     }
 
     /// The reason for which a server refused this command, if one did.
@@ -233,14 +235,14 @@ impl<'a> Change<'a> {
     /// Whether the change is meant for the servers, but would reach none of them, neither directly
     /// nor through the file. Merely adding users to a bank that has not taken its users over is
     /// exempt, because that bank may not have started yet.
-    fn is_in_vain(&self) -> bool {
+    fn would_reach_no_server(&self) -> bool {
         let before = &self.before;
         let after = &self.users;
         let only_adds = before.revoked() == after.revoked()
             && before.by_name.iter().all(|(name, user)| after.by_name.get(name) == Some(user));
         let has_logins = self.context.security().is_some_and(|security| security.is_required());
-        let is_preparation = only_adds && !before.live_in_the_bank();
-        self.reach == Reach::Servers
+        let is_preparation = only_adds && !before.are_stored_in_bank();
+        self.reach == ChangeScope::Servers
             && has_logins
             && !is_preparation
             && !self.reaches_servers()
@@ -259,7 +261,7 @@ impl<'a> Change<'a> {
     /// # Errors
     ///
     /// Some server has not received the change.
-    pub(super) fn spread(self, done: &str) -> Result<String, CommandError> {
+    pub(super) fn send_to_servers(self, done: &str) -> Result<String, CommandError> {
         let Some(servers) = self.servers else { return Ok(done.into()) };
         let file = self.bank.dir.join(FILE);
         let file = file.display();
@@ -268,15 +270,15 @@ impl<'a> Change<'a> {
                 1 => "The server has".into(),
                 count => format!("All {count} servers have"),
             };
-            return match servers.tell(&self.context, &self.users.to_records()) {
+            return match servers.send_records(&self.context, &self.users.to_records()) {
                 Ok(()) => Ok(format!("{done}\n{all} the change")),
-                Err(lacks) => Err(CommandError::failure(format!(
-                    "{done}, but not every server has the change:{lacks}\n`bank user sync` checks again"
+                Err(failures) => Err(CommandError::failure(format!(
+                    "{done}, but not every server has the change:{failures}\n`bank user sync` checks again"
                 ))),
             };
         }
         match servers.refusal() {
-            _ if servers.are_up() => Ok(format!(
+            _ if servers.any_answered() => Ok(format!(
                 "{done}\nThe servers read their users from files, so copy {file} to other machines"
             )),
             None => Ok(format!(

@@ -18,29 +18,29 @@ use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::print;
-use crate::base::print::layout::{Entry, Grid, Tone, count};
+use crate::base::print::layout::{Grid, GridCell, Tone, count};
 use crate::base::types::NodeId;
 use crate::client::config_file::{self, ClusterConfig};
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
 use crate::net::security::authority::{self, Authority};
-use crate::net::security::certificate::{self, AUTHORITY, Certificate, Subject};
-use crate::net::security::names::Names;
+use crate::net::security::certificate::{self, AUTHORITY, Certificate, CertificateSubject};
+use crate::net::security::names::NamePatterns;
 use crate::net::security::users::{
-    self, Accounts, PASSWORD_BYTES, User, UserRole, Users, check_name, hash_password,
+    self, AccountRanges, PASSWORD_BYTES, User, UserRole, Users, check_name, hash_password,
 };
-use crate::net::security::{self, Lock, OPERATOR};
+use crate::net::security::{self, OPERATOR, SecretsLock};
 use crate::operate::configuration::advise_start;
 
-pub use change::Reach;
-use change::{Change, REVOCATIONS_BYTES, USERS_BYTES};
+pub use change::ChangeScope;
+use change::{REVOCATIONS_BYTES, USERS_BYTES, UsersChange};
 
 /// The listing highlights certificates that expire within this time.
-const SOON_SECONDS: i64 = 30 * 24 * 3600;
+const EXPIRY_WARNING_SECONDS: i64 = 30 * 24 * 3600;
 
 /// The configuration and certificates of a bank with TLS, as seen from the machine that has its
 /// authority.
-struct Bank {
+struct SecuredBank {
     config: ClusterConfig,
     /// The path of the configuration file.
     path: PathBuf,
@@ -48,13 +48,13 @@ struct Bank {
     dir: PathBuf,
 }
 
-impl Bank {
-    fn open(path: &Path) -> Result<Bank, CommandError> {
+impl SecuredBank {
+    fn open(path: &Path) -> Result<SecuredBank, CommandError> {
         let (config, dir) = config_file::load_with_certificates(path).map_err(CommandError::usage)?;
-        Ok(Bank { config, path: path.into(), dir })
+        Ok(SecuredBank { config, path: path.into(), dir })
     }
 
-    fn lock(&self) -> Result<Lock, CommandError> {
+    fn lock(&self) -> Result<SecretsLock, CommandError> {
         security::lock(&self.dir).map_err(CommandError::usage)
     }
 
@@ -67,14 +67,14 @@ impl Bank {
     }
 
     /// Returns the current certificate of a server or user, if it is on this machine and readable.
-    fn certificate(&self, subject: &Subject) -> Option<Certificate> {
+    fn certificate(&self, subject: &CertificateSubject) -> Option<Certificate> {
         let [file, _] = certificate::files(&self.dir, subject);
         certificate::read(&file).ok().filter(|found| found.subject == *subject)
     }
 
     /// Whether this machine has a certificate with which the user `name` can log in.
     fn has_certificate(&self, name: &str, users: &Users) -> bool {
-        let found = self.certificate(&Subject::User(name.into()));
+        let found = self.certificate(&CertificateSubject::User(name.into()));
         found.is_some_and(|found| Login::of_user(name, &found, users).is_ok())
     }
 
@@ -83,19 +83,19 @@ impl Bank {
     fn issue(
         &self,
         authority: &Authority,
-        subject: Subject,
+        subject: CertificateSubject,
         users: &Users,
-        further: &[String],
+        extra_hosts: &[String],
     ) -> Result<(), CommandError> {
         let (mut hosts, generation) = match &subject {
-            Subject::Server(server) => {
-                let further = match self.certificate(&subject) {
-                    Some(current) if further.is_empty() => current.hosts,
-                    _ => further.to_vec(),
+            CertificateSubject::Server(server) => {
+                let extra_hosts = match self.certificate(&subject) {
+                    Some(current) if extra_hosts.is_empty() => current.hosts,
+                    _ => extra_hosts.to_vec(),
                 };
-                ([hosts(&self.config.context, *server), further].concat(), None)
+                ([hosts(&self.config.context, *server), extra_hosts].concat(), None)
             }
-            Subject::User(name) => {
+            CertificateSubject::User(name) => {
                 (Vec::new(), users.by_name.get(name).and_then(|user| user.generation.clone()))
             }
         };
@@ -112,7 +112,7 @@ impl Bank {
     }
 
     fn remove_certificate(&self, name: &str) {
-        for file in certificate::files(&self.dir, &Subject::User(name.into())) {
+        for file in certificate::files(&self.dir, &CertificateSubject::User(name.into())) {
             // A user who logs in with a password has no such files.
             let _ = fs::remove_file(file);
         }
@@ -137,12 +137,12 @@ fn hosts(context: &Context, server: NodeId) -> Vec<String> {
 ///
 /// The configuration cannot be read, or a file cannot be written.
 pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
-    let bank = Bank::open(path)?;
+    let bank = SecuredBank::open(path)?;
     let context = &bank.config.context;
     authority::create_dir(&bank.dir).map_err(CommandError::usage)?;
     let _lock = bank.lock()?;
     let authority = Authority::open_or_create(&bank.dir, context.cluster_id).map_err(CommandError::usage)?;
-    let first = Subject::User(OPERATOR.into());
+    let first = CertificateSubject::User(OPERATOR.into());
     if !bank.dir.join(users::FILE).exists() {
         let generation = bank.certificate(&first).and_then(|found| found.generation);
         let operator = User { generation, ..User::new(UserRole::Operator) };
@@ -151,7 +151,7 @@ pub fn create_certificates(path: &Path) -> Result<String, CommandError> {
     }
     let users = bank.users()?;
     let mut created = 0;
-    for subject in context.roster().servers().map(Subject::Server).chain([first]) {
+    for subject in context.roster().servers().map(CertificateSubject::Server).chain([first]) {
         if !certificate::files(&bank.dir, &subject).iter().all(|file| file.exists()) {
             bank.issue(&authority, subject, &users, &[])?;
             created += 1;
@@ -178,29 +178,29 @@ pub(super) fn certify_added(
     config: ClusterConfig,
     servers: &[NodeId],
 ) -> Result<(), CommandError> {
-    certify_servers(&Bank { config, ..Bank::open(path)? }, servers)
+    certify_servers(&SecuredBank { config, ..SecuredBank::open(path)? }, servers)
 }
 
 /// Issues certificates for all servers of a configuration, with the authority in `dir`.
 pub(super) fn certify_all_servers(path: &Path, dir: &Path) -> Result<(), CommandError> {
-    let bank = Bank { dir: dir.into(), ..Bank::open(path)? };
+    let bank = SecuredBank { dir: dir.into(), ..SecuredBank::open(path)? };
     certify_servers(&bank, &Vec::from_iter(bank.config.context.roster().servers()))
 }
 
-fn certify_servers(bank: &Bank, servers: &[NodeId]) -> Result<(), CommandError> {
+fn certify_servers(bank: &SecuredBank, servers: &[NodeId]) -> Result<(), CommandError> {
     let _lock = bank.lock()?;
     let authority = bank.authority()?;
     let users = Users::default();
     // Host names that S1 shares with all its peers, such as that of a load balancer, apply to the
     // new servers too.
     let context = &bank.config.context;
-    let names = |server| bank.certificate(&Subject::Server(server)).map(|found| found.hosts);
-    let own = hosts(context, NodeId(1));
+    let names = |server| bank.certificate(&CertificateSubject::Server(server)).map(|found| found.hosts);
+    let configured = hosts(context, NodeId(1));
     let of_peers: Vec<Vec<String>> = context.roster().peers_of(NodeId(1)).filter_map(names).collect();
     let mut shared = names(NodeId(1)).unwrap_or_default();
-    shared.retain(|name| !own.contains(name) && of_peers.iter().all(|names| names.contains(name)));
+    shared.retain(|name| !configured.contains(name) && of_peers.iter().all(|names| names.contains(name)));
     for server in servers {
-        bank.issue(&authority, Subject::Server(*server), &users, &shared)?;
+        bank.issue(&authority, CertificateSubject::Server(*server), &users, &shared)?;
     }
     Ok(())
 }
@@ -215,21 +215,21 @@ fn certify_servers(bank: &Bank, servers: &[NodeId]) -> Result<(), CommandError> 
 /// machine.
 pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Result<String, CommandError> {
     hosts.iter().try_for_each(|host| authority::check_host(host)).or_usage("--host")?;
-    let bank = Bank::open(path)?;
+    let bank = SecuredBank::open(path)?;
     let _lock = bank.lock()?;
     let authority = bank.authority()?;
     let file = bank.users()?;
     // Another machine may have replaced a user since this file was written.
-    let users = if file.live_in_the_bank() || !names.is_empty() { bank.present_users()? } else { file };
+    let users = if file.are_stored_in_bank() || !names.is_empty() { bank.current_users()? } else { file };
     let held = certificates(&bank.dir)?.into_iter().filter_map(|(subject, ..)| subject);
-    let is_wanted = |subject: &Subject| match subject {
-        Subject::Server(_) => true,
-        Subject::User(name) => hosts.is_empty() && users.by_name.contains_key(name),
+    let is_wanted = |subject: &CertificateSubject| match subject {
+        CertificateSubject::Server(_) => true,
+        CertificateSubject::User(name) => hosts.is_empty() && users.by_name.contains_key(name),
     };
-    let mut chosen: Vec<Subject> = held.filter(is_wanted).collect();
+    let mut chosen: Vec<CertificateSubject> = held.filter(is_wanted).collect();
     if !names.is_empty() {
         // A user who has only a password can get a certificate as well.
-        chosen.extend(users.by_name.keys().cloned().map(Subject::User));
+        chosen.extend(users.by_name.keys().cloned().map(CertificateSubject::User));
         let find = |name: &String| {
             let found = chosen.iter().find(|subject| subject.to_string().eq_ignore_ascii_case(name));
             let unknown = || format!("{name}: has no certificate in {}", bank.dir.display());
@@ -245,7 +245,7 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
 
 /// Returns all certificates in `dir` as (subject, seconds until expiry, serial number). The subject
 /// is `None` for the certificate of an authority.
-fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64, String)>, CommandError> {
+fn certificates(dir: &Path) -> Result<Vec<(Option<CertificateSubject>, i64, String)>, CommandError> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64;
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).or_usage(dir.display())? {
@@ -270,8 +270,8 @@ fn certificates(dir: &Path) -> Result<Vec<(Option<Subject>, i64, String)>, Comma
 ///
 /// `which` is neither a file nor a serial number, the bank still needs the certificate, or some
 /// server has not received the change.
-pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<String, CommandError> {
-    let bank = Bank::open(path)?;
+pub fn revoke_certificate(path: &Path, which: &str, reach: ChangeScope) -> Result<String, CommandError> {
+    let bank = SecuredBank::open(path)?;
     let here = certificates(&bank.dir)?;
     let (serial, subject) = match certificate::parse_serial(which) {
         Some(serial) => (serial, None),
@@ -286,15 +286,16 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
         }
     };
     let listed = here.into_iter().find(|(_, _, listed)| *listed == serial).map(|(subject, ..)| subject);
-    let is_foreign = matches!(&subject, Some(Subject::User(name)) if check_name(name).is_err());
+    let is_foreign = matches!(&subject, Some(CertificateSubject::User(name)) if check_name(name).is_err());
     let is_authority = listed == Some(None);
     if is_authority || is_foreign || certificate::parse_serial(&serial).is_none() {
         let why = "is the certificate of no server or user; docs/operating/security.md says how to \
                    replace an authority";
         return Err(CommandError::usage(format!("{which} {why}")));
     }
-    let mut change = Change::begin(&bank, reach)?;
-    let present = if let Some(Some(Subject::Server(server))) = listed { Some(server) } else { None };
+    let mut change = UsersChange::begin(&bank, reach)?;
+    let present =
+        if let Some(Some(CertificateSubject::Server(server))) = listed { Some(server) } else { None };
     if let Some(server) = change.server_with(&serial).or(present) {
         return Err(CommandError::usage(format!(
             "{server} still uses this certificate; run `bank cert renew {server}`, give it the new files, and \
@@ -304,14 +305,14 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
     let holder = subject.or(listed.flatten()).map(|subject| subject.to_string());
     if holder.is_none() {
         crate::base::print::note(
-            "No certificate here has this serial number, so check that it is whole and right",
+            "No certificate here has this serial number, so check that it is complete and correct",
         );
     }
     change.users.revoke(&serial, holder.as_deref().unwrap_or("?"));
     change.check(REVOCATIONS_BYTES)?;
     change.store()?;
     let whose = holder.map_or(String::new(), |holder| format!(" of {holder}"));
-    change.spread(&format!("Revoked the certificate {serial}{whose}"))
+    change.send_to_servers(&format!("Revoked the certificate {serial}{whose}"))
 }
 
 /// Lists the certificates with their expiry dates, and the revoked ones.
@@ -320,17 +321,17 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: Reach) -> Result<Stri
 ///
 /// The configuration or a certificate cannot be read.
 pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
-    let bank = Bank::open(path)?;
+    let bank = SecuredBank::open(path)?;
     let mut grid = Grid::new(["certificate", "of", "expires", "left", "serial number"]).right([3]);
     let here = certificates(&bank.dir)?;
     // An ordinary user's machine has no users file, and is not allowed to query the servers for the
     // users.
-    let revoked = bank.present_users().map(|users| users.revoked().clone()).unwrap_or_default();
+    let revoked = bank.current_users().map(|users| users.revoked().clone()).unwrap_or_default();
     for (subject, left, serial) in here {
         let (name, kind) = match &subject {
             None => ("ca".to_string(), "the authority"),
-            Some(subject @ Subject::Server(_)) => (subject.to_string(), "a server"),
-            Some(Subject::User(name)) => (name.clone(), "a user"),
+            Some(subject @ CertificateSubject::Server(_)) => (subject.to_string(), "a server"),
+            Some(CertificateSubject::User(name)) => (name.clone(), "a user"),
         };
         let expires = SystemTime::now() + Duration::from_secs(left.max(0) as u64);
         let date = humantime::format_rfc3339_seconds(expires).to_string();
@@ -338,11 +339,11 @@ pub fn list_certificates(path: &Path) -> Result<String, CommandError> {
         let (date, tone) = match left {
             _ if revoked.contains_key(&serial) => ("is revoked", Tone::Bad),
             ..=0 => ("has expired", Tone::Bad),
-            left if left < SOON_SECONDS => (date, Tone::Unsure),
+            left if left < EXPIRY_WARNING_SECONDS => (date, Tone::Unsure),
             _ => (date, Tone::Plain),
         };
         let left = count(left.max(0) as u64 / 86_400, "day");
-        grid.add([name.into(), kind.into(), Entry::new(date, tone), left.into(), serial.into()]);
+        grid.add([name.into(), kind.into(), GridCell::new(date, tone), left.into(), serial.into()]);
     }
     let lines = revoked.iter().map(|(serial, holder)| format!("\nRevoked: {serial} of {holder}"));
     Ok(grid.to_string() + &lines.collect::<String>())
@@ -386,8 +387,8 @@ impl<T> Choice<T> {
 pub struct NewUser {
     pub name: String,
     pub role: UserRole,
-    pub accounts: Option<Choice<Accounts>>,
-    pub names: Option<Choice<Names>>,
+    pub accounts: Option<Choice<AccountRanges>>,
+    pub names: Option<Choice<NamePatterns>>,
     pub treasury: Option<bool>,
     /// Whether to prompt for a password instead of issuing a certificate.
     pub has_password: bool,
@@ -399,17 +400,17 @@ pub struct NewUser {
 ///
 /// The name is invalid, the users file or a certificate cannot be read or written, or some server
 /// has not received the change.
-pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, CommandError> {
+pub fn add_user(path: &Path, new: NewUser, reach: ChangeScope) -> Result<String, CommandError> {
     let name = new.name.clone();
     let role = new.role;
     check_name(&name).map_err(CommandError::usage)?;
-    let bank = Bank::open(path)?;
+    let bank = SecuredBank::open(path)?;
     // Prompt before taking the lock, so that other commands need not wait while somebody types.
     let password = match new.has_password {
         true => Some(hash_password(&ask_password(&name)?)),
         false => None,
     };
-    let mut change = Change::begin(&bank, reach)?;
+    let mut change = UsersChange::begin(&bank, reach)?;
     let before = change.users.by_name.get(&name).cloned();
     let generation = before.as_ref().map_or(Some(User::new_generation()), |user| user.generation.clone());
     let user = User {
@@ -419,7 +420,7 @@ pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, Comma
     };
     change.users.set(&name, user.clone());
     change.check(USERS_BYTES)?;
-    let subject = Subject::User(name.clone());
+    let subject = CertificateSubject::User(name.clone());
     let [file, _] = certificate::files(&bank.dir, &subject);
     let mut how = String::new();
     if user.password.is_none() && !bank.has_certificate(&name, &change.users) {
@@ -432,7 +433,10 @@ pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, Comma
     }
     change.store()?;
     let done = if before.is_none() { "Added" } else { "Changed" };
-    change.spread(&format!("{done} the user {name} with the role {role}{}{how}", describe_rights(&user)))
+    change.send_to_servers(&format!(
+        "{done} the user {name} with the role {role}{}{how}",
+        describe_rights(&user)
+    ))
 }
 
 /// Describes the rights that a user has besides its role. The text continues a sentence after the
@@ -440,7 +444,7 @@ pub fn add_user(path: &Path, new: NewUser, reach: Reach) -> Result<String, Comma
 fn describe_rights(user: &User) -> String {
     let treasury = if user.treasury && user.has_treasury() { " and the right treasury" } else { "" };
     let numbered = match (&user.accounts, user.role) {
-        (Some(accounts), _) if *accounts == Accounts::all() => "; it has all numbered accounts".into(),
+        (Some(accounts), _) if *accounts == AccountRanges::all() => "; it has all numbered accounts".into(),
         (Some(accounts), UserRole::Read) => {
             format!("; with the role transfer, it may debit {accounts} again")
         }
@@ -457,7 +461,7 @@ fn describe_rights(user: &User) -> String {
 fn choose_rights(new: NewUser, before: Option<&User>) -> Result<User, CommandError> {
     let NewUser { name, role, accounts, names, treasury, .. } = new;
     let refuse = |why: String| Err(CommandError::usage(why));
-    if matches!(&accounts, Some(Choice::Listed(list)) if *list != Accounts::all())
+    if matches!(&accounts, Some(Choice::Listed(list)) if *list != AccountRanges::all())
         && role != UserRole::Transfer
     {
         return refuse(format!(
@@ -475,7 +479,7 @@ fn choose_rights(new: NewUser, before: Option<&User>) -> Result<User, CommandErr
         }
         _ => {}
     }
-    if bind(&mut user, accounts, names).is_none() {
+    if restrict_accounts(&mut user, accounts, names).is_none() {
         return refuse(format!(
             "{name} would have no account at all; give it some with --accounts or --names"
         ));
@@ -493,7 +497,11 @@ fn choose_rights(new: NewUser, before: Option<&User>) -> Result<User, CommandErr
 
 /// Updates the lists of numbered and named accounts to which `user` is restricted. Returns `None`
 /// if the user would be left without any account.
-fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choice<Names>>) -> Option<()> {
+fn restrict_accounts(
+    user: &mut User,
+    accounts: Option<Choice<AccountRanges>>,
+    names: Option<Choice<NamePatterns>>,
+) -> Option<()> {
     let was_bound = user.is_bound();
     match (accounts, names) {
         (None, None) => return Some(()),
@@ -501,17 +509,18 @@ fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choic
         (Some(Choice::All), None) if user.names.is_none() => user.accounts = None,
         (None, Some(Choice::All)) if !was_bound => {}
         // In these two cases, `none` removes one kind of account from an unrestricted user.
-        (Some(Choice::Nothing), None) if !was_bound => user.names = Some(Names::all()),
-        (None, Some(Choice::Nothing)) if !was_bound => user.accounts = Some(Accounts::all()),
+        (Some(Choice::Nothing), None) if !was_bound => user.names = Some(NamePatterns::all()),
+        (None, Some(Choice::Nothing)) if !was_bound => user.accounts = Some(AccountRanges::all()),
         (accounts, names) => {
-            user.accounts = accounts.map_or(user.accounts.take(), |given| given.into_list(Accounts::all()));
-            user.names = names.map_or(user.names.take(), |given| given.into_list(Names::all()));
+            user.accounts =
+                accounts.map_or(user.accounts.take(), |given| given.into_list(AccountRanges::all()));
+            user.names = names.map_or(user.names.take(), |given| given.into_list(NamePatterns::all()));
             if !user.is_bound() {
                 return None;
             }
         }
     }
-    if user.accounts == Some(Accounts::all()) && user.names == Some(Names::all()) {
+    if user.accounts == Some(AccountRanges::all()) && user.names == Some(NamePatterns::all()) {
         user.accounts = None;
         user.names = None;
     }
@@ -524,17 +533,17 @@ fn bind(user: &mut User, accounts: Option<Choice<Accounts>>, names: Option<Choic
 ///
 /// There is no such user, the files cannot be read or written, or some server has not received the
 /// change.
-pub fn remove_user(path: &Path, name: &str, reach: Reach) -> Result<String, CommandError> {
-    let bank = Bank::open(path)?;
-    let mut change = Change::begin(&bank, reach)?;
+pub fn remove_user(path: &Path, name: &str, reach: ChangeScope) -> Result<String, CommandError> {
+    let bank = SecuredBank::open(path)?;
+    let mut change = UsersChange::begin(&bank, reach)?;
     // An earlier attempt may have removed the user from the file, but not from the servers.
-    if change.users.remove(name).is_none() && !change.is_in_force(name) {
+    if change.users.remove(name).is_none() && !change.servers_have_user(name) {
         return Err(CommandError::usage(format!("there is no user {name:?}; `bank user list` shows all")));
     }
     change.check(USERS_BYTES)?;
     change.store()?;
     bank.remove_certificate(name);
-    change.spread(&format!("Removed the user {name}"))
+    change.send_to_servers(&format!("Removed the user {name}"))
 }
 
 /// Merges the users file with the users that the bank stores, and writes the result to the file and
@@ -544,8 +553,8 @@ pub fn remove_user(path: &Path, name: &str, reach: Reach) -> Result<String, Comm
 ///
 /// The files cannot be read or written, or some server has not received a change.
 pub fn sync_users(path: &Path) -> Result<String, CommandError> {
-    let bank = Bank::open(path)?;
-    let mut change = Change::begin(&bank, Reach::Servers)?;
+    let bank = SecuredBank::open(path)?;
+    let mut change = UsersChange::begin(&bank, ChangeScope::Servers)?;
     if !change.reaches_servers() {
         let context = &bank.config.context;
         return Err(CommandError::failure(match (change.refusal(), context.security()) {
@@ -559,7 +568,7 @@ pub fn sync_users(path: &Path) -> Result<String, CommandError> {
     change.check(USERS_BYTES)?;
     change.store()?;
     let users = count(change.users.by_name.len() as u64, "user");
-    change.spread(&format!("Wrote {users} to {}", bank.dir.join(users::FILE).display()))
+    change.send_to_servers(&format!("Wrote {users} to {}", bank.dir.join(users::FILE).display()))
 }
 
 /// Lists the users and their rights.
@@ -568,8 +577,8 @@ pub fn sync_users(path: &Path) -> Result<String, CommandError> {
 ///
 /// The files cannot be read.
 pub fn list_users(path: &Path) -> Result<String, CommandError> {
-    let bank = Bank::open(path)?;
-    let users = bank.present_users()?;
+    let bank = SecuredBank::open(path)?;
+    let users = bank.current_users()?;
     let mut grid = Grid::new(["user", "role", "may debit", "logs in with", "names", "treasury"]);
     for (name, user) in &users.by_name {
         let accounts = match (&user.accounts, user.role) {

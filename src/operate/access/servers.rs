@@ -10,20 +10,20 @@ use crate::net::admin::connection::AskError;
 use crate::net::admin::users::{UsersAnswer, UsersConnection, UsersRequest};
 use crate::net::connections::Context;
 use crate::net::security::users::FILE;
-use crate::node::health::{are, list};
+use crate::node::health::{list, servers_are};
 
 /// The time that a server may take to answer, and that its cluster may take to store a change. A
 /// server that has just started makes users wait for a few seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for which a server may report that its cluster has no majority. A server that has
 /// stalled reports that briefly.
-const WITHOUT_MAJORITY: Duration = Duration::from_secs(3);
+const NO_MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two polls of a cluster that is storing a change.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The reason why a server has not stored a change durably.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Lack {
+enum DeliveryFailure {
     Down,
     Refused(String),
     /// The server reads its users only from its users file.
@@ -32,22 +32,22 @@ enum Lack {
     Unstored,
 }
 
-impl From<AskError> for Lack {
-    fn from(error: AskError) -> Lack {
+impl From<AskError> for DeliveryFailure {
+    fn from(error: AskError) -> DeliveryFailure {
         match error {
-            AskError::Unreachable(_) => Lack::Down,
-            AskError::Refused(why) => Lack::Refused(why),
+            AskError::Unreachable(_) => DeliveryFailure::Down,
+            AskError::Refused(why) => DeliveryFailure::Refused(why),
         }
     }
 }
 
 /// The result of querying every server of a bank for its users.
 #[derive(Default)]
-pub(super) struct Servers {
+pub(super) struct QueriedServers {
     /// The connections to the servers that can store users.
     connections: BTreeMap<NodeId, UsersConnection>,
     /// The remaining servers, each with the reason why it cannot take a change.
-    others: BTreeMap<NodeId, Lack>,
+    others: BTreeMap<NodeId, DeliveryFailure>,
     /// The user records of all servers, merged.
     pub records: Records,
     /// The running servers, by the serial numbers of their certificates.
@@ -55,7 +55,10 @@ pub(super) struct Servers {
 }
 
 /// Runs `work` on all items concurrently, because it takes a while to detect that a server is down.
-fn at_once<I: Send, T: Send>(items: impl IntoIterator<Item = I>, work: impl Fn(I) -> T + Sync) -> Vec<T> {
+fn concurrently<I: Send, T: Send>(
+    items: impl IntoIterator<Item = I>,
+    work: impl Fn(I) -> T + Sync,
+) -> Vec<T> {
     let work = &work;
     thread::scope(|scope| {
         let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(move || work(item))).collect();
@@ -63,21 +66,21 @@ fn at_once<I: Send, T: Send>(items: impl IntoIterator<Item = I>, work: impl Fn(I
     })
 }
 
-impl Servers {
-    pub(super) fn ask(context: &Context) -> Servers {
+impl QueriedServers {
+    pub(super) fn query(context: &Context) -> QueriedServers {
         let read = |server| -> Result<_, AskError> {
             let mut connection = UsersConnection::open(context, server, ANSWER_TIMEOUT)?;
             Ok((connection.ask(&UsersRequest::Read)?, connection))
         };
-        let mut servers = Servers::default();
-        for (server, answer) in at_once(context.roster().servers(), |server| (server, read(server))) {
+        let mut servers = QueriedServers::default();
+        for (server, answer) in concurrently(context.roster().servers(), |server| (server, read(server))) {
             match answer {
                 Ok((UsersAnswer::Known { records, serial }, connection)) => {
                     servers.records.merge(&records);
                     servers.serials.extend(serial.map(|serial| (serial, server)));
                     servers.connections.insert(server, connection);
                 }
-                Ok(_) => _ = servers.others.insert(server, Lack::OnlyFile),
+                Ok(_) => _ = servers.others.insert(server, DeliveryFailure::OnlyFile),
                 Err(e) => _ = servers.others.insert(server, e.into()),
             }
         }
@@ -87,17 +90,21 @@ impl Servers {
     /// Whether the bank can take the users over: some server can store them, and no server is known
     /// to depend on its users file.
     pub(super) fn can_take_over(&self) -> bool {
-        !self.connections.is_empty() && !self.others.values().any(|lack| *lack == Lack::OnlyFile)
+        !self.connections.is_empty()
+            && !self.others.values().any(|failure| *failure == DeliveryFailure::OnlyFile)
     }
 
     /// Whether any server has answered.
-    pub(super) fn are_up(&self) -> bool {
-        !self.connections.is_empty() || self.others.values().any(|lack| *lack == Lack::OnlyFile)
+    pub(super) fn any_answered(&self) -> bool {
+        !self.connections.is_empty()
+            || self.others.values().any(|failure| *failure == DeliveryFailure::OnlyFile)
     }
 
     /// The reason given by the first server that refused this command.
     pub(super) fn refusal(&self) -> Option<&str> {
-        self.others.values().find_map(|lack| if let Lack::Refused(why) = lack { Some(&**why) } else { None })
+        self.others
+            .values()
+            .find_map(|failure| if let DeliveryFailure::Refused(why) = failure { Some(&**why) } else { None })
     }
 
     /// Sends the records to all servers, and waits until their shards have stored them.
@@ -106,65 +113,67 @@ impl Servers {
     ///
     /// Some servers have not stored the records durably. The text names these servers, each with
     /// the cause.
-    pub(super) fn tell(self, context: &Context, records: &Records) -> Result<(), String> {
+    pub(super) fn send_records(self, context: &Context, records: &Records) -> Result<(), String> {
         let send = |(server, connection)| {
             // A server closes the connection of an operator whose own rights change, so reconnect
             // once.
-            let stored = store(connection, records).or_else(|lack| match lack {
-                Lack::Down => store(UsersConnection::open(context, server, ANSWER_TIMEOUT)?, records),
-                lack => Err(lack),
+            let stored = store(connection, records).or_else(|failure| match failure {
+                DeliveryFailure::Down => {
+                    store(UsersConnection::open(context, server, ANSWER_TIMEOUT)?, records)
+                }
+                failure => Err(failure),
             });
-            stored.err().map(|lack| (server, lack))
+            stored.err().map(|failure| (server, failure))
         };
-        let mut lacks = self.others;
-        lacks.extend(at_once(self.connections, send).into_iter().flatten());
-        if lacks.is_empty() { Ok(()) } else { Err(describe(&lacks)) }
+        let mut failures = self.others;
+        failures.extend(concurrently(self.connections, send).into_iter().flatten());
+        if failures.is_empty() { Ok(()) } else { Err(describe(&failures)) }
     }
 }
 
 /// Sends the records to one server, and waits until its shard has stored them.
-fn store(mut connection: UsersConnection, records: &Records) -> Result<(), Lack> {
+fn store(mut connection: UsersConnection, records: &Records) -> Result<(), DeliveryFailure> {
     let begun = Instant::now();
-    let mut news = records.clone();
+    let mut unsent = records.clone();
     let mut with_majority = begun;
     loop {
-        match connection.ask(&UsersRequest::Write(std::mem::take(&mut news)))? {
+        match connection.ask(&UsersRequest::Write(std::mem::take(&mut unsent)))? {
             UsersAnswer::Stored => return Ok(()),
             UsersAnswer::InForce { has_majority } => {
                 if has_majority {
                     with_majority = Instant::now();
                 }
-                if begun.elapsed() > ANSWER_TIMEOUT || with_majority.elapsed() > WITHOUT_MAJORITY {
-                    return Err(Lack::Unstored);
+                if begun.elapsed() > ANSWER_TIMEOUT || with_majority.elapsed() > NO_MAJORITY_TIMEOUT {
+                    return Err(DeliveryFailure::Unstored);
                 }
-                let _ = crossbeam::channel::after(PAUSE).recv();
+                let _ = crossbeam::channel::after(POLL_INTERVAL).recv();
             }
-            _ => return Err(Lack::OnlyFile),
+            _ => return Err(DeliveryFailure::OnlyFile),
         }
     }
 }
 
 /// Returns one line for each kind of failure, with the servers that it affects.
-fn describe(lacks: &BTreeMap<NodeId, Lack>) -> String {
-    let mut groups: Vec<(&Lack, Vec<NodeId>)> = Vec::new();
-    for (server, lack) in lacks {
+fn describe(failures: &BTreeMap<NodeId, DeliveryFailure>) -> String {
+    let mut groups: Vec<(&DeliveryFailure, Vec<NodeId>)> = Vec::new();
+    for (server, failure) in failures {
         match groups
             .iter_mut()
-            .find(|(kind, _)| std::mem::discriminant(*kind) == std::mem::discriminant(lack))
+            .find(|(kind, _)| std::mem::discriminant(*kind) == std::mem::discriminant(failure))
         {
             Some((_, servers)) => servers.push(*server),
-            None => groups.push((lack, vec![*server])),
+            None => groups.push((failure, vec![*server])),
         }
     }
-    let line = |(lack, servers): &(&Lack, Vec<NodeId>)| match lack {
-        Lack::Down => {
-            format!("{}; a server that returns gets it from the others", are(servers, "not reached"))
+    let line = |(failure, servers): &(&DeliveryFailure, Vec<NodeId>)| match failure {
+        DeliveryFailure::Down => {
+            format!("{}; a server that returns gets it from the others", servers_are(servers, "not reached"))
         }
-        Lack::Refused(why) => format!("{} refused it ({why})", list(servers)),
-        Lack::OnlyFile => {
-            format!("{} on files, as before the upgrade; copy {FILE} there", are(servers, "relying"))
+        DeliveryFailure::Refused(why) => format!("{} refused it ({why})", list(servers)),
+        DeliveryFailure::OnlyFile => {
+            format!("{} on files, as before the upgrade; copy {FILE} there", servers_are(servers, "relying"))
         }
-        Lack::Unstored => format!(
+        DeliveryFailure::Unstored => format!(
             "it is in force at {}, but only in memory, until the cluster has a majority and space on its disks",
             list(servers)
         ),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::bank::named::Event;
+use crate::bank::named::JournalEvent;
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
 use crate::ledger::{Account, EntryKind, Stamp, bucket_of, is_world};
@@ -19,14 +19,14 @@ fn text(name: &[u8]) -> std::borrow::Cow<'_, str> {
 
 /// The recomputed balances of a shard's accounts, including its part of each `world` account.
 #[derive(Default)]
-pub(super) struct Balances {
+pub(super) struct RecomputedBalances {
     /// The index in `balances` of each account, by name.
     positions: HashMap<Box<[u8]>, u32>,
     balances: Vec<i128>,
     opened: u64,
 }
 
-impl Balances {
+impl RecomputedBalances {
     /// The number of accounts that were opened, and have not moved to another shard.
     pub(super) fn opened(&self) -> u64 {
         self.opened
@@ -44,7 +44,7 @@ impl Balances {
 
     /// Applies a cut, after which these are the balances of `side`, the parent or the child. The
     /// rows of accounts that belong to the other shard stay unchanged (G5, G8).
-    pub(super) fn divide(&mut self, cut: Cut, side: ShardId, map: &BucketMap) {
+    pub(super) fn apply_cut(&mut self, cut: Cut, side: ShardId, map: &BucketMap) {
         let kept = map.buckets_at(cut.nanos.saturating_add(1), side);
         self.opened = 0;
         for (name, position) in &self.positions {
@@ -58,7 +58,12 @@ impl Balances {
 
     /// Applies the transfers of an event, and compares the result with the event's statement lines.
     /// Returns a description of the first mismatch, if any.
-    pub(super) fn apply(&mut self, shard: ShardId, map: &BucketMap, event: &Event<'_>) -> Option<String> {
+    pub(super) fn apply(
+        &mut self,
+        shard: ShardId,
+        map: &BucketMap,
+        event: &JournalEvent<'_>,
+    ) -> Option<String> {
         let entry = event.entry?;
         let mut problem = None;
         if event.kind() == EntryKind::Open {
@@ -72,14 +77,14 @@ impl Balances {
             problem = Some(format!("{} belongs to another shard", text(entry.account)));
         }
         let mut changes: BTreeMap<&[u8], i128> = BTreeMap::new();
-        for one in entry.transfers().filter(|_| entry.kind.pays()) {
-            for (name, other, sign) in [(one.from, one.to, -1), (one.to, one.from, 1)] {
+        for transfer in entry.transfers().filter(|_| entry.kind.pays()) {
+            for (name, other, sign) in [(transfer.from, transfer.to, -1), (transfer.to, transfer.from, 1)] {
                 if home(map, event.stamp, name, other) == shard {
-                    *changes.entry(name).or_default() += sign * i128::from(one.amount);
+                    *changes.entry(name).or_default() += sign * i128::from(transfer.amount);
                 }
             }
         }
-        for (name, line) in event.named_lines() {
+        for (name, line) in event.lines_with_accounts() {
             let change = changes.remove(name).unwrap_or_default();
             let Some(&position) = self.positions.get(name).filter(|position| **position == line.position)
             else {
@@ -92,14 +97,14 @@ impl Balances {
             let name = text(name);
             let balance = before.saturating_add(change);
             if line.change != change {
-                let said = line.change;
+                let stated = line.change;
                 problem.get_or_insert(format!(
-                    "the transfers change {name} by {change}, but its line says {said}"
+                    "the transfers change {name} by {change}, but its line says {stated}"
                 ));
             } else if line.balance != balance {
-                let said = line.balance;
+                let stated = line.balance;
                 problem.get_or_insert(format!(
-                    "the transfers leave {name} with {balance}, but its line says {said}"
+                    "the transfers leave {name} with {balance}, but its line says {stated}"
                 ));
             }
         }

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use super::report::Difference;
-use super::sources::Sources;
+use super::report::AuditDifference;
+use super::sources::AuditSources;
 use crate::bank::named::Anchor;
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
@@ -22,7 +22,7 @@ pub(super) struct Cuts {
 }
 
 impl Cuts {
-    pub(super) fn of(sources: &Sources) -> Cuts {
+    pub(super) fn of(sources: &AuditSources) -> Cuts {
         let mut map = sources.topology.placement().founding_map();
         for source in sources.shards.iter().flatten() {
             map.learn(source.claim.cuts());
@@ -32,18 +32,23 @@ impl Cuts {
 
     /// Returns a difference for each parent or child that lacks its side of a cut, unless it is a
     /// child that is still copying its parent's journal.
-    pub(super) fn one_sided(&self, sources: &Sources) -> Vec<Difference> {
+    pub(super) fn one_sided(&self, sources: &AuditSources) -> Vec<AuditDifference> {
         let mut found = Vec::new();
         for cut in self.map.cuts() {
             for side in [cut.parent, cut.child] {
-                let own = sources.shards.get(side.index()).map_or(&[][..], Vec::as_slice);
-                let has_side = own.iter().any(|source| {
+                let of_side = sources.shards.get(side.index()).map_or(&[][..], Vec::as_slice);
+                let has_side = of_side.iter().any(|source| {
                     source.claim.cuts().contains(cut) || side == cut.child && source.claim.is_copying()
                 });
-                if !has_side && !own.is_empty() {
+                if !has_side && !of_side.is_empty() {
                     let Cut { parent, child, .. } = cut;
-                    found.push(Difference::new(side, format!("it lacks the split of {parent} into {child}, so its copies here are from the past; \
-                         if there are no newer ones, use `bank recover`")));
+                    found.push(AuditDifference::new(
+                        side,
+                        format!(
+                            "it lacks the split of {parent} into {child}, so the audited copies are stale; \
+                         if there are no newer ones, use `bank recover`"
+                        ),
+                    ));
                 }
             }
         }

@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::balances::home;
-use super::report::{Differences, Spot};
-use super::walk::Walk;
+use super::report::{Differences, EventLocation};
+use super::walk::JournalWalk;
 use crate::bank::command::{self, LedgerEntry};
-use crate::bank::named::Event;
+use crate::bank::named::JournalEvent;
 use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
 use crate::ledger::{NamedTransfer, Request, Stamp};
@@ -24,7 +24,7 @@ use crate::operate::reconcile::{SETTLES, settling_advice};
 
 /// The fields of a request that are equal in all sides of its transaction.
 #[derive(PartialEq, Eq)]
-struct Common {
+struct CommonFields {
     /// The request, with its transfers removed.
     request: Request,
     user: Vec<u8>,
@@ -34,8 +34,8 @@ struct Common {
 
 /// A transaction of which not all sides have been seen yet.
 struct Incomplete {
-    common: Common,
-    sides: Vec<Spot>,
+    common: CommonFields,
+    sides: Vec<EventLocation>,
     /// The transfers by their index in the request. Each comes with the shards of its payer and
     /// payee, which become `None` once that shard's side has been seen.
     transfers: BTreeMap<u16, (NamedTransfer, [Option<ShardId>; 2])>,
@@ -52,14 +52,14 @@ impl Incomplete {
         self.sides.iter().any(|side| side.shard == shard)
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_complete(&self) -> bool {
         if self.awaited().next().is_some() {
             return false;
         }
         let transfers = self.transfers.values().map(|(transfer, _)| transfer.clone()).collect();
         let mut entry = Vec::new();
         command::put_entry(&mut entry, &Request { transfers, ..self.common.request.clone() }, "", |_| false);
-        LedgerEntry::decode(&entry).is_some_and(|entry| entry.contents() == self.common.hash)
+        LedgerEntry::decode(&entry).is_some_and(|entry| entry.request_hash() == self.common.hash)
     }
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Matching {
     /// it.
     settling: BTreeSet<(Stamp, Stamp)>,
     /// The transactions in which the shard that issued their stamp is not a participant.
-    without_issuer: Vec<Spot>,
+    without_issuer: Vec<EventLocation>,
 }
 
 /// The transactions that are incomplete for a legitimate reason, so that the audit does not fail.
@@ -95,7 +95,7 @@ impl Matching {
 
     /// Adds one side of a transaction. Returns a description if it contradicts the sides seen
     /// before.
-    pub(super) fn add(&mut self, spot: Spot, event: &Event<'_>) -> Option<String> {
+    pub(super) fn add(&mut self, location: EventLocation, event: &JournalEvent<'_>) -> Option<String> {
         self.gaps.extend(event.details.backup.map(|kept| Stamp::last_of(kept)..event.stamp));
         let entry = event.entry.filter(|entry| entry.kind.pays())?;
         let mut request = entry.to_request();
@@ -106,63 +106,68 @@ impl Matching {
             self.settling.insert((partial, event.stamp));
         }
         let transfers = std::mem::take(&mut request.transfers);
-        let common =
-            Common { request, user: entry.user.into(), hash: entry.contents(), identity: entry.identity() };
+        let common = CommonFields {
+            request,
+            user: entry.user.into(),
+            hash: entry.request_hash(),
+            identity: entry.identity(),
+        };
         let mut agrees = true;
-        let known = match self.incomplete.entry(spot.stamp) {
+        let known = match self.incomplete.entry(location.stamp) {
             Entry::Occupied(known) => {
-                agrees = known.get().common == common && !known.get().has_side(spot.shard);
+                agrees = known.get().common == common && !known.get().has_side(location.shard);
                 known.into_mut()
             }
-            Entry::Vacant(place) => place.insert(Incomplete {
+            Entry::Vacant(vacant) => vacant.insert(Incomplete {
                 common,
                 sides: Vec::new(),
                 transfers: BTreeMap::new(),
                 is_reported: false,
             }),
         };
-        known.sides.push(spot);
+        known.sides.push(location);
         for (one, transfer) in entry.transfers().zip(transfers) {
             let homes = [
-                home(&self.map, spot.stamp, one.from, one.to),
-                home(&self.map, spot.stamp, one.to, one.from),
+                home(&self.map, location.stamp, one.from, one.to),
+                home(&self.map, location.stamp, one.to, one.from),
             ];
             let (other, awaited) =
-                known.transfers.entry(one.place).or_insert_with(|| (transfer.clone(), homes.map(Some)));
+                known.transfers.entry(one.index).or_insert_with(|| (transfer.clone(), homes.map(Some)));
             agrees &= *other == transfer;
-            *awaited = awaited.map(|home| home.filter(|home| *home != spot.shard));
+            *awaited = awaited.map(|home| home.filter(|home| *home != location.shard));
         }
         if !agrees {
-            let Spot { shard, position, .. } = known.sides[0];
+            let EventLocation { shard, position, .. } = known.sides[0];
             let is_first = !std::mem::replace(&mut known.is_reported, true);
             return is_first.then(|| {
                 format!("{shard} has another transaction under this stamp, at its byte {position}")
             });
         }
-        if !known.is_whole() {
+        if !known.is_complete() {
             return None;
         }
         // The issuer of a stamp must be a participant. A stamp is then unique in the bank if it is
         // unique in the issuer's journal (L3).
-        let issuer = spot.stamp.shard();
-        let has_issuer = self.incomplete.remove(&spot.stamp).is_some_and(|whole| whole.has_side(issuer));
+        let issuer = location.stamp.shard();
+        let has_issuer =
+            self.incomplete.remove(&location.stamp).is_some_and(|complete| complete.has_side(issuer));
         if !has_issuer {
-            self.without_issuer.push(spot);
+            self.without_issuer.push(location);
         }
         None
     }
 
     /// Reports the sides and transfers that are missing and can no longer arrive.
-    pub(super) fn finish(self, walks: &[Walk], differences: &mut Differences) -> Unmatched {
+    pub(super) fn finish(self, walks: &[JournalWalk], differences: &mut Differences) -> Unmatched {
         let mut unmatched = Unmatched::default();
-        for spot in &self.without_issuer {
+        for location in &self.without_issuer {
             // G10: a recovery may have given the issuer's side to its parent or its child.
-            let issuer = spot.stamp.shard();
+            let issuer = location.stamp.shard();
             let has_relatives =
                 issuer.0 > self.map.founders() || self.map.cuts().iter().any(|cut| cut.parent == issuer);
-            if !(has_relatives && self.gaps.iter().any(|gap| gap.contains(&spot.stamp))) {
-                differences.add(spot.differs(format!(
-                    "the stamp is one of {issuer}, which takes no part in the transaction"
+            if !(has_relatives && self.gaps.iter().any(|gap| gap.contains(&location.stamp))) {
+                differences.add(location.differs(format!(
+                    "the stamp was issued by {issuer}, which takes no part in the transaction"
                 )));
             }
         }
@@ -180,7 +185,7 @@ impl Matching {
                 match walks[shard.index()].may_get(stamp) {
                     true => format!(
                         "{shard} lacks its side of this transaction, and holds no lock for it; \
-                         its copies here are from the past"
+                         the audited copies are stale"
                     ),
                     false => format!("{shard} lacks its side of this transaction"),
                 }

@@ -1,13 +1,13 @@
 //! Compares the logs in data directories with the witness records in the other directories (W4). As
 //! a *witness*, each server remembers how far other servers have got, which exposes a stale copy.
 
-use super::report::{Difference, Differences};
+use super::report::{AuditDifference, Differences};
 use crate::base::types::{ShardId, Slot};
 use crate::shard::Shard;
 use crate::shard::witness::Memory;
 
 /// A summary of the log in one data directory.
-struct Log {
+struct DirectoryLog {
     name: String,
     shard: ShardId,
     last_slot: Slot,
@@ -21,7 +21,7 @@ struct Log {
 #[derive(Default)]
 pub(super) struct Memories {
     witnesses: Vec<Memory>,
-    logs: Vec<Log>,
+    logs: Vec<DirectoryLog>,
 }
 
 impl Memories {
@@ -32,18 +32,23 @@ impl Memories {
     pub(super) fn add_log(&mut self, name: &str, server: &Shard, memory: &Memory) {
         let shard = server.shard();
         let is_foreign = memory.is_contradicted(self.witnesses.iter().map(|witness| witness.shard(shard)));
-        self.logs.push(Log { name: name.into(), shard, last_slot: server.replica().position(), is_foreign });
+        self.logs.push(DirectoryLog {
+            name: name.into(),
+            shard,
+            last_slot: server.replica().position(),
+            is_foreign,
+        });
     }
 
     /// Reports the directories of `shard` that are stale, or come from another creation or restore
     /// of the bank. Staleness is checked only if at least `majority` directories were read, because
     /// only a majority is certain to have every decided slot.
     pub(super) fn compare(&self, shard: ShardId, majority: usize, differences: &mut Differences) {
-        let logs: Vec<&Log> = self.logs.iter().filter(|log| log.shard == shard).collect();
+        let logs: Vec<&DirectoryLog> = self.logs.iter().filter(|log| log.shard == shard).collect();
         for log in logs.iter().filter(|log| log.is_foreign) {
-            let problem = "it comes from another founding or restoration of the bank than the other \
+            let problem = "it comes from a different creation or restore of the bank than the other \
                            directories; name the latest directory of its server";
-            differences.add(Difference::new(shard, problem).of(&log.name));
+            differences.add(AuditDifference::new(shard, problem).of(&log.name));
         }
         let last_slot = logs.iter().map(|log| log.last_slot).max().unwrap_or_default();
         let marks = self.witnesses.iter().map(|witness| witness.shard(shard).decided);
@@ -53,7 +58,7 @@ impl Memories {
                 "other servers remember that it decided slot {remembered}, but its directories end at slot \
                  {last_slot}, so they are empty, damaged or stale; name its latest ones, or use `bank recover`"
             );
-            differences.add(Difference::new(shard, problem));
+            differences.add(AuditDifference::new(shard, problem));
         }
     }
 }

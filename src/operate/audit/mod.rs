@@ -42,22 +42,22 @@ use crate::base::print::progress;
 use crate::base::types::ShardId;
 use cuts::Cuts;
 use matching::{Matching, Unmatched};
-use proof::Proof;
-use report::{Differences, Report};
-use sources::Sources;
-use unique::Keys;
-use walk::Walk;
+use proof::AuditProof;
+use report::{AuditReport, Differences};
+use sources::AuditSources;
+use unique::KeyChecker;
+use walk::JournalWalk;
 
 /// The arguments of `bank audit`.
 pub struct AuditArgs {
-    pub subject: Subject,
+    pub subject: AuditSubject,
     /// The hashes of earlier audits, or the paths of files that contain them.
     pub since: Vec<String>,
     pub json: bool,
 }
 
 /// The source from which an audit reads the journals.
-pub enum Subject {
+pub enum AuditSubject {
     /// The running servers of this configuration.
     Servers(PathBuf),
     /// The data directories of servers, or directories that contain them.
@@ -72,15 +72,15 @@ pub enum Subject {
 ///
 /// The audit cannot begin.
 pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
-    let proofs: Vec<_> = args.since.iter().map(|since| Proof::read(since)).collect::<Result<_, _>>()?;
+    let proofs: Vec<_> = args.since.iter().map(|since| AuditProof::read(since)).collect::<Result<_, _>>()?;
     let proofs = proofs.concat();
-    let sources = Sources::around_cuts(|| Sources::of(&args.subject))?;
+    let sources = AuditSources::around_cuts(|| AuditSources::of(&args.subject))?;
     if let Some(proof) =
         proofs.iter().find(|proof| !(1..=sources.shards.len()).contains(&proof.shard.0.into()))
     {
         let shard = proof.shard;
         return Err(CommandError::usage(format!(
-            "--since names {shard}, which this bank lacks; use its own hashes"
+            "--since names {shard}, which this bank lacks; use the hashes of an audit of this bank"
         )));
     }
     let report = examine(sources, &proofs);
@@ -89,7 +89,7 @@ pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
         return Ok(deliver(text, Exit::Success));
     }
     let exit = deliver(text, Exit::Failure);
-    if let Subject::Servers(config) = &args.subject {
+    if let AuditSubject::Servers(config) = &args.subject {
         repair::request(config, &report.differences)?;
     }
     Ok(exit)
@@ -112,47 +112,50 @@ pub(crate) fn differences_in(
 }
 
 /// The state of the checks that span all shards.
-struct Books {
+struct CrossShardChecks {
     cuts: Cuts,
     matching: Matching,
-    keys: Keys,
+    keys: KeyChecker,
     differences: Differences,
     /// Whether some events of a shard are unreadable. Sides are not matched then, because those of
     /// the other shards would lack their counterparts.
     has_gap: bool,
 }
 
-fn examine(sources: Sources, proofs: &[Proof]) -> Report {
+fn examine(sources: AuditSources, proofs: &[AuditProof]) -> AuditReport {
     let cuts = Cuts::of(&sources);
     let one_sided = cuts.one_sided(&sources);
-    let Sources { shards, mut differences, .. } = sources;
+    let AuditSources { shards, mut differences, .. } = sources;
     for difference in one_sided {
         differences.add(difference);
     }
     let matching = Matching::new(cuts.map.clone());
-    let keys = Keys::default();
-    let mut books = Books { cuts, matching, keys, differences, has_gap: shards.iter().any(Vec::is_empty) };
-    let walks =
-        (1..).map(ShardId).zip(shards).map(|(shard, sources)| Walk::new(shard, sources, proofs, &books.cuts));
-    let mut walks: Vec<Walk> = walks.collect();
+    let keys = KeyChecker::default();
+    let mut checks =
+        CrossShardChecks { cuts, matching, keys, differences, has_gap: shards.iter().any(Vec::is_empty) };
+    let walks = (1..)
+        .map(ShardId)
+        .zip(shards)
+        .map(|(shard, sources)| JournalWalk::new(shard, sources, proofs, &checks.cuts));
+    let mut walks: Vec<JournalWalk> = walks.collect();
     // Each journal is read twice: backwards, and then forwards.
     let bytes = 2 * walks.iter().map(|walk| walk.head().position).sum::<u64>();
     let bar = progress::bar(bytes > JOURNAL_FILE_BYTES, bytes, "auditing {wide_bar} {percent} %, {eta} left");
     for walk in &mut walks {
         walk.begin(&bar);
     }
-    let mut turns: BinaryHeap<_> = (0..walks.len()).map(|index| Reverse((0, index))).collect();
-    while let Some(Reverse((_, index))) = turns.pop() {
-        if let Some(time) = walks[index].step(&mut books, &bar) {
-            turns.push(Reverse((time, index)));
+    let mut by_time: BinaryHeap<_> = (0..walks.len()).map(|index| Reverse((0, index))).collect();
+    while let Some(Reverse((_, index))) = by_time.pop() {
+        if let Some(time) = walks[index].step(&mut checks, &bar) {
+            by_time.push(Reverse((time, index)));
         }
     }
     bar.finish_and_clear();
-    let Books { matching, keys, mut differences, has_gap, .. } = books;
+    let CrossShardChecks { matching, keys, mut differences, has_gap, .. } = checks;
     let Unmatched { in_doubt, settlements } =
         if has_gap { Unmatched::default() } else { matching.finish(&walks, &mut differences) };
     let shards = walks.into_iter().map(|walk| walk.finish(&mut differences)).collect();
-    Report {
+    AuditReport {
         shards,
         in_doubt,
         settlements,

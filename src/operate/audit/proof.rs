@@ -13,12 +13,12 @@ const FORM: &str = "a hash has the form D1:BYTES:HASH, with 64 hexadecimal digit
 /// The length and the running hash of a shard's journal, written as `D1:4711:` followed by 64
 /// hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Proof {
+pub(super) struct AuditProof {
     pub shard: ShardId,
     pub anchor: Anchor,
 }
 
-impl fmt::Display for Proof {
+impl fmt::Display for AuditProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:", self.shard, self.anchor.position)?;
         for byte in &self.anchor.hash {
@@ -28,27 +28,28 @@ impl fmt::Display for Proof {
     }
 }
 
-impl Proof {
+impl AuditProof {
     /// Returns the proofs in an argument of `--since`, which is either the path of a file or a text
     /// with proofs.
-    pub(super) fn read(argument: &str) -> Result<Vec<Proof>, CommandError> {
+    pub(super) fn read(argument: &str) -> Result<Vec<AuditProof>, CommandError> {
         let path = Path::new(argument);
         let found = match path.exists() || words(argument).next().is_none() {
-            true => {
-                Proof::find(&String::from_utf8_lossy(&std::fs::read(path).or_usage(cannot_be("read", path))?))
-            }
-            false => Proof::find(argument),
+            true => AuditProof::find(&String::from_utf8_lossy(
+                &std::fs::read(path).or_usage(cannot_be("read", path))?,
+            )),
+            false => AuditProof::find(argument),
         };
         found.map_err(|e| e.about(format_args!("--since {argument}")))
     }
 
     /// Returns the proofs in any text, such as the complete output of an audit. A malformed proof
     /// is an error, because skipping it would make the audit prove less than the user expects.
-    pub(super) fn find(text: &str) -> Result<Vec<Proof>, CommandError> {
+    pub(super) fn find(text: &str) -> Result<Vec<AuditProof>, CommandError> {
         let parse = |word| {
-            Proof::parse(word).ok_or_else(|| CommandError::usage(format!("{word} is no hash; {FORM}")))
+            AuditProof::parse(word)
+                .ok_or_else(|| CommandError::usage(format!("{word} is not a valid hash; {FORM}")))
         };
-        let proofs: Vec<Proof> = words(text).map(parse).collect::<Result<_, _>>()?;
+        let proofs: Vec<AuditProof> = words(text).map(parse).collect::<Result<_, _>>()?;
         if proofs.is_empty() {
             Err(CommandError::usage(format!("there is no hash; {FORM}")))
         } else {
@@ -56,11 +57,14 @@ impl Proof {
         }
     }
 
-    fn parse(word: &str) -> Option<Proof> {
+    fn parse(word: &str) -> Option<AuditProof> {
         let [shard, position, hex] = word.get(1..)?.split(':').collect::<Vec<_>>()[..] else { return None };
         let byte = |n: usize| u8::from_str_radix(hex.get(2 * n..2 * n + 2)?, 16).ok();
         let hash = (0..hex.len().div_ceil(2)).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()?;
-        Some(Proof { shard: ShardId(digits(shard)?), anchor: Anchor { position: digits(position)?, hash } })
+        Some(AuditProof {
+            shard: ShardId(digits(shard)?),
+            anchor: Anchor { position: digits(position)?, hash },
+        })
     }
 }
 

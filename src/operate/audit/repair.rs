@@ -10,8 +10,8 @@ use crate::base::codec::WireFeature;
 use crate::base::exit::CommandError;
 use crate::base::print;
 use crate::base::types::NodeId;
-use crate::journal::AuditQuestion;
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::journal::AuditRequest;
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::connections::Context;
 use crate::operate::configuration;
@@ -23,7 +23,7 @@ pub(super) fn request(config: &Path, differences: &Differences) -> Result<(), Co
     let context = &configuration::load(config)?.context;
     for server in context.roster().servers() {
         let Some(positions) = differences.damaged_at(&server.to_string()) else { continue };
-        match name_files(context, server, positions) {
+        match request_verification(context, server, positions) {
             Ok(()) => print::note(format_args!(
                 "{server} verifies these files now, and fetches damaged ones from its cluster; audit again once it is ready"
             )),
@@ -34,14 +34,20 @@ pub(super) fn request(config: &Path, differences: &Differences) -> Result<(), Co
 }
 
 /// Asks `server` to verify the files that contain these journal positions.
-fn name_files(context: &Context, server: NodeId, positions: &BTreeSet<u64>) -> Result<(), AskError> {
+fn request_verification(
+    context: &Context,
+    server: NodeId,
+    positions: &BTreeSet<u64>,
+) -> Result<(), AskError> {
     let mut connection = AdminConnection::open(context, server, ANSWER_TIMEOUT)?;
     let report = connection.ask(&AdminCommand::Status)?;
-    if !matches!(report, Report::Status(status) if status.speaks(WireFeature::Verify)) {
+    if !matches!(report, AdminReport::Status(status) if status.supports(WireFeature::Verify)) {
         return Err(AskError::Refused(format!("{server} runs an earlier release")));
     }
     for position in positions {
-        if let Report::Failed(why) = connection.ask(&AdminCommand::Audit(AuditQuestion::Verify(*position)))? {
+        if let AdminReport::Failed(why) =
+            connection.ask(&AdminCommand::Audit(AuditRequest::Verify(*position)))?
+        {
             return Err(AskError::Refused(why));
         }
     }

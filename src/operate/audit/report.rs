@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 
 use serde_json::{Value, json};
 
-use super::proof::Proof;
+use super::proof::AuditProof;
 use crate::base::print::layout::{count, joined};
 use crate::base::types::ShardId;
 use crate::journal::{JournalCopy, StoredFile};
@@ -16,21 +16,24 @@ const MAX_LISTED: usize = 100;
 
 /// The location of an event in the journal of a shard.
 #[derive(Clone, Copy)]
-pub(super) struct Spot {
+pub(super) struct EventLocation {
     pub shard: ShardId,
     pub position: u64,
     pub stamp: Stamp,
 }
 
-impl Spot {
+impl EventLocation {
     /// Returns a difference that is located at this event.
-    pub(super) fn differs(self, problem: impl Display) -> Difference {
-        Difference { stamp: Some(self.stamp), ..Difference::new(self.shard, problem).at(self.position) }
+    pub(super) fn differs(self, problem: impl Display) -> AuditDifference {
+        AuditDifference {
+            stamp: Some(self.stamp),
+            ..AuditDifference::new(self.shard, problem).at(self.position)
+        }
     }
 }
 
 /// A discrepancy that the audit has found, with as much of its location as is known.
-pub(super) struct Difference {
+pub(super) struct AuditDifference {
     shard: ShardId,
     /// The server, or its directory.
     server: Option<String>,
@@ -44,9 +47,9 @@ pub(super) struct Difference {
     problem: String,
 }
 
-impl Difference {
-    pub(super) fn new(shard: ShardId, problem: impl Display) -> Difference {
-        Difference {
+impl AuditDifference {
+    pub(super) fn new(shard: ShardId, problem: impl Display) -> AuditDifference {
+        AuditDifference {
             shard,
             server: None,
             file: None,
@@ -58,20 +61,20 @@ impl Difference {
         }
     }
 
-    pub(super) fn of(self, server: &str) -> Difference {
-        Difference { server: Some(server.into()), ..self }
+    pub(super) fn of(self, server: &str) -> AuditDifference {
+        AuditDifference { server: Some(server.into()), ..self }
     }
 
-    pub(super) fn at(self, position: u64) -> Difference {
-        Difference { position: Some(position), ..self }
+    pub(super) fn at(self, position: u64) -> AuditDifference {
+        AuditDifference { position: Some(position), ..self }
     }
 
-    pub(super) fn in_file(self, file: String) -> Difference {
-        Difference { file: Some(file), ..self }
+    pub(super) fn in_file(self, file: String) -> AuditDifference {
+        AuditDifference { file: Some(file), ..self }
     }
 
-    pub(super) fn in_header_of(self, file: &StoredFile) -> Difference {
-        Difference { file_start: Some(file.position), ..self.in_file(file.name()) }
+    pub(super) fn in_header_of(self, file: &StoredFile) -> AuditDifference {
+        AuditDifference { file_start: Some(file.position), ..self.in_file(file.name()) }
     }
 
     fn to_json(&self) -> Value {
@@ -87,7 +90,7 @@ impl Difference {
     }
 }
 
-impl Display for Difference {
+impl Display for AuditDifference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.shard)?;
         if let Some(server) = &self.server {
@@ -110,14 +113,14 @@ impl Display for Difference {
 
 #[derive(Default)]
 pub(super) struct Differences {
-    listed: Vec<Difference>,
+    listed: Vec<AuditDifference>,
     count: u64,
     /// For each server or directory, the journal positions at which its files differ.
     damaged: BTreeMap<String, BTreeSet<u64>>,
 }
 
 impl Differences {
-    pub(super) fn add(&mut self, difference: Difference) {
+    pub(super) fn add(&mut self, difference: AuditDifference) {
         self.count += 1;
         if let Some(server) = &difference.server
             && let Some(position) = difference.position.or(difference.file_start)
@@ -133,7 +136,7 @@ impl Differences {
         self.count == 0
     }
 
-    pub(super) fn listed(&self) -> &[Difference] {
+    pub(super) fn listed(&self) -> &[AuditDifference] {
         &self.listed
     }
 
@@ -147,9 +150,9 @@ impl Differences {
     pub(super) fn locate(&mut self, shard: ShardId, copies: &[JournalCopy]) {
         for difference in self.listed.iter_mut().filter(|difference| difference.shard == shard) {
             let Some(position) = difference.position else { continue };
-            let mut own =
+            let mut affected =
                 copies.iter().filter(|copy| difference.server.as_ref().is_none_or(|name| *name == copy.name));
-            if let Some((copy, file)) = own.find_map(|copy| Some((copy, copy.file_at(position)?))) {
+            if let Some((copy, file)) = affected.find_map(|copy| Some((copy, copy.file_at(position)?))) {
                 difference.server = Some(copy.name.clone());
                 difference.file = Some(file.name());
                 difference.offset = Some(file.offset_of(position));
@@ -159,7 +162,7 @@ impl Differences {
 }
 
 pub(super) struct ShardSummary {
-    pub proof: Proof,
+    pub proof: AuditProof,
     /// Whether the shard was added to the bank, and has no buckets yet.
     pub is_idle: bool,
     pub events: u64,
@@ -168,7 +171,7 @@ pub(super) struct ShardSummary {
     pub copies: Vec<String>,
 }
 
-pub(super) struct Report {
+pub(super) struct AuditReport {
     pub shards: Vec<ShardSummary>,
     /// The number of transactions that have not reached all of their shards yet.
     pub in_doubt: u64,
@@ -182,7 +185,7 @@ pub(super) struct Report {
     pub differences: Differences,
 }
 
-impl Report {
+impl AuditReport {
     /// The shards that get a hash: those that have buckets and at least one readable copy.
     fn audited(&self) -> impl Iterator<Item = &ShardSummary> {
         self.shards.iter().filter(|shard| !shard.copies.is_empty() && !shard.is_idle)
@@ -190,7 +193,7 @@ impl Report {
 
     pub(super) fn to_text(&self) -> String {
         let Differences { listed, count: differences, .. } = &self.differences;
-        let mut lines: Vec<String> = listed.iter().map(Difference::to_string).collect();
+        let mut lines: Vec<String> = listed.iter().map(AuditDifference::to_string).collect();
         for ShardSummary { proof, events, accounts, copies, .. } in self.audited() {
             let events = count(*events, "event");
             let accounts = count(*accounts, "account");
@@ -208,12 +211,13 @@ impl Report {
             lines.push(format!("{partial} was recovered in part, and {settling} settles it"));
         }
         if self.key_sample > 1 {
-            lines
-                .push(format!("a random one in {} of the keys was checked for repetitions", self.key_sample));
+            lines.push(format!("a random one in {} of the keys was checked for duplicates", self.key_sample));
         }
         lines.push(match (*differences, self.proofs) {
             (0, 0) => "the books add up; keep these hashes for --since:".into(),
-            (0, _) => "the books add up, and their past is unchanged; keep these hashes for --since:".into(),
+            (0, _) => {
+                "the books add up, and their history is unchanged; keep these hashes for --since:".into()
+            }
             (all, _) if all > listed.len() as u64 => {
                 format!(
                     "the audit fails with {all} differences, of which {} are listed; the hashes are:",
@@ -248,7 +252,7 @@ impl Report {
             "key_sample": self.key_sample,
             "earlier_hashes": self.proofs,
             "difference_count": self.differences.count,
-            "differences": self.differences.listed.iter().map(Difference::to_json).collect::<Vec<_>>(),
+            "differences": self.differences.listed.iter().map(AuditDifference::to_json).collect::<Vec<_>>(),
         })
     }
 }

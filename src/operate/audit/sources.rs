@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::Subject;
+use super::AuditSubject;
 use super::cuts::Cuts;
 use super::memories::Memories;
-use super::report::{Difference, Differences};
+use super::report::{AuditDifference, Differences};
 use crate::bank::named::{Anchor, SplitStatus};
 use crate::base::codec::WireFeature;
 use crate::base::config::rules::Feature;
@@ -17,17 +17,17 @@ use crate::base::config::{Cut, Topology};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::{NodeId, ShardId};
 use crate::journal::cold::reported_error;
-use crate::journal::{AuditAnswer, AuditQuestion, Disclosure, JournalCopy};
+use crate::journal::{AuditAnswer, AuditRequest, AuditedState, JournalCopy};
 use crate::ledger::Account;
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
-use crate::operate::backup::{Stored, find_manifest, journal_dir, journal_disk, read_backup};
+use crate::operate::backup::{StoredBackup, find_manifest, journal_dir, journal_disk, read_backup};
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::data_dirs::{look_at_directory, servers};
+use crate::operate::data_dirs::{read_shard_and_memory, servers};
 use crate::operate::health::poll::{look, settled};
-use crate::shard::Piece;
+use crate::shard::EventChunk;
 use crate::wal::{Disk, FileDisk, read_identity};
 
 /// The time that a server may take for one answer.
@@ -39,7 +39,7 @@ const ATTEMPTS: usize = 2;
 
 /// The facts that one server's state claims, which the audit checks against the journal.
 #[derive(Default)]
-pub(super) struct Claim {
+pub(super) struct ClaimedState {
     /// The length and the hash of the journal.
     pub head: Anchor,
     /// The settled time in nanoseconds: the journal has every event of the shard with a stamp up to
@@ -57,7 +57,7 @@ pub(super) struct Claim {
     pub growth: Option<Box<SplitStatus>>,
 }
 
-impl Claim {
+impl ClaimedState {
     pub(super) fn cuts(&self) -> &[Cut] {
         self.growth.as_ref().map_or(&[], |growth| growth.map.cuts())
     }
@@ -68,23 +68,23 @@ impl Claim {
     }
 }
 
-pub(super) struct Source {
-    pub claim: Claim,
+pub(super) struct AuditSource {
+    pub claim: ClaimedState,
     pub copy: JournalCopy,
 }
 
-impl Source {
+impl AuditSource {
     fn add(&mut self, page: AuditAnswer) {
-        let Source { claim, copy } = self;
+        let AuditSource { claim, copy } = self;
         match page {
             AuditAnswer::Head(head, settled) => {
                 claim.head = head;
                 claim.settled = settled;
             }
             AuditAnswer::Balances(balances) => claim.balances.extend(balances),
-            AuditAnswer::Tail(pieces) => {
-                copy.tail.extend(pieces.into_iter().map(|(start, end, bytes)| Piece { start, end, bytes }))
-            }
+            AuditAnswer::Tail(pieces) => copy
+                .tail
+                .extend(pieces.into_iter().map(|(start, end, bytes)| EventChunk { start, end, bytes })),
             AuditAnswer::Files(files) => copy.inventory.files.extend(files),
             AuditAnswer::Rejected(names) => copy.inventory.rejected.extend(names),
             AuditAnswer::Votes(votes) => claim.votes.extend(votes),
@@ -93,10 +93,14 @@ impl Source {
         }
     }
 
-    pub(super) fn on_disk(name: String, state: Disclosure, disk: impl Disk + 'static) -> io::Result<Source> {
+    pub(super) fn on_disk(
+        name: String,
+        state: AuditedState,
+        disk: impl Disk + 'static,
+    ) -> io::Result<AuditSource> {
         let pages = state.pages(&disk)?;
         let copy = JournalCopy::new(name, move |extent| extent.read(&disk));
-        let mut source = Source { claim: Claim::default(), copy };
+        let mut source = AuditSource { claim: ClaimedState::default(), copy };
         for page in pages {
             source.add(page);
         }
@@ -105,23 +109,23 @@ impl Source {
 
     /// Queries a running server. A server below the level of named accounts has no journal, and may
     /// run a release that does not support audits.
-    fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<Source> {
+    fn of_server(context: &Context, server: NodeId, status: &Status) -> io::Result<AuditSource> {
         let mut connection =
             AdminConnection::open(context, server, ANSWER_TIMEOUT).map_err(io::Error::other)?;
-        let hides_votes = !status.speaks(WireFeature::LocksInAudit);
-        let mut question = if hides_votes { AuditQuestion::Begin } else { AuditQuestion::BeginWithVotes };
+        let hides_votes = !status.supports(WireFeature::LocksInAudit);
+        let mut request = if hides_votes { AuditRequest::Begin } else { AuditRequest::BeginWithVotes };
         let mut pages = Vec::new();
         while Feature::NamedAccounts.is_in(status.level) && !matches!(pages.last(), Some(AuditAnswer::End)) {
-            pages.push(ask(&mut connection, question)?);
-            question = AuditQuestion::Continue;
+            pages.push(ask(&mut connection, request)?);
+            request = AuditRequest::Continue;
         }
-        let read = move |extent| match ask(&mut connection, AuditQuestion::Read(extent))? {
+        let read = move |extent| match ask(&mut connection, AuditRequest::Read(extent))? {
             AuditAnswer::Bytes(bytes) => Ok(bytes.0.to_vec()),
-            _ => Err(io::Error::other("the server answered another question")),
+            _ => Err(io::Error::other("the server sent an unexpected answer")),
         };
         let earlier_length = Some(status.ledger.as_ref().map_or(0, |ledger| ledger.journal.length));
-        let claim = Claim { hides_votes, earlier_length, ..Claim::default() };
-        let mut source = Source { claim, copy: JournalCopy::new(server.to_string(), read) };
+        let claim = ClaimedState { hides_votes, earlier_length, ..ClaimedState::default() };
+        let mut source = AuditSource { claim, copy: JournalCopy::new(server.to_string(), read) };
         for page in pages {
             source.add(page);
         }
@@ -129,39 +133,39 @@ impl Source {
     }
 }
 
-fn ask(connection: &mut AdminConnection, question: AuditQuestion) -> io::Result<AuditAnswer> {
-    match connection.ask(&AdminCommand::Audit(question)).map_err(io::Error::other)? {
-        Report::Audit(answer) => Ok(answer),
-        Report::Failed(why) => Err(reported_error(why)),
-        _ => Err(io::Error::other("the server answered another question")),
+fn ask(connection: &mut AdminConnection, request: AuditRequest) -> io::Result<AuditAnswer> {
+    match connection.ask(&AdminCommand::Audit(request)).map_err(io::Error::other)? {
+        AdminReport::Audit(answer) => Ok(answer),
+        AdminReport::Failed(why) => Err(reported_error(why)),
+        _ => Err(io::Error::other("the server sent an unexpected answer")),
     }
 }
 
 /// Returns the error for a backup that was given in place of a bank.
-fn is_backup(dir: &Path) -> CommandError {
+fn backup_given_error(dir: &Path) -> CommandError {
     CommandError::usage(format!("{0} is a backup; audit it with --backup {0}", configuration::quoted(dir)))
 }
 
 /// Everything that an audit reads.
-pub(super) struct Sources {
+pub(super) struct AuditSources {
     pub topology: Topology,
     /// The sources of each shard that has joined the bank, in shard order.
-    pub shards: Vec<Vec<Source>>,
+    pub shards: Vec<Vec<AuditSource>>,
     /// The problems found while collecting the sources, such as servers that cannot be audited.
     pub differences: Differences,
 }
 
-impl Sources {
-    pub(super) fn new(topology: Topology) -> Sources {
+impl AuditSources {
+    pub(super) fn new(topology: Topology) -> AuditSources {
         let shards = topology.roster().shards().map(|_| Vec::new()).collect();
-        Sources { topology, shards, differences: Differences::default() }
+        AuditSources { topology, shards, differences: Differences::default() }
     }
 
     /// Calls `take` to collect the sources, and calls it again if a cut appears on one side only.
     /// That happens if a parent's states were read before its cut, and its child's states after it.
     pub(super) fn around_cuts(
-        mut take: impl FnMut() -> Result<Sources, CommandError>,
-    ) -> Result<Sources, CommandError> {
+        mut take: impl FnMut() -> Result<AuditSources, CommandError>,
+    ) -> Result<AuditSources, CommandError> {
         for _ in 1..ATTEMPTS {
             let sources = take()?;
             if Cuts::of(&sources).one_sided(&sources).is_empty() {
@@ -171,24 +175,24 @@ impl Sources {
         take()
     }
 
-    pub(super) fn of(subject: &Subject) -> Result<Sources, CommandError> {
+    pub(super) fn of(subject: &AuditSubject) -> Result<AuditSources, CommandError> {
         let sources = match subject {
             // The configuration in a backup points to the running bank, which is not what the user
             // wants to audit.
-            Subject::Servers(path)
+            AuditSubject::Servers(path)
                 if let Some(dir) = path.parent()
                     && find_manifest(dir).is_ok() =>
             {
-                Err(is_backup(dir))
+                Err(backup_given_error(dir))
             }
-            Subject::Directories(dirs)
+            AuditSubject::Directories(dirs)
                 if let Some(dir) = dirs.iter().find(|dir| find_manifest(dir).is_ok()) =>
             {
-                Err(is_backup(dir))
+                Err(backup_given_error(dir))
             }
-            Subject::Servers(config) => Sources::of_servers(config),
-            Subject::Directories(dirs) => Sources::of_directories(dirs),
-            Subject::Backup(dir) => Sources::of_backup(dir),
+            AuditSubject::Servers(config) => AuditSources::of_servers(config),
+            AuditSubject::Directories(dirs) => AuditSources::of_directories(dirs),
+            AuditSubject::Backup(dir) => AuditSources::of_backup(dir),
         }?;
         match sources.differences.listed().first() {
             Some(first) if sources.shards.iter().all(Vec::is_empty) => Err(CommandError::usage(first)),
@@ -199,44 +203,47 @@ impl Sources {
     /// Groups the sources in `found` by shard, and leaves out the clusters that have not joined
     /// according to any state (G2). The string of each source is the name of its server or
     /// directory.
-    pub(super) fn counted(topology: Topology, found: Vec<(ShardId, String, io::Result<Source>)>) -> Sources {
+    pub(super) fn of_joined_clusters(
+        topology: Topology,
+        found: Vec<(ShardId, String, io::Result<AuditSource>)>,
+    ) -> AuditSources {
         let counts = found
             .iter()
             .filter_map(|(.., source)| Some(source.as_ref().ok()?.claim.growth.as_ref()?.clusters));
         let roster = topology.roster().with_clusters(counts.max().unwrap_or_default());
-        let mut sources = Sources::new(topology);
+        let mut sources = AuditSources::new(topology);
         sources.shards.resize_with(roster.clusters().into(), Vec::new);
         for (shard, name, source) in found.into_iter().filter(|(shard, ..)| roster.has_shard(*shard)) {
             match source {
                 Ok(source) => sources.shards[shard.index()].push(source),
-                Err(e) => {
-                    sources.differences.add(Difference::new(shard, format!("not audited: {e}")).of(&name))
-                }
+                Err(e) => sources
+                    .differences
+                    .add(AuditDifference::new(shard, format!("not audited: {e}")).of(&name)),
             }
         }
         sources
     }
 
-    fn of_servers(config: &Path) -> Result<Sources, CommandError> {
+    fn of_servers(config: &Path) -> Result<AuditSources, CommandError> {
         let context = &configuration::load(config)?.context;
-        let (said, health) = settled(|| look(context));
-        if said.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
+        let (answers, health) = settled(|| look(context));
+        if answers.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
             let advice = advise_start(context, config);
             return Err(CommandError::usage(format!("{advice}, or audit their directories with --dirs")));
         }
         let mut found = Vec::new();
-        for (server, status) in said {
+        for (server, status) in answers {
             let source = status
                 .map_err(io::Error::other)
-                .and_then(|status| Source::of_server(context, server, &status));
+                .and_then(|status| AuditSource::of_server(context, server, &status));
             found.push((context.roster().shard_of(server), server.to_string(), source));
         }
-        let mut sources = Sources::counted(context.topology, found);
+        let mut sources = AuditSources::of_joined_clusters(context.topology, found);
         // W4: the ledger of an empty or stale shard may add up too, so report the health findings
         // about stale disks.
         for (server, finding) in health.findings() {
-            if finding.is_from_the_past() {
-                let difference = Difference::new(context.roster().shard_of(*server), &finding.text);
+            if finding.is_about_stale_data() {
+                let difference = AuditDifference::new(context.roster().shard_of(*server), &finding.text);
                 sources.differences.add(difference.of(&server.to_string()));
             }
         }
@@ -250,9 +257,10 @@ impl Sources {
         Ok(sources)
     }
 
-    fn of_directories(dirs: &[PathBuf]) -> Result<Sources, CommandError> {
+    fn of_directories(dirs: &[PathBuf]) -> Result<AuditSources, CommandError> {
         let dirs = dirs.iter().map(|dir| servers(dir)).collect::<Result<Vec<_>, _>>()?.concat();
-        let identify = |dir: &PathBuf| read_identity(&FileDisk::look(dir)).map(|(identity, _)| identity);
+        let identify =
+            |dir: &PathBuf| read_identity(&FileDisk::open_read_only(dir)).map(|(identity, _)| identity);
         let identities = dirs.iter().map(|dir| identify(dir).map_err(|e| e.what()).or_failure(dir.display()));
         let identities: Vec<_> = identities.collect::<Result<_, _>>()?;
         let first = *identities.first().ok_or_else(|| CommandError::usage("name a directory to audit"))?;
@@ -265,7 +273,7 @@ impl Sources {
         if has_several_shards {
             for (dir, length) in dirs.iter().zip(&mut lengths) {
                 *length = Some(0);
-                if let Ok((shard, memory)) = look_at_directory(dir) {
+                if let Ok((shard, memory)) = read_shard_and_memory(dir) {
                     *length = Some(shard.bank().ledger().head().position);
                     memories.add_witness(memory);
                 }
@@ -277,33 +285,33 @@ impl Sources {
                 let other = dirs[0].display();
                 return Err(CommandError::usage(format!("{name} and {other} belong to different banks")));
             }
-            let state = look_at_directory(dir).map_err(|e| io::Error::other(e.what()));
+            let state = read_shard_and_memory(dir).map_err(|e| io::Error::other(e.what()));
             let mut source = state.and_then(|(shard, memory)| {
                 memories.add_log(&name, &shard, &memory);
-                Source::on_disk(name.clone(), Disclosure::of(&shard), FileDisk::look(dir))
+                AuditSource::on_disk(name.clone(), AuditedState::of(&shard), FileDisk::open_read_only(dir))
             });
             if let Ok(source) = &mut source {
                 source.claim.earlier_length = earlier_length;
             }
             found.push((roster.shard_of(identity.server), name, source));
         }
-        let mut sources = Sources::counted(first.topology, found);
+        let mut sources = AuditSources::of_joined_clusters(first.topology, found);
         for shard in (1..).map(ShardId).take(sources.shards.len()) {
             memories.compare(shard, roster.majority(), &mut sources.differences);
         }
         Ok(sources)
     }
 
-    fn of_backup(backup: &Path) -> Result<Sources, CommandError> {
+    fn of_backup(backup: &Path) -> Result<AuditSources, CommandError> {
         find_manifest(backup)?;
-        let Stored { topology, banks, .. } = read_backup(backup)?;
+        let StoredBackup { topology, banks, .. } = read_backup(backup)?;
         let mut found = Vec::new();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             let name = journal_dir(backup, shard).display().to_string();
             let source =
-                Source::on_disk(name.clone(), Disclosure::of_bank(&bank), journal_disk(backup, shard));
+                AuditSource::on_disk(name.clone(), AuditedState::of_bank(&bank), journal_disk(backup, shard));
             found.push((shard, name, source));
         }
-        Ok(Sources::counted(topology, found))
+        Ok(AuditSources::of_joined_clusters(topology, found))
     }
 }

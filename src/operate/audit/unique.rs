@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use crate::bank::command::LedgerEntry;
-use crate::bank::named::{Event, index_hash};
+use crate::bank::named::{JournalEvent, index_hash};
 use crate::base::types::ShardId;
 use crate::ledger::{EntryKind, Stamp};
 
@@ -17,14 +17,15 @@ const MAX_KEYS: usize = 7_000_000;
 /// Checks the stamps of one shard. No later event may have a stamp up to the settled time, so only
 /// the stamps after that time are kept.
 #[derive(Default)]
-pub(super) struct Stamps {
+pub(super) struct StampChecker {
     settled: u64,
     unsettled: BTreeSet<Stamp>,
 }
 
-impl Stamps {
-    pub(super) fn check(&mut self, shard: ShardId, event: &Event<'_>) -> Option<String> {
-        let is_own = event.entry.is_none_or(|entry| entry.kind.pays()) || event.stamp.shard() == shard;
+impl StampChecker {
+    pub(super) fn check(&mut self, shard: ShardId, event: &JournalEvent<'_>) -> Option<String> {
+        let has_valid_issuer =
+            event.entry.is_none_or(|entry| entry.kind.pays()) || event.stamp.shard() == shard;
         let is_late = event.stamp.nanos() <= self.settled;
         let is_new = self.unsettled.insert(event.stamp);
         self.settled = self.settled.max(event.shard_settled);
@@ -37,8 +38,8 @@ impl Stamps {
             "an earlier event says that the shard was settled beyond this stamp"
         } else if !is_new {
             "an earlier event has the same stamp"
-        } else if !is_own {
-            "the stamp is one of another shard"
+        } else if !has_valid_issuer {
+            "the stamp was issued by another shard"
         } else {
             return None;
         };
@@ -48,7 +49,7 @@ impl Stamps {
 
 /// The ways in which a key can be used. Each may occur at most once per key.
 #[derive(Clone, Copy, Hash)]
-enum Use {
+enum KeyUseKind {
     First,
     /// The end of the key's reservation, whether it is posted, voided or expires.
     End,
@@ -58,7 +59,7 @@ enum Use {
 
 /// Checks the uses of idempotency keys for duplicates. If there are too many, it keeps a random
 /// sample of the keys, so each audit checks different ones.
-pub(super) struct Keys {
+pub(super) struct KeyChecker {
     hashers: [RandomState; 2],
     seen: HashSet<u128>,
     capacity: usize,
@@ -66,15 +67,15 @@ pub(super) struct Keys {
     zeros: u32,
 }
 
-impl Default for Keys {
-    fn default() -> Keys {
-        Keys::with_capacity(MAX_KEYS)
+impl Default for KeyChecker {
+    fn default() -> KeyChecker {
+        KeyChecker::with_capacity(MAX_KEYS)
     }
 }
 
-impl Keys {
-    pub(super) fn with_capacity(capacity: usize) -> Keys {
-        Keys { hashers: Default::default(), seen: HashSet::new(), capacity, zeros: 0 }
+impl KeyChecker {
+    pub(super) fn with_capacity(capacity: usize) -> KeyChecker {
+        KeyChecker { hashers: Default::default(), seen: HashSet::new(), capacity, zeros: 0 }
     }
 
     /// Returns the sampling ratio `n`: one in `n` keys is checked.
@@ -84,23 +85,23 @@ impl Keys {
 
     /// Records a use of the entry's key. Returns whether the key is in the sample and has had this
     /// use before.
-    fn note(&mut self, entry: &LedgerEntry<'_>, used: Use) -> bool {
+    fn record_use(&mut self, entry: &LedgerEntry<'_>, used: KeyUseKind) -> bool {
         let [high, low] = self.hashers.each_ref().map(|one| one.hash_one((entry.account, entry.key, used)));
         let hash = u128::from(high) << u64::BITS | u128::from(low);
         hash.trailing_zeros() >= self.zeros && !self.seen.insert(hash)
     }
 
-    pub(super) fn check(&mut self, event: &Event<'_>) -> Option<String> {
+    pub(super) fn check(&mut self, event: &JournalEvent<'_>) -> Option<String> {
         let (entry, indexed) = event.entry.zip(event.details.key)?;
         let is_repeated = match event.kind() {
             EntryKind::Post => {
-                let has_paid = self.note(&entry, Use::Post);
-                let has_ended = self.note(&entry, Use::End);
+                let has_paid = self.record_use(&entry, KeyUseKind::Post);
+                let has_ended = self.record_use(&entry, KeyUseKind::End);
                 // L9: a replayed `POST` may follow the end of its reservation.
                 has_paid || has_ended && !entry.is_replayed
             }
-            EntryKind::Void | EntryKind::Expire => self.note(&entry, Use::End),
-            _ => self.note(&entry, Use::First) && !entry.blocks_key(),
+            EntryKind::Void | EntryKind::Expire => self.record_use(&entry, KeyUseKind::End),
+            _ => self.record_use(&entry, KeyUseKind::First) && !entry.blocks_key(),
         };
         while self.seen.len() > self.capacity {
             self.zeros += 1;

@@ -8,23 +8,23 @@ use std::collections::BTreeSet;
 
 use indicatif::ProgressBar;
 
-use super::Books;
-use super::balances::Balances;
+use super::CrossShardChecks;
+use super::balances::RecomputedBalances;
 use super::cuts::Cuts;
-use super::proof::Proof;
-use super::report::{Difference, Differences, ShardSummary, Spot};
-use super::sources::{Claim, Source};
-use super::unique::Stamps;
-use crate::bank::named::{Anchor, Event};
+use super::proof::AuditProof;
+use super::report::{AuditDifference, Differences, EventLocation, ShardSummary};
+use super::sources::{AuditSource, ClaimedState};
+use super::unique::StampChecker;
+use crate::bank::named::{Anchor, JournalEvent};
 use crate::base::config::Cut;
 use crate::base::types::ShardId;
-use crate::journal::{JournalCopy, Part, Stretch, trace};
+use crate::journal::{JournalCopy, JournalPart, PartReader, trace};
 use crate::ledger::Stamp;
 
 /// The size of a disk sector, which is written completely or not at all.
 const SECTOR_BYTES: u64 = 512;
 
-pub(super) struct Walk {
+pub(super) struct JournalWalk {
     shard: ShardId,
     /// The shard that wrote the next event. Before this shard's own cut, that is one of its
     /// ancestors.
@@ -36,10 +36,10 @@ pub(super) struct Walk {
     cuts: BTreeSet<Cut>,
     copies: Vec<JournalCopy>,
     /// The claimed state for each element of `copies`.
-    claims: Vec<Claim>,
+    claims: Vec<ClaimedState>,
     /// The hashes of earlier audits that the walk has not reached yet.
     proofs: Vec<Anchor>,
-    parts: std::vec::IntoIter<Part>,
+    parts: std::vec::IntoIter<JournalPart>,
     /// The events of the current part.
     events: Vec<u8>,
     /// The number of bytes of `events` that have been checked.
@@ -50,28 +50,33 @@ pub(super) struct Walk {
     position: Option<u64>,
     /// The files that have been reported already, as (index in `copies`, start position of the
     /// file). `None` stands for all missing files of that copy.
-    named: BTreeSet<(usize, Option<u64>)>,
-    balances: Balances,
-    stamps: Stamps,
+    reported: BTreeSet<(usize, Option<u64>)>,
+    balances: RecomputedBalances,
+    stamps: StampChecker,
     count: u64,
 }
 
-impl Walk {
-    pub(super) fn new(shard: ShardId, mut sources: Vec<Source>, proofs: &[Proof], all: &Cuts) -> Walk {
+impl JournalWalk {
+    pub(super) fn new(
+        shard: ShardId,
+        mut sources: Vec<AuditSource>,
+        proofs: &[AuditProof],
+        all: &Cuts,
+    ) -> JournalWalk {
         let mut cuts: BTreeSet<Cut> =
             sources.iter().flat_map(|source| source.claim.cuts()).copied().collect();
         let is_idle = shard.0 > all.map.founders() && cuts.iter().all(|cut| cut.child != shard);
         if is_idle {
             cuts.clear();
-            for Source { claim, .. } in &mut sources {
+            for AuditSource { claim, .. } in &mut sources {
                 (claim.head, claim.balances) = Default::default();
             }
         }
-        let (claims, copies) = sources.into_iter().map(|Source { claim, copy }| (claim, copy)).unzip();
+        let (claims, copies) = sources.into_iter().map(|AuditSource { claim, copy }| (claim, copy)).unzip();
         let of_shard =
             proofs.iter().filter(|proof| proof.shard == shard && proof.anchor != Anchor::default());
         let proofs = of_shard.map(|proof| proof.anchor).collect();
-        Walk {
+        JournalWalk {
             shard,
             writer: all.writer(shard, 0),
             is_idle,
@@ -84,9 +89,9 @@ impl Walk {
             events: Vec::new(),
             taken: 0,
             position: Some(0),
-            named: BTreeSet::new(),
-            balances: Balances::default(),
-            stamps: Stamps::default(),
+            reported: BTreeSet::new(),
+            balances: RecomputedBalances::default(),
+            stamps: StampChecker::default(),
             count: 0,
         }
     }
@@ -123,15 +128,15 @@ impl Walk {
     }
 
     /// Checks the next event. Returns the time that the shard has reached, or `None` at the end.
-    pub(super) fn step(&mut self, books: &mut Books, bar: &ProgressBar) -> Option<u64> {
-        self.compare_balances(&mut books.differences);
+    pub(super) fn step(&mut self, checks: &mut CrossShardChecks, bar: &ProgressBar) -> Option<u64> {
+        self.compare_balances(&mut checks.differences);
         while self.taken == self.events.len() {
             let part = self.parts.next()?;
             if self.position != Some(part.start.position) {
                 self.position = None;
             }
-            let events = self.read(part, &mut books.differences);
-            books.has_gap |= events.len() as u64 != part.bytes();
+            let events = self.read(part, &mut checks.differences);
+            checks.has_gap |= events.len() as u64 != part.bytes();
             self.events = if self.position.is_some() { events } else { Vec::new() };
             self.taken = 0;
             self.start = part.start;
@@ -139,30 +144,30 @@ impl Walk {
         }
         let shard = self.shard;
         let position = self.position?;
-        let Some(event) = Event::decode(&self.events[self.taken..]).filter(is_possible) else {
-            books.differences.add(Difference::new(shard, "no bank writes such an event").at(position));
+        let Some(event) = JournalEvent::decode(&self.events[self.taken..]).filter(is_possible) else {
+            checks.differences.add(AuditDifference::new(shard, "no bank writes such an event").at(position));
             self.position = None;
             self.taken = self.events.len();
-            books.has_gap = true;
+            checks.has_gap = true;
             return Some(0);
         };
-        let spot = Spot { shard, position, stamp: event.stamp };
+        let location = EventLocation { shard, position, stamp: event.stamp };
         let end = position + event.bytes.len() as u64;
         let is_copied = self.writer != shard;
         let problems = [
             self.stamps.check(self.writer, &event),
-            self.balances.apply(self.writer, &books.cuts.map, &event),
-            if is_copied { None } else { books.keys.check(&event) },
-            if is_copied || books.has_gap { None } else { books.matching.add(spot, &event) },
-            event.cut().and_then(|cut| books.cuts.check(shard, cut, self.start.follow(&self.events, end))),
+            self.balances.apply(self.writer, &checks.cuts.map, &event),
+            if is_copied { None } else { checks.keys.check(&event) },
+            if is_copied || checks.has_gap { None } else { checks.matching.add(location, &event) },
+            event.cut().and_then(|cut| checks.cuts.check(shard, cut, self.start.follow(&self.events, end))),
         ];
         if let Some(cut) = event.cut() {
             self.cuts.remove(&cut);
-            self.writer = books.cuts.writer(shard, cut.nanos);
-            self.balances.divide(cut, self.writer, &books.cuts.map);
+            self.writer = checks.cuts.writer(shard, cut.nanos);
+            self.balances.apply_cut(cut, self.writer, &checks.cuts.map);
         }
         for problem in problems.into_iter().flatten() {
-            books.differences.add(spot.differs(problem));
+            checks.differences.add(location.differs(problem));
         }
         self.position = Some(end);
         self.taken += event.bytes.len();
@@ -176,7 +181,7 @@ impl Walk {
         for (claim, copy) in self.claims.iter_mut().zip(&self.copies) {
             if Some(claim.head.position) == self.position {
                 for problem in self.balances.compare(&std::mem::take(&mut claim.balances)) {
-                    differences.add(Difference::new(self.shard, problem).of(&copy.name));
+                    differences.add(AuditDifference::new(self.shard, problem).of(&copy.name));
                 }
             }
         }
@@ -185,9 +190,9 @@ impl Walk {
     /// Reads a part, compares all copies of it, and returns its events. If no copy matches the
     /// part's hash, it still returns the readable events, because their content may show where they
     /// were changed.
-    fn read(&mut self, part: Part, differences: &mut Differences) -> Vec<u8> {
+    fn read(&mut self, part: JournalPart, differences: &mut Differences) -> Vec<u8> {
         let shard = self.shard;
-        let mut stretch = Stretch::new(&mut self.copies, part);
+        let mut stretch = PartReader::new(&mut self.copies, part);
         let verified = stretch.verified();
         let is_intact = verified.is_some();
         let events = verified.unwrap_or_else(|| stretch.assemble(0));
@@ -198,7 +203,7 @@ impl Walk {
             if copy.failure.is_some() {
                 continue;
             }
-            let mut is_new = |file: Option<u64>| self.named.insert((index, file));
+            let mut is_new = |file: Option<u64>| self.reported.insert((index, file));
             let found = match is_intact {
                 true => compare(shard, copy, stored, claim.head, part, &events, &mut is_new),
                 false => vec![lost(shard, copy, part, &events)],
@@ -210,7 +215,7 @@ impl Walk {
             if is_intact && head.position > part.start.position && is_inside(&head) && !is_reached(head) {
                 let problem =
                     format!("its state has another hash for byte {} than the other servers", head.position);
-                differences.add(Difference::new(shard, problem).of(&copy.name));
+                differences.add(AuditDifference::new(shard, problem).of(&copy.name));
             }
         }
         for proof in self.proofs.extract_if(.., |proof| is_inside(proof)).filter(|proof| !is_reached(*proof))
@@ -219,7 +224,7 @@ impl Walk {
                 "the first {} bytes of the journal have another hash than at the earlier audit",
                 proof.position
             );
-            differences.add(Difference::new(shard, problem));
+            differences.add(AuditDifference::new(shard, problem));
         }
         events
     }
@@ -230,18 +235,18 @@ impl Walk {
         let shard = self.shard;
         let head = self.head();
         if self.copies.is_empty() {
-            differences.add(Difference::new(shard, "not audited: no copy of its journal can be read"));
+            differences.add(AuditDifference::new(shard, "not audited: no copy of its journal can be read"));
         } else {
             for proof in &self.proofs {
                 let now = head.position;
                 let before = proof.position;
                 let problem = format!("the journal has {now} bytes, but had {before} at the earlier audit");
-                differences.add(Difference::new(shard, problem));
+                differences.add(AuditDifference::new(shard, problem));
             }
         }
         if self.position == Some(head.position) {
             for cut in &self.cuts {
-                differences.add(Difference::new(
+                differences.add(AuditDifference::new(
                     shard,
                     format!("its state has a split into {}, which its journal lacks", cut.child),
                 ));
@@ -249,19 +254,20 @@ impl Walk {
         }
         for copy in &self.copies {
             if let Some(failure) = &copy.failure {
-                differences
-                    .add(Difference::new(shard, format!("not audited to its end: {failure}")).of(&copy.name));
+                differences.add(
+                    AuditDifference::new(shard, format!("not audited to its end: {failure}")).of(&copy.name),
+                );
             }
             for name in &copy.inventory.rejected {
                 let problem = "the server has set this file aside, because its events do not lead to the hash of the \
                     journal; find out who changed it, and then remove it";
-                differences.add(Difference::new(shard, problem).of(&copy.name).in_file(name.clone()));
+                differences.add(AuditDifference::new(shard, problem).of(&copy.name).in_file(name.clone()));
             }
         }
         differences.locate(shard, &self.copies);
         let copies = self.copies.into_iter().map(|copy| copy.name).collect();
         ShardSummary {
-            proof: Proof { shard, anchor: head },
+            proof: AuditProof { shard, anchor: head },
             is_idle: self.is_idle,
             events: self.count,
             accounts: self.balances.opened(),
@@ -270,24 +276,24 @@ impl Walk {
     }
 }
 
-fn is_possible(event: &Event<'_>) -> bool {
+fn is_possible(event: &JournalEvent<'_>) -> bool {
     event.entry.is_none_or(|entry| entry.is_valid())
 }
 
 /// Returns the difference to report for `copy` if no copy has `part` intact.
-fn lost(shard: ShardId, copy: &JournalCopy, part: Part, events: &[u8]) -> Difference {
+fn lost(shard: ShardId, copy: &JournalCopy, part: JournalPart, events: &[u8]) -> AuditDifference {
     let first = part.start.position;
     let end = part.end.position;
     if events.len() as u64 == part.bytes() {
         let problem = format!("the events from here to byte {end} do not lead to their hash, in any copy");
-        return Difference::new(shard, problem).at(first);
+        return AuditDifference::new(shard, problem).at(first);
     }
     let position = first + events.len() as u64;
     let problem = match copy.file_at(position) {
-        Some(_) => "no copy has this event intact; mend the journal from a backup".into(),
-        None => format!("no copy has the bytes {position} to {end} intact; mend the journal from a backup"),
+        Some(_) => "no copy has this event intact; repair the journal from a backup".into(),
+        None => format!("no copy has the bytes {position} to {end} intact; repair the journal from a backup"),
     };
-    Difference::new(shard, problem).at(position)
+    AuditDifference::new(shard, problem).at(position)
 }
 
 /// Compares `stored`, the bytes that `copy` has for `part`, with the verified `events`. `head` is
@@ -298,13 +304,13 @@ fn compare(
     copy: &JournalCopy,
     stored: &[u8],
     head: Anchor,
-    part: Part,
+    part: JournalPart,
     events: &[u8],
     is_new: &mut impl FnMut(Option<u64>) -> bool,
-) -> Vec<Difference> {
+) -> Vec<AuditDifference> {
     let mut found = Vec::new();
     let mut next = 0;
-    for event in Event::all(if stored == events { &[] } else { events }) {
+    for event in JournalEvent::all(if stored == events { &[] } else { events }) {
         let position = part.start.position + next as u64;
         let actual = &stored[next..][..event.bytes.len()];
         next += actual.len();
@@ -324,12 +330,12 @@ fn compare(
                 .all(|byte| *byte == 0)
         });
         if (is_due || !is_unwritten) && is_new(file.map(|file| file.position)) {
-            let problem = match (file, Event::frame(actual)) {
+            let problem = match (file, JournalEvent::frame(actual)) {
                 (None, _) => format!("no file has the event at byte {position} of the journal"),
                 (_, None) => "this event is damaged".into(),
                 (_, Some(_)) => "this event was changed, and its checksum was made to fit".into(),
             };
-            found.push(Spot { shard, position, stamp: event.stamp }.differs(problem));
+            found.push(EventLocation { shard, position, stamp: event.stamp }.differs(problem));
         }
     }
     // Every correct anchor in a file header is the end of a part.
@@ -340,7 +346,8 @@ fn compare(
         if (is_unreadable || file.start.into_iter().chain(file.end).any(is_wrong))
             && is_new(Some(file.position))
         {
-            found.push(Difference::new(shard, "its header is damaged or was changed").in_header_of(file));
+            found
+                .push(AuditDifference::new(shard, "its header is damaged or was changed").in_header_of(file));
         }
     }
     found

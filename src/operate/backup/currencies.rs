@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::{Bank, Status};
+use crate::bank::{Bank, TxnStatus};
 use crate::base::config::Topology;
 use crate::base::print::layout::{count, joined};
 use crate::ledger::NamedTransfer;
 
 /// The maximum number of currencies that a report lists by name.
-const MAX_NAMED: usize = 20;
+const MAX_LISTED: usize = 20;
 
 /// A currency whose balances, `world` included, do not add up to zero.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ pub(crate) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance
         for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
             let mut statuses =
                 lock.participants.iter().map(|other| banks.get(other.index())?.sessions().status(id));
-            if !statuses.any(|status| status == Some(Status::YesCommitted)) {
+            if !statuses.any(|status| status == Some(TxnStatus::YesCommitted)) {
                 continue;
             }
             for NamedTransfer { from, to, amount } in lock.entry().to_request().transfers() {
@@ -56,13 +56,13 @@ pub(crate) fn check(topology: &Topology, banks: &[Bank]) -> Result<(), Imbalance
 pub(crate) fn describe(banks: &[Bank]) -> String {
     let ledgers = || banks.iter().map(Bank::ledger).filter(|ledger| ledger.has_buckets());
     let currencies: BTreeSet<&str> = ledgers().flat_map(|ledger| ledger.sums().into_keys()).collect();
-    let named = match currencies.len() {
+    let listed = match currencies.len() {
         0 => return String::new(),
-        1..=MAX_NAMED => joined(currencies),
+        1..=MAX_LISTED => joined(currencies),
         many => format!("{many} currencies"),
     };
     let accounts = count(ledgers().map(|ledger| ledger.opened_accounts()).sum(), "named account");
     let keys = count(ledgers().map(|ledger| ledger.remembered_keys() as u64).sum(), "key");
     let reservations = count(ledgers().map(|ledger| ledger.open_reservations() as u64).sum(), "reservation");
-    format!("{accounts} in {named}, {keys}, {reservations}; each currency adds up to zero\n")
+    format!("{accounts} in {listed}, {keys}, {reservations}; each currency adds up to zero\n")
 }

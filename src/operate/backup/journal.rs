@@ -15,17 +15,17 @@ use std::{fs, io};
 use indicatif::ProgressBar;
 
 use super::logged_events::LoggedEvents;
-use super::manifest::History;
-use super::place::Layers;
-use crate::bank::named::{Anchor, Event};
+use super::manifest::BackupHistory;
+use super::place::LayeredDir;
+use crate::bank::named::{Anchor, JournalEvent};
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::print::progress;
 use crate::base::types::{ShardId, Value};
 use crate::journal::cold;
-use crate::journal::{Files, JournalCopy, Part, Span, Stretch, trace, trace_back};
-use crate::operate::data_dirs::look_at_server;
-use crate::shard::{Piece, Shard};
+use crate::journal::{FileSpan, Files, JournalCopy, JournalPart, PartReader, trace, trace_back};
+use crate::operate::data_dirs::read_shard;
+use crate::shard::{EventChunk, Shard};
 use crate::wal::{Disk, FileDisk};
 
 /// The directory of a shard's journal in a backup.
@@ -34,8 +34,8 @@ pub(crate) fn journal_dir(backup: &Path, shard: ShardId) -> PathBuf {
 }
 
 /// Opens the directory of a shard's journal in a backup for reading.
-pub(crate) fn journal_disk(backup: &Path, shard: ShardId) -> Layers {
-    Layers::of(backup, &journal_name(shard))
+pub(crate) fn journal_disk(backup: &Path, shard: ShardId) -> LayeredDir {
+    LayeredDir::of(backup, &journal_name(shard))
 }
 
 fn journal_name(shard: ShardId) -> String {
@@ -43,40 +43,40 @@ fn journal_name(shard: ShardId) -> String {
 }
 
 /// A journal whose hash chain has been verified up to `head`, the hash in a shard's state.
-pub(crate) struct Verified {
+pub(crate) struct VerifiedJournal {
     copies: Vec<JournalCopy>,
     /// The indexes of the `copies` that are known to be the files of servers.
     of_servers: Range<usize>,
-    parts: Vec<Part>,
+    parts: Vec<JournalPart>,
     head: Anchor,
 }
 
 /// A part of a journal that no copy has intact.
 #[derive(Debug, thiserror::Error)]
-#[error("the bytes {} to {} of the journal are missing, damaged or changed{places}", .part.start.position, .part.end.position)]
+#[error("the bytes {} to {} of the journal are missing, damaged or changed{locations}", .part.start.position, .part.end.position)]
 pub(crate) struct Lost {
-    part: Part,
+    part: JournalPart,
     /// The end of the message, which names the files that should contain the bytes.
-    places: String,
+    locations: String,
     /// Whether a copy has a file in a cold directory that cannot be read, so that the bytes may
     /// still exist.
     pub is_unavailable: bool,
 }
 
 impl Lost {
-    fn new(part: Part, copies: &[JournalCopy]) -> Lost {
+    fn new(part: JournalPart, copies: &[JournalCopy]) -> Lost {
         let locate = |copy: &JournalCopy| match (&copy.failure, copy.file_at(part.start.position)) {
             (Some(failure), _) => Some(format!("; {failure}")),
             (None, file) => Some(format!("; see {}/{}", copy.name, file?.name())),
         };
         let is_unavailable =
             copies.iter().any(|copy| copy.failure.as_ref().is_some_and(cold::is_unavailable));
-        Lost { part, places: copies.iter().filter_map(locate).collect(), is_unavailable }
+        Lost { part, locations: copies.iter().filter_map(locate).collect(), is_unavailable }
     }
 }
 
 pub(super) fn files_in(dir: &Path) -> JournalCopy {
-    JournalCopy::on_disk(dir.display().to_string(), FileDisk::look(dir))
+    JournalCopy::on_disk(dir.display().to_string(), FileDisk::open_read_only(dir))
 }
 
 pub(super) fn in_backup(backup: &Path, shard: ShardId) -> JournalCopy {
@@ -88,29 +88,29 @@ fn bar(bytes: u64, what: &'static str) -> ProgressBar {
     progress::bar(bytes > JOURNAL_FILE_BYTES, bytes, template).with_message(what)
 }
 
-impl Verified {
-    pub(super) fn new(mut copies: Vec<JournalCopy>, head: Anchor) -> Result<Verified, Lost> {
+impl VerifiedJournal {
+    pub(super) fn new(mut copies: Vec<JournalCopy>, head: Anchor) -> Result<VerifiedJournal, Lost> {
         let bar = bar(head.position, "verifying a journal");
         let parts = trace(&mut copies, head, |bytes| bar.inc(bytes));
         bar.finish_and_clear();
         match parts.iter().find(|part| !part.is_intact) {
             Some(part) => Err(Lost::new(*part, &copies)),
-            None => Ok(Verified { copies, of_servers: 0..0, parts, head }),
+            None => Ok(VerifiedJournal { copies, of_servers: 0..0, parts, head }),
         }
     }
 
     /// Returns a journal without events.
-    pub(crate) fn empty() -> Verified {
-        Verified { copies: Vec::new(), of_servers: 0..0, parts: Vec::new(), head: Anchor::default() }
+    pub(crate) fn empty() -> VerifiedJournal {
+        VerifiedJournal { copies: Vec::new(), of_servers: 0..0, parts: Vec::new(), head: Anchor::default() }
     }
 
     /// Verifies the journal in the files of one directory.
-    pub(super) fn in_directory(dir: &Path, head: Anchor) -> Result<Verified, Lost> {
-        Verified::new(vec![files_in(dir)], head)
+    pub(super) fn in_directory(dir: &Path, head: Anchor) -> Result<VerifiedJournal, Lost> {
+        VerifiedJournal::new(vec![files_in(dir)], head)
     }
 
-    pub(super) fn in_backup(backup: &Path, shard: ShardId, head: Anchor) -> Result<Verified, Lost> {
-        Verified::new(vec![in_backup(backup, shard)], head)
+    pub(super) fn in_backup(backup: &Path, shard: ShardId, head: Anchor) -> Result<VerifiedJournal, Lost> {
+        VerifiedJournal::new(vec![in_backup(backup, shard)], head)
     }
 
     /// Verifies the journal of the servers whose directories are `dirs`. `further` opens additional
@@ -120,18 +120,18 @@ impl Verified {
         further: impl Fn() -> Vec<JournalCopy>,
         logged: &LoggedEvents,
         head: Anchor,
-    ) -> Result<Verified, Lost> {
+    ) -> Result<VerifiedJournal, Lost> {
         let verify = |copy_of: fn(&Path) -> JournalCopy| {
             let log = logged.to_copy();
             let copies = [log].into_iter().chain(dirs.iter().map(|dir| copy_of(dir))).chain(further());
-            Verified::new(copies.collect(), head)
-                .map(|journal| Verified { of_servers: 1..1 + dirs.len(), ..journal })
+            VerifiedJournal::new(copies.collect(), head)
+                .map(|journal| VerifiedJournal { of_servers: 1..1 + dirs.len(), ..journal })
         };
         // The newest snapshot may have come from a server that has not written its events to files
         // yet. The second attempt recomputes them by replaying the log after an older snapshot.
         verify(files_in).or_else(|_| {
             verify(|dir| {
-                let shard = look_at_server(dir).ok();
+                let shard = read_shard(dir).ok();
                 let mut copy = files_in(dir);
                 copy.tail = shard.iter().flat_map(Shard::unwritten_events).cloned().collect();
                 copy
@@ -139,16 +139,16 @@ impl Verified {
         })
     }
 
-    fn events(&mut self, part: Part) -> Result<Vec<u8>, CommandError> {
-        let events = Stretch::new(&mut self.copies, part).verified();
+    fn events(&mut self, part: JournalPart) -> Result<Vec<u8>, CommandError> {
+        let events = PartReader::new(&mut self.copies, part).verified();
         events.ok_or_else(|| Lost::new(part, &self.copies)).or_failure("a file changed while it was read")
     }
 
     /// Whether the journal that ends at `anchor` is a prefix of this one.
-    pub(crate) fn continues(&mut self, place: Anchor) -> Result<bool, CommandError> {
-        match self.parts.iter().copied().find(|part| place.position < part.end.position) {
-            Some(part) => Ok(part.start.follow(&self.events(part)?, place.position) == place),
-            None => Ok(place == self.head),
+    pub(crate) fn continues(&mut self, anchor: Anchor) -> Result<bool, CommandError> {
+        match self.parts.iter().copied().find(|part| anchor.position < part.end.position) {
+            Some(part) => Ok(part.start.follow(&self.events(part)?, anchor.position) == anchor),
+            None => Ok(anchor == self.head),
         }
     }
 
@@ -158,17 +158,17 @@ impl Verified {
         for server in self.of_servers.clone() {
             for part in self.parts.clone() {
                 let events = self.events(part)?;
-                let mut stretch = Stretch::new(&mut self.copies, part);
+                let mut stretch = PartReader::new(&mut self.copies, part);
                 let (copy, stored) = stretch.stored(server);
                 let name = copy.name.clone();
                 let mut stored = stored.to_vec();
                 // The server's event may be longer, and extend beyond the part.
-                let end = Anchor { position: part.end.position + Event::MAX_BYTES as u64, ..part.end };
-                let beyond = Part { start: part.end, end, ..part };
-                stored.extend_from_slice(Stretch::new(&mut self.copies, beyond).stored(server).1);
+                let end = Anchor { position: part.end.position + JournalEvent::MAX_BYTES as u64, ..part.end };
+                let beyond = JournalPart { start: part.end, end, ..part };
+                stored.extend_from_slice(PartReader::new(&mut self.copies, beyond).stored(server).1);
                 let mut at = 0;
-                while let Some(event) = Event::frame(&events[at..]) {
-                    if Event::frame(&stored[at..]).is_some_and(|theirs| theirs != event) {
+                while let Some(event) = JournalEvent::frame(&events[at..]) {
+                    if JournalEvent::frame(&stored[at..]).is_some_and(|theirs| theirs != event) {
                         return Ok(Some(name));
                     }
                     at += event.len();
@@ -182,7 +182,7 @@ impl Verified {
     /// returns the time that the shard has reached, and the shard with the earliest time is read
     /// next.
     pub(crate) fn read_together(
-        journals: &mut [Verified],
+        journals: &mut [VerifiedJournal],
         mut take: impl FnMut(ShardId, &[u8]) -> u64,
     ) -> Result<(), CommandError> {
         let bar = bar(journals.iter().map(|journal| journal.head.position).sum(), "comparing the journals");
@@ -202,7 +202,7 @@ impl Verified {
     pub(crate) fn read(
         &mut self,
         what: &'static str,
-        mut take: impl FnMut(Part, &[u8]) -> Result<(), CommandError>,
+        mut take: impl FnMut(JournalPart, &[u8]) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
         let bar = bar(self.head.position, what);
         for part in self.parts.clone() {
@@ -229,7 +229,7 @@ impl Verified {
     ) -> Result<(), CommandError> {
         const FAILED: &str = "the journal cannot be written";
         let mut write = |start, end, bytes: &[u8]| {
-            let piece = Piece { start, end, bytes: Value::from_slice(bytes) };
+            let piece = EventChunk { start, end, bytes: Value::from_slice(bytes) };
             targets.iter_mut().try_for_each(|files| files.write(&piece)).or_failure(FAILED)
         };
         self.read("copying a journal", |part, events| write(part.start, part.end, events))?;
@@ -264,9 +264,9 @@ pub(super) enum FetchError {
 pub(super) fn fetch(
     copies: &mut [JournalCopy],
     head: Anchor,
-    earlier: Option<&History>,
+    earlier: Option<&BackupHistory>,
     file_bytes: u64,
-    mut store: impl FnMut(Span, &[u8]) -> io::Result<()>,
+    mut store: impl FnMut(FileSpan, &[u8]) -> io::Result<()>,
 ) -> Result<(), FetchError> {
     if earlier.is_some_and(|earlier| earlier.journal_bytes > head.position) {
         return Err(FetchError::OtherHistory);
@@ -292,7 +292,7 @@ pub(super) fn fetch(
             let mut bytes = events.split_off((start.position - part.start.position) as usize);
             bytes.append(&mut later);
             if start != end {
-                store(Span { start, end, is_damaged: false }, &bytes).map_err(FetchError::Unwritable)?;
+                store(FileSpan { start, end, is_damaged: false }, &bytes).map_err(FetchError::Unwritable)?;
             }
             end = start;
         }
@@ -309,12 +309,13 @@ pub(super) fn fetch(
 
 /// Returns the anchors within a part at which a backup file begins, the last one first. A file ends
 /// with the first event that reaches a multiple of `file_bytes`.
-fn file_starts(Part { start, end, .. }: Part, events: &[u8], file_bytes: u64) -> Vec<Anchor> {
-    let last_event = Event::length(&events[events.len() - Event::TRAILER_BYTES..]).unwrap_or(0) as u64;
+fn file_starts(JournalPart { start, end, .. }: JournalPart, events: &[u8], file_bytes: u64) -> Vec<Anchor> {
+    let last_event =
+        JournalEvent::length(&events[events.len() - JournalEvent::TRAILER_BYTES..]).unwrap_or(0) as u64;
     // Nearly all parts are complete files, whose end anchor is known without hashing.
-    let behind = |limit| if end.position - limit < last_event { end } else { start.follow(events, limit) };
+    let anchor_at = |limit| if end.position - limit < last_event { end } else { start.follow(events, limit) };
     let multiples = (start.position / file_bytes + 1..=end.position / file_bytes).rev();
-    multiples.map(|n| behind(n * file_bytes)).chain((start.position == 0).then_some(start)).collect()
+    multiples.map(|n| anchor_at(n * file_bytes)).chain((start.position == 0).then_some(start)).collect()
 }
 
 #[cfg(test)]
@@ -335,10 +336,10 @@ mod tests {
     }
 
     /// The events with these numbers.
-    fn piece(numbers: Range<u8>) -> Piece {
+    fn piece(numbers: Range<u8>) -> EventChunk {
         let [start, end] = [numbers.start, numbers.end]
             .map(|count| (0..count).fold(Anchor::default(), |at, n| at.after(&event(n))));
-        Piece { start, end, bytes: Value::from_slice(&numbers.flat_map(event).collect::<Vec<_>>()) }
+        EventChunk { start, end, bytes: Value::from_slice(&numbers.flat_map(event).collect::<Vec<_>>()) }
     }
 
     /// The disk of a server that has begun a file at each of these events, up to the last.
@@ -372,7 +373,7 @@ mod tests {
         let mut copies: Vec<_> = disks.iter().map(copy).collect();
         let target = MemDisk::new();
         copies[0].tail.push(piece(10..12));
-        let mut verified = Verified::new(copies, piece(0..12).end)?;
+        let mut verified = VerifiedJournal::new(copies, piece(0..12).end)?;
         verified.write(&mut [Files::open(target.clone(), FILE_BYTES).expect("a disk")], &[]).expect("space");
         Ok(target)
     }
@@ -395,8 +396,9 @@ mod tests {
             let server = disk(&[0, 7]);
             overwrite(&server, 100, &bytes);
             let copies = [disk(&[0, 12]), server].map(|disk| JournalCopy::on_disk("S".into(), disk));
-            let journal = Verified::new(copies.into(), piece(0..12).end).expect("one is whole");
-            let found = Verified { of_servers: 1..2, ..journal }.differing_server().expect("no file changes");
+            let journal = VerifiedJournal::new(copies.into(), piece(0..12).end).expect("one is whole");
+            let found =
+                VerifiedJournal { of_servers: 1..2, ..journal }.differing_server().expect("no file changes");
             assert_eq!(found.is_some(), differs);
         }
     }
@@ -409,7 +411,7 @@ mod tests {
         let mut files = Files::open(target.clone(), FILE_BYTES).expect("a disk");
         let journal_bytes = earlier.position;
         let journal_hash = super::super::manifest::hex(&earlier.hash);
-        let earlier = History { restoration: 0, decided_slot: 0, journal_bytes, journal_hash };
+        let earlier = BackupHistory { restoration: 0, decided_slot: 0, journal_bytes, journal_hash };
         fetch(&mut copies, piece(0..12).end, Some(&earlier), FILE_BYTES, |span, bytes| {
             files.store(span, bytes)
         })?;
@@ -430,7 +432,7 @@ mod tests {
         let bytes = Value::from_slice(&event(77));
         let mut files = Files::open(overruled.clone(), FILE_BYTES).expect("a disk");
         files
-            .write(&Piece { start, end: start.after(&event(77)), bytes })
+            .write(&EventChunk { start, end: start.after(&event(77)), bytes })
             .and_then(|()| files.seal())
             .expect("space");
         let server = disk(&[0, 12]);
@@ -462,7 +464,7 @@ mod tests {
         server.overwrite(&name(0), copy.contents(&name(0)).expect("a file"));
         let mut files = Files::open(server.clone(), FILE_BYTES).expect("a disk");
         files.write(&piece(12..12)).expect("space");
-        assert_eq!(files.lacking(), []);
+        assert_eq!(files.gaps(), []);
         assert_eq!(Inventory::of(&server).expect("a disk").files.len(), 3);
     }
 }

@@ -7,7 +7,7 @@ use super::spool::{CHUNK_BYTES, Spool, Spooled};
 use crate::base::exit::CommandError;
 use crate::base::types::Value;
 use crate::journal::{Extent, JournalCopy, StoredFile};
-use crate::shard::Piece;
+use crate::shard::EventChunk;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct LoggedEvents {
@@ -15,17 +15,17 @@ pub(crate) struct LoggedEvents {
     /// journal.
     chunks: Vec<(StoredFile, Spooled<Value>)>,
     /// The later events, or all of them if the spool has no directory.
-    pub(super) tail: Vec<Piece>,
+    pub(super) tail: Vec<EventChunk>,
 }
 
-impl From<Vec<Piece>> for LoggedEvents {
-    fn from(tail: Vec<Piece>) -> LoggedEvents {
+impl From<Vec<EventChunk>> for LoggedEvents {
+    fn from(tail: Vec<EventChunk>) -> LoggedEvents {
         LoggedEvents { chunks: Vec::new(), tail }
     }
 }
 
 impl LoggedEvents {
-    pub(super) fn push(&mut self, piece: Piece, spool: &mut Spool) -> Result<(), CommandError> {
+    pub(super) fn push(&mut self, piece: EventChunk, spool: &mut Spool) -> Result<(), CommandError> {
         let start = self.tail.first().unwrap_or(&piece).start;
         let end = piece.end;
         let bytes = end.position - start.position;

@@ -7,8 +7,8 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use super::copy::Lineage;
-use super::place::Layers;
+use super::copy::StateLineage;
+use super::place::LayeredDir;
 use super::{read_file, unusable};
 use crate::bank::Bank;
 use crate::bank::named::Anchor;
@@ -34,11 +34,11 @@ const OLDEST_FORMAT: u32 = 1;
 pub(super) struct Manifest {
     /// The CRC-32C of the content as compact JSON.
     crc32c: u32,
-    pub content: Content,
+    pub content: ManifestContent,
     /// The checksum of `details`. Release 0.2.0 ignores both fields. They are not in `content`,
     /// because that release would then compute a different checksum.
     details_crc32c: Option<u32>,
-    pub details: Option<Details>,
+    pub details: Option<ManifestDetails>,
     /// The checksum of `lineages`, which has one [`StateLineage`] for each shard. Release 0.3.0
     /// ignores both fields, which are not in `details` for the same reason.
     lineages_crc32c: Option<u32>,
@@ -52,7 +52,7 @@ struct StoredLineage {
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
-pub(super) struct Content {
+pub(super) struct ManifestContent {
     pub format: u32,
     /// The id of the original bank.
     pub cluster_id: String,
@@ -73,7 +73,7 @@ pub(super) struct ShardFile {
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
-pub(super) struct Details {
+pub(super) struct ManifestDetails {
     /// The time at which the backup began, in RFC 3339 format.
     pub made_at: String,
     /// The backup has every transaction of named accounts up to this stamp.
@@ -82,7 +82,7 @@ pub(super) struct Details {
     /// The CRC-32C of `cluster.toml` and `users.toml`, if the backup has them.
     pub files: BTreeMap<String, u32>,
     /// The history of each shard, in shard order.
-    pub histories: Vec<History>,
+    pub histories: Vec<BackupHistory>,
 }
 
 /// The facts that all later states of a shard share with the state in a backup. The next backup
@@ -91,7 +91,7 @@ pub(super) struct Details {
 /// The facts end at the last slot that a disk knew to be decided. The state may include later
 /// votes, which a new leader can replace if they were acknowledged to no client.
 #[derive(PartialEq, Serialize, Deserialize)]
-pub(super) struct History {
+pub(super) struct BackupHistory {
     /// The session number with which the shard began after the bank's last restore, or 0 if it was
     /// never restored.
     pub restoration: u64,
@@ -100,7 +100,7 @@ pub(super) struct History {
     pub journal_hash: String,
 }
 
-impl History {
+impl BackupHistory {
     /// The last decided slot, and the end of the journal at that slot.
     fn decided(&self) -> Option<(Slot, Anchor)> {
         let hash = parse_hash(&self.journal_hash)?;
@@ -143,13 +143,17 @@ fn crc(part: &impl Serialize) -> u32 {
 pub(crate) fn find_manifest(dir: &Path) -> Result<(), CommandError> {
     let path = dir.join(MANIFEST);
     // The second attempt yields the operating system's own error message.
-    let found = Layers::of(dir, "").open(MANIFEST).map(drop).or_else(|_| File::open(&path).map(drop));
+    let found = LayeredDir::of(dir, "").open(MANIFEST).map(drop).or_else(|_| File::open(&path).map(drop));
     found.or_usage(cannot_be("read", &path))
 }
 
 impl Manifest {
-    pub(super) fn new(content: Content, details: Details, lineages: &[Lineage]) -> Manifest {
-        let store = |lineage: &Lineage| StoredLineage {
+    pub(super) fn new(
+        content: ManifestContent,
+        details: ManifestDetails,
+        lineages: &[StateLineage],
+    ) -> Manifest {
+        let store = |lineage: &StateLineage| StoredLineage {
             snapshot_slot: lineage.snapshot.0,
             log_hash: hex(&lineage.hash.0),
         };
@@ -168,8 +172,8 @@ impl Manifest {
     pub(super) fn read(dir: &Path) -> Result<Manifest, CommandError> {
         let path = dir.join(MANIFEST);
         let manifest: Manifest = serde_json::from_slice(&read_file(dir, MANIFEST)?)
-            .map_err(|e| unusable(&path, format_args!("damaged, or no copy of a bank: {e}")))?;
-        let Content { format, topology, shards, .. } = &manifest.content;
+            .map_err(|e| unusable(&path, format_args!("damaged, or not a backup of a bank: {e}")))?;
+        let ManifestContent { format, topology, shards, .. } = &manifest.content;
         if !(OLDEST_FORMAT..=FORMAT).contains(format) {
             return Err(CommandError::failure(format!(
                 "{}: written in format {format}, release {} reads formats {OLDEST_FORMAT} to {FORMAT}; use a release that \
@@ -207,15 +211,18 @@ impl Manifest {
 
     /// The snapshot and log from which the state of `shard` was built, if the release that wrote
     /// the backup recorded them.
-    pub(super) fn lineage(&self, shard: ShardId) -> Option<Lineage> {
+    pub(super) fn lineage(&self, shard: ShardId) -> Option<StateLineage> {
         let stored = self.lineages.as_ref()?.get(shard.index())?;
-        Some(Lineage { snapshot: Slot(stored.snapshot_slot), hash: LogHash(parse_hash(&stored.log_hash)?) })
+        Some(StateLineage {
+            snapshot: Slot(stored.snapshot_slot),
+            hash: LogHash(parse_hash(&stored.log_hash)?),
+        })
     }
 
     /// Returns a line that says how recent the backup is, or an empty string if the release that
     /// wrote it did not record that.
     pub(super) fn describe(&self) -> String {
-        let Some(Details { made_at, up_to, .. }) = &self.details else { return String::new() };
+        let Some(ManifestDetails { made_at, up_to, .. }) = &self.details else { return String::new() };
         let up_to = up_to.as_ref().map(|stamp| format!(", with every transaction up to the stamp {stamp}"));
         crate::base::print::escape_hidden(&format!("made at {made_at}{}\n", up_to.unwrap_or_default()))
     }

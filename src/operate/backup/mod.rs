@@ -32,19 +32,21 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use self::copy::{Backup, Options, Source};
-use self::journal::{Lost, Verified};
+use self::copy::{BackupStates, DiskSource, ReadOptions};
+use self::journal::{Lost, VerifiedJournal};
 pub(crate) use self::journal::{journal_dir, journal_disk};
 use self::logged_events::LoggedEvents;
 pub(crate) use self::manifest::find_manifest;
-use self::manifest::{Content, Details, History, MANIFEST, Manifest, ShardFile, format_for, hex};
+use self::manifest::{
+    BackupHistory, MANIFEST, Manifest, ManifestContent, ManifestDetails, ShardFile, format_for, hex,
+};
 pub use self::network::backup_servers;
-use self::place::Layers;
+use self::place::LayeredDir;
 pub use self::restore::{RestoreArgs, restore, verify};
 use self::settings::OldSettings;
 use self::target::fill;
 use crate::bank::named::Anchor;
-use crate::bank::{Bank, ImageError, Incoming};
+use crate::bank::{Bank, ImageError, IncomingImage};
 use crate::base::config::{Topology, limits};
 use crate::base::exit::{CommandError, Exit, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
@@ -101,10 +103,13 @@ fn with_shards(banks: &[Bank]) -> impl Iterator<Item = (ShardId, &Bank)> {
 }
 
 /// Returns the disks in `dirs` as sources for a backup, which never writes to them.
-pub(crate) fn sources(dirs: &[PathBuf]) -> Vec<Source<impl Fn() -> Overlay>> {
+pub(crate) fn sources(dirs: &[PathBuf]) -> Vec<DiskSource<impl Fn() -> Overlay>> {
     let source = |dir: &PathBuf| {
         let dir = dir.clone();
-        Source { name: dir.display().to_string(), open: move || Overlay::new(FileDisk::look(&dir)) }
+        DiskSource {
+            name: dir.display().to_string(),
+            open: move || Overlay::new(FileDisk::open_read_only(&dir)),
+        }
     };
     dirs.iter().map(source).collect()
 }
@@ -118,7 +123,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     // Temporary files go to the volume of the backup, because `/tmp` may be in memory.
     let scratch = to.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
     let mut backup =
-        copy::read(&sources(dirs), Options { scratch: Some(scratch.into()), ..Options::default() })?;
+        copy::read(&sources(dirs), ReadOptions { scratch: Some(scratch.into()), ..ReadOptions::default() })?;
     check_complete(&backup, salvage, "name the directories of all servers")?;
     let is_of_bank = |path: &PathBuf| {
         config_file::load(path).is_ok_and(|config| config.context.cluster_id == backup.cluster_id)
@@ -131,7 +136,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
             let journal = find_journal(dirs, &[], shard, head, events).map_err(|lost| {
                 CommandError::failure(format!(
                     "{shard}: in every directory, {lost}\nno copy was made, because it would lack a part of the history; \
-                     name the directories of all servers, or mend the journal with the files of an earlier backup"
+                     name the directories of all servers, or repair the journal with the files of an earlier backup"
                 ))
             });
             journal?.store(to, shard)
@@ -141,7 +146,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
 }
 
 /// Prints a warning for each faulty disk. Fails if the backup has gaps, unless `salvage` is set.
-fn check_complete(backup: &Backup, salvage: bool, remedy: &str) -> Result<(), CommandError> {
+fn check_complete(backup: &BackupStates, salvage: bool, remedy: &str) -> Result<(), CommandError> {
     for fault in &backup.faults {
         print::note(format_args!("warning: {fault}"));
     }
@@ -159,12 +164,12 @@ fn check_complete(backup: &Backup, salvage: bool, remedy: &str) -> Result<(), Co
 /// shard with the end of its journal and its last events.
 fn write_files(
     to: &Path,
-    backup: &mut Backup,
+    backup: &mut BackupStates,
     made_at: SystemTime,
     settings: &OldSettings,
     mut store_journal: impl FnMut(ShardId, Anchor, LoggedEvents) -> Result<(), CommandError>,
 ) -> Result<String, CommandError> {
-    let Backup { cluster_id, topology, banks, events, lineages, decided, left_out, .. } = backup;
+    let BackupStates { cluster_id, topology, banks, events, lineages, decided, left_out, .. } = backup;
     let mut shards = Vec::new();
     let mut histories = Vec::new();
     let mut files = BTreeMap::new();
@@ -184,7 +189,7 @@ fn write_files(
         });
         let (Slot(decided_slot), Anchor { position, hash }) = decided[shard.index()];
         let restoration = bank.sessions().floor(shard);
-        histories.push(History {
+        histories.push(BackupHistory {
             restoration,
             decided_slot,
             journal_bytes: position,
@@ -205,8 +210,8 @@ fn write_files(
     let cluster_id = format!("{cluster_id:032x}");
     let topology = *topology;
     let left_out = left_out.clone();
-    let content = Content { format, cluster_id, topology, shards, left_out };
-    let manifest = Manifest::new(content, Details { made_at, up_to, files, histories }, lineages);
+    let content = ManifestContent { format, cluster_id, topology, shards, left_out };
+    let manifest = Manifest::new(content, ManifestDetails { made_at, up_to, files, histories }, lineages);
     create(&to.join(MANIFEST), |mut file| writeln!(file, "{}", serde_json::to_string_pretty(&manifest)?))?;
     Ok(describe(&manifest, banks))
 }
@@ -219,7 +224,7 @@ fn users_in(banks: &[Bank]) -> Option<String> {
         records.merge(bank.users().records());
     }
     let users = Users::from_records(&records);
-    users.live_in_the_bank().then(|| users.to_text())
+    users.are_stored_in_bank().then(|| users.to_text())
 }
 
 /// Returns the description of a backup for the user.
@@ -247,14 +252,14 @@ pub(crate) fn find_journal(
     shard: ShardId,
     head: Anchor,
     events: impl Into<LoggedEvents>,
-) -> Result<Verified, Lost> {
+) -> Result<VerifiedJournal, Lost> {
     let is_of_shard = |dir: &&Path| {
-        read_identity(&FileDisk::look(dir))
+        read_identity(&FileDisk::open_read_only(dir))
             .is_ok_and(|(identity, _)| identity.topology.roster().shard_of(identity.server) == shard)
     };
     let shard_dirs: Vec<&Path> = dirs.iter().map(PathBuf::as_path).filter(is_of_shard).collect();
     let in_backups = || backups.iter().map(|backup| journal::in_backup(&backup.dir, shard)).collect();
-    Verified::of_servers(&shard_dirs, in_backups, &events.into(), head)
+    VerifiedJournal::of_servers(&shard_dirs, in_backups, &events.into(), head)
 }
 
 /// A backup that was passed to `bank recover`.
@@ -270,7 +275,7 @@ pub(crate) struct GivenBackup {
 
 impl GivenBackup {
     pub(crate) fn read(dir: &Path) -> Result<GivenBackup, CommandError> {
-        let Stored { manifest, banks, .. } = read_backup(dir)?;
+        let StoredBackup { manifest, banks, .. } = read_backup(dir)?;
         Ok(GivenBackup {
             dir: dir.into(),
             made_at: manifest.made_at(),
@@ -284,7 +289,7 @@ impl GivenBackup {
 }
 
 /// The contents of a backup, except for its journals.
-pub(crate) struct Stored {
+pub(crate) struct StoredBackup {
     manifest: Manifest,
     pub topology: Topology,
     pub banks: Vec<Bank>,
@@ -292,12 +297,12 @@ pub(crate) struct Stored {
 }
 
 /// Reads a backup and verifies its checksums and digests (P4).
-pub(crate) fn read_backup(from: &Path) -> Result<Stored, CommandError> {
+pub(crate) fn read_backup(from: &Path) -> Result<StoredBackup, CommandError> {
     loop {
         let manifest = Manifest::read(from)?;
         match read_states(from, &manifest).and_then(|banks| Ok((banks, read_settings(from, &manifest)?))) {
             Ok((banks, settings)) => {
-                return Ok(Stored { topology: manifest.content.topology, manifest, banks, settings });
+                return Ok(StoredBackup { topology: manifest.content.topology, manifest, banks, settings });
             }
             // A newer backup has replaced this one while it was being read, so start over.
             Err(_) if Manifest::read(from)? != manifest => {}
@@ -307,7 +312,7 @@ pub(crate) fn read_backup(from: &Path) -> Result<Stored, CommandError> {
 }
 
 fn read_file(backup: &Path, name: &str) -> Result<Vec<u8>, CommandError> {
-    let read = Layers::of(backup, "").open(name).and_then(|file| {
+    let read = LayeredDir::of(backup, "").open(name).and_then(|file| {
         let mut bytes = vec![0; file.len()? as usize];
         file.read_at(&mut bytes, 0).map(|()| bytes)
     });
@@ -336,11 +341,14 @@ fn read_settings(from: &Path, manifest: &Manifest) -> Result<OldSettings, Comman
 }
 
 fn read_states(from: &Path, manifest: &Manifest) -> Result<Vec<Bank>, CommandError> {
-    let Content { topology, shards, .. } = &manifest.content;
+    let ManifestContent { topology, shards, .. } = &manifest.content;
     let banks =
         shards.iter().map(|shard| read_state(from, topology, shard)).collect::<Result<Vec<_>, _>>()?;
     if copy::counted_clusters(&banks) != banks.len() {
-        return Err(unusable(&from.join(MANIFEST), "it does not name the clusters that its states count"));
+        return Err(unusable(
+            &from.join(MANIFEST),
+            "it does not list the clusters that have joined according to its states",
+        ));
     }
     Ok(banks)
 }
@@ -350,12 +358,12 @@ fn read_state(from: &Path, topology: &Topology, stored: &ShardFile) -> Result<Ba
     let path = from.join(file);
     let digest = u64::from_str_radix(digest, 16).map_err(|e| unusable(&path, format_args!("digest: {e}")))?;
     let info = SnapshotInfo { slot: Slot(*slot), digest, bytes: *bytes, piece_bytes: limits::PIECE_BYTES };
-    let file = Layers::of(from, "").open(file).map_err(unreadable)?;
+    let file = LayeredDir::of(from, "").open(file).map_err(unreadable)?;
     let length = file.len().map_err(unreadable)?;
     if length != *bytes {
         return Err(unusable(&path, format_args!("{length} bytes long instead of {bytes}")));
     }
-    let mut incoming = Incoming::new(info, topology, ShardId(*shard)).map_err(|e| unusable(&path, e))?;
+    let mut incoming = IncomingImage::new(info, topology, ShardId(*shard)).map_err(|e| unusable(&path, e))?;
     for (offset, length) in (0..info.pieces()).map(|n| info.piece(n)) {
         let mut piece = vec![0; length];
         file.read_at(&mut piece, offset).map_err(unreadable)?;

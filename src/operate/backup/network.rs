@@ -5,14 +5,14 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::copy::{self, Backup, Base, Options, Source};
+use super::copy::{self, BackupStates, Base, DiskSource, ReadOptions};
 use super::journal::{self, FetchError, files_in, journal_dir};
 use super::logged_events::LoggedEvents;
-use super::manifest::{History, Manifest, find_manifest};
-use super::place::Place;
-use super::remote::{self, BlockCache, Server};
+use super::manifest::{BackupHistory, Manifest, find_manifest};
+use super::place::BackupDir;
+use super::remote::{self, BlockCache, RemoteServer};
 use super::settings::OldSettings;
-use super::update::Update;
+use super::update::JournalFileUpdate;
 use super::{check_complete, create, finish, read_state, with_shards, write_files};
 use crate::bank::named::Anchor;
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
@@ -22,9 +22,9 @@ use crate::base::print::layout::bytes;
 use crate::base::print::progress;
 use crate::client::{self, ClusterConfig};
 use crate::journal::JournalCopy;
-use crate::net::admin::backup::{BackupAnswer, BackupQuestion};
+use crate::net::admin::backup::{BackupAnswer, BackupRequest};
 use crate::net::admin::connection::AskError;
-use crate::net::admin::status::{Role, Status};
+use crate::net::admin::status::{ServerRole, Status};
 use crate::net::security::users;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::ask_all;
@@ -33,10 +33,10 @@ use crate::base::types::{NodeId, ShardId};
 use crate::wal::Overlay;
 
 /// The time that the shards may take to advance their settled time to the present.
-const SETTLING: Duration = Duration::from_secs(5);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time between two attempts to read the states, which lets a child copy its cut from its
 /// parent (G10).
-const READING_PAUSE: Duration = Duration::from_millis(400);
+const REREAD_INTERVAL: Duration = Duration::from_millis(400);
 /// The maximum number of attempts to fetch a journal if servers fail meanwhile. Each attempt keeps
 /// the files that it has fetched.
 const JOURNAL_ATTEMPTS: usize = 3;
@@ -52,11 +52,15 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     let (statuses, absent) = usable_servers(&config, path)?;
     let context = Rc::new(config.context.clone());
     let servers: Vec<_> =
-        statuses.iter().map(|status| Rc::new(Server::new(context.clone(), status))).collect();
+        statuses.iter().map(|status| Rc::new(RemoteServer::new(context.clone(), status))).collect();
     settings.users = fetch_users(&servers)?;
     // Check once before locking, so that no lock file is left in the backup of another bank.
     previous_histories(&config, to)?;
-    let mut fetch = Fetch { servers, place: Place::open(to)?, histories: previous_histories(&config, to)? };
+    let mut fetch = NetworkBackup {
+        servers,
+        backup_dir: BackupDir::open(to)?,
+        histories: previous_histories(&config, to)?,
+    };
     if statuses.iter().any(|status| status.ledger.is_some_and(|ledger| ledger.journal.length > 0)) {
         settle(&config);
     }
@@ -72,12 +76,12 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     // An incomplete backup never replaces an earlier one.
     check_complete(&backup, salvage && fetch.histories.is_none(), "start all servers")?;
     let journal = |shard, head, events: LoggedEvents| fetch.journal(shard, head, &events);
-    let text = write_files(&fetch.place.partial, &mut backup, made_at, &settings, journal)?;
-    let new_users = fetch.place.partial.join(users::FILE);
+    let text = write_files(&fetch.backup_dir.partial, &mut backup, made_at, &settings, journal)?;
+    let new_users = fetch.backup_dir.partial.join(users::FILE);
     if to.join(users::FILE).exists() && !new_users.exists() {
         create(&new_users, |_| Ok(()))?;
     }
-    fetch.place.commit()?;
+    fetch.backup_dir.commit()?;
     if backup.left_out.is_empty() {
         fetch.announce(begun.elapsed());
     }
@@ -90,14 +94,14 @@ type Absent = (NodeId, String);
 /// Returns the servers that can be read, and those that cannot. Among the former, the leaders come
 /// last, because they are the busiest.
 fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, Vec<Absent>), CommandError> {
-    let said = ask_all(&config.context);
+    let answers = ask_all(&config.context);
     let roster = config.context.roster();
-    if said.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
+    if answers.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
         let advice = advise_start(&config.context, path);
         return Err(CommandError::usage(format!("{advice}, or name their directories instead of --config")));
     }
-    if said.values().all(Result::is_err)
-        && let Some(refusal) = said
+    if answers.values().all(Result::is_err)
+        && let Some(refusal) = answers
             .values()
             .find_map(|answer| answer.as_ref().err().filter(|e| matches!(e, AskError::Refused(_))))
     {
@@ -105,7 +109,7 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, V
     }
     let mut usable = Vec::new();
     let mut absent = Vec::new();
-    for (server, answer) in said {
+    for (server, answer) in answers {
         match answer {
             Ok(status) if !status.is_of_older_release() => usable.push(status),
             Ok(_) => absent.push((
@@ -128,18 +132,18 @@ fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, V
         }
     }
 
-    usable.sort_by_key(|status| status.role == Role::Leader);
+    usable.sort_by_key(|status| status.role == ServerRole::Leader);
     Ok((usable, absent))
 }
 
 /// Fetches the text of the users file from the first server that answers. This also checks that the
 /// caller is allowed to make backups.
-fn fetch_users(servers: &[Rc<Server>]) -> Result<Option<String>, CommandError> {
+fn fetch_users(servers: &[Rc<RemoteServer>]) -> Result<Option<String>, CommandError> {
     let mut failure = String::new();
     for server in servers {
-        match server.ask(BackupQuestion::Users) {
+        match server.ask(BackupRequest::Users) {
             Ok(BackupAnswer::Users(text)) => return Ok(text.filter(|text| !text.is_empty())),
-            Ok(_) => failure = format!("{} answered another question", server.id),
+            Ok(_) => failure = format!("{} sent an unexpected answer", server.id),
             Err(e) => failure = e.to_string(),
         }
     }
@@ -150,19 +154,23 @@ fn fetch_users(servers: &[Rc<Server>]) -> Result<Option<String>, CommandError> {
 /// transaction.
 fn settle(config: &ClusterConfig) {
     let Ok(bank) = client::Bank::connect_to(config) else { return };
-    if let Err(e) = bank.with_timeout(SETTLING).present() {
+    if let Err(e) = bank.with_timeout(SETTLE_TIMEOUT).present() {
         print::note(format_args!("warning: the backup names an earlier stamp than it could: {e}"));
     }
 }
 
 /// Returns the error for a backup in `dir` that must not be replaced.
-fn keep(dir: &Path, why: impl std::fmt::Display) -> CommandError {
-    CommandError::usage(format!("{why}; it stays as it is, so name another directory")).about(dir.display())
+fn refuse_to_replace(dir: &Path, why: impl std::fmt::Display) -> CommandError {
+    CommandError::usage(format!("{why}; that backup is left unchanged, so name another directory"))
+        .about(dir.display())
 }
 
 /// Returns the shard histories of the backup in `dir`, or `None` if there is no backup. Fails if
 /// the backup is of another bank or of an earlier release.
-fn previous_histories(config: &ClusterConfig, dir: &Path) -> Result<Option<Vec<History>>, CommandError> {
+fn previous_histories(
+    config: &ClusterConfig,
+    dir: &Path,
+) -> Result<Option<Vec<BackupHistory>>, CommandError> {
     if find_manifest(dir).is_err() {
         return Ok(None);
     }
@@ -170,37 +178,41 @@ fn previous_histories(config: &ClusterConfig, dir: &Path) -> Result<Option<Vec<H
     let cluster_id = format!("{:032x}", config.context.cluster_id);
     if (&content.cluster_id, content.topology) != (&cluster_id, config.context.topology) {
         let other = print::escape_hidden(&content.cluster_id);
-        return Err(keep(dir, format_args!("holds a backup of another bank, with the cluster id {other}")));
+        return Err(refuse_to_replace(
+            dir,
+            format_args!("holds a backup of another bank, with the cluster id {other}"),
+        ));
     }
-    let details = details.ok_or_else(|| keep(dir, "holds a backup of an earlier release"))?;
+    let details = details.ok_or_else(|| refuse_to_replace(dir, "holds a backup of an earlier release"))?;
     Ok(Some(details.histories))
 }
 
 /// A backup over the network that is in progress: the servers to read, and the directory to write.
-struct Fetch {
-    servers: Vec<Rc<Server>>,
-    place: Place,
+struct NetworkBackup {
+    servers: Vec<Rc<RemoteServer>>,
+    backup_dir: BackupDir,
     /// The shard histories of the previous backup, if there is one.
-    histories: Option<Vec<History>>,
+    histories: Option<Vec<BackupHistory>>,
 }
 
-impl Fetch {
-    fn states(&self, previous: BTreeMap<ShardId, Rc<Base>>) -> Result<Backup, CommandError> {
-        let dir = &self.place.partial;
+impl NetworkBackup {
+    fn states(&self, previous: BTreeMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
+        let dir = &self.backup_dir.partial;
         let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
         let cache = Rc::new(BlockCache::new(file, bar.clone()));
-        let source = |server: &Rc<Server>| {
+        let source = |server: &Rc<RemoteServer>| {
             let server = server.clone();
             let cache = cache.clone();
-            Source {
+            DiskSource {
                 name: server.id.to_string(),
                 open: move || Overlay::new(remote::freeze(&server, &cache)),
             }
         };
         let servers =
             self.servers.iter().filter_map(|server| Some((server.id, server.log(bar.clone())?))).collect();
-        let options = Options { scratch: Some(dir.clone()), servers, previous, pause: READING_PAUSE };
+        let options =
+            ReadOptions { scratch: Some(dir.clone()), servers, previous, reread_interval: REREAD_INTERVAL };
         let backup = copy::read(&self.servers.iter().map(source).collect::<Vec<_>>(), options);
         bar.finish_and_clear();
         if let Some(e) = cache.failure.take() {
@@ -215,16 +227,16 @@ impl Fetch {
     fn previous_states(&mut self) -> Result<BTreeMap<ShardId, Rc<Base>>, CommandError> {
         let mut states = BTreeMap::new();
         let Some(histories) = &mut self.histories else { return Ok(states) };
-        let manifest = Manifest::read(&self.place.dir)?;
+        let manifest = Manifest::read(&self.backup_dir.dir)?;
         let topology = manifest.content.topology;
         for stored in &manifest.content.shards {
             let shard = ShardId(stored.shard);
-            let Ok(bank) = read_state(&self.place.dir, &topology, stored) else { continue };
+            let Ok(bank) = read_state(&self.backup_dir.dir, &topology, stored) else { continue };
             if !bank.ledger().has_buckets() {
                 histories.truncate(shard.index());
             }
             if let Some(origin) = manifest.lineage(shard).zip(manifest.decided(shard)) {
-                let mut base = Base::new(bank).spool(topology, shard, Some(&self.place.partial))?;
+                let mut base = Base::new(bank).spool(topology, shard, Some(&self.backup_dir.partial))?;
                 (base.lineage, base.decided) = origin;
                 states.insert(shard, base.into());
             }
@@ -234,10 +246,10 @@ impl Fetch {
 
     /// Checks that the new states continue those of the previous backup. [`NetworkBackup::journal`]
     /// compares the journals.
-    fn check_history(&self, backup: &Backup) -> Result<(), CommandError> {
+    fn check_history(&self, backup: &BackupStates) -> Result<(), CommandError> {
         let histories = self.histories.as_deref().unwrap_or_default();
         if histories.len() > backup.banks.len() && backup.left_out.is_empty() {
-            let why = "it has accounts in the backup, and the bank does not count it";
+            let why = "it has accounts in the backup, but it has not joined the running bank";
             return Err(self.other_history(ShardId(histories.len() as u16), why));
         }
         for ((shard, bank), earlier) in with_shards(&backup.banks).zip(histories) {
@@ -259,14 +271,17 @@ impl Fetch {
     /// Discards the new files, and returns the error for a bank that does not continue its previous
     /// backup.
     fn other_history(&self, shard: ShardId, why: &str) -> CommandError {
-        self.place.discard();
-        keep(&self.place.dir, format_args!("holds a backup of another history of this bank ({shard}: {why})"))
+        self.backup_dir.discard();
+        refuse_to_replace(
+            &self.backup_dir.dir,
+            format_args!("holds a backup of another history of this bank ({shard}: {why})"),
+        )
     }
 
     /// Fetches the files of a journal that the backup directory lacks. `events` are the journal's
     /// last events.
     fn journal(&self, shard: ShardId, head: Anchor, events: &LoggedEvents) -> Result<(), CommandError> {
-        let [old, new] = [&self.place.dir, &self.place.partial].map(|dir| journal_dir(dir, shard));
+        let [old, new] = [&self.backup_dir.dir, &self.backup_dir.partial].map(|dir| journal_dir(dir, shard));
         let earlier = self.histories.as_ref().and_then(|histories| histories.get(shard.index()));
         let mut attempts = 1..JOURNAL_ATTEMPTS;
         // The journal files of an idle shard lack its newest events. The previous backup has them,
@@ -277,7 +292,7 @@ impl Fetch {
             for server in self.servers.iter().filter(|server| server.shard == shard) {
                 copies.push(if needs_tails { server.journal_with_tail() } else { server.journal() });
             }
-            let mut update = Update::begin(&old, &new).or_failure(cannot_be("written", &new))?;
+            let mut update = JournalFileUpdate::begin(&old, &new).or_failure(cannot_be("written", &new))?;
             let store = |span, bytes: &[u8]| update.store(span, bytes);
             let has_failed = |copy: &JournalCopy| copy.failure.is_some();
             return match journal::fetch(&mut copies, head, earlier, JOURNAL_FILE_BYTES, store) {
@@ -291,7 +306,7 @@ impl Fetch {
                 }
                 Err(FetchError::Lost(lost)) => Err(CommandError::failure(format!(
                     "{shard}: at every server, {lost}\nno copy was made, because it would lack a part of the history; \
-                     start all servers, or mend the journal with the files of an earlier backup"
+                     start all servers, or repair the journal with the files of an earlier backup"
                 ))),
                 Err(FetchError::OtherHistory) => Err(self.other_history(shard, "their journals differ")),
                 Err(FetchError::Unwritable(e)) => Err(e).or_failure(cannot_be("written", &new)),
@@ -301,9 +316,11 @@ impl Fetch {
 
     /// Reports the completed backup to the servers, whose metrics show the time of the last backup.
     fn announce(&self, age: Duration) {
-        let told = self.servers.iter().filter(|server| server.ask(BackupQuestion::Done { age }).is_ok());
-        if told.count() == 0 {
-            print::note("warning: no server has heard of this backup, so their metrics do not show it");
+        let notified = self.servers.iter().filter(|server| server.ask(BackupRequest::Done { age }).is_ok());
+        if notified.count() == 0 {
+            print::note(
+                "warning: no server could be notified of this backup, so their metrics do not show it",
+            );
         }
     }
 

@@ -23,22 +23,22 @@ use crate::wal::{Disk, FileDisk, RealFile};
 const NEXT: &str = "next";
 
 /// A backup directory, locked so that only this process writes to it.
-pub(super) struct Place {
+pub(super) struct BackupDir {
     pub dir: PathBuf,
     /// The directory for new files. Its subdirectories may have files of an interrupted attempt.
     pub partial: PathBuf,
     _lock: FileDisk,
 }
 
-impl Place {
+impl BackupDir {
     /// Locks a directory that is new or empty, or has a backup.
-    pub(super) fn open(dir: &Path) -> Result<Place, CommandError> {
+    pub(super) fn open(dir: &Path) -> Result<BackupDir, CommandError> {
         let is_ours =
             |name: &PathBuf| [LOST_AND_FOUND, PARTIAL, FileDisk::LOCK].map(Path::new).contains(&&**name);
         let is_used = || names(dir).map(|names| !names.iter().all(is_ours)).or_usage(cannot_be("read", dir));
         if dir.exists()
             && is_used()?
-            && let Err(e) = Layers::of(dir, "").open(MANIFEST)
+            && let Err(e) = LayeredDir::of(dir, "").open(MANIFEST)
         {
             if e.kind() == io::ErrorKind::PermissionDenied {
                 let remedy = format!(
@@ -57,21 +57,21 @@ impl Place {
         private(dir).or_usage(cannot_be("made", dir))?;
         let lock = FileDisk::open(dir).map_err(|e| match e.kind() {
             io::ErrorKind::ResourceBusy => {
-                CommandError::usage("another backup is being written there; wait for its end")
+                CommandError::usage("another backup is being written there; wait until it has finished")
                     .about(dir.display())
             }
             _ => CommandError::usage(e),
         })?;
-        let place = Place { dir: dir.into(), partial: dir.join(PARTIAL), _lock: lock };
+        let backup_dir = BackupDir { dir: dir.into(), partial: dir.join(PARTIAL), _lock: lock };
         let prepare = || {
             seal(&dir.join(FileDisk::LOCK))?;
-            place.move_next()?;
-            private(&place.partial)?;
-            let paths = names(&place.partial)?.into_iter().map(|name| place.partial.join(name));
+            backup_dir.move_next()?;
+            private(&backup_dir.partial)?;
+            let paths = names(&backup_dir.partial)?.into_iter().map(|name| backup_dir.partial.join(name));
             paths.filter(|path| !path.is_dir()).try_for_each(fs::remove_file)
         };
         prepare().or_usage(cannot_be("written", dir))?;
-        Ok(place)
+        Ok(backup_dir)
     }
 
     /// Replaces the backup with the new files.
@@ -124,30 +124,31 @@ fn is_missing(error: &io::Error) -> bool {
 
 /// A read view of one directory of a backup, in which the files that are still in `next` hide those
 /// at their final paths.
-pub(crate) struct Layers {
+pub(crate) struct LayeredDir {
     next: FileDisk,
-    settled: FileDisk,
+    base: FileDisk,
 }
 
-impl Layers {
-    pub(super) fn of(backup: &Path, subdirectory: &str) -> Layers {
-        let [next, settled] = [&backup.join(NEXT), backup].map(|dir| FileDisk::look(dir.join(subdirectory)));
-        Layers { next, settled }
+impl LayeredDir {
+    pub(super) fn of(backup: &Path, subdirectory: &str) -> LayeredDir {
+        let [next, base] =
+            [&backup.join(NEXT), backup].map(|dir| FileDisk::open_read_only(dir.join(subdirectory)));
+        LayeredDir { next, base }
     }
 }
 
 /// `next` is tried first, so a file that is being moved out of it is still found.
-impl Disk for Layers {
+impl Disk for LayeredDir {
     type File = RealFile;
 
     fn open(&self, name: &str) -> io::Result<RealFile> {
-        self.next.open(name).or_else(|e| if is_missing(&e) { self.settled.open(name) } else { Err(e) })
+        self.next.open(name).or_else(|e| if is_missing(&e) { self.base.open(name) } else { Err(e) })
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = match (self.next.list(), self.settled.list()) {
+        let mut names = match (self.next.list(), self.base.list()) {
             (Err(e), other) | (other, Err(e)) if is_missing(&e) => other?,
-            (next, settled) => [next?, settled?].concat(),
+            (next, base) => [next?, base?].concat(),
         };
         names.sort();
         names.dedup();
@@ -155,18 +156,18 @@ impl Disk for Layers {
     }
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
-        self.settled.create(name)
+        self.base.create(name)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.settled.remove(name)
+        self.base.remove(name)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.settled.rename(from, to)
+        self.base.rename(from, to)
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.settled.sync_dir()
+        self.base.sync_dir()
     }
 }

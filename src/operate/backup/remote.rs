@@ -22,14 +22,14 @@ use crate::base::codec;
 use crate::base::codec::WireFeature;
 use crate::base::types::{NodeId, ShardId};
 use crate::journal::cold::reported_error;
-use crate::journal::{AuditAnswer, AuditQuestion, JournalCopy};
-use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupQuestion, fingerprint};
-use crate::net::admin::backup_log::{AskLog, LogQuestion};
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::journal::{AuditAnswer, AuditRequest, JournalCopy};
+use crate::net::admin::backup::{BLOCK_BYTES, BackupAnswer, BackupRequest, fingerprint};
+use crate::net::admin::backup_log::{LogRequest, LogRequester};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
-use crate::shard::Piece;
+use crate::shard::EventChunk;
 use crate::wal::{FrozenDisk, FrozenFile};
 
 /// The time that a server may take for one answer.
@@ -44,10 +44,10 @@ const SLOW_FAILURE: Duration = Duration::from_secs(1);
 const HEADER_BYTES: u64 = 4096;
 
 /// A server, and the connection to it.
-pub(super) struct Server {
+pub(super) struct RemoteServer {
     pub id: NodeId,
     pub shard: ShardId,
-    /// Whether the server supports [`BackupQuestion::Log`].
+    /// Whether the server supports [`BackupRequest::Log`].
     opens_logs: bool,
     /// The size of the log that the server froze last.
     frozen_bytes: Cell<u64>,
@@ -62,16 +62,16 @@ pub(super) struct Server {
 }
 
 /// Returns the error for an answer that does not match its request.
-pub(super) fn another_answer() -> io::Error {
-    io::Error::other("the server answered another question")
+pub(super) fn unexpected_answer() -> io::Error {
+    io::Error::other("the server sent an unexpected answer")
 }
 
-impl Server {
-    pub(super) fn new(context: Rc<Context>, status: &Status) -> Server {
-        Server {
+impl RemoteServer {
+    pub(super) fn new(context: Rc<Context>, status: &Status) -> RemoteServer {
+        RemoteServer {
             id: status.server,
             shard: context.roster().shard_of(status.server),
-            opens_logs: status.speaks(WireFeature::OpenedLogs),
+            opens_logs: status.supports(WireFeature::OpenedLogs),
             frozen_bytes: Cell::new(0),
             context,
             connection: RefCell::new(None),
@@ -83,7 +83,7 @@ impl Server {
 
     /// Sends a command and returns the answer. If a connection that has worked before breaks, this
     /// reconnects once.
-    fn command(&self, command: &AdminCommand) -> io::Result<Report> {
+    fn command(&self, command: &AdminCommand) -> io::Result<AdminReport> {
         if let Some(why) = self.given_up.borrow().clone() {
             return Err(io::Error::other(why));
         }
@@ -92,14 +92,14 @@ impl Server {
         let is_new = kept.is_none();
         let connection =
             kept.map_or_else(|| AdminConnection::open(&self.context, self.id, ANSWER_TIMEOUT), Ok);
-        let opens = matches!(command, AdminCommand::Backup(BackupQuestion::Log(LogQuestion::Summary)));
+        let opens = matches!(command, AdminCommand::Backup(BackupRequest::Log(LogRequest::Summary)));
         let opened_bytes = if opens { self.frozen_bytes.get() } else { 0 };
         let timeout = ANSWER_TIMEOUT + Duration::from_secs(opened_bytes / OPENED_BYTES_PER_SECOND);
         match connection.and_then(|mut connection| Ok((connection.ask_within(command, timeout)?, connection)))
         {
             Ok((report, connection)) => {
                 self.connection.replace(Some(connection));
-                if let Report::Failed(why) = report { Err(reported_error(why)) } else { Ok(report) }
+                if let AdminReport::Failed(why) = report { Err(reported_error(why)) } else { Ok(report) }
             }
             Err(e) if begun.elapsed() >= SLOW_FAILURE => {
                 self.given_up.replace(Some(e.clone()));
@@ -110,20 +110,20 @@ impl Server {
         }
     }
 
-    pub(super) fn ask(&self, question: BackupQuestion) -> io::Result<BackupAnswer> {
-        match self.command(&AdminCommand::Backup(question))? {
-            Report::Backup(answer) => Ok(answer),
-            _ => Err(another_answer()),
+    pub(super) fn ask(&self, request: BackupRequest) -> io::Result<BackupAnswer> {
+        match self.command(&AdminCommand::Backup(request))? {
+            AdminReport::Backup(answer) => Ok(answer),
+            _ => Err(unexpected_answer()),
         }
     }
 
     /// Returns a function that queries the log that the server froze last, or `None` if the
     /// server's release cannot open a frozen log.
-    pub(super) fn log(self: &Rc<Server>, progress: ProgressBar) -> Option<AskLog> {
+    pub(super) fn log(self: &Rc<RemoteServer>, progress: ProgressBar) -> Option<LogRequester> {
         let server = self.opens_logs.then(|| self.clone())?;
-        Some(Rc::new(move |question| {
-            let BackupAnswer::Log(answer) = server.ask(BackupQuestion::Log(question))? else {
-                return Err(another_answer());
+        Some(Rc::new(move |request| {
+            let BackupAnswer::Log(answer) = server.ask(BackupRequest::Log(request))? else {
+                return Err(unexpected_answer());
             };
             let bytes = codec::encoded_len(&answer) as u64;
             server.log_bytes.update(|sum| sum + bytes);
@@ -133,7 +133,7 @@ impl Server {
     }
 
     /// Like [`RemoteServer::journal`], but includes the events that are in no file yet.
-    pub(super) fn journal_with_tail(self: &Rc<Server>) -> JournalCopy {
+    pub(super) fn journal_with_tail(self: &Rc<RemoteServer>) -> JournalCopy {
         // Fetch the tail first, so that the files listed afterwards have all events before it.
         let tail = self.unwritten_events();
         let mut copy = self.journal();
@@ -144,43 +144,43 @@ impl Server {
         copy
     }
 
-    fn unwritten_events(&self) -> io::Result<Vec<Piece>> {
+    fn unwritten_events(&self) -> io::Result<Vec<EventChunk>> {
         let mut tail = Vec::new();
-        let mut question = if self.opens_logs { AuditQuestion::BeginWithVotes } else { AuditQuestion::Begin };
+        let mut request = if self.opens_logs { AuditRequest::BeginWithVotes } else { AuditRequest::Begin };
         loop {
-            match self.command(&AdminCommand::Audit(question))? {
-                Report::Audit(AuditAnswer::End) => return Ok(tail),
-                Report::Audit(AuditAnswer::Tail(pieces)) => {
+            match self.command(&AdminCommand::Audit(request))? {
+                AdminReport::Audit(AuditAnswer::End) => return Ok(tail),
+                AdminReport::Audit(AuditAnswer::Tail(pieces)) => {
                     for (start, end, bytes) in pieces {
                         self.journal_bytes.update(|sum| sum + bytes.len() as u64);
-                        tail.push(Piece { start, end, bytes });
+                        tail.push(EventChunk { start, end, bytes });
                     }
                 }
-                Report::Audit(_) => {}
-                _ => return Err(another_answer()),
+                AdminReport::Audit(_) => {}
+                _ => return Err(unexpected_answer()),
             }
-            question = AuditQuestion::Continue;
+            request = AuditRequest::Continue;
         }
     }
 
     /// Lists the current files of the server's journal, and returns a copy that reads them over the
     /// network.
-    pub(super) fn journal(self: &Rc<Server>) -> JournalCopy {
+    pub(super) fn journal(self: &Rc<RemoteServer>) -> JournalCopy {
         let server = self.clone();
-        let read = move |extent| match server.command(&AdminCommand::Audit(AuditQuestion::Read(extent)))? {
-            Report::Audit(AuditAnswer::Bytes(bytes)) => {
+        let read = move |extent| match server.command(&AdminCommand::Audit(AuditRequest::Read(extent)))? {
+            AdminReport::Audit(AuditAnswer::Bytes(bytes)) => {
                 server.journal_bytes.update(|sum| sum + bytes.len() as u64);
                 Ok(bytes.0.to_vec())
             }
-            _ => Err(another_answer()),
+            _ => Err(unexpected_answer()),
         };
         let mut copy = JournalCopy::new(self.id.to_string(), read);
         while copy.failure.is_none() {
             let from = copy.inventory.files.last().map_or(0, |file| file.position + 1);
-            match self.ask(BackupQuestion::Journal { from }) {
+            match self.ask(BackupRequest::Journal { from }) {
                 Ok(BackupAnswer::Journal(files)) if files.is_empty() => break,
                 Ok(BackupAnswer::Journal(files)) => copy.inventory.files.extend(files),
-                other => copy.failure = Some(other.err().unwrap_or_else(another_answer)),
+                other => copy.failure = Some(other.err().unwrap_or_else(unexpected_answer)),
             }
         }
         copy
@@ -189,21 +189,21 @@ impl Server {
 
 /// A block in the temporary file.
 #[derive(Clone, Copy)]
-struct Block {
+struct CachedBlock {
     at: u64,
     fingerprint: [u8; 32],
 }
 
 /// The cache key of a block: (shard, server, file name, offset). The server is `None` if all
 /// servers of the shard have the same bytes.
-type BlockName = (ShardId, Option<NodeId>, String, u64);
+type BlockKey = (ShardId, Option<NodeId>, String, u64);
 
 /// The blocks that were fetched. They are kept in a file, because memory would have to hold each
 /// log once for every server.
 pub(super) struct BlockCache {
     file: File,
     length: Cell<u64>,
-    latest: RefCell<BTreeMap<BlockName, Block>>,
+    latest: RefCell<BTreeMap<BlockKey, CachedBlock>>,
     progress: ProgressBar,
     /// The error with which writing the cache file failed. It is kept here because readers would
     /// mistake it for a fault of a server.
@@ -221,7 +221,7 @@ impl BlockCache {
         }
     }
 
-    fn fetch(&self, server: &Server, file: &FrozenFile, range: Range<u64>) -> io::Result<Block> {
+    fn fetch(&self, server: &RemoteServer, file: &FrozenFile, range: Range<u64>) -> io::Result<CachedBlock> {
         let offset = range.start;
         let length = (range.end - range.start) as u32;
         let owner = (!file.is_shared() || offset == 0).then_some(server.id);
@@ -229,12 +229,12 @@ impl BlockCache {
         let known = self.latest.borrow().get(&name).copied();
         let unless = known.map(|block| block.fingerprint);
         let bytes =
-            match server.ask(BackupQuestion::Read { name: file.name.clone(), offset, length, unless })? {
-                BackupAnswer::Same => return known.ok_or_else(another_answer),
+            match server.ask(BackupRequest::Read { name: file.name.clone(), offset, length, unless })? {
+                BackupAnswer::Same => return known.ok_or_else(unexpected_answer),
                 BackupAnswer::Bytes(bytes) if bytes.len() == length as usize => bytes.0,
-                _ => return Err(another_answer()),
+                _ => return Err(unexpected_answer()),
             };
-        let block = Block { at: self.length.get(), fingerprint: fingerprint(&bytes) };
+        let block = CachedBlock { at: self.length.get(), fingerprint: fingerprint(&bytes) };
         if let Err(e) = self.file.write_all_at(&bytes, block.at) {
             let kind = e.kind();
             self.failure.replace(Some(e));
@@ -249,38 +249,38 @@ impl BlockCache {
 }
 
 /// Freezes the current log of a server, and returns it as a disk.
-pub(super) fn freeze(server: &Rc<Server>, cache: &Rc<BlockCache>) -> FrozenDisk {
-    let files = match server.ask(BackupQuestion::Freeze) {
+pub(super) fn freeze(server: &Rc<RemoteServer>, cache: &Rc<BlockCache>) -> FrozenDisk {
+    let files = match server.ask(BackupRequest::Freeze) {
         Ok(BackupAnswer::Frozen(files)) => Ok(files),
-        other => Err(other.err().unwrap_or_else(another_answer)),
+        other => Err(other.err().unwrap_or_else(unexpected_answer)),
     };
     server.frozen_bytes.set(files.iter().flatten().map(|file| file.length).sum());
-    let opening =
-        Rc::new(Opening { server: server.clone(), cache: cache.clone(), blocks: RefCell::default() });
+    let reader =
+        Rc::new(FrozenLogReader { server: server.clone(), cache: cache.clone(), blocks: RefCell::default() });
     FrozenDisk::new(files, move |file, stored| {
-        let opening = opening.clone();
+        let reader = reader.clone();
         let file = file.clone();
-        Ok(Box::new(move |buf, offset| opening.read(&file, stored, buf, offset)))
+        Ok(Box::new(move |buf, offset| reader.read(&file, stored, buf, offset)))
     })
 }
 
 /// Reads the files of one frozen log.
-struct Opening {
-    server: Rc<Server>,
+struct FrozenLogReader {
+    server: Rc<RemoteServer>,
     cache: Rc<BlockCache>,
     /// The blocks that were read, by file and offset. A failed read is not retried, because WAL
     /// recovery would retry it for every sector.
-    blocks: RefCell<BTreeMap<(String, u64), Result<Block, String>>>,
+    blocks: RefCell<BTreeMap<(String, u64), Result<CachedBlock, String>>>,
 }
 
 /// Returns the byte range of the block that contains `offset`.
 fn block_around(offset: u64) -> Range<u64> {
-    let Some(behind) = offset.checked_sub(HEADER_BYTES) else { return 0..HEADER_BYTES };
-    let start = offset - behind % u64::from(BLOCK_BYTES);
+    let Some(past_header) = offset.checked_sub(HEADER_BYTES) else { return 0..HEADER_BYTES };
+    let start = offset - past_header % u64::from(BLOCK_BYTES);
     start..start + u64::from(BLOCK_BYTES)
 }
 
-impl Opening {
+impl FrozenLogReader {
     /// Fills `buf` with the bytes of `file` at `offset`. Only the first `stored` bytes of the file
     /// are ever fetched.
     fn read(&self, file: &FrozenFile, stored: u64, mut buf: &mut [u8], mut offset: u64) -> io::Result<()> {

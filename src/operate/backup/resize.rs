@@ -9,20 +9,20 @@ use crate::net::connections::Context;
 use crate::operate::addresses::PortPlan;
 
 #[derive(Deserialize)]
-struct Size {
+struct ClusterSize {
     servers_per_cluster: Spanned<u16>,
 }
 
 /// Returns `text`, the text of the `old` configuration, with the cluster size of `topology`. The
 /// servers of each cluster are assigned round-robin to the hosts of its old servers.
 pub(super) fn resize(text: &str, old: &Context, topology: Topology) -> Result<String, toml::de::Error> {
-    let Size { servers_per_cluster } = toml::from_str(text)?;
+    let ClusterSize { servers_per_cluster } = toml::from_str(text)?;
     let mut text = text.to_string();
     text.replace_range(servers_per_cluster.span(), &topology.servers_per_cluster.to_string());
     let mut lines = without_servers(&text);
     lines += "[servers]\n";
     let roster = topology.roster().with_clusters(old.roster().clusters());
-    let mut plan = PortPlan::like(&old.addresses[&NodeId(1)]);
+    let mut plan = PortPlan::starting_at(&old.addresses[&NodeId(1)]);
     for shard in roster.shards() {
         let earlier: Vec<NodeId> = old.roster().servers_of(shard).collect();
         for (server, earlier) in roster.servers_of(shard).zip(earlier.iter().cycle()) {

@@ -5,10 +5,10 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::journal::{Verified, journal_dir};
+use super::journal::{VerifiedJournal, journal_dir};
 use super::settings::OldSettings;
 use super::target::fill;
-use super::{Stored, currencies, describe, find_manifest, finish, read_backup, unusable, with_shards};
+use super::{StoredBackup, currencies, describe, find_manifest, finish, read_backup, unusable, with_shards};
 use crate::bank::{self, Bank};
 use crate::base::config::{Topology, limits};
 use crate::base::exit::{CommandError, Exit, ResultExt};
@@ -17,9 +17,9 @@ use crate::base::types::{Origin, ShardId, Slot, Time};
 use crate::ledger::Stamp;
 use crate::operate::init::format_founders;
 use crate::runner::cluster::server_dir;
-use crate::shard::drive::{self, Checked, ServerConfig};
+use crate::shard::drive::{self, ServerConfig, VerifiedImage};
 use crate::shard::witness::Memory;
-use crate::wal::{Expected, FileDisk, Identity, Wal};
+use crate::wal::{DirectoryIdentity, ExpectedIdentity, FileDisk, Wal};
 
 /// Arguments of `bank restore`.
 pub struct RestoreArgs {
@@ -46,7 +46,7 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, CommandError> {
 /// `bank backup verify`: runs all checks of a restore, and writes nothing.
 pub fn verify(from: &Path) -> Result<Exit, CommandError> {
     find_manifest(from)?;
-    let checked = read_backup(from).and_then(|Stored { manifest, topology, mut banks, .. }| {
+    let checked = read_backup(from).and_then(|StoredBackup { manifest, topology, mut banks, .. }| {
         let text = describe(&manifest, &banks);
         begin_anew(from, &topology, &mut banks)?;
         Ok(finish(&format!("{text}all files are intact"), &manifest.content.left_out))
@@ -60,13 +60,13 @@ fn begin_anew(
     from: &Path,
     topology: &Topology,
     banks: &mut [Bank],
-) -> Result<(Vec<Verified>, Vec<Vec<u8>>), CommandError> {
+) -> Result<(Vec<VerifiedJournal>, Vec<Vec<u8>>), CommandError> {
     let verify = |(shard, bank): (ShardId, &Bank)| {
-        let journal = Verified::in_backup(from, shard, bank.ledger().head());
+        let journal = VerifiedJournal::in_backup(from, shard, bank.ledger().head());
         journal.map_err(|lost| unusable(&journal_dir(from, shard), lost))
     };
     let journals = with_shards(banks).map(verify).collect::<Result<_, _>>()?;
-    let events = bank::begin_anew(banks, seconds_now()).or_failure(from.display())?;
+    let events = bank::begin_restored(banks, seconds_now()).or_failure(from.display())?;
     currencies::check(topology, banks).map_err(|e| unusable(from, e))?;
     Ok((journals, events))
 }
@@ -74,7 +74,7 @@ fn begin_anew(
 fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
     let RestoreArgs { from, to, cluster_id, certificates, servers } = args;
     let cluster_id = cluster_id.unwrap_or_else(rand::random);
-    let Stored { manifest, mut topology, mut banks, settings } = read_backup(from)?;
+    let StoredBackup { manifest, mut topology, mut banks, settings } = read_backup(from)?;
     let copied: Vec<(Slot, u64)> = banks.iter().map(|bank| (bank.applied(), bank.digest())).collect();
     if let Some(servers) = servers.filter(|servers| *servers != topology.servers_per_cluster) {
         topology.servers_per_cluster = servers;
@@ -86,7 +86,8 @@ fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
     }
     let (journals, events) = begin_anew(from, &topology, &mut banks)?;
     let settings = OldSettings { certificates: certificates.clone(), ..settings };
-    let directions = NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
+    let instructions =
+        NewBank { cluster_id, topology, settings, banks: &banks, journals, events }.write(to)?;
     let mut text = String::new();
     for ((shard, bank), (slot, before)) in with_shards(&banks).zip(copied) {
         let now = bank.digest();
@@ -96,7 +97,7 @@ fn write_servers(args: &RestoreArgs) -> Result<Exit, CommandError> {
     }
     let named = currencies::describe(&banks);
     let made = manifest.describe();
-    Ok(finish(&format!("{text}{named}{made}{directions}"), &manifest.content.left_out))
+    Ok(finish(&format!("{text}{named}{made}{instructions}"), &manifest.content.left_out))
 }
 
 /// Returns the Unix time for [`bank::begin_anew`]. It need not be accurate: it only has to advance
@@ -113,7 +114,7 @@ pub(crate) struct NewBank<'a> {
     pub settings: OldSettings,
     pub banks: &'a [Bank],
     /// The journals of the old bank.
-    pub journals: Vec<Verified>,
+    pub journals: Vec<VerifiedJournal>,
     /// The events to append to each journal.
     pub events: Vec<Vec<u8>>,
 }
@@ -126,7 +127,7 @@ impl NewBank<'_> {
         let NewBank { cluster_id, topology, settings, banks, journals, events } = self;
         fill(destination, |to| {
             let listed = settings.check_clusters(banks.len())?;
-            let directions = settings.write(to, destination, cluster_id, topology, listed)?;
+            let instructions = settings.write(to, destination, cluster_id, topology, listed)?;
             // G2: a cluster that has not joined has no data, so it starts empty, as after `bank
             // add`.
             let roster = topology.roster().with_clusters(listed);
@@ -137,7 +138,8 @@ impl NewBank<'_> {
             {
                 // G10: a child without its cut may have copied events that its parent has lost, so
                 // its journal is dropped.
-                let mut journal = if bank.ledger().has_buckets() { journal } else { Verified::empty() };
+                let mut journal =
+                    if bank.ledger().has_buckets() { journal } else { VerifiedJournal::empty() };
                 // W4: the founding digest distinguishes these directories from those of the old
                 // bank.
                 let memory = marks.clone().with_founding(bank.digest());
@@ -147,18 +149,23 @@ impl NewBank<'_> {
                     // incarnation is valid.
                     let known = bank.members().get(&server);
                     let incarnation = known.map_or_else(rand::random, |known| known.incarnation.0);
-                    let identity =
-                        Identity { cluster_id, topology, server, incarnation, origin: Origin::Founder };
+                    let identity = DirectoryIdentity {
+                        cluster_id,
+                        topology,
+                        server,
+                        incarnation,
+                        origin: Origin::Founder,
+                    };
                     write_server(&server_dir(to, server), identity, bank, &memory)?;
                 }
                 journal
                     .write_to(&servers().map(|server| server_dir(to, server)).collect::<Vec<_>>(), &events)?;
                 for server in servers() {
-                    let expected = Expected { cluster_id: Some(cluster_id), topology, server };
+                    let expected = ExpectedIdentity { cluster_id: Some(cluster_id), topology, server };
                     verify_server(&server_dir(to, server), expected, bank)?;
                 }
             }
-            Ok(format!("{}cluster id {cluster_id:032x}\n{directions}", describe_time(banks)))
+            Ok(format!("{}cluster id {cluster_id:032x}\n{instructions}", describe_time(banks)))
         })
     }
 }
@@ -167,7 +174,7 @@ impl NewBank<'_> {
 /// a cluster may no longer be part of the bank. It gets no mark, because it can be founded again
 /// (G2).
 fn marks(banks: &[Bank]) -> Memory {
-    let counted = banks.iter().map(|bank| bank.ledger().counted_clusters()).max().unwrap_or(0);
+    let counted = banks.iter().map(|bank| bank.ledger().joined_clusters()).max().unwrap_or(0);
     with_shards(banks).take(counted.into()).fold(Memory::default(), |memory, (shard, bank)| {
         memory.with_restored(shard, bank.applied(), bank.digest())
     })
@@ -186,9 +193,9 @@ pub(crate) fn describe_time(banks: &[Bank]) -> String {
 }
 
 /// Opens a directory as its server will, and compares it with the state that was written.
-fn verify_server(dir: &Path, expected: Expected, bank: &Bank) -> Result<(), CommandError> {
+fn verify_server(dir: &Path, expected: ExpectedIdentity, bank: &Bank) -> Result<(), CommandError> {
     let digest = restored_digest(dir, expected)?;
-    let journal = Verified::in_directory(dir, bank.ledger().head());
+    let journal = VerifiedJournal::in_directory(dir, bank.ledger().head());
     journal.map_err(|lost| format!("{lost}; check the disk")).or_failure(dir.display())?;
     if digest != bank.digest() {
         let digests = format!("{digest:016x} instead of {:016x}", bank.digest());
@@ -202,13 +209,18 @@ fn in_directory(dir: &Path, what: impl Display) -> CommandError {
     CommandError::failure(format!("{}/{what}", dir.display()))
 }
 
-fn write_server(dir: &Path, identity: Identity, bank: &Bank, memory: &Memory) -> Result<(), CommandError> {
-    let Identity { topology, server, .. } = identity;
+fn write_server(
+    dir: &Path,
+    identity: DirectoryIdentity,
+    bank: &Bank,
+    memory: &Memory,
+) -> Result<(), CommandError> {
+    let DirectoryIdentity { topology, server, .. } = identity;
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
     let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| in_directory(dir, e))?;
     let image = bank.image(limits::PIECE_BYTES);
     let info = image.info();
-    let checked = Checked::new(image, &topology, topology.roster().shard_of(server));
+    let checked = VerifiedImage::new(image, &topology, topology.roster().shard_of(server));
     wal.begin_snapshot(Box::new(checked), true).map_err(|e| in_directory(dir, e))?;
     while wal.has_work() {
         wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;
@@ -222,7 +234,7 @@ fn write_server(dir: &Path, identity: Identity, bank: &Bank, memory: &Memory) ->
 }
 
 /// Restores a server from its directory, and returns the digest of its state.
-fn restored_digest(dir: &Path, expected: Expected) -> Result<u64, CommandError> {
+fn restored_digest(dir: &Path, expected: ExpectedIdentity) -> Result<u64, CommandError> {
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
     let (mut wal, recovered) = Wal::open(disk, expected).map_err(|e| in_directory(dir, e))?;
     let config = ServerConfig::new(expected.server, expected.topology);
@@ -234,7 +246,7 @@ fn restored_digest(dir: &Path, expected: Expected) -> Result<u64, CommandError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bank::Effects;
+    use crate::bank::SlotEffects;
     use crate::base::types::Value;
 
     #[test]
@@ -242,7 +254,7 @@ mod tests {
         let topology = Topology { clusters: 2, ..Topology::default() };
         let mut banks = [1, 2, 3].map(|shard| Bank::new(topology, ShardId(shard)));
         for bank in &mut banks {
-            bank.apply(Slot(1), &Value::noop(), &mut Effects::default());
+            bank.apply(Slot(1), &Value::noop(), &mut SlotEffects::default());
         }
         let marks = marks(&banks);
         assert_eq!([1, 2, 3].map(|shard| marks.shard(ShardId(shard)).decided), [1, 1, 0].map(Slot), "G2");

@@ -35,7 +35,7 @@ pub(crate) struct OldSettings {
 
 /// The values that the new configuration replaces, with their spans in the text.
 #[derive(Deserialize)]
-struct Changing {
+struct ReplacedValues {
     cluster_id: Spanned<String>,
     certificates: Option<Spanned<PathBuf>>,
 }
@@ -59,7 +59,7 @@ impl OldSettings {
         let listed = config.context.roster().clusters();
         if usize::from(listed) < counted {
             return Err(CommandError::usage(format!(
-                "{} lacks C{counted}, which the bank counts; replace it by the file that `bank add` has written",
+                "{} lacks C{counted}, which has joined the bank; replace this file with the one that `bank add` has written",
                 configuration::DEFAULT
             )));
         }
@@ -90,31 +90,31 @@ impl OldSettings {
         fs::write(&path, text).or_failure(cannot_be("written", &path))?;
         let file = shown.display();
         let bank = argument(&shown);
-        let mut said = match self.configuration {
+        let mut message = match self.configuration {
             Some(_) if resized.is_some() => format!(
                 "{file} is the old configuration with this id and new servers; all clients need it.\nEach \
                  cluster has the hosts of its old servers. To move a server, edit its line.\n"
             ),
             Some(_) => format!("{file} is the old configuration with this id; all clients need it.\n"),
             None => format!(
-                "The backup has no configuration, so {file} describes an open bank on this machine.\nTo use \
+                "The backup has no configuration, so {file} describes a bank without TLS or logins on this machine.\nTo use \
                  the old one instead, enter this id there.\n"
             ),
         };
         if is_secured && !keeps_path {
             self.write_certificates(&dir.join(CERTIFICATES), &path)?;
-            said += &self.describe_certificates(&to.join(CERTIFICATES), &bank);
+            message += &self.describe_certificates(&to.join(CERTIFICATES), &bank);
             if resized.is_some() && self.certificates.is_some() {
                 certify_all_servers(&path, &dir.join(CERTIFICATES))?;
-                said += "The servers have new certificates there, because their numbers have changed.\n";
+                message += "The servers have new certificates there, because their numbers have changed.\n";
             }
         }
         if is_secured {
-            said += "Users who were removed lately may be back. Once the bank runs, `bank user sync` on the machine that \
-                     removed them settles that.\n";
+            message += "Users who were removed lately may be back. Once the bank runs, `bank user sync` on the machine that \
+                     removed them removes them again.\n";
         }
         Ok(format!(
-            "{said}Stop the servers of the old bank, or give the new ones other addresses. On several hosts, start \
+            "{message}Stop the servers of the old bank, or give the new ones other addresses. On several hosts, start \
              each server with its new directory,\nthis configuration and its own certificate. On one machine, type:\n  \
              bank up {bank}\n  bank audit {bank}"
         ))
@@ -140,12 +140,13 @@ impl OldSettings {
         cluster_id: u128,
         may_keep_path: bool,
     ) -> Result<(String, bool), toml::de::Error> {
-        let Changing { cluster_id: id, certificates } = toml::from_str(old)?;
+        let ReplacedValues { cluster_id: id, certificates } = toml::from_str(old)?;
         let is_kept = |path: &PathBuf| path.is_absolute() && self.certificates.as_ref() == Some(path);
-        let keeps_path = may_keep_path && certificates.as_ref().is_some_and(|named| is_kept(named.get_ref()));
+        let keeps_path =
+            may_keep_path && certificates.as_ref().is_some_and(|configured| is_kept(configured.get_ref()));
         let mut changes = vec![(id.span(), format!("{cluster_id:032x}"))];
-        if !keeps_path && let Some(named) = certificates {
-            changes.push((named.span(), CERTIFICATES.into()));
+        if !keeps_path && let Some(configured) = certificates {
+            changes.push((configured.span(), CERTIFICATES.into()));
         }
         changes.sort_by_key(|(span, _)| std::cmp::Reverse(span.start));
         let mut text = old.to_string();
@@ -188,7 +189,7 @@ impl OldSettings {
             }
             None => format!(
                 "{dir} has a new authority, and certificates for the servers and the user {OPERATOR}.\nAll \
-                 clients need its {AUTHORITY}. Passwords stay valid. Once the bank runs, other users get new ones with\n  \
+                 clients need its {AUTHORITY}. Passwords stay valid. Once the bank runs, other users get new certificates with\n  \
                  bank cert renew --config {bank} NAME\n"
             ),
         }
@@ -208,7 +209,7 @@ fn default_configuration(
     let locks = Locks::default();
     let args = InitArgs { dir, topology, hosts, base_port: BASE_PORT, locks, tls: false, config_only: true };
     let [all, founders] = [clusters, founding.clusters].map(|count| format!("\nclusters = {count}"));
-    Ok(init::example(&args, cluster_id)?.replacen(&all, &founders, 1))
+    Ok(init::config_text(&args, cluster_id)?.replacen(&all, &founders, 1))
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {

@@ -62,16 +62,18 @@ impl Spool {
 
 impl<T: DeserializeOwned> Spooled<T> {
     pub(super) fn read(&self) -> Result<Rc<T>, CommandError> {
-        const PLACE: &str = "a temporary file beside the backup";
+        const LOCATION: &str = "a temporary file beside the backup";
         match self {
             Spooled::Memory(item) => Ok(item.clone()),
             Spooled::File { file, offset, length, crc } => {
                 let mut bytes = vec![0; *length];
-                file.read_exact_at(&mut bytes, *offset).or_failure(PLACE)?;
+                file.read_exact_at(&mut bytes, *offset).or_failure(LOCATION)?;
                 if crc32c::crc32c(&bytes) != *crc {
-                    return Err(CommandError::failure("damaged: bad checksum; check the disk").about(PLACE));
+                    return Err(
+                        CommandError::failure("damaged: bad checksum; check the disk").about(LOCATION)
+                    );
                 }
-                codec::decode(&bytes).map(Rc::new).or_failure(PLACE)
+                codec::decode(&bytes).map(Rc::new).or_failure(LOCATION)
             }
         }
     }

@@ -55,7 +55,7 @@ pub(crate) fn check(to: &Path) -> Result<PathBuf, CommandError> {
         name.into()
     };
     if partial.exists() {
-        let what = if exists { "remove it and what stands beside it" } else { "remove it first" };
+        let what = if exists { "remove it and the rest of the incomplete backup" } else { "remove it first" };
         let message = format!("left by an attempt that was interrupted; {what}");
         return Err(CommandError::failure(message).about(partial.display()));
     }

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::{fs, io};
 
 use crate::base::config::limits::JOURNAL_FILE_BYTES;
-use crate::journal::{Files, Inventory, Span, StoredFile};
+use crate::journal::{FileSpan, Files, Inventory, StoredFile};
 use crate::wal::{Disk, FileDisk};
 
 /// The changes to the files of one journal.
-pub(super) struct Update {
+pub(super) struct JournalFileUpdate {
     /// The files of the previous backup.
     old: Option<Files<FileDisk>>,
     new: Files<FileDisk>,
@@ -21,16 +21,23 @@ pub(super) struct Update {
     written: BTreeSet<String>,
 }
 
-impl Update {
-    pub(super) fn begin(old: &Path, new: &Path) -> io::Result<Update> {
-        let old_disk = FileDisk::look(old);
+impl JournalFileUpdate {
+    pub(super) fn begin(old: &Path, new: &Path) -> io::Result<JournalFileUpdate> {
+        let old_disk = FileDisk::open_read_only(old);
         let new_disk = FileDisk::open(new)?;
         let old = Files::open(old_disk.clone(), JOURNAL_FILE_BYTES).ok();
         let new = Files::open(new_disk.clone(), JOURNAL_FILE_BYTES)?;
-        Ok(Update { old, new, old_disk, new_disk, kept: BTreeSet::new(), written: BTreeSet::new() })
+        Ok(JournalFileUpdate {
+            old,
+            new,
+            old_disk,
+            new_disk,
+            kept: BTreeSet::new(),
+            written: BTreeSet::new(),
+        })
     }
 
-    pub(super) fn store(&mut self, span: Span, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn store(&mut self, span: FileSpan, bytes: &[u8]) -> io::Result<()> {
         let is_old = self.old.as_ref().is_some_and(|old| old.has(span, bytes));
         if is_old {
             self.kept.insert(span.file_name());
@@ -43,13 +50,13 @@ impl Update {
     /// Removes the leftovers of an earlier attempt, and creates an empty marker for each old file
     /// that is to be removed.
     pub(super) fn finish(self) -> io::Result<()> {
-        let Update { old_disk: old, new_disk: new, kept, written, .. } = self;
+        let JournalFileUpdate { old_disk: old, new_disk: new, kept, written, .. } = self;
         for name in new.list()?.iter().filter(|name| !written.contains(*name)) {
             new.remove(name)?;
         }
-        let goes = |name: &String| !kept.contains(name) && !written.contains(name);
+        let is_obsolete = |name: &String| !kept.contains(name) && !written.contains(name);
         let present = Inventory::of(&old).unwrap_or_default().files;
-        for name in present.iter().map(StoredFile::name).filter(goes) {
+        for name in present.iter().map(StoredFile::name).filter(is_obsolete) {
             new.create(&name).map(drop)?;
         }
         // Remove the lock file, so that nobody copies it into the directory of a server.

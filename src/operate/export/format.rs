@@ -2,36 +2,36 @@
 
 use serde_json::Value;
 
-use super::Subject;
+use super::ExportSubject;
 use crate::base::types::text;
 use crate::ledger::{Account, Entry, ListedAccount, NamedTransfer};
 use crate::operate::csv::cell;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Format {
+pub enum ExportFormat {
     /// A row for each transfer that has moved money.
     Csv,
     /// A line for each entry. Amounts are strings, because JavaScript rounds large numbers.
     Json,
 }
 
-impl Format {
-    pub(super) fn header(self, subject: &Subject) -> &'static str {
+impl ExportFormat {
+    pub(super) fn header(self, subject: &ExportSubject) -> &'static str {
         match (self, subject) {
-            (Format::Csv, Subject::Journal(_)) => {
+            (ExportFormat::Csv, ExportSubject::Journal(_)) => {
                 "stamp,time,type,account,key,from,to,amount,date,memo,user,leg,ref\n"
             }
-            (Format::Csv, Subject::Accounts { .. }) => "account,balance,limit,state\n",
-            (Format::Json, _) => "",
+            (ExportFormat::Csv, ExportSubject::Accounts { .. }) => "account,balance,limit,state\n",
+            (ExportFormat::Json, _) => "",
         }
     }
 
     /// Returns the rows of an entry, each with its line ending.
     pub(crate) fn entry(self, entry: &Entry) -> String {
         match self {
-            Format::Csv if entry.kind.moves_money() => transfer_rows(entry),
-            Format::Csv => String::new(),
-            Format::Json => {
+            ExportFormat::Csv if entry.kind.moves_money() => transfer_rows(entry),
+            ExportFormat::Csv => String::new(),
+            ExportFormat::Json => {
                 let mut object = entry.to_json();
                 // A5: an import of this export needs the key to distinguish a second post from a
                 // retry.
@@ -46,8 +46,8 @@ impl Format {
     pub(super) fn account(self, listed: &ListedAccount) -> String {
         let ListedAccount { account, balance, limit, state } = listed;
         match self {
-            Format::Csv => format!("{},{balance},{limit},{state}\n", cell(account.as_str())),
-            Format::Json => json_line(&listed.to_json()),
+            ExportFormat::Csv => format!("{},{balance},{limit},{state}\n", cell(account.as_str())),
+            ExportFormat::Json => json_line(&listed.to_json()),
         }
     }
 }

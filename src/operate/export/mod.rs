@@ -19,20 +19,20 @@ use crate::client::Bank;
 use crate::ledger::{Date, Entry, Invalid, Moment, Stamp};
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::is_down;
-pub use format::Format;
-use read::Reader;
+pub use format::ExportFormat;
+use read::ExportReader;
 
 /// The arguments of `bank export`.
 pub struct ExportArgs {
     pub config: PathBuf,
-    pub subject: Subject,
-    pub format: Format,
+    pub subject: ExportSubject,
+    pub format: ExportFormat,
 }
 
 /// The data that an export lists.
 #[derive(Clone, Copy)]
-pub enum Subject {
-    Journal(Range),
+pub enum ExportSubject {
+    Journal(JournalRange),
     /// The accounts at one point in time. Their balances exclude entries with a value date after
     /// `date_to`.
     Accounts {
@@ -43,8 +43,8 @@ pub enum Subject {
 
 /// A range of the journal. Both ends are inclusive.
 #[derive(Clone, Copy)]
-pub struct Range {
-    pub from: Start,
+pub struct JournalRange {
+    pub from: ExportStart,
     pub to: Stamp,
     /// Whether the export waits for future entries, like `tail -f`.
     pub is_followed: bool,
@@ -54,7 +54,7 @@ pub struct Range {
     pub date_to: Option<Date>,
 }
 
-impl Range {
+impl JournalRange {
     fn includes_date_of(&self, entry: &Entry) -> bool {
         self.date_from.is_none_or(|first| value_date(entry) >= Some(first))
             && self.date_to.is_none_or(|last| value_date(entry) <= Some(last))
@@ -69,23 +69,23 @@ fn value_date(entry: &Entry) -> Option<Date> {
 
 /// The time at which an export begins.
 #[derive(Clone, Copy)]
-pub struct Start {
+pub struct ExportStart {
     stamp: Stamp,
     /// Whether the time was given as exclusive, with `(`. The user then already has the entries up
     /// to that time.
     is_continued: bool,
 }
 
-impl Start {
+impl ExportStart {
     /// The beginning of the journal.
-    pub const FIRST: Start = Start { stamp: Stamp::ZERO, is_continued: false };
+    pub const FIRST: ExportStart = ExportStart { stamp: Stamp::ZERO, is_continued: false };
 }
 
-impl FromStr for Start {
+impl FromStr for ExportStart {
     type Err = Invalid;
 
-    fn from_str(text: &str) -> Result<Start, Invalid> {
-        Ok(Start { stamp: text.parse::<Moment>()?.start(), is_continued: text.starts_with('(') })
+    fn from_str(text: &str) -> Result<ExportStart, Invalid> {
+        Ok(ExportStart { stamp: text.parse::<Moment>()?.start(), is_continued: text.starts_with('(') })
     }
 }
 
@@ -97,13 +97,13 @@ impl FromStr for Start {
 /// [`Exit::Interrupted`] after a signal.
 pub fn export(args: &ExportArgs) -> Result<Exit, CommandError> {
     let ExportArgs { subject, format, .. } = *args;
-    let range = if let Subject::Journal(range) = subject { Some(range) } else { None };
+    let range = if let ExportSubject::Journal(range) = subject { Some(range) } else { None };
     if range.is_some_and(|range| range.from.stamp > range.to) {
-        return Err(CommandError::usage("--from lies behind --to; give the earlier time to --from"));
+        return Err(CommandError::usage("--from is after --to; give the earlier time to --from"));
     }
     if range.and_then(|range| range.date_from.zip(range.date_to)).is_some_and(|(first, last)| first > last) {
         return Err(CommandError::usage(
-            "--date-from lies behind --date-to; give the earlier day to --date-from",
+            "--date-from is after --date-to; give the earlier day to --date-from",
         ));
     }
     let config = configuration::load(&args.config)?;
@@ -112,7 +112,7 @@ pub fn export(args: &ExportArgs) -> Result<Exit, CommandError> {
     }
     let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
     let (send, events) = bounded(1);
-    let read = move || Reader::new(bank, format, send).run(subject);
+    let read = move || ExportReader::new(bank, format, send).run(subject);
     std::thread::Builder::new().spawn(read).or_usage("no thread can read from the bank")?;
     write::write(&events, format.header(&subject))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crossbeam::channel::Sender;
 
-use super::{Format, Range, Start, Subject, value_date};
+use super::{ExportFormat, ExportStart, ExportSubject, JournalRange, value_date};
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, Date, Entry, Page, Query, Reading, Selection, Stamp};
 
@@ -13,10 +13,10 @@ use crate::ledger::{Account, Date, Entry, Page, Query, Reading, Selection, Stamp
 const WAIT_MS: u64 = 1000;
 /// The timeout after which an export that follows the journal reports that the bank does not
 /// answer. Its retries then use the normal timeout.
-const NOTICED: Duration = Duration::from_secs(10);
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The formatted text of some complete entries or accounts.
-pub(super) struct Piece {
+pub(super) struct ExportPiece {
     pub text: String,
     /// The number of entries or accounts, including those that have no row.
     pub count: usize,
@@ -27,28 +27,28 @@ pub(super) struct Piece {
 }
 
 /// A message from the reading thread to the writing thread.
-pub(super) enum Event {
+pub(super) enum ExportEvent {
     /// The bank has answered, so the output can begin.
     Begun,
-    Piece(Piece),
+    ExportPiece(ExportPiece),
     /// The progress of the scan for balances by value date: the number of entries read, and the
     /// fraction of the scan that is done.
     Scanned(usize, f64),
     /// An export that follows the journal has reached the time at which it was started.
     CaughtUp,
     Note(String),
-    End(Result<(), Stop>),
+    End(Result<(), ExportStop>),
 }
 
 /// The reason why an export is incomplete.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Stop {
+pub(super) enum ExportStop {
     #[error(transparent)]
     Bank(#[from] Error),
     #[error(
         "the bank was restored from a backup at {}, so entries that were exported before may be gone, \
          and others may be missing\n\
-         remove everything behind the stamp {backup} from earlier output, then continue with --from '({backup}'",
+         delete all rows after the stamp {backup} from earlier output, then continue with --from '({backup}'",
         .at.to_rfc3339()
     )]
     Restored { at: Stamp, backup: Stamp },
@@ -56,31 +56,31 @@ pub(super) enum Stop {
     Unwanted,
 }
 
-pub(super) struct Reader {
+pub(super) struct ExportReader {
     bank: Bank,
-    format: Format,
-    events: Sender<Event>,
+    format: ExportFormat,
+    events: Sender<ExportEvent>,
 }
 
-impl Reader {
-    pub(super) fn new(bank: Bank, format: Format, events: Sender<Event>) -> Reader {
-        Reader { bank, format, events }
+impl ExportReader {
+    pub(super) fn new(bank: Bank, format: ExportFormat, events: Sender<ExportEvent>) -> ExportReader {
+        ExportReader { bank, format, events }
     }
 
-    pub(super) fn run(self, subject: Subject) {
+    pub(super) fn run(self, subject: ExportSubject) {
         let end = match subject {
-            Subject::Journal(range) => self.journal(range),
-            Subject::Accounts { at, date_to } => self.accounts(at, date_to),
+            ExportSubject::Journal(range) => self.journal(range),
+            ExportSubject::Accounts { at, date_to } => self.accounts(at, date_to),
         };
         // Ignore a failure: the writing thread may have ended already.
-        let _ = self.send(Event::End(end));
+        let _ = self.send(ExportEvent::End(end));
     }
 
-    fn send(&self, event: Event) -> Result<(), Stop> {
-        self.events.send(event).map_err(|_| Stop::Unwanted)
+    fn send(&self, event: ExportEvent) -> Result<(), ExportStop> {
+        self.events.send(event).map_err(|_| ExportStop::Unwanted)
     }
 
-    fn accounts(&self, mut at: Option<Stamp>, date_to: Option<Date>) -> Result<(), Stop> {
+    fn accounts(&self, mut at: Option<Stamp>, date_to: Option<Date>) -> Result<(), ExportStop> {
         if date_to.is_some() && at.is_none() {
             at = Some(self.bank.present()?);
         }
@@ -92,21 +92,26 @@ impl Reader {
             Some((day, at)) => self.changes_after(day, at)?,
             None => HashMap::new(),
         };
-        self.send(Event::Begun)?;
+        self.send(ExportEvent::Begun)?;
         while accounts.peek().is_some() {
             let mut page = accounts.by_ref().take(Query::MAX_ACCOUNTS).collect::<Result<Vec<_>, _>>()?;
             for listed in &mut page {
                 listed.balance -= later.get(&listed.account).unwrap_or(&0);
             }
             let text = page.iter().map(|listed| self.format.account(listed)).collect();
-            self.send(Event::Piece(Piece { text, count: page.len(), last: None, share: None }))?;
+            self.send(ExportEvent::ExportPiece(ExportPiece {
+                text,
+                count: page.len(),
+                last: None,
+                share: None,
+            }))?;
         }
         Ok(())
     }
 
     /// Returns the net change of each account from the entries up to `at` whose value date is after
     /// `day`. Any entry may have any value date, so this reads them all.
-    fn changes_after(&self, day: Date, at: Stamp) -> Result<HashMap<Account, i128>, Stop> {
+    fn changes_after(&self, day: Date, at: Stamp) -> Result<HashMap<Account, i128>, ExportStop> {
         let mut changes = HashMap::new();
         let mut count = 0;
         let mut first = None;
@@ -117,7 +122,7 @@ impl Reader {
             count += page.entries.len();
             if let Some(last) = page.entries.last() {
                 let first = *first.get_or_insert(page.entries[0].stamp);
-                self.send(Event::Scanned(count, share_of(first, last.stamp, at)))?;
+                self.send(ExportEvent::Scanned(count, fraction_done(first, last.stamp, at)))?;
             }
             let is_later = |entry: &Entry| entry.kind.moves_money() && value_date(entry) > Some(day);
             for transfer in page.entries.into_iter().filter(is_later).flat_map(|entry| entry.transfers) {
@@ -128,27 +133,28 @@ impl Reader {
         Ok(changes)
     }
 
-    fn journal(&self, range: Range) -> Result<(), Stop> {
-        let present = self.ask(range, Bank::present)?;
+    fn journal(&self, range: JournalRange) -> Result<(), ExportStop> {
+        let present = self.call_with_retries(range, Bank::present)?;
         let known = range.to.min(present);
         let (to, wait_ms) = if range.is_followed { (range.to, WAIT_MS) } else { (known, 0) };
         let mut from = range.from.stamp;
         let mut first = None;
         let mut is_behind = true;
-        self.send(Event::Begun)?;
+        self.send(ExportEvent::Begun)?;
         // Detect a start stamp from the history that a restore has dropped. Only a query without an
         // upper bound reveals that.
         let next = Query::Stream { selection: Selection::ALL.from(from).count(1), wait_ms: 0 };
         if next.cursor().is_some()
             && let [Entry { stamp: at, backup: Some(backup), .. }] =
-                self.ask(range, |bank| page(bank, &next))?.entries[..]
+                self.call_with_retries(range, |bank| page(bank, &next))?.entries[..]
             && at < from
         {
-            return Err(Stop::Restored { at, backup });
+            return Err(ExportStop::Restored { at, backup });
         }
         while from <= to {
             let query = Query::Stream { selection: Selection::ALL.from(from).to(to), wait_ms };
-            let Page { mut entries, settled, is_cut } = self.ask(range, |bank| page(bank, &query))?;
+            let Page { mut entries, settled, is_cut } =
+                self.call_with_retries(range, |bank| page(bank, &query))?;
             let reached = match entries.last() {
                 Some(last) if is_cut => last.stamp,
                 _ => settled,
@@ -158,8 +164,13 @@ impl Reader {
                 let first: Stamp = *first.get_or_insert(entries[0].stamp);
                 let selected = entries.iter().filter(|entry| range.includes_date_of(entry));
                 let text = selected.map(|entry| self.format.entry(entry)).collect();
-                let share = Some(share_of(first, last, known));
-                self.send(Event::Piece(Piece { text, count: entries.len(), last: Some(last), share }))?;
+                let share = Some(fraction_done(first, last, known));
+                self.send(ExportEvent::ExportPiece(ExportPiece {
+                    text,
+                    count: entries.len(),
+                    last: Some(last),
+                    share,
+                }))?;
             }
             if let Some(stop) = stop {
                 return Err(stop);
@@ -167,7 +178,7 @@ impl Reader {
             from = from.max(reached.next());
             if is_behind && from > known {
                 is_behind = false;
-                self.send(Event::CaughtUp)?;
+                self.send(ExportEvent::CaughtUp)?;
             }
         }
         Ok(())
@@ -179,17 +190,17 @@ impl Reader {
     fn stop_at_restore(
         &self,
         entries: &mut Vec<Entry>,
-        from: Start,
+        from: ExportStart,
         present: Stamp,
-    ) -> Result<Option<Stop>, Stop> {
+    ) -> Result<Option<ExportStop>, ExportStop> {
         for index in 0..entries.len() {
             let Entry { stamp: at, backup: Some(backup), .. } = entries[index] else { continue };
             // In any other case, all exported entries after the backup come from the restored bank.
             if at > present || from.is_continued && from.stamp > backup.next() {
                 entries.truncate(index);
-                return Ok(Some(Stop::Restored { at, backup }));
+                return Ok(Some(ExportStop::Restored { at, backup }));
             }
-            self.send(Event::Note(format!(
+            self.send(ExportEvent::Note(format!(
                 "the bank was restored from a backup at {}; this export is not affected, but one from \
                  before that time is valid only up to the stamp {backup}",
                 at.to_rfc3339()
@@ -200,28 +211,32 @@ impl Reader {
 
     /// Runs `request` against the bank. An export that follows the journal retries it as long as
     /// the error is temporary, and reports what it is waiting for.
-    fn ask<T>(&self, range: Range, question: impl Fn(&Bank) -> Result<T, Error>) -> Result<T, Stop> {
+    fn call_with_retries<T>(
+        &self,
+        range: JournalRange,
+        request: impl Fn(&Bank) -> Result<T, Error>,
+    ) -> Result<T, ExportStop> {
         if !range.is_followed {
-            return Ok(question(&self.bank)?);
+            return Ok(request(&self.bank)?);
         }
-        let mut answer = question(&self.bank.with_timeout(NOTICED));
-        let mut said = None;
+        let mut answer = request(&self.bank.with_timeout(FIRST_ATTEMPT_TIMEOUT));
+        let mut reported = None;
         while let Some(obstacle) = answer.as_ref().err().and_then(obstacle) {
-            if said.as_ref() != Some(&obstacle) {
-                self.send(Event::Note(format!("waiting for the bank: {obstacle}")))?;
+            if reported.as_ref() != Some(&obstacle) {
+                self.send(ExportEvent::Note(format!("waiting for the bank: {obstacle}")))?;
             }
-            answer = question(&self.bank);
-            said = Some(obstacle);
+            answer = request(&self.bank);
+            reported = Some(obstacle);
         }
-        if said.is_some() && answer.is_ok() {
-            self.send(Event::Note("the bank answers again, and the export continues".into()))?;
+        if reported.is_some() && answer.is_ok() {
+            self.send(ExportEvent::Note("the bank answers again, and the export continues".into()))?;
         }
         Ok(answer?)
     }
 }
 
 /// Returns the fraction of the time from `first` to `last` that has passed at `reached`.
-fn share_of(first: Stamp, reached: Stamp, last: Stamp) -> f64 {
+fn fraction_done(first: Stamp, reached: Stamp, last: Stamp) -> f64 {
     let since = |stamp: Stamp| stamp.nanos().saturating_sub(first.nanos()).max(1) as f64;
     since(reached) / since(last)
 }
@@ -238,9 +253,9 @@ fn page(bank: &Bank, query: &Query) -> Result<Page, Error> {
 /// Returns the cause of a temporary error, without its advice to retry. Returns `None` for any
 /// other error.
 fn obstacle(error: &Error) -> Option<String> {
-    let passes = match error {
+    let is_temporary = match error {
         Error::Unread(why) => why.is_temporary(),
         other => matches!(other, Error::Unavailable { .. }),
     };
-    passes.then(|| error.to_string().split("; ").next().unwrap_or_default().to_string())
+    is_temporary.then(|| error.to_string().split("; ").next().unwrap_or_default().to_string())
 }

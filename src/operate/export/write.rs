@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::{Receiver, select_biased};
 use indicatif::{HumanCount, ProgressBar};
 
-use super::read::{Event, Piece, Stop};
+use super::read::{ExportEvent, ExportPiece, ExportStop};
 use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::print;
 use crate::base::print::progress::bar;
@@ -18,40 +18,42 @@ use crate::ledger::Stamp;
 
 /// The delay before the progress bar appears. It is also the interval at which a closed pipe is
 /// checked for while there is nothing to write.
-const MOMENT: Duration = Duration::from_millis(500);
+const TICK: Duration = Duration::from_millis(500);
 const BAR_STEPS: u64 = 1000;
 
 /// Writes what the reading thread sends, until the export completes, fails or is interrupted.
-pub(super) fn write(events: &Receiver<Event>, header: &str) -> Result<Exit, CommandError> {
+pub(super) fn write(events: &Receiver<ExportEvent>, header: &str) -> Result<Exit, CommandError> {
     let interrupt = interrupt_or_exit()?;
-    let mut output = Output::open().or_failure("standard output cannot be written")?;
+    let mut output = ExportWriter::open().or_failure("standard output cannot be written")?;
     loop {
         let event = select_biased! {
             recv(interrupt) -> _ => return Err(output.incomplete(Exit::Interrupted, "interrupted")),
             recv(events) -> event => event.or_failure("the thread that reads from the bank has failed")?,
-            default(MOMENT) => match output.is_closed() {
+            default(TICK) => match output.is_closed() {
                 true => return Ok(Exit::Success),
                 false => continue,
             },
         };
         let written = match event {
-            Event::Begun => output.begin(header),
-            Event::Piece(piece) => output.add(&piece),
-            Event::Scanned(count, share) => {
+            ExportEvent::Begun => output.begin(header),
+            ExportEvent::ExportPiece(piece) => output.add(&piece),
+            ExportEvent::Scanned(count, share) => {
                 output.show_progress(Some(share), format!("{} entries read", HumanCount(count as u64)));
                 continue;
             }
-            Event::CaughtUp => {
+            ExportEvent::CaughtUp => {
                 output.bar.finish_and_clear();
                 continue;
             }
-            Event::Note(note) => {
+            ExportEvent::Note(note) => {
                 output.bar.suspend(|| print::note(format_args!("note: {note}")));
                 continue;
             }
-            Event::End(Ok(())) => return Ok(Exit::Success),
-            Event::End(Err(stop @ Stop::Restored { .. })) => return Err(CommandError::failure(stop)),
-            Event::End(Err(stop)) => return Err(output.incomplete(Exit::Failure, stop)),
+            ExportEvent::End(Ok(())) => return Ok(Exit::Success),
+            ExportEvent::End(Err(stop @ ExportStop::Restored { .. })) => {
+                return Err(CommandError::failure(stop));
+            }
+            ExportEvent::End(Err(stop)) => return Err(output.incomplete(Exit::Failure, stop)),
         };
         match written {
             Ok(()) => {}
@@ -64,7 +66,7 @@ pub(super) fn write(events: &Receiver<Event>, header: &str) -> Result<Exit, Comm
     }
 }
 
-struct Output {
+struct ExportWriter {
     /// Standard output, unbuffered so that it is known exactly what has been written.
     file: File,
     is_terminal: bool,
@@ -76,12 +78,12 @@ struct Output {
     last: Option<Stamp>,
 }
 
-impl Output {
-    fn open() -> io::Result<Output> {
+impl ExportWriter {
+    fn open() -> io::Result<ExportWriter> {
         let file = print::buffered().get_ref().as_fd().try_clone_to_owned()?.into();
         let is_terminal = print::out_is_terminal();
         let opened = Instant::now();
-        Ok(Output { file, is_terminal, opened, bar: ProgressBar::hidden(), count: 0, last: None })
+        Ok(ExportWriter { file, is_terminal, opened, bar: ProgressBar::hidden(), count: 0, last: None })
     }
 
     /// The size of the output, if it is a regular file.
@@ -94,7 +96,7 @@ impl Output {
         if self.size().is_some_and(|size| size > 0) { Ok(()) } else { self.put(header) }
     }
 
-    fn add(&mut self, piece: &Piece) -> io::Result<()> {
+    fn add(&mut self, piece: &ExportPiece) -> io::Result<()> {
         self.put(&piece.text)?;
         self.count += piece.count;
         self.last = piece.last;
@@ -108,7 +110,7 @@ impl Output {
     }
 
     fn show_progress(&mut self, share: Option<f64>, message: String) {
-        if self.bar.is_hidden() && !self.bar.is_finished() && self.opened.elapsed() > MOMENT {
+        if self.bar.is_hidden() && !self.bar.is_finished() && self.opened.elapsed() > TICK {
             let template = if share.is_some() { "exporting {wide_bar} {msg}" } else { "exporting: {msg}" };
             self.bar = bar(!self.is_terminal, BAR_STEPS, template);
         }
@@ -130,7 +132,7 @@ impl Output {
             let Some(size) = size.filter(|size| self.size() > Some(*size)) else { return error };
             match self.file.set_len(size).and_then(|()| self.file.seek(SeekFrom::Start(size))) {
                 Ok(_) => error,
-                Err(_) => io::Error::other(format!("{error}; cut the file to its first {size} bytes")),
+                Err(_) => io::Error::other(format!("{error}; truncate the file to its first {size} bytes")),
             }
         })
     }
@@ -156,7 +158,7 @@ impl Output {
     }
 }
 
-impl Drop for Output {
+impl Drop for ExportWriter {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }

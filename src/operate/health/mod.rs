@@ -3,43 +3,45 @@
 pub(crate) mod poll;
 
 use crate::base::config::{Roster, Topology};
-use crate::base::print::layout::{self, Entry, Grid, NONE, Tone, joined};
+use crate::base::print::layout::{self, Grid, GridCell, NONE, Tone, joined};
 use crate::base::types::NodeId;
 use crate::net::admin::findings::{Finding, Severity};
 use crate::net::admin::growth::{outdated_file, percent, share};
 use crate::net::admin::status::LedgerStatus;
-use crate::node::health::{Answers, Cluster, all_work, are, finding_lines, growth_lines};
+use crate::node::health::{
+    ClusterHealth, StatusByServer, finding_lines, growth_lines, healthy_line, servers_are,
+};
 
 /// The health of a bank, derived from the statuses of its servers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Health {
+pub(crate) struct BankHealth {
     topology: Topology,
-    clusters: Vec<Cluster>,
+    clusters: Vec<ClusterHealth>,
     /// A complaint that the configuration lacks some clusters, whose health is therefore unknown.
     outdated_file: Option<String>,
 }
 
 /// Returns the complaint about a cluster, if any, in the colour of a warning or an outage.
-fn complaint(cluster: &Cluster) -> Option<String> {
+fn complaint(cluster: &ClusterHealth) -> Option<String> {
     let tone = if cluster.works() { Tone::Unsure } else { Tone::Bad };
     cluster.complaint().map(|what| tone.paint(what))
 }
 
-impl Health {
-    pub(crate) fn new(topology: Topology, roster: Roster, answers: &Answers<'_>) -> Health {
-        let clusters = roster.shards().map(|shard| Cluster::new(shard, &topology, answers)).collect();
-        Health { topology, clusters, outdated_file: outdated_file(roster, answers.values().copied()) }
+impl BankHealth {
+    pub(crate) fn new(topology: Topology, roster: Roster, answers: &StatusByServer<'_>) -> BankHealth {
+        let clusters = roster.shards().map(|shard| ClusterHealth::new(shard, &topology, answers)).collect();
+        BankHealth { topology, clusters, outdated_file: outdated_file(roster, answers.values().copied()) }
     }
 
     /// Whether every server is ready, and none reports a fault.
     pub(crate) fn is_well(&self) -> bool {
-        self.outdated_file.is_none() && self.clusters.iter().all(Cluster::is_well)
+        self.outdated_file.is_none() && self.clusters.iter().all(ClusterHealth::is_healthy)
     }
 
     /// Whether all servers are up, but some are not ready, as after a start.
     pub(crate) fn is_settling(&self) -> bool {
         !self.is_well()
-            && self.clusters.iter().all(|cluster| !cluster.is_counted || cluster.absent().is_empty())
+            && self.clusters.iter().all(|cluster| !cluster.has_joined || cluster.absent().is_empty())
     }
 
     /// Returns one line for each cluster with a problem, followed by advice, or a single line if
@@ -47,7 +49,7 @@ impl Health {
     pub(crate) fn verdict(&self) -> String {
         let mut lines: Vec<String> = self.clusters.iter().filter_map(complaint).collect();
         if self.is_well() {
-            lines.push(Tone::Good.paint(all_work(&self.clusters)));
+            lines.push(Tone::Good.paint(healthy_line(&self.clusters)));
         }
         lines.extend(self.outdated_file.iter().map(|what| Tone::Bad.paint(what)));
         lines.extend(growth_lines(&self.clusters));
@@ -55,7 +57,7 @@ impl Health {
         if !disconnected.is_empty() {
             lines.push(reconnect(&disconnected));
         }
-        lines.extend(self.clusters.iter().filter_map(Cluster::restriction));
+        lines.extend(self.clusters.iter().filter_map(ClusterHealth::restriction));
         lines.extend(finding_lines(&self.clusters).into_iter().map(|(severity, line)| match severity {
             Severity::Fault => Tone::Bad.paint(line),
             Severity::Warning => Tone::Unsure.paint(line),
@@ -69,9 +71,9 @@ impl Health {
         self.clusters.iter().flat_map(|cluster| &cluster.findings)
     }
 
-    /// The clusters without a majority or leader, as [`Health::verdict`] describes them.
+    /// The clusters without a majority or leader, as [`BankHealth::verdict`] describes them.
     pub(crate) fn outages(&self) -> Vec<String> {
-        self.clusters.iter().filter(|cluster| cluster.is_out()).filter_map(complaint).collect()
+        self.clusters.iter().filter(|cluster| cluster.has_outage()).filter_map(complaint).collect()
     }
 
     pub(crate) fn disconnected(&self) -> Vec<NodeId> {
@@ -89,8 +91,8 @@ impl Health {
                 later => format!(", and {later} later ones"),
             };
             let leader = match cluster.leader {
-                Some(leader) => Entry::new(leader, Tone::Leader),
-                None => Entry::new("none", Tone::Bad),
+                Some(leader) => GridCell::new(leader, Tone::Leader),
+                None => GridCell::new("none", Tone::Bad),
             };
             table.add([
                 layout::cluster(cluster.shard).into(),
@@ -102,7 +104,7 @@ impl Health {
                 leader,
                 cluster.lag.into(),
                 cluster.in_doubt.into(),
-                Entry::new(joined(cluster.absent()), Tone::Down),
+                GridCell::new(joined(cluster.absent()), Tone::Down),
             ]);
         }
         table.to_string()
@@ -112,10 +114,11 @@ impl Health {
     /// any server reports them.
     pub(crate) fn share_table(&self) -> Option<String> {
         let mut table = Grid::new(["cluster", "share of names", "journal", "split from"]).right(1..3);
-        for Cluster { shard, split, .. } in &self.clusters {
-            let figures = split.as_ref().map_or([NONE; 3].map(String::from), |own| {
-                let parent = own.map.cut_for(*shard).map_or(NONE.into(), |cut| layout::cluster(cut.parent));
-                [percent(share(own, *shard)), layout::bytes(own.position), parent]
+        for ClusterHealth { shard, split, .. } in &self.clusters {
+            let figures = split.as_ref().map_or([NONE; 3].map(String::from), |split_status| {
+                let parent =
+                    split_status.map.cut_for(*shard).map_or(NONE.into(), |cut| layout::cluster(cut.parent));
+                [percent(share(split_status, *shard)), layout::bytes(split_status.position), parent]
             });
             table.add([layout::cluster(*shard)].into_iter().chain(figures));
         }
@@ -142,7 +145,7 @@ impl Health {
 
 /// Returns the advice for reconnecting servers that `fail` or a set of a set file has disconnected.
 pub(crate) fn reconnect(disconnected: &[NodeId]) -> String {
-    let still = are(disconnected, "still disconnected");
+    let still = servers_are(disconnected, "still disconnected");
     match disconnected {
         [one] => format!("{still}; `recover {one}` at the prompt reconnects {one}"),
         _ => format!("{still}; `recover all` at the prompt reconnects them"),
@@ -159,21 +162,21 @@ mod tests {
     use crate::bank::command::Parent;
     use crate::bank::named::{CopyFault, CopyStatus, SplitStatus};
     use crate::base::types::{ShardId, Slot};
-    use crate::net::admin::findings::Kind;
+    use crate::net::admin::findings::FindingKind;
     use crate::net::admin::growth::GrowthStatus;
-    use crate::net::admin::status::{Role, Status};
+    use crate::net::admin::status::{ServerRole, Status};
 
     /// Nine servers in order, after a change to some of them.
-    fn health(change: impl Fn(&mut Status), servers: &[u16]) -> Health {
+    fn health(change: impl Fn(&mut Status), servers: &[u16]) -> BankHealth {
         grown_health(3, change, servers)
     }
 
-    fn grown_health(founders: u16, change: impl Fn(&mut Status), servers: &[u16]) -> Health {
+    fn grown_health(founders: u16, change: impl Fn(&mut Status), servers: &[u16]) -> BankHealth {
         let topology = Topology::default();
         let status = |server: NodeId| {
             let leads = server.0 % 3 == 1;
             let leader = Some(NodeId(server.0 - (server.0 - 1) % 3));
-            let role = if leads { Role::Leader } else { Role::Follower };
+            let role = if leads { ServerRole::Leader } else { ServerRole::Follower };
             let uptime = Duration::from_secs(1);
             let led_until = Duration::from_secs(2);
             let mut status = Status { role, leader, uptime, led_until, level: 1, ..Status::new(server) };
@@ -184,14 +187,14 @@ mod tests {
         };
         let all: Vec<Status> = topology.roster().servers().map(status).collect();
         let answers = all.iter().filter(|status| status.uptime > Duration::ZERO);
-        Health::new(
+        BankHealth::new(
             Topology { clusters: founders, ..topology },
             topology.roster(),
             &answers.map(|status| (status.server, status)).collect(),
         )
     }
 
-    fn verdict(health: &Health) -> String {
+    fn verdict(health: &BankHealth) -> String {
         strip_str(&health.verdict()).to_string()
     }
 
@@ -214,7 +217,7 @@ mod tests {
         assert_eq!((cut.is_well(), cut.outages().len()), (false, 0));
         let stopped = health(|status| status.stopped = Some("no disk".into()), &[7, 8, 9]);
         assert_eq!(verdict(&stopped), "C3 has no majority: S7, S8 and S9 are down");
-        let leaderless = health(|status| status.role = Role::Searching, &[4]);
+        let leaderless = health(|status| status.role = ServerRole::Searching, &[4]);
         assert!(
             verdict(&leaderless).starts_with("C2 has no leader (S4: no-leader: "),
             "{}",
@@ -239,7 +242,8 @@ mod tests {
     #[test]
     fn only_a_fault_makes_a_bank_unwell_even_of_an_unknown_kind() {
         let reporting = |severity| {
-            let finding = Finding { kind: "new".into(), severity, ..Finding::new(Kind::Refused, "why") };
+            let finding =
+                Finding { kind: "new".into(), severity, ..Finding::new(FindingKind::Refused, "why") };
             let health = health(|status| status.findings = vec![finding.clone()], &[1, 5]);
             (health.is_well(), verdict(&health))
         };
@@ -252,7 +256,7 @@ mod tests {
     #[test]
     fn a_server_that_is_down_is_named_once() {
         let miss_s6 = |status: &mut Status| {
-            status.findings = vec![Finding::new(Kind::Unreachable, "no S6").about(NodeId(6))];
+            status.findings = vec![Finding::new(FindingKind::Unreachable, "no S6").about(NodeId(6))];
             status.uptime *= u32::from(status.server != NodeId(6));
         };
         assert_eq!(verdict(&health(miss_s6, &[4, 5, 6])), "C2 works, but S6 is down");
@@ -261,10 +265,11 @@ mod tests {
 
     #[test]
     fn many_findings_of_a_kind_take_few_lines() {
-        let own = |s: &mut Status| s.findings = vec![Finding::new(Kind::Refused, s.server.to_string())];
+        let split_status =
+            |s: &mut Status| s.findings = vec![Finding::new(FindingKind::Refused, s.server.to_string())];
         let lines = "Fault at S1: S1\nFault at S2: S2\nFault at S3: S3\n\
                      `bank status --json` lists 2 more of the kind \"refused\"";
-        assert_eq!(verdict(&health(own, &[1, 2, 3, 4, 5])), lines);
+        assert_eq!(verdict(&health(split_status, &[1, 2, 3, 4, 5])), lines);
     }
 
     #[test]
@@ -306,7 +311,7 @@ mod tests {
 
     /// Two founding clusters, which report the given number of clusters as joined, and C3 with a
     /// quarter of C1's journal.
-    fn copying(clusters: u16, fault: Option<CopyFault>, is_down: bool) -> Health {
+    fn copying(clusters: u16, fault: Option<CopyFault>, is_down: bool) -> BankHealth {
         let change = |status: &mut Status| {
             let is_child = status.server.0 > 6;
             let parent = Parent {
@@ -335,7 +340,7 @@ mod tests {
     }
 
     /// Two founding clusters and C3. Only the servers of these shards have the cut from C1 to C3.
-    fn split(with_cut: &[u16], is_copying: bool) -> Health {
+    fn split(with_cut: &[u16], is_copying: bool) -> BankHealth {
         let change = |status: &mut Status| {
             let shard = status.server.0.div_ceil(3);
             let mut map = Topology { clusters: 2, ..Topology::default() }.placement().founding_map();
@@ -375,7 +380,7 @@ mod tests {
         for (health, is_well, outages, part) in [
             (copying(2, None, false), true, 0, "C3 has copied 25 % of the journal of C1"),
             (copying(2, None, true), true, 0, "the bank does not depend on C3 yet"),
-            (copying(3, None, false), true, 0, "only some clusters count it"),
+            (copying(3, None, false), true, 0, "only some clusters know that it has joined"),
             (copying(3, None, true), false, 1, "C3 has no majority"),
             (copying(3, None, true), false, 1, "start all of its servers on empty ones"),
             (copying(2, Some(CopyFault::Differs), false), false, 0, "S9: its copy of C1 has stopped"),

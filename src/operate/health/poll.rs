@@ -6,42 +6,42 @@ use std::time::{Duration, Instant};
 
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{self, AskError};
-use crate::net::admin::growth::counted_clusters;
+use crate::net::admin::growth::joined_clusters;
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
-use crate::operate::health::Health;
+use crate::operate::health::BankHealth;
 
 /// The status of a server, or the reason why there is none.
 pub(crate) type StatusResult = Result<Status, AskError>;
 
 /// The time that a bank may take to become ready, for example after it was started.
-const SETTLING: Duration = Duration::from_secs(1);
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The time between two polls of a bank that is not ready yet.
-const SETTLING_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Calls `look` and returns its result. While all servers answer but are not ready, for example
 /// without a leader, it calls `look` again, for up to [`READY_TIMEOUT`].
-pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, Health)) -> (T, Health) {
+pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, BankHealth)) -> (T, BankHealth) {
     let begun = Instant::now();
     loop {
         let (seen, health) = look();
-        if !health.is_settling() || begun.elapsed() > SETTLING {
+        if !health.is_settling() || begun.elapsed() > READY_TIMEOUT {
             return (seen, health);
         }
-        let _ = crossbeam::channel::after(SETTLING_PAUSE).recv();
+        let _ = crossbeam::channel::after(POLL_INTERVAL).recv();
     }
 }
 
 /// Queries all servers. Returns their statuses, and the health that follows from them.
-pub(crate) fn look(context: &Context) -> (BTreeMap<NodeId, StatusResult>, Health) {
+pub(crate) fn look(context: &Context) -> (BTreeMap<NodeId, StatusResult>, BankHealth) {
     let statuses = ask_all(context);
     let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref().ok()?)));
-    let health = Health::new(context.topology, context.roster(), &answers.collect());
+    let health = BankHealth::new(context.topology, context.roster(), &answers.collect());
     (statuses, health)
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn counted(context: &Context) -> Context {
     let mut counted = context.clone();
     let founders = context.topology.roster();
     if context.roster() != founders {
-        let roster = founders.with_clusters(counted_clusters(ask_all(context).values().flatten()));
+        let roster = founders.with_clusters(joined_clusters(ask_all(context).values().flatten()));
         counted.addresses.retain(|server, _| roster.has_server(*server));
     }
     counted
@@ -59,9 +59,9 @@ pub(crate) fn counted(context: &Context) -> Context {
 
 /// Adds the number of accounts to a status. Servers report it only on a separate request.
 fn with_accounts(context: &Context, status: Status) -> Status {
-    let question = AdminCommand::Accounts { at_least: 0 };
+    let request = AdminCommand::Accounts { at_least: 0 };
     let accounts = if Feature::Growth.is_in(status.level)
-        && let Ok(Report::Accounts(accounts)) = connection::ask(context, status.server, &question)
+        && let Ok(AdminReport::Accounts(accounts)) = connection::ask(context, status.server, &request)
     {
         accounts
     } else {
@@ -75,8 +75,8 @@ fn with_accounts(context: &Context, status: Status) -> Status {
 pub(crate) fn ask_all(context: &Context) -> BTreeMap<NodeId, StatusResult> {
     std::thread::scope(|scope| {
         let ask = |server| match connection::ask(context, server, &AdminCommand::Status) {
-            Ok(Report::Status(status)) => Ok(with_accounts(context, *status)),
-            Ok(_) => Err(AskError::Refused(format!("{server} answered another question"))),
+            Ok(AdminReport::Status(status)) => Ok(with_accounts(context, *status)),
+            Ok(_) => Err(AskError::Refused(format!("{server} sent an unexpected answer"))),
             Err(e) => Err(e),
         };
         let asked: Vec<_> =
@@ -94,5 +94,5 @@ pub(crate) fn is_down(context: &Context) -> bool {
 /// Whether anything accepts connections at the address of a server. This needs no login.
 pub(crate) fn listens(context: &Context, server: NodeId) -> bool {
     let connect = |found| TcpStream::connect_timeout(&found, CONNECT_TIMEOUT).map(drop);
-    context.addresses[&server].client.first(connect).is_ok()
+    context.addresses[&server].client.try_each(connect).is_ok()
 }

@@ -1,6 +1,6 @@
 //! Finds or opens the accounts that the bank lacks, before any money moves.
 
-use super::mistake::{MAX_LISTED, Mistake, Mistakes};
+use super::mistake::{ImportMistake, MAX_LISTED, Mistakes};
 use super::send::{FULL_CHUNK, explain};
 use super::{CHECK_TIMEOUT, ImportArgs};
 use crate::base::exit::CommandError;
@@ -23,7 +23,7 @@ pub(super) fn prepare(bank: &Bank, needed: &[Needed], args: &ImportArgs) -> Resu
     }
     let mut mistakes = Mistakes::default();
     for (line, account) in &missing {
-        mistakes.add(Mistake::at(*line, format!("{account} was never opened")));
+        mistakes.add(ImportMistake::at(*line, format!("{account} was never opened")));
     }
     let more = if missing.len() == MAX_LISTED { "more accounts may be missing; " } else { "" };
     let effect = if args.keeps_going { "such rows will be refused" } else { "this run has sent nothing" };

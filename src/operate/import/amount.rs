@@ -38,16 +38,16 @@ pub(super) enum AmountError {
     Rounded,
     #[error("is negative; write it without the sign, and let from and to give a transfer its direction")]
     Negative,
-    #[error("is too large; the most is {}", Amount::MAX)]
+    #[error("is too large; the maximum is {}", Amount::MAX)]
     TooLarge,
-    #[error("is no number; write it in plain digits, or with --decimals and the currency of its account")]
+    #[error("is not a number; write it in plain digits, or with --decimals and the currency of its account")]
     NoNumber,
 }
 
 /// The currency of an amount and, if the file has major units, the number of decimal places of its
 /// minor unit.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Unit<'a> {
+pub(super) struct AmountUnit<'a> {
     pub currency: &'a str,
     pub decimals: Option<usize>,
 }
@@ -55,15 +55,15 @@ pub(super) struct Unit<'a> {
 /// Parses the amounts of a file. It holds the meaning of each of [`MARKS`], as the user gives it or
 /// as the cells reveal it.
 #[derive(Default)]
-pub(super) struct Amounts {
+pub(super) struct AmountParser {
     decimal_mark: Option<char>,
     separates_thousands: [bool; 2],
     separates_decimals: [bool; 2],
 }
 
-impl Amounts {
-    pub(super) fn new(decimal_mark: Option<char>) -> Amounts {
-        Amounts { decimal_mark, ..Amounts::default() }
+impl AmountParser {
+    pub(super) fn new(decimal_mark: Option<char>) -> AmountParser {
+        AmountParser { decimal_mark, ..AmountParser::default() }
     }
 
     /// Records the meaning of the last mark in a cell, if it can have only one.
@@ -75,18 +75,18 @@ impl Amounts {
         let number = text.trim_matches(|c: char| !c.is_ascii_digit());
         let Some((whole, mark, last)) = split_at_last_mark(number) else { return };
         if whole.contains(MARKS[mark]) {
-            self.separates_thousands[mark] |= is_whole(number);
+            self.separates_thousands[mark] |= is_integer(number);
         } else {
             self.separates_decimals[mark] |= !are_thousands(&[whole, last]);
         }
     }
 
-    pub(super) fn parse(&self, text: &str, unit: Unit) -> Result<Amount, AmountError> {
+    pub(super) fn parse(&self, text: &str, unit: AmountUnit) -> Result<Amount, AmountError> {
         u64::try_from(self.parse_signed(text, unit)?).map(Amount).map_err(|_| AmountError::Negative)
     }
 
     /// Parses an amount that may be negative, and returns it in minor units.
-    pub(super) fn parse_signed(&self, text: &str, unit: Unit) -> Result<i64, AmountError> {
+    pub(super) fn parse_signed(&self, text: &str, unit: AmountUnit) -> Result<i64, AmountError> {
         let places = unit.decimals.unwrap_or(0);
         if is_digits(text) {
             return scaled(text, "", places);
@@ -110,13 +110,17 @@ impl Amounts {
     }
 
     /// Splits a number at its decimal mark, into the integer part and the fraction.
-    fn split_fraction<'a>(&self, number: &'a str, unit: Unit) -> Result<(&'a str, &'a str), AmountError> {
+    fn split_fraction<'a>(
+        &self,
+        number: &'a str,
+        unit: AmountUnit,
+    ) -> Result<(&'a str, &'a str), AmountError> {
         let Some((whole, mark, last)) = split_at_last_mark(number) else {
-            return if is_whole(number) { Ok((number, "")) } else { Err(AmountError::NoNumber) };
+            return if is_integer(number) { Ok((number, "")) } else { Err(AmountError::NoNumber) };
         };
         let may_be_decimal =
-            is_digits(last) && !whole.contains(MARKS[mark]) && (whole.is_empty() || is_whole(whole));
-        let is_decimal = match (may_be_decimal, is_whole(number)) {
+            is_digits(last) && !whole.contains(MARKS[mark]) && (whole.is_empty() || is_integer(whole));
+        let is_decimal = match (may_be_decimal, is_integer(number)) {
             (false, false) => return Err(AmountError::NoNumber),
             (true, true) => self.is_decimal_mark(mark, unit).ok_or(AmountError::Ambiguous)?,
             (is_decimal, _) => is_decimal,
@@ -129,7 +133,7 @@ impl Amounts {
 
     /// Decides whether `MARKS[mark]` is the decimal mark in an ambiguous number such as `1.500`.
     /// Returns `None` if the evidence is missing or contradictory.
-    fn is_decimal_mark(&self, mark: usize, unit: Unit) -> Option<bool> {
+    fn is_decimal_mark(&self, mark: usize, unit: AmountUnit) -> Option<bool> {
         if let Some(given) = self.decimal_mark {
             return Some(given == MARKS[mark]);
         }
@@ -162,7 +166,7 @@ pub(super) fn currency_of_symbol(text: &str) -> Option<&'static str> {
 
 /// Strips the currency code or symbol from an amount in major units. Minor units keep it, and so
 /// fail to parse, because `€5` is not five cents.
-fn without_currency<'a>(text: &'a str, unit: Unit) -> &'a str {
+fn without_currency<'a>(text: &'a str, unit: AmountUnit) -> &'a str {
     if unit.decimals.is_none() {
         return text;
     }
@@ -188,7 +192,7 @@ fn split_at_last_mark(number: &str) -> Option<(&str, usize, &str)> {
 }
 
 /// Whether `number` consists of digits, with at most one kind of thousands separator.
-fn is_whole(number: &str) -> bool {
+fn is_integer(number: &str) -> bool {
     let Some(separator) = number.chars().find(|c| !c.is_ascii_digit()) else { return !number.is_empty() };
     let groups: SmallVec<[&str; 7]> = number.split(separator).collect();
     (SPACERS.contains(&separator) || MARKS.contains(&separator)) && are_thousands(&groups)
@@ -208,7 +212,7 @@ fn scaled(whole: &str, fraction: &str, places: usize) -> Result<i64, AmountError
 
 /// Returns the minor units of a number such as `1.299E+03`. Fails if digits may have been rounded
 /// away.
-fn scientific(mantissa: &str, exponent: &str, unit: Unit) -> Result<i64, AmountError> {
+fn scientific(mantissa: &str, exponent: &str, unit: AmountUnit) -> Result<i64, AmountError> {
     let (whole, fraction) = mantissa.split_once(MARKS).unwrap_or((mantissa, ""));
     let power = exponent.parse::<i16>().ok().filter(|_| is_digits(&[whole, fraction].concat()));
     let power = power.ok_or(AmountError::NoNumber)?;
@@ -229,11 +233,11 @@ mod tests {
     use super::*;
 
     fn parse(text: &str, column: &[&str]) -> Result<u64, AmountError> {
-        let mut amounts = Amounts::default();
+        let mut amounts = AmountParser::default();
         for cell in column.iter().chain([&text]) {
             amounts.observe(cell);
         }
-        amounts.parse(text, Unit::default()).map(|amount| amount.0)
+        amounts.parse(text, AmountUnit::default()).map(|amount| amount.0)
     }
 
     #[test]
@@ -260,11 +264,11 @@ mod tests {
     #[test]
     fn major_units_are_converted_exactly_or_refused() {
         let cents = |text, neighbour, decimal_mark| {
-            let mut amounts = Amounts::new(decimal_mark);
+            let mut amounts = AmountParser::new(decimal_mark);
             for cell in [text, neighbour] {
                 amounts.observe(cell);
             }
-            amounts.parse_signed(text, Unit { currency: "EUR", decimals: Some(2) })
+            amounts.parse_signed(text, AmountUnit { currency: "EUR", decimals: Some(2) })
         };
         for (texts, expected) in [
             (

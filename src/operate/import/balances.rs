@@ -6,14 +6,14 @@
 
 use std::collections::HashMap;
 
-use super::amount::Unit;
+use super::amount::AmountUnit;
 use super::layout::Column;
-use super::mistake::{Mistake, Occurrences};
-use super::reading::Reading;
+use super::mistake::{ImportMistake, Occurrences};
+use super::reading::RowParser;
 use super::table::shell_word;
 use crate::base::print::layout::count;
 use crate::ledger::Account;
-use crate::operate::csv::Row;
+use crate::operate::csv::CsvRow;
 
 pub(super) const SKIP_CHECK: &str = "--column balance= skips this check";
 
@@ -28,8 +28,8 @@ const QUALIFIERS: [&str; 11] =
 pub(super) fn is_balance_name(name: &str) -> bool {
     let words: Vec<&str> =
         name.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
-    let fits = |(place, word): (usize, &&str)| {
-        let may_be_currency = place + 1 == words.len() && word.len() == 3 && *word != "old";
+    let fits = |(index, word): (usize, &&str)| {
+        let may_be_currency = index + 1 == words.len() && word.len() == 3 && *word != "old";
         BALANCES.contains(word) || QUALIFIERS.contains(word) || may_be_currency
     };
     words.iter().any(|word| BALANCES.contains(word)) && words.iter().enumerate().all(fits)
@@ -55,7 +55,7 @@ struct Chain {
 }
 
 /// One interpretation of how the balances follow from the rows, and how well it fits.
-struct Theory {
+struct Interpretation {
     is_newest_first: bool,
     /// Whether the balance is what the holder owes, so that a debit raises it.
     is_debt: bool,
@@ -66,24 +66,24 @@ struct Theory {
     first: Option<(usize, String)>,
 }
 
-pub(super) struct Balances {
+pub(super) struct BalanceChecker {
     chains: HashMap<Account, Chain>,
-    theories: Vec<Theory>,
+    interpretations: Vec<Interpretation>,
     header_line: usize,
     /// For each account, the first of the rows without a balance that come before its first
     /// balance.
     unchecked_at_top: Occurrences,
 }
 
-impl Balances {
-    pub(super) fn new(reading: &Reading) -> Balances {
+impl BalanceChecker {
+    pub(super) fn new(parser: &RowParser) -> BalanceChecker {
         // Only a file with nothing but charges is known to belong to a card, whose balance is a
         // debt. In other files, that interpretation would hide swapped columns.
-        let may_be_debt = reading.header.has(Column::Debit) && !reading.header.has(Column::Credit);
-        let mut theories = Vec::new();
+        let may_be_debt = parser.header.has(Column::Debit) && !parser.header.has(Column::Credit);
+        let mut interpretations = Vec::new();
         for is_debt in [false, true].into_iter().filter(|is_debt| may_be_debt || !is_debt) {
             for is_newest_first in [false, true] {
-                theories.push(Theory {
+                interpretations.push(Interpretation {
                     is_newest_first,
                     is_debt,
                     differences: 0,
@@ -92,42 +92,47 @@ impl Balances {
                 });
             }
         }
-        Balances {
+        BalanceChecker {
             chains: HashMap::new(),
-            theories,
+            interpretations,
             header_line: 0,
             unchecked_at_top: Occurrences::default(),
         }
     }
 
     /// Restarts the check after a row whose effect on the balance is not known.
-    pub(super) fn interrupt(&mut self) {
+    pub(super) fn restart(&mut self) {
         self.chains.clear();
     }
 
-    pub(super) fn add(&mut self, reading: &Reading, row: &Row, header_line: usize) -> Result<(), Mistake> {
-        if !reading.header.has(Column::Balance) {
+    pub(super) fn add(
+        &mut self,
+        parser: &RowParser,
+        row: &CsvRow,
+        header_line: usize,
+    ) -> Result<(), ImportMistake> {
+        if !parser.header.has(Column::Balance) {
             return Ok(());
         }
         // Restart at each repeated header, because concatenated files may overlap.
         if std::mem::replace(&mut self.header_line, header_line) != header_line {
-            self.interrupt();
+            self.restart();
         }
-        let account = reading.own_account(row)?;
-        let unit = reading.unit(row, &account)?;
-        let change = i128::from(reading.change(row, unit)?);
+        let account = parser.own_account(row)?;
+        let unit = parser.unit(row, &account)?;
+        let change = i128::from(parser.change(row, unit)?);
         let chain = self.chains.entry(account.clone()).or_default();
-        let Some(balance) = reading.balance(row, unit)? else {
+        let Some(balance) = parser.balance(row, unit)? else {
             chain.between.get_or_insert((row.line, 0)).1 += change;
             return Ok(());
         };
-        let unread = unread_figures(reading, row, unit);
-        let fee = i128::from(reading.change_before_fee(row, unit)?) - change;
+        let unread = unread_figures(parser, row, unit);
+        let fee = i128::from(parser.change_before_fee(row, unit)?) - change;
         let below = Checkpoint { line: row.line, balance: balance.into(), change, fee, unread };
         match (&chain.last, chain.between.take()) {
             (Some(above), between) => {
-                for theory in &mut self.theories {
-                    theory.compare(reading, unit, above, &below, between);
+                for interpretation in &mut self.interpretations {
+                    interpretation.compare(parser, unit, above, &below, between);
                 }
             }
             (None, Some((line, _))) => self.unchecked_at_top.add(|| unchecked(line)),
@@ -143,16 +148,19 @@ impl Balances {
     ///
     /// The balances do not match the rows. The error is the first difference under the
     /// interpretation that fits best.
-    pub(super) fn finish(self) -> Result<Option<String>, Mistake> {
-        let fitting = || self.theories.iter().filter(|theory| theory.differences == 0);
+    pub(super) fn finish(self) -> Result<Option<String>, ImportMistake> {
+        let fitting = || self.interpretations.iter().filter(|interpretation| interpretation.differences == 0);
         // If the balances fit in both directions of time, either end may have the newest rows.
-        let may_be_newest_first = fitting().any(|theory| theory.is_newest_first);
-        let may_be_oldest_first = fitting().any(|theory| !theory.is_newest_first);
-        let best = self.theories.into_iter().min_by_key(|theory| (theory.unexplained, theory.differences));
+        let may_be_newest_first = fitting().any(|interpretation| interpretation.is_newest_first);
+        let may_be_oldest_first = fitting().any(|interpretation| !interpretation.is_newest_first);
+        let best = self
+            .interpretations
+            .into_iter()
+            .min_by_key(|interpretation| (interpretation.unexplained, interpretation.differences));
         let best = best.expect("there are two directions of time");
         if let Some((line, what)) = best.first {
             let all = count(best.differences, "difference");
-            return Err(Mistake::at(line, format!("{what}\nthe balances show {all}; {SKIP_CHECK}")));
+            return Err(ImportMistake::at(line, format!("{what}\nthe balances show {all}; {SKIP_CHECK}")));
         }
         let checked = self.chains.values().filter(|chain| chain.last.is_some());
         let at_bottom = checked.filter_map(|chain| chain.between).min().map(|(line, _)| unchecked(line));
@@ -162,13 +170,13 @@ impl Balances {
     }
 }
 
-impl Theory {
+impl Interpretation {
     /// Compares two successive balances of an account. `above` comes before `below` in the file,
     /// and `between` is as in [`Chain`].
     fn compare(
         &mut self,
-        reading: &Reading,
-        unit: Unit,
+        parser: &RowParser,
+        unit: AmountUnit,
         above: &Checkpoint,
         below: &Checkpoint,
         between: Option<(usize, i128)>,
@@ -179,7 +187,7 @@ impl Theory {
         if moved == booked {
             return;
         }
-        let cause = likely_cause(reading, later, moved, booked, between);
+        let cause = likely_cause(parser, later, moved, booked, between);
         self.differences += 1;
         self.unexplained += u64::from(cause.is_none());
         self.first.get_or_insert_with(|| {
@@ -198,7 +206,7 @@ impl Theory {
 /// Returns the likely reason why the balance has changed by `moved` although `booked` would be
 /// booked, and the remedy.
 fn likely_cause(
-    reading: &Reading,
+    parser: &RowParser,
     row: &Checkpoint,
     moved: i128,
     booked: i128,
@@ -213,7 +221,7 @@ fn likely_cause(
     }
     let column_with = |figure: i128| {
         let index = row.unread.iter().position(|unread| figure != 0 && unread.abs() == figure.abs())?;
-        Some(reading.header.label(reading.unread_amounts()[index]))
+        Some(parser.header.label(parser.unread_amounts()[index]))
     };
     let gap = moved - booked;
     if gap == row.fee {
@@ -233,15 +241,15 @@ fn likely_cause(
         ));
     }
     let name = column_with(gap)?;
-    if reading.header.has(Column::Fee) {
+    if parser.header.has(Column::Fee) {
         return Some(format!("the column {name:?} has the difference"));
     }
     Some(format!("the column {name:?} has the difference, so try --column fee={}", shell_word(&name)))
 }
 
-fn unread_figures(reading: &Reading, row: &Row, unit: Unit) -> Vec<i128> {
-    let figure = |place: &usize| reading.figure(&row.cells.get(*place)?.text, unit);
-    reading.unread_amounts().iter().map(|place| figure(place).map_or(0, i128::from)).collect()
+fn unread_figures(parser: &RowParser, row: &CsvRow, unit: AmountUnit) -> Vec<i128> {
+    let figure = |index: &usize| parser.figure(&row.cells.get(*index)?.text, unit);
+    parser.unread_amounts().iter().map(|index| figure(index).map_or(0, i128::from)).collect()
 }
 
 fn unchecked(line: usize) -> String {
@@ -251,7 +259,7 @@ fn unchecked(line: usize) -> String {
 }
 
 /// Formats signed minor units in the unit of the file.
-fn shown(minor: i128, unit: Unit) -> String {
+fn shown(minor: i128, unit: AmountUnit) -> String {
     let places = unit.decimals.unwrap_or(0);
     let digits = format!("{:0width$}", minor.unsigned_abs(), width = places + 1);
     let (whole, fraction) = digits.split_at(digits.len() - places);

@@ -34,7 +34,9 @@ pub enum DateOrder {
 /// The reason why a cell is not a date. The messages continue a sentence about the cell.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum DateError {
-    #[error("may begin with the day or the month, and no other date tells; add --day-first or --month-first")]
+    #[error(
+        "may begin with the day or the month, and no other date shows which; add --day-first or --month-first"
+    )]
     Ambiguous,
     #[error(
         "has no certain order, because line {day_first} begins with the day and line {month_first} with the month; \
@@ -49,12 +51,12 @@ pub(super) enum DateError {
     ShortYear,
     #[error("has an unknown time zone; write only the day, or an offset as in 2026-11-30T14:05+01:00")]
     Zone,
-    #[error("is no day of the calendar with a year of four digits; write it as in 2026-11-30")]
+    #[error("is not a valid date with a four-digit year; write it as in 2026-11-30")]
     NoDate,
 }
 
 /// The days that a cell may mean.
-enum Meaning {
+enum DateMeaning {
     Certain(Date),
     ByOrder { day_first: Option<Date>, month_first: Option<Date> },
 }
@@ -62,30 +64,30 @@ enum Meaning {
 /// Parses the dates of a file. It holds the order of day and month, as the user gives it or as the
 /// cells reveal it.
 #[derive(Default)]
-pub(super) struct Dates {
+pub(super) struct DateParser {
     given: Option<DateOrder>,
     /// The first line whose date can only begin with the day.
     day_first: Option<usize>,
     month_first: Option<usize>,
 }
 
-impl Dates {
-    pub(super) fn new(given: Option<DateOrder>) -> Dates {
-        Dates { given, ..Dates::default() }
+impl DateParser {
+    pub(super) fn new(given: Option<DateOrder>) -> DateParser {
+        DateParser { given, ..DateParser::default() }
     }
 
     pub(super) fn observe(&mut self, text: &str, line: usize) {
         match meaning(text, false) {
-            Ok(Meaning::ByOrder { month_first: None, .. }) => _ = self.day_first.get_or_insert(line),
-            Ok(Meaning::ByOrder { day_first: None, .. }) => _ = self.month_first.get_or_insert(line),
+            Ok(DateMeaning::ByOrder { month_first: None, .. }) => _ = self.day_first.get_or_insert(line),
+            Ok(DateMeaning::ByOrder { day_first: None, .. }) => _ = self.month_first.get_or_insert(line),
             _ => {}
         }
     }
 
     pub(super) fn parse(&self, text: &str) -> Result<Date, DateError> {
         match meaning(text, self.given.is_some())? {
-            Meaning::Certain(date) => Ok(date),
-            Meaning::ByOrder { day_first, month_first } => {
+            DateMeaning::Certain(date) => Ok(date),
+            DateMeaning::ByOrder { day_first, month_first } => {
                 let date = if self.order()? == DateOrder::DayFirst { day_first } else { month_first };
                 date.ok_or(DateError::Contradicts)
             }
@@ -114,9 +116,9 @@ fn iso_date(text: &str) -> Option<Date> {
     Date::new(digits(&text[..4])?, digits(&text[5..7])?, digits(&text[8..])?)
 }
 
-fn meaning(text: &str, allows_short_year: bool) -> Result<Meaning, DateError> {
+fn meaning(text: &str, allows_short_year: bool) -> Result<DateMeaning, DateError> {
     if let Some(date) = iso_date(text) {
-        return Ok(Meaning::Certain(date));
+        return Ok(DateMeaning::Certain(date));
     }
     let text = plain(text).to_ascii_lowercase();
     let (day, shift) = without_time(text.trim())?;
@@ -138,13 +140,13 @@ fn meaning(text: &str, allows_short_year: bool) -> Result<Meaning, DateError> {
         }
         [first, second, year] => match (date(year, second, first), date(year, first, second)) {
             (day_first, month_first) if day_first != month_first && is_digits(first) && is_digits(second) => {
-                return Ok(Meaning::ByOrder { day_first, month_first });
+                return Ok(DateMeaning::ByOrder { day_first, month_first });
             }
             (day_first, month_first) => day_first.or(month_first),
         },
         _ => None,
     };
-    certain.map(Meaning::Certain).ok_or(DateError::NoDate)
+    certain.map(DateMeaning::Certain).ok_or(DateError::NoDate)
 }
 
 /// Returns the number of a month, given its digits or at least three letters of its English name.
@@ -211,7 +213,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str, column: &[&str], given: Option<DateOrder>) -> Result<String, DateError> {
-        let mut dates = Dates::new(given);
+        let mut dates = DateParser::new(given);
         for (cell, line) in column.iter().chain([&text]).zip(1..) {
             dates.observe(cell, line);
         }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use super::plan::{Contents, Plan};
+use super::plan::{FileKind, ImportPlan};
 use crate::base::exit::{Exit, after_output};
 use crate::base::print;
 use crate::ledger::{Kind, Request};
@@ -10,20 +10,20 @@ use crate::operate::csv;
 
 pub(super) const TRANSFERS_HEADER: &str = "key,from,to,amount,account,date,memo";
 
-pub(super) fn show(plan: &Plan) -> io::Result<Exit> {
+pub(super) fn show(plan: &ImportPlan) -> io::Result<Exit> {
     let mut out = print::buffered();
     let mut written = match plan.contents {
-        Contents::Transfers if plan.has_references => writeln!(out, "{TRANSFERS_HEADER},ref"),
-        Contents::Transfers => writeln!(out, "{TRANSFERS_HEADER}"),
-        Contents::Accounts => writeln!(out, "account,limit"),
-        Contents::Journal => Ok(()),
+        FileKind::Transfers if plan.has_references => writeln!(out, "{TRANSFERS_HEADER},ref"),
+        FileKind::Transfers => writeln!(out, "{TRANSFERS_HEADER}"),
+        FileKind::Accounts => writeln!(out, "account,limit"),
+        FileKind::Journal => Ok(()),
     };
     let mut steps = plan.steps()?;
     while written.is_ok()
         && let Some(step) = steps.read()?
     {
         let rows = match plan.contents {
-            Contents::Journal => format!("{}\n", step.request),
+            FileKind::Journal => format!("{}\n", step.request),
             _ => rows_of(&step.request, plan.has_references),
         };
         // Escape ESC too, so that a colour code in a memo does not reach the terminal.

@@ -17,11 +17,11 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use smol_str::{SmolStr, format_smolstr};
 
-use super::layout::Layout;
-use super::mistake::{Mistake, Mistakes, Occurrences, repeats};
-use super::plan::{Contents, Plan, Step, key_of};
+use super::layout::CsvLayout;
+use super::mistake::{ImportMistake, Mistakes, Occurrences, repeats};
+use super::plan::{FileKind, ImportPlan, ImportStep, key_of};
 use super::replays::Post;
-use super::source::Source;
+use super::source::InputFile;
 use crate::base::print::progress::counter;
 use crate::base::types::MAX_RESERVATION_SECONDS;
 use crate::ledger::reversal::PARTIAL_KEY_PREFIX;
@@ -39,7 +39,7 @@ const MAX_LINE_BYTES: u64 = 2 << 20;
 /// The fields of a JSON line. Missing strings are empty.
 #[derive(Default, Deserialize)]
 #[serde(default, expecting = "an entry")]
-struct Fields {
+struct EntryFields {
     stamp: String,
     #[serde(rename = "type")]
     kind: SmolStr,
@@ -79,30 +79,30 @@ struct Exported {
 }
 
 /// A reservation that no line has ended yet.
-struct Reservation {
+struct UnendedReservation {
     line: usize,
     until: SystemTime,
 }
 
 /// Whether the file begins with a JSON object, or with an array of them.
-pub(super) fn is_json(source: &Source) -> io::Result<bool> {
+pub(super) fn is_json(source: &InputFile) -> io::Result<bool> {
     let mut bytes = source.bytes()?;
     let start = String::from_utf8_lossy(bytes.fill_buf()?);
     Ok(start.chars().filter(|c| !is_blank(*c)).skip_while(|c| *c == '[').take(2).eq(['{', '"']))
 }
 
-pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
-    if *layout != Layout::default() {
-        return Err(Mistake::File(
+pub(super) fn plan(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
+    if *layout != CsvLayout::default() {
+        return Err(ImportMistake::File(
             "is JSON; leave out --accounts and the flags for the layout of a CSV file".into(),
         )
         .into());
     }
-    if let Some(line) = source.guessed_at {
-        return Err(Mistake::at(line, format!("the text is not UTF-8; {USE_EXPORT}")).into());
+    if let Some(line) = source.first_non_utf8_line {
+        return Err(ImportMistake::at(line, format!("the text is not UTF-8; {USE_EXPORT}")).into());
     }
-    let mut plan = Plan::new(Contents::Journal)?;
-    let mut replay = Replay::default();
+    let mut plan = ImportPlan::new(FileKind::Journal)?;
+    let mut exported = ExportedState::default();
     let mut mistakes = Mistakes::default();
     let bar = counter("checking line");
     let mut input = source.bytes()?;
@@ -119,15 +119,15 @@ pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
             parse(String::from_utf8_lossy(&bytes).trim_matches(is_blank))
         };
         let added = match parsed {
-            Ok(Some(entry)) => replay.add(&mut plan, line, entry),
+            Ok(Some(entry)) => exported.add(&mut plan, line, entry),
             Ok(None) => Ok(()),
-            Err(invalid) => Err(Mistake::at(line, invalid)),
+            Err(invalid) => Err(ImportMistake::at(line, invalid)),
         };
         mistakes.record(added);
         bar.set_position(line as u64);
     }
     mistakes.with_advice(Some(USE_EXPORT.into())).into_result()?;
-    Ok(replay.finish(plan)?)
+    Ok(exported.finish(plan)?)
 }
 
 /// Parses one line. Returns `None` for an empty line, and for the entry of a restore, which changes
@@ -136,8 +136,8 @@ fn parse(text: &str) -> Result<Option<Exported>, Invalid> {
     if text.is_empty() {
         return Ok(None);
     }
-    let fields: Fields = serde_json::from_str(text).map_err(|e| {
-        Invalid::Syntax(format!("this is no whole entry: {e}").replace(" line 1 column ", " column "))
+    let fields: EntryFields = serde_json::from_str(text).map_err(|e| {
+        Invalid::Syntax(format!("this is not a complete entry: {e}").replace(" line 1 column ", " column "))
     })?;
     if fields.balance.is_some() {
         return Err(Invalid::Syntax("this line is from a statement or a list of accounts".into()));
@@ -215,24 +215,24 @@ fn without_owner(rest: Request, stamp: Stamp) -> Request {
 
 /// The state of the exported bank after the lines that have been read so far.
 #[derive(Default)]
-struct Replay {
+struct ExportedState {
     opened: HashSet<Account>,
-    reservations: HashMap<(Account, Option<SmolStr>), Reservation>,
+    reservations: HashMap<(Account, Option<SmolStr>), UnendedReservation>,
     /// A hash of the entry for each element of [`ImportPlan::stamps`].
     hashes: Vec<u64>,
     hasher: RandomState,
     copies: Occurrences,
 }
 
-impl Replay {
-    fn add(&mut self, plan: &mut Plan, line: usize, entry: Exported) -> Result<(), Mistake> {
+impl ExportedState {
+    fn add(&mut self, plan: &mut ImportPlan, line: usize, entry: Exported) -> Result<(), ImportMistake> {
         let hash = self.hasher.hash_one(&entry);
         let Exported { stamp, mut request, until } = entry;
         if plan.stamps.last().is_some_and(|(last, _)| stamp <= *last) {
-            let place = plan.stamps.partition_point(|(earlier, _)| *earlier < stamp);
-            let (_, other) = plan.stamps[place];
-            if self.hashes[place] != hash {
-                return Err(Mistake::at(
+            let index = plan.stamps.partition_point(|(earlier, _)| *earlier < stamp);
+            let (_, other) = plan.stamps[index];
+            if self.hashes[index] != hash {
+                return Err(ImportMistake::at(
                     line,
                     format!(
                         "the stamp does not follow that of line {other}; join exports of one bank only, oldest first"
@@ -247,7 +247,7 @@ impl Replay {
 
         let key = || (request.account.clone(), request.key.clone());
         if let Some(until) = until {
-            self.reservations.insert(key(), Reservation { line, until });
+            self.reservations.insert(key(), UnendedReservation { line, until });
         } else if matches!(request.kind, Kind::Post | Kind::Void) {
             self.reservations.remove(&key());
         }
@@ -268,10 +268,10 @@ impl Replay {
         if request.lacks_key() {
             request.key = Some(key_of(stamp));
         }
-        Ok(plan.push(&Step { line, request })?)
+        Ok(plan.push(&ImportStep { line, request })?)
     }
 
-    fn finish(self, mut plan: Plan) -> io::Result<Plan> {
+    fn finish(self, mut plan: ImportPlan) -> io::Result<ImportPlan> {
         plan.expiries = self.reservations.into_values().map(|open| (open.line, open.until)).collect();
         plan.notes.extend(self.copies.note());
         plan.finish(Vec::new())

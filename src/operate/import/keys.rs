@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use smol_str::SmolStr;
 
-use super::plan::Step;
+use super::plan::ImportStep;
 use crate::base::hash::sha256;
 use crate::ledger::{Date, NamedTransfer};
 
@@ -32,7 +32,7 @@ impl DerivedKeys {
     /// `cells` are the extra cells that go into the key.
     pub(super) fn derive<'a>(
         &mut self,
-        step: &'a Step,
+        step: &'a ImportStep,
         cells: impl Iterator<Item = &'a str>,
     ) -> (SmolStr, usize) {
         let NamedTransfer { from, to, amount } = &step.request.transfers[0];
@@ -58,17 +58,17 @@ impl DerivedKeys {
 /// and accents are left out, because they may change when the file is saved again.
 fn stable_letters(memo: &str) -> impl Iterator<Item = u8> {
     let has_combining_accent =
-        |place: usize| memo[place + 1..].starts_with(|c| matches!(c, '\u{300}'..='\u{36f}'));
+        |offset: usize| memo[offset + 1..].starts_with(|c| matches!(c, '\u{300}'..='\u{36f}'));
     let stable = memo
         .bytes()
         .enumerate()
-        .filter(move |(place, byte)| byte.is_ascii_alphanumeric() && !has_combining_accent(*place));
+        .filter(move |(offset, byte)| byte.is_ascii_alphanumeric() && !has_combining_accent(*offset));
     stable.map(|(_, byte)| byte.to_ascii_lowercase())
 }
 
 /// One use of a key by a request. It takes 32 bytes, however long the request's texts are.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct KeyUse {
+struct HashedKeyUse {
     /// A hash of the account and the key.
     key: [u64; 2],
     line: usize,
@@ -89,11 +89,11 @@ pub(super) struct Reuse {
 #[derive(Default)]
 pub(super) struct KeyUses {
     hasher: RandomState,
-    uses: Vec<KeyUse>,
+    uses: Vec<HashedKeyUse>,
 }
 
 impl KeyUses {
-    pub(super) fn add(&mut self, Step { line, request }: &Step) {
+    pub(super) fn add(&mut self, ImportStep { line, request }: &ImportStep) {
         let mut hasher = self.hasher.build_hasher();
         (&request.account, &request.key).hash(&mut hasher);
         let key = [0, 1].map(|half| {
@@ -101,7 +101,7 @@ impl KeyUses {
             hasher.finish()
         });
         (request.kind, &request.transfers, &request.memo, request.date, &request.labels).hash(&mut hasher);
-        self.uses.push(KeyUse { key, line: *line, request: hasher.finish() });
+        self.uses.push(HashedKeyUse { key, line: *line, request: hasher.finish() });
     }
 
     /// Returns every use of a key after its first, in line order.
@@ -110,7 +110,7 @@ impl KeyUses {
         let mut reuses = Vec::new();
         for uses in self.uses.chunk_by(|a, b| a.key == b.key) {
             let first = &uses[0];
-            let reuse = |later: &KeyUse| Reuse {
+            let reuse = |later: &HashedKeyUse| Reuse {
                 line: later.line,
                 earlier: first.line,
                 is_copy: later.request == first.request,

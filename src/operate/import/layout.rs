@@ -115,7 +115,7 @@ pub fn parse_currency(text: &str) -> Result<String, String> {
 
 /// The flags that say how to read a CSV file. The default is the layout of the bank's own files.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Layout {
+pub struct CsvLayout {
     /// Whether the rows are accounts instead of transfers.
     pub lists_accounts: bool,
     pub renamed: Vec<Renamed>,
@@ -141,7 +141,7 @@ pub struct Layout {
     pub date_order: Option<DateOrder>,
 }
 
-impl Layout {
+impl CsvLayout {
     pub(super) fn is_one_sided(&self) -> bool {
         self.counter_account.is_some()
     }

@@ -14,40 +14,42 @@ const MAX_LINE_BYTES: usize = 2000;
 
 /// The reason why a file cannot be imported. Each message has the cause and a remedy.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Mistake {
+pub(super) enum ImportMistake {
     #[error("{0}")]
     File(String),
     #[error("line {0}: {1}")]
     Line(usize, String),
     #[error(transparent)]
     Row(#[from] RowError),
-    #[error("cannot be read into a temporary copy: {0}; check the file, and the room in $TMPDIR or /tmp")]
+    #[error(
+        "cannot be read into a temporary copy: {0}; check the file, and the free space in $TMPDIR or /tmp"
+    )]
     Io(#[from] io::Error),
 }
 
-impl Mistake {
-    pub(super) fn at(line: usize, what: impl Display) -> Mistake {
-        Mistake::Line(line, what.to_string())
+impl ImportMistake {
+    pub(super) fn at(line: usize, what: impl Display) -> ImportMistake {
+        ImportMistake::Line(line, what.to_string())
     }
 
     /// Returns the sort key. Mistakes that stop the reading of the file come last.
     fn rank(&self) -> usize {
-        if let Mistake::Line(line, _) = self { *line } else { usize::MAX }
+        if let ImportMistake::Line(line, _) = self { *line } else { usize::MAX }
     }
 }
 
 /// The first mistakes in the order of their lines, and the number of the others.
 #[derive(Default, Debug)]
 pub(super) struct Mistakes {
-    listed: Vec<Mistake>,
+    listed: Vec<ImportMistake>,
     unlisted: u64,
     advice: Option<String>,
 }
 
 impl Mistakes {
-    pub(super) fn add(&mut self, mistake: Mistake) {
-        let place = self.listed.partition_point(|listed| listed.rank() <= mistake.rank());
-        self.listed.insert(place, mistake);
+    pub(super) fn add(&mut self, mistake: ImportMistake) {
+        let index = self.listed.partition_point(|listed| listed.rank() <= mistake.rank());
+        self.listed.insert(index, mistake);
         if self.listed.len() > MAX_LISTED {
             self.listed.pop();
             self.unlisted += 1;
@@ -55,7 +57,7 @@ impl Mistakes {
     }
 
     /// Returns the value, or records the mistake.
-    pub(super) fn record<T>(&mut self, result: Result<T, Mistake>) -> Option<T> {
+    pub(super) fn record<T>(&mut self, result: Result<T, ImportMistake>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
             Err(mistake) => {
@@ -75,7 +77,7 @@ impl Mistakes {
     }
 }
 
-impl<T: Into<Mistake>> From<T> for Mistakes {
+impl<T: Into<ImportMistake>> From<T> for Mistakes {
     fn from(mistake: T) -> Mistakes {
         Mistakes { listed: vec![mistake.into()], ..Mistakes::default() }
     }
@@ -83,7 +85,7 @@ impl<T: Into<Mistake>> From<T> for Mistakes {
 
 impl Display for Mistakes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut lines: Vec<String> = self.listed.iter().map(Mistake::to_string).collect();
+        let mut lines: Vec<String> = self.listed.iter().map(ImportMistake::to_string).collect();
         if self.unlisted > 0 {
             lines.push(format!("and {}", count(self.unlisted, "more line")));
         }

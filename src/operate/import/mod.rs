@@ -56,15 +56,15 @@ use crate::ledger::Limit;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll::is_down;
 pub use date::DateOrder;
-pub use layout::{Decimals, Layout, Renamed, SkippedRows, parse_currency};
+pub use layout::{CsvLayout, Decimals, Renamed, SkippedRows, parse_currency};
 use mistake::Mistakes;
 use out_of_order::OutOfOrder;
-use plan::{Contents, Plan, Step};
-use repetitions::Comparison;
+use plan::{FileKind, ImportPlan, ImportStep};
+use repetitions::DuplicateChecker;
 use replays::Replays;
 use reversals::Originals;
-use send::Tally;
-use source::Source;
+use send::ImportTally;
+use source::InputFile;
 
 /// The timeout of the optional reads, whose failure does not stop the import.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,7 +74,7 @@ const UNREADABLE: &str = "the bank's journal cannot be read";
 pub struct ImportArgs {
     pub config: PathBuf,
     pub file: PathBuf,
-    pub layout: Layout,
+    pub layout: CsvLayout,
     /// If set, the accounts that the bank lacks are opened with this limit.
     pub open_missing: Option<Limit>,
     /// Whether to continue after a refused row, and list all such rows, instead of stopping.
@@ -103,7 +103,7 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     let name = args.file.display();
     args.layout.check().map_err(CommandError::usage)?;
     let config = if args.is_dry_run { None } else { Some(configuration::load(&args.config)?) };
-    let mut plan = plan_of(&Source::open(&args.file).or_usage(&name)?, &args.layout).or_usage(&name)?;
+    let mut plan = plan_of(&InputFile::open(&args.file).or_usage(&name)?, &args.layout).or_usage(&name)?;
     for note in &plan.notes {
         args.note(note);
     }
@@ -116,12 +116,12 @@ pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     }
     let bank = Bank::connect_to(&config).map_err(CommandError::usage)?;
     let tally = execute(&bank, &mut plan, args, interrupt_or_exit).map_err(|e| e.about(&name))?;
-    let total = plan.contents.counted(plan.total());
+    let total = plan.contents.format_count(plan.total());
     print::remark(Tone::Good.paint(format!("the bank has the {total} of {name}: {tally}")));
     Ok(Exit::Success)
 }
 
-fn plan_of(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
+fn plan_of(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
     if journal::is_json(source)? {
         return journal::plan(source, layout);
     }
@@ -133,12 +133,12 @@ pub(crate) fn import_text(bank: &Bank, text: &str) -> Result<(), CommandError> {
     let args = ImportArgs {
         config: PathBuf::new(),
         file: "text".into(),
-        layout: Layout::default(),
+        layout: CsvLayout::default(),
         open_missing: None,
         keeps_going: false,
         is_dry_run: false,
     };
-    let source = Source::copy(text.as_bytes()).map_err(CommandError::usage)?;
+    let source = InputFile::copy(text.as_bytes()).map_err(CommandError::usage)?;
     let mut plan = plan_of(&source, &args.layout).map_err(CommandError::usage)?;
     execute(bank, &mut plan, &args, || Ok(never())).map(drop)
 }
@@ -147,14 +147,14 @@ pub(crate) fn import_text(bank: &Bank, text: &str) -> Result<(), CommandError> {
 /// that signals an interrupt.
 fn execute(
     bank: &Bank,
-    plan: &mut Plan,
+    plan: &mut ImportPlan,
     args: &ImportArgs,
     watch: fn() -> Result<Receiver<()>, CommandError>,
-) -> Result<Tally, CommandError> {
-    plan.skip_known(repetitions::own_lines(bank, plan)?);
+) -> Result<ImportTally, CommandError> {
+    plan.skip_known(repetitions::lines_from_this_bank(bank, plan)?);
     let mut replays = Replays::prepare(bank, plan, args).or_usage(UNREADABLE)?;
     accounts::prepare(bank, &plan.needed_accounts(), args)?;
-    let mut comparison = Comparison::new(bank.with_timeout(CHECK_TIMEOUT));
+    let mut duplicate_check = DuplicateChecker::new(bank.with_timeout(CHECK_TIMEOUT));
     let mut out_of_order = OutOfOrder::default();
     let mut originals = Originals::of(plan);
     let tally = send::send(
@@ -162,29 +162,29 @@ fn execute(
         plan,
         args.keeps_going,
         &watch()?,
-        |steps: &[Step]| {
+        |steps: &[ImportStep]| {
             let results = originals.execute(
                 steps,
-                |error| args.keeps_going && send::may_pass(plan, error),
+                |error| args.keeps_going && send::may_continue(plan, error),
                 |requests| {
                     replays.execute(requests, |requests| match args.keeps_going {
-                        true if plan.contents == Contents::Journal => bank.execute_until_denied(requests),
+                        true if plan.contents == FileKind::Journal => bank.execute_until_denied(requests),
                         true => bank.execute_in_order(requests),
                         false => bank.execute_until_refused(requests),
                     })
                 },
             );
-            comparison.add(steps, &results);
+            duplicate_check.add(steps, &results);
             // Journals are not checked: in this bank, a reservation may have ended before the lines
             // that precede its end in the file were booked.
-            if plan.contents != Contents::Journal {
+            if plan.contents != FileKind::Journal {
                 out_of_order.add(steps, &results);
             }
             results
         },
     );
     replays.report(args);
-    comparison.report(args);
+    duplicate_check.report(args);
     if let Some(warning) = out_of_order.warning() {
         args.warn(&warning);
     }

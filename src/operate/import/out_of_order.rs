@@ -3,8 +3,8 @@
 
 use std::collections::HashMap;
 
-use super::mistake::{Mistake, Mistakes};
-use super::plan::Step;
+use super::mistake::{ImportMistake, Mistakes};
+use super::plan::ImportStep;
 use crate::base::print::layout::count;
 use crate::client::turns::changed_accounts;
 use crate::client::{Error, Executed};
@@ -27,7 +27,7 @@ pub(super) struct OutOfOrder {
 }
 
 impl OutOfOrder {
-    pub(super) fn add(&mut self, steps: &[Step], results: &[Result<Executed, Error>]) {
+    pub(super) fn add(&mut self, steps: &[ImportStep], results: &[Result<Executed, Error>]) {
         for (step, result) in steps.iter().zip(results) {
             let Ok(executed) = result else { continue };
             for account in changed_accounts(&step.request) {
@@ -57,13 +57,13 @@ impl OutOfOrder {
             more => format!("this row and {} up to line {} were", count(more, "other"), rows.last_line),
         };
         let what = format!("{which} booked on {account} after line {line}, which the bank had already");
-        self.found.add(Mistake::at(rows.first_line, what));
+        self.found.add(ImportMistake::at(rows.first_line, what));
         self.new_rows.remove(account);
     }
 
     pub(super) fn warning(self) -> Option<String> {
         let advice =
-            "such a row has met the balances of today, and the order of the file might have refused it";
+            "such a row was checked against today's balances; in file order, the bank might have refused it";
         self.found.with_advice(Some(advice.into())).into_result().err().map(|found| found.to_string())
     }
 }

@@ -19,22 +19,22 @@ use crate::ledger::{Account, Kind, Request, Stamp};
 
 /// The kind of items that a file lists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Contents {
+pub(super) enum FileKind {
     Transfers,
     Accounts,
     Journal,
 }
 
-impl Contents {
+impl FileKind {
     /// Formats a number of requests, as in "3 accounts".
-    pub(super) fn counted(self, requests: u64) -> String {
-        count(requests, if self == Contents::Accounts { "account" } else { "transaction" })
+    pub(super) fn format_count(self, requests: u64) -> String {
+        count(requests, if self == FileKind::Accounts { "account" } else { "transaction" })
     }
 }
 
 /// A request, and the line on which its first row begins.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Step {
+pub(super) struct ImportStep {
     pub line: usize,
     pub request: Request,
 }
@@ -49,8 +49,8 @@ pub(super) fn stamp_in(key: &str) -> Option<Stamp> {
     key.strip_prefix("import:").or_else(|| key.strip_prefix(PARTIAL_KEY_PREFIX))?.parse().ok()
 }
 
-pub(super) struct Plan {
-    pub contents: Contents,
+pub(super) struct ImportPlan {
+    pub contents: FileKind,
     pub notes: Vec<String>,
     pub warnings: Vec<String>,
     /// For a journal: the stamp and the line of each step, in order.
@@ -77,9 +77,9 @@ pub(super) struct Plan {
     accounts: HashMap<Account, Option<usize>>,
 }
 
-impl Plan {
-    pub(super) fn new(contents: Contents) -> io::Result<Plan> {
-        Ok(Plan {
+impl ImportPlan {
+    pub(super) fn new(contents: FileKind) -> io::Result<ImportPlan> {
+        Ok(ImportPlan {
             contents,
             notes: Vec::new(),
             warnings: Vec::new(),
@@ -98,8 +98,8 @@ impl Plan {
         })
     }
 
-    pub(super) fn push(&mut self, step: &Step) -> io::Result<()> {
-        let Step { line, request } = step;
+    pub(super) fn push(&mut self, step: &ImportStep) -> io::Result<()> {
+        let ImportStep { line, request } = step;
         let mut mention = |account: &Account, line| {
             if !account.is_world() && !self.accounts.contains_key(account) {
                 self.accounts.insert(account.clone(), line);
@@ -126,7 +126,7 @@ impl Plan {
     }
 
     /// Finishes writing the plan. The steps of the lines in `dropped` are never sent.
-    pub(super) fn finish(mut self, dropped: Vec<usize>) -> io::Result<Plan> {
+    pub(super) fn finish(mut self, dropped: Vec<usize>) -> io::Result<ImportPlan> {
         self.skipped = dropped;
         self.skipped.sort_unstable();
         self.file.flush()?;
@@ -146,7 +146,7 @@ impl Plan {
     }
 
     /// The stamp that a step of a journal has in the exported bank.
-    pub(super) fn stamp_of(&self, step: &Step) -> Stamp {
+    pub(super) fn stamp_of(&self, step: &ImportStep) -> Stamp {
         self.stamps[self.stamps.partition_point(|(_, line)| *line < step.line)].0
     }
 
@@ -171,33 +171,33 @@ impl Plan {
 
     /// Starts a pass over the steps. All passes share one file position, so a pass must end before
     /// the next one starts.
-    pub(super) fn steps(&self) -> io::Result<Steps<'_>> {
+    pub(super) fn steps(&self) -> io::Result<StepReader<'_>> {
         let mut file = self.file.get_ref();
         file.rewind()?;
         let input = BufReader::with_capacity(BUFFER_BYTES, file);
-        Ok(Steps { plan: self, input, encoded: Vec::new(), chunk: Vec::new(), now: SystemTime::now() })
+        Ok(StepReader { plan: self, input, encoded: Vec::new(), chunk: Vec::new(), now: SystemTime::now() })
     }
 }
 
 /// A pass over the steps that are to be sent.
-pub(super) struct Steps<'a> {
-    plan: &'a Plan,
+pub(super) struct StepReader<'a> {
+    plan: &'a ImportPlan,
     input: BufReader<&'a File>,
     encoded: Vec<u8>,
-    chunk: Vec<Step>,
+    chunk: Vec<ImportStep>,
     /// The time from which the remaining duration of an open reservation is measured.
     now: SystemTime,
 }
 
-impl Steps<'_> {
+impl StepReader<'_> {
     /// Returns the next step, or `None` at the end.
-    pub(super) fn read(&mut self) -> io::Result<Option<Step>> {
+    pub(super) fn read(&mut self) -> io::Result<Option<ImportStep>> {
         while !self.input.fill_buf()?.is_empty() {
             let mut length = [0; size_of::<u32>()];
             self.input.read_exact(&mut length)?;
             self.encoded.resize(u32::from_le_bytes(length) as usize, 0);
             self.input.read_exact(&mut self.encoded)?;
-            let mut step: Step = codec::decode(&self.encoded).map_err(io::Error::other)?;
+            let mut step: ImportStep = codec::decode(&self.encoded).map_err(io::Error::other)?;
             if let Kind::Hold { seconds } = &mut step.request.kind
                 && let Some(expiry) = self.plan.expiries.get(&step.line)
             {
@@ -212,7 +212,7 @@ impl Steps<'_> {
     }
 
     /// Returns the next steps, with about `size` transfers in total. The slice is empty at the end.
-    pub(super) fn next_chunk(&mut self, size: usize, now: SystemTime) -> io::Result<&[Step]> {
+    pub(super) fn next_chunk(&mut self, size: usize, now: SystemTime) -> io::Result<&[ImportStep]> {
         self.now = now;
         self.chunk.clear();
         let mut transfers = 0;

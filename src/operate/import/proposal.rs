@@ -4,14 +4,14 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use super::amount::{AmountError, Amounts, Unit, currency_of_symbol, sign_of};
-use super::date::{DateError, DateOrder, Dates, is_date};
-use super::layout::{Column, Layout};
-use super::source::Source;
+use super::amount::{AmountError, AmountParser, AmountUnit, currency_of_symbol, sign_of};
+use super::date::{DateError, DateOrder, DateParser, is_date};
+use super::layout::{Column, CsvLayout};
+use super::source::InputFile;
 use super::survey::sign_of_direction;
-use super::table::{Header, normalized, shell_word, top_rows};
-use super::unread::{Unread, is_fee_name, is_net_name};
-use crate::operate::csv::{Row, SEPARATORS, is_digits};
+use super::table::{CsvHeader, normalized, shell_word, top_rows};
+use super::unread::{IgnoredColumns, is_fee_name, is_net_name};
+use crate::operate::csv::{CsvRow, SEPARATORS, is_digits};
 
 /// Returns the other names of a column, separated by spaces and best first. They are in lower case,
 /// without white space or punctuation, and a `*` matches any ending. A bare `id` is not taken as a
@@ -59,12 +59,12 @@ const OTHER_DECIMALS: [(&str, u8); 2] =
 
 /// Returns advice to append to the error for a file, if additional flags may help. The flags are
 /// its last line.
-pub(super) fn advice(source: &Source, layout: &Layout) -> Option<String> {
+pub(super) fn advice(source: &InputFile, layout: &CsvLayout) -> Option<String> {
     let tables = SEPARATORS.map(|separator| (separator, top_rows(source, separator).unwrap_or_default()));
     let samples = tables.iter().flat_map(|(separator, rows)| {
-        (0..rows.len()).map(move |place| Sample::new(&rows[place..], *separator, layout))
+        (0..rows.len()).map(move |index| HeaderCandidate::new(&rows[index..], *separator, layout))
     });
-    let sample = samples.filter(Sample::may_be_header).min_by_key(|sample| {
+    let sample = samples.filter(HeaderCandidate::may_be_header).min_by_key(|sample| {
         (Reverse(Column::ALL.into_iter().filter_map(|column| sample.find(column)).count()), sample.row.line)
     })?;
     let shape = sample.shape();
@@ -82,9 +82,9 @@ pub(super) fn advice(source: &Source, layout: &Layout) -> Option<String> {
 }
 
 /// The columns that probably say whose money moves, and how much.
-struct Shape {
+struct GuessedColumns {
     /// Whether the file lacks columns that the current flags need.
-    is_foreign: bool,
+    lacks_columns: bool,
     is_one_sided: bool,
     accounts: &'static [Column],
     amounts: &'static [Column],
@@ -93,24 +93,30 @@ struct Shape {
 }
 
 /// A row that may be the header, and the rows below it.
-struct Sample<'a> {
-    layout: &'a Layout,
-    header: Header,
-    row: &'a Row,
-    below: &'a [Row],
+struct HeaderCandidate<'a> {
+    layout: &'a CsvLayout,
+    header: CsvHeader,
+    row: &'a CsvRow,
+    below: &'a [CsvRow],
     /// The cells of the row, normalized like the [`synonyms`].
     names: Vec<String>,
 }
 
-impl<'a> Sample<'a> {
-    fn new(rows: &'a [Row], separator: u8, layout: &'a Layout) -> Sample<'a> {
+impl<'a> HeaderCandidate<'a> {
+    fn new(rows: &'a [CsvRow], separator: u8, layout: &'a CsvLayout) -> HeaderCandidate<'a> {
         let row = &rows[0];
         let names = row
             .cells
             .iter()
             .map(|cell| normalized(&cell.text).replace(|c: char| !c.is_alphanumeric(), ""))
             .collect();
-        Sample { layout, header: Header::of(row, separator, layout), row, below: &rows[1..], names }
+        HeaderCandidate {
+            layout,
+            header: CsvHeader::of(row, separator, layout),
+            row,
+            below: &rows[1..],
+            names,
+        }
     }
 
     fn may_be_header(&self) -> bool {
@@ -121,56 +127,56 @@ impl<'a> Sample<'a> {
     }
 
     /// The non-empty cells of the column at `index`.
-    fn cells(&self, place: usize) -> impl Iterator<Item = &'a str> {
-        let cells = self.below.iter().filter_map(move |row| row.cells.get(place));
+    fn cells(&self, index: usize) -> impl Iterator<Item = &'a str> {
+        let cells = self.below.iter().filter_map(move |row| row.cells.get(index));
         cells.map(|cell| cell.text.trim()).filter(|text| !text.is_empty())
     }
 
     fn cells_of(&self, columns: &[Column]) -> Vec<&'a str> {
-        columns.iter().filter_map(|column| self.find(*column)).flat_map(|place| self.cells(place)).collect()
+        columns.iter().filter_map(|column| self.find(*column)).flat_map(|index| self.cells(index)).collect()
     }
 
     /// Returns the index that `column` has, or probably has, in the file.
     fn find(&self, column: Column) -> Option<usize> {
         if self.layout.name_of(column).is_some() {
-            return self.header.place(column);
+            return self.header.index_of(column);
         }
         match column {
-            Column::Amount if self.place_of_net().is_some() => return self.place_of_net(),
-            _ if self.header.has(column) => return self.header.place(column),
-            Column::Fee => return self.place_of_fees(),
-            Column::Balance => return self.header.place_of_balances(),
+            Column::Amount if self.index_of_net().is_some() => return self.index_of_net(),
+            _ if self.header.has(column) => return self.header.index_of(column),
+            Column::Fee => return self.index_of_fees(),
+            Column::Balance => return self.header.index_of_balances(),
             _ => {}
         }
-        match (column, &self.places_of("account")[..]) {
-            (Column::From, [place, _]) | (Column::To, [_, place]) => return Some(*place),
+        match (column, &self.indexes_of("account")[..]) {
+            (Column::From, [index, _]) | (Column::To, [_, index]) => return Some(*index),
             _ => {}
         }
         std::iter::once(column.name()).chain(synonyms(column).split_whitespace()).find_map(|pattern| {
             let matches = |name: &str| {
                 pattern.strip_suffix('*').map_or(name == pattern, |start| name.starts_with(start))
             };
-            self.header.unread().find(|place| matches(&self.names[*place]) && self.fits(column, *place))
+            self.header.unread().find(|index| matches(&self.names[*index]) && self.fits(column, *index))
         })
     }
 
-    fn place_of_fees(&self) -> Option<usize> {
+    fn index_of_fees(&self) -> Option<usize> {
         let has_fees =
-            |place: &usize| is_fee_name(self.header.name(*place)) && self.fits(Column::Amount, *place);
+            |index: &usize| is_fee_name(self.header.name(*index)) && self.fits(Column::Amount, *index);
         self.header.unread().find(has_fees)
     }
 
     /// Returns the index of the column of amounts after fees, which are the amounts that actually
     /// moved.
-    fn place_of_net(&self) -> Option<usize> {
+    fn index_of_net(&self) -> Option<usize> {
         let is_net =
-            |place: &usize| is_net_name(self.header.name(*place)) && self.fits(Column::Amount, *place);
-        self.place_of_fees().and(self.header.unread().find(is_net))
+            |index: &usize| is_net_name(self.header.name(*index)) && self.fits(Column::Amount, *index);
+        self.index_of_fees().and(self.header.unread().find(is_net))
     }
 
-    fn fits(&self, column: Column, place: usize) -> bool {
+    fn fits(&self, column: Column, index: usize) -> bool {
         let mut seen = HashSet::new();
-        let mut cells = self.cells(place).peekable();
+        let mut cells = self.cells(index).peekable();
         match (column, cells.peek().copied()) {
             (Column::Debit | Column::Credit | Column::Amount, first) => {
                 first.is_none_or(|text| !text.contains(char::is_lowercase))
@@ -180,25 +186,25 @@ impl<'a> Sample<'a> {
             (Column::Date, Some(first)) => is_date(first),
             // A column of card types also contains "debit" and "credit".
             (Column::Direction, _) => {
-                !self.names[place].contains("card") && cells.all(|text| sign_of_direction(text).is_some())
+                !self.names[index].contains("card") && cells.all(|text| sign_of_direction(text).is_some())
             }
             (Column::Account, Some(first))
-                if EITHER_PARTY.iter().any(|start| self.names[place].starts_with(start)) =>
+                if EITHER_PARTY.iter().any(|start| self.names[index].starts_with(start)) =>
             {
-                cells.all(|text| text == first) && self.cells(place).count() * 2 > self.cells(0).count()
+                cells.all(|text| text == first) && self.cells(index).count() * 2 > self.cells(0).count()
             }
             (Column::Account | Column::From | Column::To, _) => cells.count() * 2 > self.cells(0).count(),
             _ => true,
         }
     }
 
-    fn shape(&self) -> Shape {
+    fn shape(&self) -> GuessedColumns {
         let layout = self.layout;
         let has = |column| self.find(column).is_some();
-        let is_foreign = !self.header.missing(layout).is_empty();
+        let lacks_columns = !self.header.missing(layout).is_empty();
         let has_both_columns = has(Column::Debit) && has(Column::Credit);
         let is_one_sided = layout.is_one_sided()
-            || is_foreign
+            || lacks_columns
                 && !layout.lists_accounts
                 && (!has(Column::Amount) || !has(Column::From) && !has(Column::To) || self.is_signed());
         let (accounts, amounts): (&'static [Column], &'static [Column]) = match is_one_sided {
@@ -215,15 +221,15 @@ impl<'a> Sample<'a> {
             && !self.is_signed()
             && (1..self.cells_of(amounts).len()).contains(&marks.len())
             && marks.iter().all(|mark| sign_of_direction(mark) == Some(1));
-        Shape { is_foreign, is_one_sided, accounts, amounts, has_charges }
+        GuessedColumns { lacks_columns, is_one_sided, accounts, amounts, has_charges }
     }
 
-    fn flags(&self, shape: &Shape) -> Vec<String> {
+    fn flags(&self, shape: &GuessedColumns) -> Vec<String> {
         let layout = self.layout;
-        let Shape { is_foreign, accounts, amounts, .. } = *shape;
+        let GuessedColumns { lacks_columns, accounts, amounts, .. } = *shape;
         let has = |column| self.find(column).is_some();
         let mut flags = Vec::new();
-        if is_foreign {
+        if lacks_columns {
             flags.extend(self.column_flags(shape));
         }
         let names = layout.statement_of.as_deref().map_or_else(|| self.cells_of(accounts), |name| vec![name]);
@@ -238,14 +244,15 @@ impl<'a> Sample<'a> {
         }
         let is_major = |text: &&str| {
             currency_of_symbol(text).is_some()
-                || Amounts::default().parse_signed(text, Unit::default()) == Err(AmountError::Decimals)
+                || AmountParser::default().parse_signed(text, AmountUnit::default())
+                    == Err(AmountError::Decimals)
         };
         if layout.decimals.is_empty() && numbers.iter().any(is_major) {
             flags.push(self.decimals_flag(&names));
-        } else if layout.decimals.is_empty() && is_foreign && has_bare_names {
+        } else if layout.decimals.is_empty() && lacks_columns && has_bare_names {
             flags.push("--decimals <2 for whole euros or dollars, 0 for cents>".into());
         }
-        if is_foreign && !layout.lists_accounts {
+        if lacks_columns && !layout.lists_accounts {
             flags.extend(self.date_flag().map(String::from));
         }
         flags
@@ -253,7 +260,7 @@ impl<'a> Sample<'a> {
 
     /// Returns the flags for the columns of fees and states that the other flags ignore, and a
     /// warning for each column that may matter and is still ignored.
-    fn unread_columns(&self, shape: &Shape) -> (Vec<String>, Vec<String>) {
+    fn unread_columns(&self, shape: &GuessedColumns) -> (Vec<String>, Vec<String>) {
         let mut flags = Vec::new();
         if self.layout.lists_accounts || self.header.is_export() {
             return (flags, Vec::new());
@@ -270,23 +277,24 @@ impl<'a> Sample<'a> {
         let amount = self.find(Column::Amount);
         let may_lack_fees = shape.is_one_sided
             && self.layout.name_of(Column::Fee).is_none()
-            && !amount.is_some_and(|place| is_net_name(self.header.name(place)));
-        let has_charged = |place: &usize| self.cells(*place).any(|text| sign_of(text) != 0);
-        if let Some(place) = self.place_of_fees().filter(|place| may_lack_fees && has_charged(place)) {
-            let name = shell_word(&self.header.label(place));
+            && !amount.is_some_and(|index| is_net_name(self.header.name(index)));
+        let has_charged = |index: &usize| self.cells(*index).any(|text| sign_of(text) != 0);
+        if let Some(index) = self.index_of_fees().filter(|index| may_lack_fees && has_charged(index)) {
+            let name = shell_word(&self.header.label(index));
             flags.push(format!("--column fee=<{name}, or nothing if the amounts include the fees>"));
-            read.push(place);
+            read.push(index);
         }
         let unread = |skipped: &[usize]| {
-            let mut unread = Unread::new(self.header.unread().filter(|place| !skipped.contains(place)));
+            let mut unread =
+                IgnoredColumns::new(self.header.unread().filter(|index| !skipped.contains(index)));
             for row in self.below.iter().filter(|row| !self.header.is_skipped(row)) {
                 unread.observe(row);
             }
             unread
         };
-        for (place, flag) in unread(&read).skip_flags(&self.header) {
+        for (index, flag) in unread(&read).skip_flags(&self.header) {
             flags.push(flag);
-            read.push(place);
+            read.push(index);
         }
         (flags, unread(&read).warnings(&self.header, self.layout, amount))
     }
@@ -305,8 +313,8 @@ impl<'a> Sample<'a> {
     }
 
     /// Returns the indexes of the columns called `name`.
-    fn places_of(&self, name: &str) -> Vec<usize> {
-        (0..self.names.len()).filter(|place| self.names[*place] == name).collect()
+    fn indexes_of(&self, name: &str) -> Vec<usize> {
+        (0..self.names.len()).filter(|index| self.names[*index] == name).collect()
     }
 
     fn is_signed(&self) -> bool {
@@ -314,14 +322,14 @@ impl<'a> Sample<'a> {
     }
 
     /// Whether neither signs nor separate columns distinguish debits from credits.
-    fn needs_direction(&self, shape: &Shape) -> bool {
+    fn needs_direction(&self, shape: &GuessedColumns) -> bool {
         let columns = shape.amounts.iter().filter(|column| self.find(**column).is_some());
         shape.is_one_sided && columns.count() == 1 && !self.is_signed()
     }
 
     /// Returns the flags for the columns of accounts and amounts, and for the columns that go with
     /// them.
-    fn column_flags(&self, shape: &Shape) -> Vec<String> {
+    fn column_flags(&self, shape: &GuessedColumns) -> Vec<String> {
         let layout = self.layout;
         let is_one_sided = shape.is_one_sided;
         let mut columns = [shape.accounts, shape.amounts].concat();
@@ -339,8 +347,8 @@ impl<'a> Sample<'a> {
         let mut flags = Vec::new();
         for column in &columns {
             match self.find(*column) {
-                Some(place) if *column == Column::Amount && shape.has_charges => {
-                    flags.push(format!("--column debit={}", shell_word(&self.header.label(place))));
+                Some(index) if *column == Column::Amount && shape.has_charges => {
+                    flags.push(format!("--column debit={}", shell_word(&self.header.label(index))));
                 }
                 _ => flags.extend(self.rename(*column)),
             }
@@ -364,24 +372,24 @@ impl<'a> Sample<'a> {
     /// Returns the `--column` flag that gives `column` its name in the file, if that flag is
     /// needed.
     fn rename(&self, column: Column) -> Option<String> {
-        let place = self.find(column)?;
-        let name = &self.row.cells.get(place)?.text;
+        let index = self.find(column)?;
+        let name = &self.row.cells.get(index)?.text;
         if name.trim().is_empty() {
-            return Some(format!("--column {column}={}", shell_word(&self.header.label(place))));
+            return Some(format!("--column {column}={}", shell_word(&self.header.label(index))));
         }
-        let twins = self.places_of(&self.names[place]);
-        let number = match twins.iter().position(|twin| *twin == place) {
+        let twins = self.indexes_of(&self.names[index]);
+        let number = match twins.iter().position(|twin| *twin == index) {
             Some(rank) if twins.len() > 1 => format!("#{}", rank + 1),
             _ => String::new(),
         };
-        let is_needed = self.header.place(column) != Some(place) && normalized(name) != column.name();
+        let is_needed = self.header.index_of(column) != Some(index) && normalized(name) != column.name();
         is_needed.then(|| format!("--column {column}={}{number}", shell_word(name)))
     }
 
     fn derive_flag(&self) -> String {
         match self.names.iter().position(|name| TIMES.contains(&name.as_str())) {
-            Some(place) if self.find(Column::Date).is_none() => {
-                format!("--derive-keys={}", shell_word(&self.row.cells[place].text))
+            Some(index) if self.find(Column::Date).is_none() => {
+                format!("--derive-keys={}", shell_word(&self.row.cells[index].text))
             }
             _ => "--derive-keys".into(),
         }
@@ -390,10 +398,10 @@ impl<'a> Sample<'a> {
     /// Returns the flag that two-digit years need, unless the order of day and month is ambiguous.
     fn date_flag(&self) -> Option<&'static str> {
         let dates = self.cells_of(&[Column::Date]);
-        if Dates::new(self.layout.date_order).parse(dates.first()?) != Err(DateError::ShortYear) {
+        if DateParser::new(self.layout.date_order).parse(dates.first()?) != Err(DateError::ShortYear) {
             return None;
         }
-        let fits = |order| dates.iter().all(|text| Dates::new(Some(order)).parse(text).is_ok());
+        let fits = |order| dates.iter().all(|text| DateParser::new(Some(order)).parse(text).is_ok());
         match (fits(DateOrder::DayFirst), fits(DateOrder::MonthFirst)) {
             (true, false) => Some("--day-first"),
             (true, true) if dates[0].contains(char::is_alphabetic) && !dates[0].contains(':') => {

@@ -4,31 +4,31 @@ use std::fmt::Display;
 
 use smol_str::{SmolStr, StrExt};
 
-use super::amount::{AmountError, Unit};
+use super::amount::{AmountError, AmountUnit};
 use super::balances::SKIP_CHECK;
-use super::layout::{Column, Layout};
-use super::mistake::Mistake;
-use super::source::{SAVE_AS_UTF8, Source};
-use super::survey::{Survey, inexact_digits, sign_of_direction};
-use super::table::Header;
+use super::layout::{Column, CsvLayout};
+use super::mistake::ImportMistake;
+use super::source::{InputFile, SAVE_AS_UTF8};
+use super::survey::{CsvSurvey, inexact_digits, sign_of_direction};
+use super::table::CsvHeader;
 use crate::base::print::layout::joined;
 use crate::ledger::{Account, Amount, Date, Invalid, Limit, NamedTransfer};
-use crate::operate::csv::{Row, is_digits, is_spreadsheet_value};
+use crate::operate::csv::{CsvRow, is_digits, is_spreadsheet_value};
 use crate::runner::set_file::cell::excerpt;
 
 /// A parser for the rows of a file whose columns and spellings have been determined.
-pub(super) struct Reading<'s> {
-    pub source: &'s Source,
-    pub layout: &'s Layout,
-    pub header: Header,
-    survey: Survey,
+pub(super) struct RowParser<'s> {
+    pub source: &'s InputFile,
+    pub layout: &'s CsvLayout,
+    pub header: CsvHeader,
+    survey: CsvSurvey,
 }
 
-impl<'s> Reading<'s> {
-    pub(super) fn new(source: &'s Source, layout: &'s Layout) -> Result<Reading<'s>, Mistake> {
-        let header = Header::find(source, layout)?;
-        let survey = Survey::of(source, &header, layout)?;
-        Ok(Reading { source, layout, header, survey })
+impl<'s> RowParser<'s> {
+    pub(super) fn new(source: &'s InputFile, layout: &'s CsvLayout) -> Result<RowParser<'s>, ImportMistake> {
+        let header = CsvHeader::find(source, layout)?;
+        let survey = CsvSurvey::of(source, &header, layout)?;
+        Ok(RowParser { source, layout, header, survey })
     }
 
     /// Returns notes for the user on how the file is read.
@@ -36,9 +36,9 @@ impl<'s> Reading<'s> {
         let mut notes = Vec::new();
         let others = joined(self.header.others().map(|(_, name)| excerpt(name)));
         if !others.is_empty() {
-            notes.push(format!("these columns are passed over: {others}"));
+            notes.push(format!("these columns are ignored: {others}"));
         }
-        if let Some(line) = self.source.guessed_at {
+        if let Some(line) = self.source.first_non_utf8_line {
             notes.push(format!("line {line} is not UTF-8, so the file is read as Windows-1252"));
         }
         if let Some((line, text)) = &self.survey.round_number {
@@ -58,7 +58,7 @@ impl<'s> Reading<'s> {
 
     /// Returns a warning for each ignored column that may change what the rows mean.
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.survey.unread.warnings(&self.header, self.layout, self.header.place(Column::Amount))
+        self.survey.unread.warnings(&self.header, self.layout, self.header.index_of(Column::Amount))
     }
 
     /// The indexes of the ignored columns that contain amounts.
@@ -67,13 +67,13 @@ impl<'s> Reading<'s> {
     }
 
     /// Parses a cell as minor units. Returns `None` if it is not an amount.
-    pub(super) fn figure(&self, text: &str, unit: Unit) -> Option<i64> {
+    pub(super) fn figure(&self, text: &str, unit: AmountUnit) -> Option<i64> {
         self.survey.amounts.parse_signed(text, unit).ok()
     }
 
     /// Returns the running balance, if the row has one. It may end with a direction, as in `20.00
     /// DR`.
-    pub(super) fn balance(&self, row: &Row, unit: Unit) -> Result<Option<i64>, Mistake> {
+    pub(super) fn balance(&self, row: &CsvRow, unit: AmountUnit) -> Result<Option<i64>, ImportMistake> {
         let text = self.text(row, Column::Balance).trim();
         if matches!(text, "" | "-") {
             return Ok(None);
@@ -88,18 +88,18 @@ impl<'s> Reading<'s> {
         }
     }
 
-    pub(super) fn text<'a>(&self, row: &'a Row, column: Column) -> &'a str {
+    pub(super) fn text<'a>(&self, row: &'a CsvRow, column: Column) -> &'a str {
         &self.header.cell(row, column).text
     }
 
     /// Returns the mistake for a cell. `what` continues a sentence about the cell.
-    pub(super) fn wrong(&self, row: &Row, column: Column, what: impl Display) -> Mistake {
-        Mistake::at(row.line, format!("the {column} {} {what}", excerpt(self.text(row, column))))
+    pub(super) fn wrong(&self, row: &CsvRow, column: Column, what: impl Display) -> ImportMistake {
+        ImportMistake::at(row.line, format!("the {column} {} {what}", excerpt(self.text(row, column))))
     }
 
-    fn required<'a>(&self, row: &'a Row, column: Column) -> Result<&'a str, Mistake> {
+    fn required<'a>(&self, row: &'a CsvRow, column: Column) -> Result<&'a str, ImportMistake> {
         match self.text(row, column) {
-            "" => Err(Mistake::at(
+            "" => Err(ImportMistake::at(
                 row.line,
                 format!(
                     "the column {column} is empty; fill it in, or delete the row if it is a total or a remark"
@@ -110,7 +110,7 @@ impl<'s> Reading<'s> {
     }
 
     /// The currency of a row, if its cell or a flag gives one.
-    fn currency(&self, row: &Row) -> Result<Option<SmolStr>, Mistake> {
+    fn currency(&self, row: &CsvRow) -> Result<Option<SmolStr>, ImportMistake> {
         match (self.text(row, Column::Currency).trim(), self.layout.currency.as_deref()) {
             ("", given) => Ok(given.map(SmolStr::new)),
             (cell, Some(given)) if !cell.eq_ignore_ascii_case(given) => Err(self.wrong(
@@ -122,31 +122,31 @@ impl<'s> Reading<'s> {
         }
     }
 
-    pub(super) fn account(&self, row: &Row, column: Column) -> Result<Account, Mistake> {
+    pub(super) fn account(&self, row: &CsvRow, column: Column) -> Result<Account, ImportMistake> {
         account_in(self.required(row, column)?, self.currency(row)?.as_deref())
-            .map_err(|what| Mistake::at(row.line, format!("in the column {column}, {what}")))
+            .map_err(|what| ImportMistake::at(row.line, format!("in the column {column}, {what}")))
     }
 
     /// Returns the row's idempotency key. It rejects a key that may have been altered, because a
     /// key that differs from the one in an earlier import would move the money again.
-    pub(super) fn key<'a>(&self, row: &'a Row) -> Result<&'a str, Mistake> {
+    pub(super) fn key<'a>(&self, row: &'a CsvRow) -> Result<&'a str, ImportMistake> {
         let key = self.required(row, Column::Key)?;
-        let is_cut = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
-        if (is_cut || is_spreadsheet_value(key)) && !self.header.cell(row, Column::Key).is_marked {
+        let is_rounded = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
+        if (is_rounded || is_spreadsheet_value(key)) && !self.header.cell(row, Column::Key).is_marked {
             let what = "looks as if a spreadsheet has changed it; load the original with this column as text, \
                         or put an apostrophe before a key that is meant like this";
             return Err(self.wrong(row, Column::Key, what));
         }
-        if self.source.guessed_at.is_some() && !key.is_ascii() {
+        if self.source.first_non_utf8_line.is_some() && !key.is_ascii() {
             return Err(self.wrong(row, Column::Key, format!("is in an unknown encoding; {SAVE_AS_UTF8}")));
         }
         Ok(key)
     }
 
     /// Returns the text of an amount or a limit.
-    fn number<'a>(&self, row: &'a Row, column: Column) -> Result<&'a str, Mistake> {
+    fn number<'a>(&self, row: &'a CsvRow, column: Column) -> Result<&'a str, ImportMistake> {
         let text = self.required(row, column)?;
-        let next = self.header.place(column).and_then(|place| row.cells.get(place + 1));
+        let next = self.header.index_of(column).and_then(|index| row.cells.get(index + 1));
         // If the rows differ in length, an extra cell does not reveal that a comma has split a
         // number.
         if let Some(next) = next.filter(|next| may_continue(text, &next.text))
@@ -162,24 +162,28 @@ impl<'s> Reading<'s> {
         Ok(text)
     }
 
-    pub(super) fn unit<'a>(&self, row: &Row, account: &'a Account) -> Result<Unit<'a>, Mistake> {
+    pub(super) fn unit<'a>(
+        &self,
+        row: &CsvRow,
+        account: &'a Account,
+    ) -> Result<AmountUnit<'a>, ImportMistake> {
         let currency = account.currency();
         let decimals = self.layout.decimals_of(currency);
         if decimals.is_none() && !self.layout.decimals.is_empty() {
-            return Err(Mistake::at(
+            return Err(ImportMistake::at(
                 row.line,
                 format!("--decimals does not cover {currency}; add it, as in --decimals {currency}=2"),
             ));
         }
-        Ok(Unit { currency, decimals })
+        Ok(AmountUnit { currency, decimals })
     }
 
-    fn amount(&self, row: &Row, column: Column, account: &Account) -> Result<Amount, Mistake> {
+    fn amount(&self, row: &CsvRow, column: Column, account: &Account) -> Result<Amount, ImportMistake> {
         let amount = self.survey.amounts.parse(self.number(row, column)?, self.unit(row, account)?);
         amount.map_err(|what| self.wrong(row, column, what))
     }
 
-    pub(super) fn limit(&self, row: &Row, account: &Account) -> Result<Limit, Mistake> {
+    pub(super) fn limit(&self, row: &CsvRow, account: &Account) -> Result<Limit, ImportMistake> {
         match self.text(row, Column::Limit).trim() {
             "" => Ok(Limit::ZERO),
             text if text.eq_ignore_ascii_case("none") => Ok(Limit::NONE),
@@ -187,7 +191,7 @@ impl<'s> Reading<'s> {
         }
     }
 
-    pub(super) fn date(&self, row: &Row) -> Result<Option<Date>, Mistake> {
+    pub(super) fn date(&self, row: &CsvRow) -> Result<Option<Date>, ImportMistake> {
         // In a statement, the missing date may be all that distinguishes a total from a payment.
         let is_required = self.layout.is_one_sided() && self.header.has(Column::Date);
         if !is_required && self.text(row, Column::Date).trim().is_empty() {
@@ -197,7 +201,7 @@ impl<'s> Reading<'s> {
         date.map(Some).map_err(|what| self.wrong(row, Column::Date, what))
     }
 
-    pub(super) fn transfer(&self, row: &Row) -> Result<NamedTransfer, Mistake> {
+    pub(super) fn transfer(&self, row: &CsvRow) -> Result<NamedTransfer, ImportMistake> {
         if let Some(counter_account) = &self.layout.counter_account {
             return self.one_sided_transfer(row, counter_account);
         }
@@ -207,25 +211,29 @@ impl<'s> Reading<'s> {
     }
 
     /// The account to which a one-sided row belongs.
-    pub(super) fn own_account(&self, row: &Row) -> Result<Account, Mistake> {
+    pub(super) fn own_account(&self, row: &CsvRow) -> Result<Account, ImportMistake> {
         match &self.layout.statement_of {
             Some(name) => account_in(name, self.currency(row)?.as_deref())
-                .map_err(|what| Mistake::at(row.line, format!("in --statement-of, {what}"))),
+                .map_err(|what| ImportMistake::at(row.line, format!("in --statement-of, {what}"))),
             None => self.account(row, Column::Account),
         }
     }
 
-    fn one_sided_transfer(&self, row: &Row, counter_account: &str) -> Result<NamedTransfer, Mistake> {
+    fn one_sided_transfer(
+        &self,
+        row: &CsvRow,
+        counter_account: &str,
+    ) -> Result<NamedTransfer, ImportMistake> {
         let account = self.own_account(row)?;
         let other = account_in(counter_account, Some(account.currency()))
-            .map_err(|what| Mistake::at(row.line, format!("in --counter-account, {what}")))?;
+            .map_err(|what| ImportMistake::at(row.line, format!("in --counter-account, {what}")))?;
         let change = self.change(row, self.unit(row, &account)?)?;
         let (from, to) = if change < 0 { (account, other) } else { (other, account) };
         Ok(NamedTransfer { from, to, amount: Amount(change.unsigned_abs()) })
     }
 
     /// The effect of a one-sided row on its account: positive for a credit, negative for a debit.
-    pub(super) fn change(&self, row: &Row, unit: Unit) -> Result<i64, Mistake> {
+    pub(super) fn change(&self, row: &CsvRow, unit: AmountUnit) -> Result<i64, ImportMistake> {
         let gross = self.change_before_fee(row, unit)?;
         let fee = self.signed_or_zero(row, Column::Fee, unit)?;
         if fee < 0 && self.survey.has_positive_fee {
@@ -236,16 +244,16 @@ impl<'s> Reading<'s> {
         net.ok_or_else(|| self.wrong(row, Column::Fee, AmountError::TooLarge))
     }
 
-    fn signed(&self, row: &Row, column: Column, unit: Unit) -> Result<i64, Mistake> {
+    fn signed(&self, row: &CsvRow, column: Column, unit: AmountUnit) -> Result<i64, ImportMistake> {
         let amount = self.survey.amounts.parse_signed(self.number(row, column)?, unit);
         amount.map_err(|what| self.wrong(row, column, what))
     }
 
-    fn signed_or_zero(&self, row: &Row, column: Column, unit: Unit) -> Result<i64, Mistake> {
+    fn signed_or_zero(&self, row: &CsvRow, column: Column, unit: AmountUnit) -> Result<i64, ImportMistake> {
         if matches!(self.text(row, column).trim(), "" | "-") { Ok(0) } else { self.signed(row, column, unit) }
     }
 
-    pub(super) fn change_before_fee(&self, row: &Row, unit: Unit) -> Result<i64, Mistake> {
+    pub(super) fn change_before_fee(&self, row: &CsvRow, unit: AmountUnit) -> Result<i64, ImportMistake> {
         let signed = |column| self.signed(row, column, unit);
         let optional = |column| self.signed_or_zero(row, column, unit);
         let marked = |column| match sign_of_direction(self.required(row, Column::Direction)?) {
@@ -272,7 +280,7 @@ impl<'s> Reading<'s> {
         } else {
             return Ok(credit - debit.abs());
         };
-        Err(Mistake::at(row.line, what))
+        Err(ImportMistake::at(row.line, what))
     }
 }
 

@@ -4,8 +4,8 @@
 //! The bank treats a request that differs only in its date or memo as a retry. In a file, that is
 //! more likely a new payment under an old idempotency key, which must not be dropped silently.
 
-use super::mistake::{Mistake, Mistakes};
-use super::plan::{Plan, Step, stamp_in};
+use super::mistake::{ImportMistake, Mistakes};
+use super::plan::{ImportPlan, ImportStep, stamp_in};
 use super::{ImportArgs, UNREADABLE};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::print::layout::count;
@@ -18,51 +18,51 @@ const PAGE: usize = 1000;
 /// so to keep a large import fast, it gets only one more read for every [`DUPLICATES_PER_READ`]
 /// duplicates.
 const FREE_READS: usize = 1000;
-const REPETITIONS_PER_READ: usize = 200;
+const DUPLICATES_PER_READ: usize = 200;
 
-pub(super) struct Comparison {
+pub(super) struct DuplicateChecker {
     bank: Bank,
-    access: Access,
+    access: ReadMethod,
     reads: usize,
-    repetitions: usize,
+    duplicates: usize,
     compared: usize,
     differences: Mistakes,
 }
 
 /// The fastest way of reading entries that has not failed yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
+enum ReadMethod {
     /// Reading ranges of the journal, which needs all shards and the right to read all accounts.
     Journal,
     Keys,
     None,
 }
 
-impl Comparison {
-    pub(super) fn new(bank: Bank) -> Comparison {
-        Comparison {
+impl DuplicateChecker {
+    pub(super) fn new(bank: Bank) -> DuplicateChecker {
+        DuplicateChecker {
             bank,
-            access: Access::Journal,
+            access: ReadMethod::Journal,
             reads: 0,
-            repetitions: 0,
+            duplicates: 0,
             compared: 0,
             differences: Mistakes::default(),
         }
     }
 
     /// Compares the payments among `steps` that the bank reported as duplicates.
-    pub(super) fn add(&mut self, steps: &[Step], results: &[Result<Executed, Error>]) {
+    pub(super) fn add(&mut self, steps: &[ImportStep], results: &[Result<Executed, Error>]) {
         let repeated = steps.iter().zip(results).filter_map(|(step, result)| match result {
             Ok(executed) if executed.is_repeated && step.request.kind.pays() => Some((executed.stamp, step)),
             _ => None,
         });
-        let mut repeated: Vec<(Stamp, &Step)> = repeated.collect();
+        let mut repeated: Vec<(Stamp, &ImportStep)> = repeated.collect();
         repeated.sort_unstable_by_key(|(stamp, _)| *stamp);
-        self.repetitions += repeated.len();
+        self.duplicates += repeated.len();
         let mut entries: Vec<Entry> = Vec::new();
-        for (place, (stamp, step)) in repeated.iter().enumerate() {
-            if self.access != Access::Journal || entries.last().is_none_or(|last| last.stamp < *stamp) {
-                entries = self.read(&repeated[place..]);
+        for (index, (stamp, step)) in repeated.iter().enumerate() {
+            if self.access != ReadMethod::Journal || entries.last().is_none_or(|last| last.stamp < *stamp) {
+                entries = self.read(&repeated[index..]);
             }
             if let Ok(found) = entries.binary_search_by_key(stamp, |entry| entry.stamp) {
                 self.compare(step, &entries[found]);
@@ -72,20 +72,20 @@ impl Comparison {
 
     /// Reads the entry of the first step in `wanted`, and of as many others as the same read
     /// returns.
-    fn read(&mut self, wanted: &[(Stamp, &Step)]) -> Vec<Entry> {
-        let (first, Step { request, .. }) = wanted[0];
+    fn read(&mut self, wanted: &[(Stamp, &ImportStep)]) -> Vec<Entry> {
+        let (first, ImportStep { request, .. }) = wanted[0];
         let (last, _) = wanted[wanted.len() - 1];
-        while self.reads < FREE_READS + self.repetitions / REPETITIONS_PER_READ {
+        while self.reads < FREE_READS + self.duplicates / DUPLICATES_PER_READ {
             self.reads += 1;
             let (entries, fallback) = match self.access {
-                Access::Journal => {
-                    (self.bank.journal(Selection::ALL.from(first).to(last).count(PAGE)), Access::Keys)
+                ReadMethod::Journal => {
+                    (self.bank.journal(Selection::ALL.from(first).to(last).count(PAGE)), ReadMethod::Keys)
                 }
-                Access::Keys => (
+                ReadMethod::Keys => (
                     self.bank.lookup_key(&request.account, request.key.as_deref().unwrap_or_default()),
-                    Access::None,
+                    ReadMethod::None,
                 ),
-                Access::None => break,
+                ReadMethod::None => break,
             };
             match entries {
                 Ok(entries) => return entries,
@@ -95,7 +95,7 @@ impl Comparison {
         Vec::new()
     }
 
-    fn compare(&mut self, Step { line, request }: &Step, entry: &Entry) {
+    fn compare(&mut self, ImportStep { line, request }: &ImportStep, entry: &Entry) {
         self.compared += 1;
         let mut differences = Vec::new();
         if entry.date != request.date {
@@ -117,7 +117,7 @@ impl Comparison {
                 entry.key,
                 differences.join(" and ")
             );
-            self.differences.add(Mistake::at(*line, what));
+            self.differences.add(ImportMistake::at(*line, what));
         }
     }
 
@@ -126,8 +126,8 @@ impl Comparison {
         if let Err(differences) = self.differences.with_advice(Some(advice.into())).into_result() {
             args.warn(&differences.to_string());
         }
-        if self.compared < self.repetitions {
-            let rest = count((self.repetitions - self.compared) as u64, "transaction");
+        if self.compared < self.duplicates {
+            let rest = count((self.duplicates - self.compared) as u64, "transaction");
             args.note(&format!("date and memo were not compared for {rest} that the bank had already"));
         }
     }
@@ -136,7 +136,7 @@ impl Comparison {
 /// Returns the lines of an export that originate in the importing bank itself, or in the bank from
 /// whose backup it was restored. They must be skipped: their account changes may have no keys, and
 /// would take effect again.
-pub(super) fn own_lines(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandError> {
+pub(super) fn lines_from_this_bank(bank: &Bank, plan: &ImportPlan) -> Result<Vec<usize>, CommandError> {
     let mut stamps = &plan.stamps[..];
     if stamps.is_empty() {
         return Ok(Vec::new());
@@ -151,10 +151,10 @@ pub(super) fn own_lines(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandE
             }
             entries => entries.or_usage(UNREADABLE)?,
         };
-        let place_of = |entry: &Entry| stamps.binary_search_by_key(&entry.stamp, |(stamp, _)| *stamp).ok();
-        let places: Vec<usize> = entries.iter().filter_map(place_of).collect();
-        let Some(reached) = places.last() else { break };
-        lines.extend(places.iter().map(|place| stamps[*place].1));
+        let index_of = |entry: &Entry| stamps.binary_search_by_key(&entry.stamp, |(stamp, _)| *stamp).ok();
+        let indexes: Vec<usize> = entries.iter().filter_map(index_of).collect();
+        let Some(reached) = indexes.last() else { break };
+        lines.extend(indexes.iter().map(|index| stamps[*index].1));
         stamps = &stamps[reached + 1..];
     }
     lines.extend(lines_with_own_stamps(bank, plan, may_read_journal)?);
@@ -168,7 +168,7 @@ pub(super) fn own_lines(bank: &Bank, plan: &Plan) -> Result<Vec<usize>, CommandE
 /// because the journal finds them faster.
 fn lines_with_own_stamps(
     bank: &Bank,
-    plan: &Plan,
+    plan: &ImportPlan,
     may_read_journal: bool,
 ) -> Result<Vec<usize>, CommandError> {
     let mut lines = Vec::new();

@@ -10,17 +10,17 @@ use std::collections::HashSet;
 
 use super::ImportArgs;
 use super::mistake::Occurrences;
-use super::plan::{Contents, Plan, key_of};
+use super::plan::{FileKind, ImportPlan, key_of};
 use crate::base::print::progress::counter;
 use crate::client::{Bank, Error, Executed};
 use crate::ledger::reversal::is_partial_key;
 use crate::ledger::{Account, Cause, Entry, EntryKind, Kind, Request, Stamp, State};
 
-type Results = Vec<Result<Executed, Error>>;
+type RequestResults = Vec<Result<Executed, Error>>;
 
 const ALTERED: &str = "an earlier import has booked these payments with FORCE or as another type, so they are not \
-                       booked again; the bank refuses their repetition although they are paid, and REVERSE may not \
-                       know an earlier refund; import into a new bank to mend that";
+                       booked again; the bank refuses a retry of them although they are paid, and REVERSE may not \
+                       know an earlier refund; import into a new bank to fix that";
 
 /// A `POST` of the file.
 pub(super) struct Post {
@@ -41,8 +41,12 @@ pub(super) struct Replays<'a> {
 impl<'a> Replays<'a> {
     /// Checks whether the bank accepts replays, and removes from the plan the posts that the bank
     /// already has as transfers.
-    pub(super) fn prepare(bank: &'a Bank, plan: &mut Plan, args: &ImportArgs) -> Result<Replays<'a>, Error> {
-        let is_journal = plan.contents == Contents::Journal;
+    pub(super) fn prepare(
+        bank: &'a Bank,
+        plan: &mut ImportPlan,
+        args: &ImportArgs,
+    ) -> Result<Replays<'a>, Error> {
+        let is_journal = plan.contents == FileKind::Journal;
         let mut replays = Replays { bank, is_journal, obstacle: None, altered: Occurrences::default() };
         if let Some(account) = &plan.first_replayed {
             replays.obstacle = find_obstacle(bank, account)?;
@@ -56,7 +60,7 @@ impl<'a> Replays<'a> {
         Ok(replays)
     }
 
-    fn skip_altered_posts(&mut self, plan: &mut Plan) -> Result<(), Error> {
+    fn skip_altered_posts(&mut self, plan: &mut ImportPlan) -> Result<(), Error> {
         let mut lines = Vec::new();
         let mut unreadable = HashSet::new();
         let bar = counter("checking reservation");
@@ -93,8 +97,8 @@ impl<'a> Replays<'a> {
     pub(super) fn execute(
         &mut self,
         mut requests: Vec<Request>,
-        call: impl Fn(Vec<Request>) -> Results,
-    ) -> Results {
+        call: impl Fn(Vec<Request>) -> RequestResults,
+    ) -> RequestResults {
         if !self.is_journal {
             return call(requests);
         }
@@ -103,7 +107,7 @@ impl<'a> Replays<'a> {
                 request.is_replayed = needs_mark(request);
             }
         }
-        let mut all = Results::new();
+        let mut all = RequestResults::new();
         let mut goes_on = true;
         while goes_on && all.len() < requests.len() {
             let rest = &requests[all.len()..];
@@ -146,7 +150,7 @@ impl<'a> Replays<'a> {
                         .entry(line.stamp)
                         .ok()
                         .flatten()
-                        .is_some_and(|whole| whole.transfers == *request.transfers)
+                        .is_some_and(|full_entry| full_entry.transfers == *request.transfers)
             }
             // These two are refused if a block of their key or a late `POST` came after them.
             Kind::Hold { .. } => line.kind == EntryKind::Hold && line.transfers == *request.transfers,

@@ -2,56 +2,56 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::balances::Balances;
+use super::balances::BalanceChecker;
 use super::keys::{DerivedKeys, KeyUses, Reuse};
-use super::layout::{Column, Layout, SkippedRows};
-use super::mistake::{MAX_LISTED, Mistake, Mistakes, Occurrences, repeats};
-use super::plan::{Contents, Plan, Step};
-use super::reading::Reading;
-use super::source::Source;
+use super::layout::{Column, CsvLayout, SkippedRows};
+use super::mistake::{ImportMistake, MAX_LISTED, Mistakes, Occurrences, repeats};
+use super::plan::{FileKind, ImportPlan, ImportStep};
+use super::reading::RowParser;
+use super::source::InputFile;
 use super::suspects::Suspects;
 use crate::base::print::layout::joined;
 use crate::base::print::progress::counter;
 use crate::base::types::{Transfer, digits};
 use crate::ledger::{Amount, Invalid, Kind, NamedTransfer, Request, State};
-use crate::operate::csv::Row;
+use crate::operate::csv::CsvRow;
 
 /// Checks a whole file and returns its plan. Each request must be valid, and no key may be used for
 /// two different requests.
-pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
-    let reading = Reading::new(source, layout)?;
-    let mut pass = Pass {
-        reading: &reading,
-        plan: Plan::new(if layout.lists_accounts { Contents::Accounts } else { Contents::Transfers })?,
+pub(super) fn plan(source: &InputFile, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
+    let parser = RowParser::new(source, layout)?;
+    let mut builder = PlanBuilder {
+        parser: &parser,
+        plan: ImportPlan::new(if layout.lists_accounts { FileKind::Accounts } else { FileKind::Transfers })?,
         mistakes: Mistakes::default(),
         remarks: Remarks::default(),
-        balances: Balances::new(&reading),
+        balances: BalanceChecker::new(&parser),
         derived_keys: DerivedKeys::default(),
         key_uses: KeyUses::default(),
         skipped_legs: SkippedLegs::default(),
-        transaction: Transaction::default(),
+        transaction: OpenTransaction::default(),
     };
-    let mut body = reading.header.body(source)?;
-    let mut row = Row::default();
+    let mut body = parser.header.body(source)?;
+    let mut row = CsvRow::default();
     let bar = counter("checking line");
     loop {
         let added = match body.read(&mut row) {
-            Ok(true) if reading.header.is_skipped(&row) => {
-                pass.skip(&row);
+            Ok(true) if parser.header.is_skipped(&row) => {
+                builder.skip(&row);
                 Ok(())
             }
-            Ok(true) if layout.lists_accounts => pass.add_account(&row),
-            Ok(true) => pass.add_transfer(&row, body.header_line),
-            Ok(false) => return pass.finish(),
+            Ok(true) if layout.lists_accounts => builder.add_account(&row),
+            Ok(true) => builder.add_transfer(&row, body.header_line),
+            Ok(false) => return builder.finish(),
             Err(mistake) => Err(mistake),
         };
         if let Err(mistake) = added {
-            let can_go_on = matches!(mistake, Mistake::Line(..));
-            pass.mistakes.add(mistake);
-            pass.balances.interrupt();
-            pass.transaction.last_mistake = Some(row.line);
+            let can_go_on = matches!(mistake, ImportMistake::Line(..));
+            builder.mistakes.add(mistake);
+            builder.balances.restart();
+            builder.transaction.last_mistake = Some(row.line);
             if !can_go_on {
-                return Err(pass.mistakes);
+                return Err(builder.mistakes);
             }
         }
         bar.set_position(row.line as u64);
@@ -60,8 +60,8 @@ pub(super) fn plan(source: &Source, layout: &Layout) -> Result<Plan, Mistakes> {
 
 /// The transaction to which the next row may belong.
 #[derive(Default)]
-struct Transaction {
-    step: Option<Step>,
+struct OpenTransaction {
+    step: Option<ImportStep>,
     /// The line of each transfer.
     lines: Vec<usize>,
     /// Whether all of the transaction's rows have a leg number.
@@ -71,7 +71,7 @@ struct Transaction {
     last_mistake: Option<usize>,
 }
 
-impl Transaction {
+impl OpenTransaction {
     fn may_lack_rows(&self, first_line: usize) -> bool {
         self.last_mistake.is_some_and(|line| line + 1 >= first_line)
     }
@@ -85,27 +85,27 @@ struct SkippedLegs {
 }
 
 impl SkippedLegs {
-    fn add(&mut self, reading: &Reading, row: &Row) {
-        let own = account_and_key(reading, row);
-        if self.account_and_key != own {
-            *self = SkippedLegs { account_and_key: own.map(String::from), numbers: BTreeSet::new() };
+    fn add(&mut self, parser: &RowParser, row: &CsvRow) {
+        let of_row = account_and_key(parser, row);
+        if self.account_and_key != of_row {
+            *self = SkippedLegs { account_and_key: of_row.map(String::from), numbers: BTreeSet::new() };
         }
-        self.numbers.extend(digits::<usize>(leg_number(reading, row)));
+        self.numbers.extend(digits::<usize>(leg_number(parser, row)));
     }
 
     /// Returns the number that `leg`, the leg of `row`, has among the legs that are not skipped.
-    fn place(&self, reading: &Reading, row: &Row, leg: usize) -> usize {
-        let is_same = self.account_and_key == account_and_key(reading, row);
+    fn renumber(&self, parser: &RowParser, row: &CsvRow, leg: usize) -> usize {
+        let is_same = self.account_and_key == account_and_key(parser, row);
         if is_same { leg - self.numbers.range(..leg).count() } else { leg }
     }
 }
 
-fn account_and_key<'a>(reading: &Reading, row: &'a Row) -> [&'a str; 2] {
-    [Column::Account, Column::Key].map(|column| reading.text(row, column))
+fn account_and_key<'a>(parser: &RowParser, row: &'a CsvRow) -> [&'a str; 2] {
+    [Column::Account, Column::Key].map(|column| parser.text(row, column))
 }
 
-fn leg_number<'a>(reading: &Reading, row: &'a Row) -> &'a str {
-    reading.text(row, Column::Leg).trim_end_matches(".0")
+fn leg_number<'a>(parser: &RowParser, row: &'a CsvRow) -> &'a str {
+    parser.text(row, Column::Leg).trim_end_matches(".0")
 }
 
 /// The notes and warnings for the user about a valid file.
@@ -124,63 +124,63 @@ struct Remarks {
     lost_states: Vec<String>,
 }
 
-struct Pass<'a> {
-    reading: &'a Reading<'a>,
-    plan: Plan,
+struct PlanBuilder<'a> {
+    parser: &'a RowParser<'a>,
+    plan: ImportPlan,
     mistakes: Mistakes,
     remarks: Remarks,
-    balances: Balances,
+    balances: BalanceChecker,
     derived_keys: DerivedKeys,
     key_uses: KeyUses,
     skipped_legs: SkippedLegs,
-    transaction: Transaction,
+    transaction: OpenTransaction,
 }
 
-impl Pass<'_> {
-    fn push(&mut self, step: &Step) -> Result<(), Mistake> {
-        if self.reading.layout.key_columns.is_none() {
+impl PlanBuilder<'_> {
+    fn push(&mut self, step: &ImportStep) -> Result<(), ImportMistake> {
+        if self.parser.layout.key_columns.is_none() {
             self.key_uses.add(step);
         }
         Ok(self.plan.push(step)?)
     }
 
     /// Skips a row that matches `--skip-rows`.
-    fn skip(&mut self, row: &Row) {
+    fn skip(&mut self, row: &CsvRow) {
         self.remarks.skipped.add(|| format!("line {} is left out by --skip-rows", row.line));
-        self.remarks.found_values.extend(self.reading.header.skips(row));
-        self.skipped_legs.add(self.reading, row);
+        self.remarks.found_values.extend(self.parser.header.skips(row));
+        self.skipped_legs.add(self.parser, row);
         // A skipped row that has a balance may have changed the balance.
-        if !self.reading.text(row, Column::Balance).trim().is_empty() {
-            self.balances.interrupt();
+        if !self.parser.text(row, Column::Balance).trim().is_empty() {
+            self.balances.restart();
         }
     }
 
-    fn add_account(&mut self, row: &Row) -> Result<(), Mistake> {
-        self.remarks.suspects.check_quotes(&self.reading.header, row)?;
-        let account = self.reading.account(row, Column::Account)?;
-        let limit = self.reading.limit(row, &account)?;
+    fn add_account(&mut self, row: &CsvRow) -> Result<(), ImportMistake> {
+        self.remarks.suspects.check_quotes(&self.parser.header, row)?;
+        let account = self.parser.account(row, Column::Account)?;
+        let limit = self.parser.limit(row, &account)?;
         if account.is_world() {
             return Ok(());
         }
         if let Some(state) =
-            State::from_name(self.reading.text(row, Column::State)).filter(|state| *state != State::Open)
+            State::from_name(self.parser.text(row, Column::State)).filter(|state| *state != State::Open)
         {
             self.remarks.lost_states.push(format!("{account} is {state}"));
         }
-        self.push(&Step { line: row.line, request: Request::open(&account, limit) })
+        self.push(&ImportStep { line: row.line, request: Request::open(&account, limit) })
     }
 
     /// Adds a row of transfers. Rows form one transaction only if they have the same key, and name
     /// that key's account in the column `account`.
-    fn add_transfer(&mut self, row: &Row, header_line: usize) -> Result<(), Mistake> {
-        let reading = self.reading;
+    fn add_transfer(&mut self, row: &CsvRow, header_line: usize) -> Result<(), ImportMistake> {
+        let parser = self.parser;
         let Some(mut step) = self.single_transfer(row, header_line)? else { return Ok(()) };
-        if reading.layout.is_one_sided() || reading.text(row, Column::Account).is_empty() {
+        if parser.layout.is_one_sided() || parser.text(row, Column::Account).is_empty() {
             self.end_transaction()?;
             return self.push(&step);
         }
-        step.request.account = reading.account(row, Column::Account)?;
-        let has_same_key = |open: &Step| {
+        step.request.account = parser.account(row, Column::Account)?;
+        let has_same_key = |open: &ImportStep| {
             open.request.key == step.request.key && open.request.account == step.request.account
         };
         if !self.transaction.step.as_ref().is_some_and(has_same_key) {
@@ -191,19 +191,23 @@ impl Pass<'_> {
 
     /// Returns the step for one row as if it were a transaction of its own, or `None` if the row is
     /// skipped.
-    fn single_transfer(&mut self, row: &Row, header_line: usize) -> Result<Option<Step>, Mistake> {
-        let reading = self.reading;
-        let layout = reading.layout;
+    fn single_transfer(
+        &mut self,
+        row: &CsvRow,
+        header_line: usize,
+    ) -> Result<Option<ImportStep>, ImportMistake> {
+        let parser = self.parser;
+        let layout = parser.layout;
         let line = row.line;
-        let key = layout.key_columns.is_none().then(|| reading.key(row)).transpose()?;
-        self.remarks.suspects.check_quotes(&reading.header, row)?;
-        let transfer = reading.transfer(row)?;
-        self.remarks.suspects.check_total(reading, row, &transfer)?;
-        self.balances.add(reading, row, header_line)?;
+        let key = layout.key_columns.is_none().then(|| parser.key(row)).transpose()?;
+        self.remarks.suspects.check_quotes(&parser.header, row)?;
+        let transfer = parser.transfer(row)?;
+        self.remarks.suspects.check_total(parser, row, &transfer)?;
+        self.balances.add(parser, row, header_line)?;
         let NamedTransfer { from, to, amount } = &transfer;
         if layout.skips_no_ops && (*amount == Amount(0) || from == to) {
-            self.remarks.no_ops.add(|| format!("line {line} moves no money, and is passed over"));
-            self.skipped_legs.add(reading, row);
+            self.remarks.no_ops.add(|| format!("line {line} moves no money, and is skipped"));
+            self.skipped_legs.add(parser, row);
             return Ok(None);
         }
         if layout.is_one_sided() || !layout.decimals.is_empty() || !layout.renamed.is_empty() || key.is_none()
@@ -212,10 +216,10 @@ impl Pass<'_> {
                 format!("line {line} is read as {amount} minor units from {from} to {to}")
             });
         }
-        let mut step = Step { line, request: Request::single(Kind::Transfer, transfer) };
-        step.request.date = reading.date(row)?;
-        step.request.memo = reading.text(row, Column::Memo).into();
-        step.request.labels.set_reference(reading.text(row, Column::Ref));
+        let mut step = ImportStep { line, request: Request::single(Kind::Transfer, transfer) };
+        step.request.date = parser.date(row)?;
+        step.request.memo = parser.text(row, Column::Memo).into();
+        step.request.labels.set_reference(parser.text(row, Column::Ref));
         match key {
             Some(key) => step.request.key = Some(key.into()),
             None => self.derive_key(&mut step, row, header_line)?,
@@ -223,18 +227,23 @@ impl Pass<'_> {
         match step.request.check_fields() {
             Ok(()) => Ok(Some(step)),
             Err(invalid @ (Invalid::ZeroAmount | Invalid::SameAccount(_))) => {
-                Err(Mistake::at(line, format!("{invalid} (--skip-no-ops passes such rows over)")))
+                Err(ImportMistake::at(line, format!("{invalid} (--skip-no-ops skips such rows)")))
             }
-            Err(invalid) => Err(Mistake::at(line, invalid)),
+            Err(invalid) => Err(ImportMistake::at(line, invalid)),
         }
     }
 
-    fn derive_key(&mut self, step: &mut Step, row: &Row, header_line: usize) -> Result<(), Mistake> {
+    fn derive_key(
+        &mut self,
+        step: &mut ImportStep,
+        row: &CsvRow,
+        header_line: usize,
+    ) -> Result<(), ImportMistake> {
         let cell = |index: &usize| row.cells.get(*index).map_or("", |cell| cell.text.as_str());
-        let (key, first) = self.derived_keys.derive(step, self.reading.header.key_places.iter().map(cell));
+        let (key, first) = self.derived_keys.derive(step, self.parser.header.key_indexes.iter().map(cell));
         step.request.key = Some(key);
-        if first < header_line && !self.reading.layout.allows_equal_rows {
-            return Err(Mistake::at(
+        if first < header_line && !self.parser.layout.allows_equal_rows {
+            return Err(ImportMistake::at(
                 row.line,
                 format!(
                     "this row equals line {first}, and the header in line {header_line} suggests that overlapping files \
@@ -249,24 +258,24 @@ impl Pass<'_> {
     }
 
     /// Adds a row to the open transaction, or begins one.
-    fn add_leg(&mut self, row: &Row, step: Step) -> Result<(), Mistake> {
-        let reading = self.reading;
+    fn add_leg(&mut self, row: &CsvRow, step: ImportStep) -> Result<(), ImportMistake> {
+        let parser = self.parser;
         let transaction = &mut self.transaction;
         let next = transaction.lines.len() + 1;
         let first_line = transaction.lines.first().copied().unwrap_or(row.line);
-        let number = leg_number(reading, row);
-        let leg = match digits(number).map(|leg| self.skipped_legs.place(reading, row, leg)) {
+        let number = leg_number(parser, row);
+        let leg = match digits(number).map(|leg| self.skipped_legs.renumber(parser, row, leg)) {
             Some(leg) if (1..=next).contains(&leg) => leg,
             _ if number.is_empty() || transaction.may_lack_rows(first_line) => next,
             _ => {
                 let what = format!(
-                    "stands where leg {next} is due; keep all rows of a transaction together and in order, or add --column leg="
+                    "appears where leg {next} is due; keep all rows of a transaction together and in order, or add --column leg="
                 );
-                return Err(reading.wrong(row, Column::Leg, what));
+                return Err(parser.wrong(row, Column::Leg, what));
             }
         };
         transaction.is_numbered = !number.is_empty() && (next == 1 || transaction.is_numbered);
-        let Some(Step { request, .. }) = &mut transaction.step else {
+        let Some(ImportStep { request, .. }) = &mut transaction.step else {
             transaction.lines.push(row.line);
             transaction.step = Some(step);
             return Ok(());
@@ -276,7 +285,7 @@ impl Pass<'_> {
             let what = format!(
                 "differs from an earlier row of the transaction of line {first_line}; give its rows one {column}"
             );
-            Err(reading.wrong(row, column, what))
+            Err(parser.wrong(row, column, what))
         };
         if request.date.zip(part.date).is_some_and(|(first, other)| first != other) {
             return differs(Column::Date);
@@ -300,7 +309,7 @@ impl Pass<'_> {
                 let what = format!(
                     "is another transfer in line {original}; delete one, or give each its own number"
                 );
-                return Err(reading.wrong(row, Column::Leg, what));
+                return Err(parser.wrong(row, Column::Leg, what));
             }
             None => {
                 request.transfers.extend(part.transfers);
@@ -312,19 +321,19 @@ impl Pass<'_> {
 
     /// Checks the open transaction, and adds it to the plan. A mistake in it is recorded instead of
     /// returned, so that the row after it is still checked.
-    fn end_transaction(&mut self) -> Result<(), Mistake> {
+    fn end_transaction(&mut self) -> Result<(), ImportMistake> {
         let Some(step) = self.transaction.step.take() else { return Ok(()) };
         let checked = match step.request.check() {
             Ok(()) => self.check_equal_legs(&step.request.transfers),
             Err(Invalid::NoPayer(_)) if self.transaction.may_lack_rows(step.line) => Ok(()),
-            Err(Invalid::TransactionSize { .. }) => Err(Mistake::at(
+            Err(Invalid::TransactionSize { .. }) => Err(ImportMistake::at(
                 step.line,
                 format!(
                     "the transaction has more than {} rows; split it, with a key for each part",
                     Transfer::MAX_PER_TRANSACTION
                 ),
             )),
-            Err(invalid) => Err(Mistake::at(step.line, invalid)),
+            Err(invalid) => Err(ImportMistake::at(step.line, invalid)),
         };
         self.transaction.lines.clear();
         match checked {
@@ -338,8 +347,8 @@ impl Pass<'_> {
 
     /// Checks for two equal legs without numbers, which may be intended, or may be one row that was
     /// pasted twice.
-    fn check_equal_legs(&mut self, transfers: &[NamedTransfer]) -> Result<(), Mistake> {
-        if transfers.len() == 1 || self.transaction.is_numbered || self.reading.layout.allows_equal_rows {
+    fn check_equal_legs(&mut self, transfers: &[NamedTransfer]) -> Result<(), ImportMistake> {
+        if transfers.len() == 1 || self.transaction.is_numbered || self.parser.layout.allows_equal_rows {
             return Ok(());
         }
         let mut lines: HashMap<&NamedTransfer, Vec<usize>> = HashMap::new();
@@ -351,11 +360,11 @@ impl Pass<'_> {
             return Ok(());
         };
         // Exports contain complete transactions, so two overlapping exports would repeat every leg.
-        if self.reading.header.is_export() && lines.values().any(|lines| lines.len() == 1) {
+        if self.parser.header.is_export() && lines.values().any(|lines| lines.len() == 1) {
             self.remarks.equal_rows.add(|| pays_too(line, first));
             return Ok(());
         }
-        Err(Mistake::at(
+        Err(ImportMistake::at(
             line,
             format!(
                 "this row equals line {first} of the same transaction, and would pay a second time; delete it, or add \
@@ -364,15 +373,15 @@ impl Pass<'_> {
         ))
     }
 
-    fn finish(mut self) -> Result<Plan, Mistakes> {
+    fn finish(mut self) -> Result<ImportPlan, Mistakes> {
         self.end_transaction()?;
-        let Pass { reading, mut plan, mut mistakes, mut remarks, balances, key_uses, .. } = self;
+        let PlanBuilder { parser, mut plan, mut mistakes, mut remarks, balances, key_uses, .. } = self;
         plan.warnings.extend(mistakes.record(balances.finish()).flatten());
-        let conflict = match reading.layout {
-            Layout { lists_accounts: true, .. } => {
+        let conflict = match parser.layout {
+            CsvLayout { lists_accounts: true, .. } => {
                 "opens this account with another limit; delete one of them"
             }
-            Layout { counter_account: Some(_), .. } => {
+            CsvLayout { counter_account: Some(_), .. } => {
                 "uses this key for another transaction; give each its own key, or use --derive-keys instead of the column"
             }
             _ => {
@@ -386,36 +395,36 @@ impl Pass<'_> {
                 remarks.copies.add(|| repeats(line, earlier));
                 copies.push(line);
             } else {
-                mistakes.add(Mistake::at(line, format!("line {earlier} {conflict}")));
+                mistakes.add(ImportMistake::at(line, format!("line {earlier} {conflict}")));
             }
         }
         mistakes.into_result()?;
-        remarks.add_to(&mut plan, reading);
+        remarks.add_to(&mut plan, parser);
         Ok(plan.finish(copies)?)
     }
 }
 
 impl Remarks {
-    fn add_to(mut self, plan: &mut Plan, reading: &Reading) {
-        plan.notes = reading.notes();
+    fn add_to(mut self, plan: &mut ImportPlan, parser: &RowParser) {
+        plan.notes = parser.notes();
         plan.notes.extend(self.example);
         plan.warnings.extend(self.suspects.warnings());
-        plan.warnings.extend(reading.warnings());
+        plan.warnings.extend(parser.warnings());
         let occurrences = [self.copies, self.equal_rows, self.no_ops, self.skipped];
         plan.notes.extend(occurrences.into_iter().filter_map(Occurrences::note));
-        for (number, SkippedRows { name, value }) in reading.layout.skipped_rows.iter().enumerate() {
+        for (number, SkippedRows { name, value }) in parser.layout.skipped_rows.iter().enumerate() {
             if !self.found_values.contains(&number) {
                 plan.warnings.push(format!(
                     "no row has {value:?} in the column {name:?}, so --skip-rows leaves none out for it"
                 ));
             }
         }
-        if reading.layout.key_columns.is_some()
-            && reading.header.key_places.is_empty()
-            && !reading.header.has(Column::Date)
+        if parser.layout.key_columns.is_some()
+            && parser.header.key_indexes.is_empty()
+            && !parser.header.has(Column::Date)
         {
             plan.warnings.push(
-                "the rows have no date, so an equal payment in another file counts as already there; before the first \
+                "the rows have no date, so an equal payment in another file is skipped as a duplicate; before the first \
                  import, name a column that tells them apart, as in --derive-keys=time".into(),
             );
         }
@@ -433,5 +442,5 @@ impl Remarks {
 }
 
 fn pays_too(line: usize, first: usize) -> String {
-    format!("line {line} equals line {first}, and counts as a further payment")
+    format!("line {line} equals line {first}, and is booked as a further payment")
 }

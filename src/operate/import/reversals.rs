@@ -6,11 +6,11 @@
 
 use std::collections::HashMap;
 
-use super::plan::{Plan, Step};
+use super::plan::{ImportPlan, ImportStep};
 use crate::client::{Error, Executed};
 use crate::ledger::{Request, Stamp};
 
-type Results = Vec<Result<Executed, Error>>;
+type StepResults = Vec<Result<Executed, Error>>;
 
 /// The steps that later steps reverse.
 pub(super) struct Originals {
@@ -22,18 +22,18 @@ pub(super) struct Originals {
 }
 
 impl Originals {
-    pub(super) fn of(plan: &Plan) -> Originals {
+    pub(super) fn of(plan: &ImportPlan) -> Originals {
         let index_of = |stamp| plan.stamps.binary_search_by_key(stamp, |(stamp, _)| *stamp).ok();
         let lines: HashMap<_, _> =
             plan.reversed.iter().filter_map(index_of).map(|index| plan.stamps[index]).collect();
         Originals { stamps: lines.iter().map(|(stamp, line)| (*line, *stamp)).collect(), lines }
     }
 
-    fn line_of_original(&self, step: &Step) -> Option<usize> {
+    fn line_of_original(&self, step: &ImportStep) -> Option<usize> {
         self.lines.get(&step.request.labels.reverses()?).copied()
     }
 
-    fn request(&self, step: &Step) -> Request {
+    fn request(&self, step: &ImportStep) -> Request {
         let mut request = step.request.clone();
         if let Some(line) = self.line_of_original(step) {
             request.labels.set_reverses(Some(self.stamps[&line]));
@@ -45,13 +45,14 @@ impl Originals {
     /// original. Stops after a batch with an error for which `may_continue` is false.
     pub(super) fn execute(
         &mut self,
-        mut steps: &[Step],
-        may_pass: impl Fn(&Error) -> bool,
-        mut call: impl FnMut(Vec<Request>) -> Results,
-    ) -> Results {
-        let mut all = Results::new();
+        mut steps: &[ImportStep],
+        may_continue: impl Fn(&Error) -> bool,
+        mut call: impl FnMut(Vec<Request>) -> StepResults,
+    ) -> StepResults {
+        let mut all = StepResults::new();
         while let [first, later @ ..] = steps {
-            let is_ready = |step: &&Step| self.line_of_original(step).is_none_or(|line| line < first.line);
+            let is_ready =
+                |step: &&ImportStep| self.line_of_original(step).is_none_or(|line| line < first.line);
             let (ready, rest) = steps.split_at(1 + later.iter().take_while(is_ready).count());
             let results = call(ready.iter().map(|step| self.request(step)).collect());
             steps = rest;
@@ -62,7 +63,7 @@ impl Originals {
                             *stamp = executed.stamp;
                         }
                     }
-                    Err(error) if may_pass(error) => {}
+                    Err(error) if may_continue(error) => {}
                     Err(_) => steps = &[],
                 }
             }

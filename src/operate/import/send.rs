@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use crossbeam::channel::Receiver;
 
-use super::plan::{Contents, Plan, Step};
+use super::plan::{FileKind, ImportPlan, ImportStep};
 use crate::base::exit::{CommandError, Exit};
 use crate::base::print;
 use crate::base::print::progress::bar;
-use crate::client::window::Window;
+use crate::client::window::BatchWindow;
 use crate::client::{Error, Executed};
 use crate::ledger::Cause;
 
@@ -26,7 +26,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(2);
 /// The number of requests up to which no progress bar is shown, because the import ends before it
 /// could be read.
 const FEW_REQUESTS: u64 = 100;
-const RUN_AGAIN: &str = "run the same command again, which does nothing twice";
+const RUN_AGAIN: &str = "run the same command again, which books no row twice";
 const TRIES_AGAIN: &str = "it tries every row that the bank lacks against the balances of that time, so first \
                            delete those that must stay refused";
 const LATE: &str = "its answer was lost, and it was then booked after a later row of its account; the order of \
@@ -34,7 +34,7 @@ const LATE: &str = "its answer was lost, and it was then booked after a later ro
 
 /// The number of requests with each result.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Tally {
+pub(super) struct ImportTally {
     pub new: u64,
     pub repeated: u64,
     pub refused: u64,
@@ -42,7 +42,7 @@ pub(super) struct Tally {
     pub late: u64,
 }
 
-impl Tally {
+impl ImportTally {
     fn add(&mut self, executed: Executed) {
         if executed.is_repeated {
             self.repeated += 1;
@@ -53,7 +53,7 @@ impl Tally {
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for ImportTally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} new, {} already there", self.new, self.repeated)?;
         if self.refused > 0 {
@@ -70,28 +70,29 @@ impl fmt::Display for Tally {
 /// With `keeps_going`, a refusal is only listed. `now` reads the wall clock.
 pub(super) fn send(
     now: impl Fn() -> SystemTime,
-    plan: &Plan,
+    plan: &ImportPlan,
     keeps_going: bool,
     interrupt: &Receiver<()>,
-    mut execute: impl FnMut(&[Step]) -> Vec<Result<Executed, Error>>,
-) -> Result<Tally, CommandError> {
-    let total = plan.contents.counted(plan.total());
+    mut execute: impl FnMut(&[ImportStep]) -> Vec<Result<Executed, Error>>,
+) -> Result<ImportTally, CommandError> {
+    let total = plan.contents.format_count(plan.total());
     let template = "importing {wide_bar} {human_pos}/{human_len}, {per_sec:0}, {eta} left";
     let bar = bar(plan.total() > FEW_REQUESTS, plan.total(), template);
-    let stop = |line: usize, tally: Tally, behind: &str, explanation: (Exit, String, &str)| {
+    let stop = |line: usize, tally: ImportTally, later_rows: &str, explanation: (Exit, String, &str)| {
         let (exit, cause, remedy) = explanation;
         let state = format!("done before line {line}: {} of {total} ({tally})", tally.new + tally.repeated);
         let caveat = if keeps_going { format!("; {TRIES_AGAIN}") } else { String::new() };
         CommandError::new(
             exit,
-            format!("line {line}: {cause}\n{state}; {behind}\n{remedy}, {RUN_AGAIN}{caveat}"),
+            format!("line {line}: {cause}\n{state}; {later_rows}\n{remedy}, {RUN_AGAIN}{caveat}"),
         )
     };
     let since = |earlier| now().duration_since(earlier).unwrap_or_default();
     let began = now();
     let mut steps = plan.steps().map_err(CommandError::failure)?;
-    let mut tally = Tally { repeated: plan.known(), ..Tally::default() };
-    let mut window = Window::new(if keeps_going { FIRST_PIPELINED_CHUNK } else { FIRST_CHUNK }, FULL_CHUNK);
+    let mut tally = ImportTally { repeated: plan.known(), ..ImportTally::default() };
+    let mut window =
+        BatchWindow::new(if keeps_going { FIRST_PIPELINED_CHUNK } else { FIRST_CHUNK }, FULL_CHUNK);
     let mut may_advise = !keeps_going;
     while let chunk @ [first, ..] = steps.next_chunk(window.size(), now()).map_err(CommandError::failure)? {
         if !interrupt.is_empty() {
@@ -115,7 +116,7 @@ pub(super) fn send(
                         ));
                     }
                 }
-                Err(error) if keeps_going && may_pass(plan, &error) => {
+                Err(error) if keeps_going && may_continue(plan, &error) => {
                     tally.refused += 1;
                     remarks.push(format!("refused: line {}: {}", step.line, explain(&error).1));
                 }
@@ -130,7 +131,7 @@ pub(super) fn send(
         }
         if let Some((line, before, error)) = failure {
             let last = chunk[chunk.len() - 1].line;
-            let behind = match error {
+            let later_rows = match error {
                 _ if keeps_going && last_answered > line => {
                     format!("up to line {last_answered}: {tally}, {unknown} unknown")
                 }
@@ -139,7 +140,7 @@ pub(super) fn send(
                 }
                 _ => "this run has booked no later row, but an earlier run may have".into(),
             };
-            return Err(stop(line, before, &behind, explain(&error)));
+            return Err(stop(line, before, &later_rows, explain(&error)));
         }
         let done = tally.new + tally.repeated + tally.refused;
         bar.set_position(done);
@@ -167,9 +168,9 @@ pub(super) fn send(
 
 /// Whether `--keep-going` continues after this error. The import of a journal stops at a missing
 /// right, because running it again would overwrite a newer limit with an old one.
-pub(super) fn may_pass(plan: &Plan, error: &Error) -> bool {
+pub(super) fn may_continue(plan: &ImportPlan, error: &Error) -> bool {
     match error {
-        Error::Denied(_) => plan.contents != Contents::Journal,
+        Error::Denied(_) => plan.contents != FileKind::Journal,
         _ => matches!(error, Error::Declined { .. }),
     }
 }

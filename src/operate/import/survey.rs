@@ -1,14 +1,14 @@
 //! The first pass over a CSV file, which collects the facts that only all rows together reveal.
 
-use super::amount::{Amounts, sign_of};
-use super::date::Dates;
-use super::layout::{Column, Layout};
-use super::mistake::Mistake;
-use super::source::Source;
-use super::table::{Header, shell_word};
-use super::unread::Unread;
+use super::amount::{AmountParser, sign_of};
+use super::date::DateParser;
+use super::layout::{Column, CsvLayout};
+use super::mistake::ImportMistake;
+use super::source::InputFile;
+use super::table::{CsvHeader, shell_word};
+use super::unread::IgnoredColumns;
 use crate::base::print::progress::counter;
-use crate::operate::csv::{EXACT_DIGITS, Row, is_digits};
+use crate::operate::csv::{CsvRow, EXACT_DIGITS, is_digits};
 
 /// The words with which bank statements give an amount its direction.
 const DEBITS: [&str; 9] = ["debit", "dbit", "dr", "d", "withdrawal", "out", "soll", "s", "af"];
@@ -19,9 +19,9 @@ const CREDITS: [&str; 9] = ["credit", "crdt", "cr", "c", "deposit", "in", "haben
 const PREPOSITIONS: [&str; 4] = ["in", "at", "by", "via"];
 
 #[derive(Default)]
-pub(super) struct Survey {
-    pub amounts: Amounts,
-    pub dates: Dates,
+pub(super) struct CsvSurvey {
+    pub amounts: AmountParser,
+    pub dates: DateParser,
     /// Whether some row has more or fewer cells than the header, or than the first row.
     pub is_ragged: bool,
     first_width: Option<usize>,
@@ -34,32 +34,36 @@ pub(super) struct Survey {
     pub has_positive_debit: bool,
     pub has_positive_fee: bool,
     pub has_negative_amount: bool,
-    pub unread: Unread,
+    pub unread: IgnoredColumns,
     /// The indexes of the ignored columns that contain amounts.
     pub unread_amounts: Vec<usize>,
 }
 
-impl Survey {
+impl CsvSurvey {
     /// Surveys all rows of a file. Most mistakes of individual rows are left to the next pass.
-    pub(super) fn of(source: &Source, header: &Header, layout: &Layout) -> Result<Survey, Mistake> {
-        let mut survey = Survey {
-            amounts: Amounts::new(layout.decimal_mark),
-            dates: Dates::new(layout.date_order),
-            ..Survey::default()
+    pub(super) fn of(
+        source: &InputFile,
+        header: &CsvHeader,
+        layout: &CsvLayout,
+    ) -> Result<CsvSurvey, ImportMistake> {
+        let mut survey = CsvSurvey {
+            amounts: AmountParser::new(layout.decimal_mark),
+            dates: DateParser::new(layout.date_order),
+            ..CsvSurvey::default()
         };
         // The bank's own files have no extra columns that matter.
         if !layout.lists_accounts && !header.is_export() {
-            survey.unread = Unread::new(header.unread());
+            survey.unread = IgnoredColumns::new(header.unread());
         }
         let mut contradiction = None;
         let mut body = header.body(source)?;
-        let mut row = Row::default();
+        let mut row = CsvRow::default();
         let bar = counter("reading line");
         loop {
             match body.read(&mut row) {
                 Ok(true) if header.is_skipped(&row) => continue,
                 Ok(true) => survey.observe(&row, header, layout),
-                Err(Mistake::Line(..)) => continue,
+                Err(ImportMistake::Line(..)) => continue,
                 Ok(false) | Err(_) => break,
             }
             contradiction = contradiction.or_else(|| contradicting_mark(&row, header, layout));
@@ -69,7 +73,7 @@ impl Survey {
         contradiction.map_or(Ok(survey), Err)
     }
 
-    fn observe(&mut self, row: &Row, header: &Header, layout: &Layout) {
+    fn observe(&mut self, row: &CsvRow, header: &CsvHeader, layout: &CsvLayout) {
         let text = |column| header.cell(row, column).text.as_str();
         for number in Column::NUMBERS.into_iter().map(text).filter(|number| !number.is_empty()) {
             self.amounts.observe(number);
@@ -100,7 +104,7 @@ impl Survey {
 
 /// Returns a mistake if the row's only amount is positive, and an ignored cell gives it the
 /// opposite direction to the one in which it would be booked.
-fn contradicting_mark(row: &Row, header: &Header, layout: &Layout) -> Option<Mistake> {
+fn contradicting_mark(row: &CsvRow, header: &CsvHeader, layout: &CsvLayout) -> Option<ImportMistake> {
     if !layout.is_one_sided() || header.has(Column::Direction) || layout.name_of(Column::Direction).is_some()
     {
         return None;
@@ -112,18 +116,18 @@ fn contradicting_mark(row: &Row, header: &Header, layout: &Layout) -> Option<Mis
         (false, false) => (Column::Amount, 1, ["debit", "credit"]),
     };
     let contradicts =
-        |place: &usize| row.cells.get(*place).and_then(|cell| sign_of_direction(&cell.text)) == Some(-sign);
-    let place = header.unread().find(contradicts)?;
+        |index: &usize| row.cells.get(*index).and_then(|cell| sign_of_direction(&cell.text)) == Some(-sign);
+    let index = header.unread().find(contradicts)?;
     if sign_of(&header.cell(row, column).text) <= 0 {
         return None;
     }
-    let name = header.label(place);
+    let name = header.label(index);
     let what = format!(
         "the column {name:?} marks a {marked}, but the row would be booked as a {booked}; add --column direction={}, \
-         or --column direction= if only signs count",
+         or --column direction= if only the signs matter",
         shell_word(&name)
     );
-    Some(Mistake::at(row.line, what))
+    Some(ImportMistake::at(row.line, what))
 }
 
 /// Returns -1 for a word or phrase that means a debit, and 1 for one that means a credit.

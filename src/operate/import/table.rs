@@ -5,12 +5,12 @@ use std::io::BufReader;
 
 use super::balances::is_balance_name;
 use super::date::is_date;
-use super::layout::{Column, Layout};
-use super::mistake::Mistake;
-use super::source::Source;
+use super::layout::{Column, CsvLayout};
+use super::mistake::ImportMistake;
+use super::source::InputFile;
 use crate::base::print::layout::joined;
 use crate::ledger::Account;
-use crate::operate::csv::{Cell, Row, RowError, Rows, SEPARATORS};
+use crate::operate::csv::{Cell, CsvRow, RowError, RowReader, SEPARATORS};
 use crate::runner::set_file::text::plain;
 
 /// The number of rows at the top of the file that are searched for the header.
@@ -24,7 +24,7 @@ const OLD_EXPORT: [&str; 11] =
     ["stamp", "time", "type", "account", "key", "from", "to", "amount", "date", "memo", "user"];
 
 /// A row, interpreted as the header of a CSV file.
-pub(super) struct Header {
+pub(super) struct CsvHeader {
     pub separator: u8,
     line: usize,
     /// The names of all columns, in lower case.
@@ -32,9 +32,9 @@ pub(super) struct Header {
     /// The column names, spelled as in the file.
     spellings: Vec<String>,
     /// The index in the file of each [`Column`] that is read.
-    places: [Option<usize>; Column::ALL.len()],
+    column_indexes: [Option<usize>; Column::ALL.len()],
     /// The indexes of the extra columns from which keys are derived.
-    pub key_places: Vec<usize>,
+    pub key_indexes: Vec<usize>,
     /// For each value of `--skip-rows`: the indexes of the columns with its name, and its text in
     /// lower case.
     skipped_values: Vec<(Vec<usize>, String)>,
@@ -57,31 +57,31 @@ fn has_text(cell: &str, text: &str) -> bool {
 }
 
 /// Returns the rows at the top of the file that may be the header, assuming this `separator`.
-pub(super) fn top_rows(source: &Source, separator: u8) -> Result<Vec<Row>, RowError> {
-    let mut rows = Rows::new(source.bytes()?, separator);
+pub(super) fn top_rows(source: &InputFile, separator: u8) -> Result<Vec<CsvRow>, RowError> {
+    let mut rows = RowReader::new(source.bytes()?, separator);
     let mut top = Vec::new();
     while top.len() < HEADER_ROWS
-        && let Some(row) = next_title(&mut rows)?
+        && let Some(row) = next_top_row(&mut rows)?
     {
         top.push(row);
     }
     Ok(top)
 }
 
-impl Header {
+impl CsvHeader {
     /// Finds the first row that names all required columns, with any separator.
-    pub(super) fn find(source: &Source, layout: &Layout) -> Result<Header, Mistake> {
+    pub(super) fn find(source: &InputFile, layout: &CsvLayout) -> Result<CsvHeader, ImportMistake> {
         let mut candidates = Vec::new();
         for separator in SEPARATORS {
             candidates
-                .extend(top_rows(source, separator)?.iter().map(|row| Header::of(row, separator, layout)));
+                .extend(top_rows(source, separator)?.iter().map(|row| CsvHeader::of(row, separator, layout)));
         }
         let best = candidates.into_iter().min_by_key(|header| (header.missing(layout).len(), header.line));
         let Some(header) = best else {
             // If the first row exceeds the size limits, no row is found, so report that error
             // instead.
-            Rows::new(source.bytes()?, SEPARATORS[0]).read()?;
-            return Err(Mistake::File(format!(
+            RowReader::new(source.bytes()?, SEPARATORS[0]).read()?;
+            return Err(ImportMistake::File(format!(
                 "has no rows; begin it with a header that names {}",
                 joined(layout.required())
             )));
@@ -94,46 +94,47 @@ impl Header {
         Ok(header)
     }
 
-    pub(super) fn of(row: &Row, separator: u8, layout: &Layout) -> Header {
+    pub(super) fn of(row: &CsvRow, separator: u8, layout: &CsvLayout) -> CsvHeader {
         let names = row.cells.iter().map(|cell| normalized(&cell.text)).collect();
-        let mut header = Header {
+        let mut header = CsvHeader {
             separator,
             line: row.line,
             names,
             spellings: row.cells.iter().map(|cell| cell.text.trim().into()).collect(),
-            places: Default::default(),
-            key_places: Vec::new(),
+            column_indexes: Default::default(),
+            key_indexes: Vec::new(),
             skipped_values: Vec::new(),
         };
         let renamed: Vec<usize> =
-            layout.renamed.iter().flat_map(|renamed| header.named(&renamed.name)).collect();
+            layout.renamed.iter().flat_map(|renamed| header.indexes_of(&renamed.name)).collect();
         for column in layout.columns() {
-            header.places[column as usize] = match layout.name_of(column) {
-                Some(name) => header.named(name).pop(),
+            header.column_indexes[column as usize] = match layout.name_of(column) {
+                Some(name) => header.indexes_of(name).pop(),
                 None if column == Column::Leg && header.names == OLD_EXPORT => Some(OLD_EXPORT.len()),
                 None if column == Column::Ref && header.names == OLD_EXPORT => Some(OLD_EXPORT.len() + 1),
                 // In a file from another program, a column with this name often holds the keys.
-                None if column == Column::Ref && header.named(Column::Key.name()).is_empty() => None,
+                None if column == Column::Ref && header.indexes_of(Column::Key.name()).is_empty() => None,
                 // Fees are read only with `--column`: they change the amounts, and thus the keys
                 // that earlier imports have derived.
                 None if column == Column::Fee => None,
                 None if column == Column::Balance => {
-                    header.place_of_balances().filter(|index| !renamed.contains(index))
+                    header.index_of_balances().filter(|index| !renamed.contains(index))
                 }
-                None => header.named(column.name()).pop().filter(|index| !renamed.contains(index)),
+                None => header.indexes_of(column.name()).pop().filter(|index| !renamed.contains(index)),
             };
         }
-        header.key_places = layout.key_columns.iter().flatten().flat_map(|name| header.named(name)).collect();
+        header.key_indexes =
+            layout.key_columns.iter().flatten().flat_map(|name| header.indexes_of(name)).collect();
         for skipped in &layout.skipped_rows {
-            let indexes = header.named(&skipped.name);
+            let indexes = header.indexes_of(&skipped.name);
             header.skipped_values.push((indexes, normalized(&skipped.value)));
         }
         header
     }
 
     /// Returns the index of the column of running balances, if exactly one column has such a name.
-    pub(super) fn place_of_balances(&self) -> Option<usize> {
-        let mut indexes = self.named(Column::Balance.name());
+    pub(super) fn index_of_balances(&self) -> Option<usize> {
+        let mut indexes = self.indexes_of(Column::Balance.name());
         if indexes.is_empty() {
             indexes.extend((0..self.width()).filter(|index| is_balance_name(&self.names[*index])));
         }
@@ -142,7 +143,7 @@ impl Header {
 
     /// Returns the indexes of the columns called `name`. `name#2` means the second column with that
     /// name, and `#2` the second column of the file.
-    fn named(&self, name: &str) -> Vec<usize> {
+    fn indexes_of(&self, name: &str) -> Vec<usize> {
         let name = normalized(name);
         let indexes: Vec<usize> =
             (0..self.width()).filter(|index| !name.is_empty() && self.names[*index] == name).collect();
@@ -152,13 +153,13 @@ impl Header {
             if name.is_empty() {
                 return Some(index).filter(|index| *index < self.width());
             }
-            self.named(name).get(index).copied()
+            self.indexes_of(name).get(index).copied()
         };
         if indexes.is_empty() { numbered().into_iter().collect() } else { indexes }
     }
 
     /// Returns the column names that the layout needs and this header lacks.
-    pub(super) fn missing<'a>(&self, layout: &'a Layout) -> Vec<&'a str> {
+    pub(super) fn missing<'a>(&self, layout: &'a CsvLayout) -> Vec<&'a str> {
         let is_present = |column| self.has(column) || column == Column::Amount && self.has_debit_or_credit();
         let is_renamed = |column| layout.name_of(column).is_some_and(|name| !name.is_empty());
         let required =
@@ -166,18 +167,19 @@ impl Header {
         let given =
             layout.renamed.iter().map(|renamed| &renamed.name).chain(layout.key_columns.iter().flatten());
         let given = given.chain(layout.skipped_rows.iter().map(|skipped| &skipped.name));
-        let given = given.map(String::as_str).filter(|name| !name.is_empty() && self.named(name).is_empty());
+        let given =
+            given.map(String::as_str).filter(|name| !name.is_empty() && self.indexes_of(name).is_empty());
         required.map(|column| -> &str { column.name() }).chain(given).collect()
     }
 
-    fn check(&self, layout: &Layout) -> Result<(), Mistake> {
+    fn check(&self, layout: &CsvLayout) -> Result<(), ImportMistake> {
         let missing = self.missing(layout);
-        let has_all = |names: &[&str]| names.iter().all(|name| !self.named(name).is_empty());
+        let has_all = |names: &[&str]| names.iter().all(|name| !self.indexes_of(name).is_empty());
         let used = Column::ALL.into_iter().filter(|column| self.has(*column));
         let mut used = used.map(|column| (column, layout.name_of(column).unwrap_or(column.name())));
         let what = if layout.lists_accounts && has_all(&["key", "from", "to", "amount"]) {
             "this is the header of transfers; leave out --accounts".into()
-        } else if let Some((column, name)) = used.find(|(_, name)| self.named(name).len() > 1) {
+        } else if let Some((column, name)) = used.find(|(_, name)| self.indexes_of(name).len() > 1) {
             format!(
                 "two columns are called {name}; delete one, or choose one as in --column '{column}={name}#2'"
             )
@@ -202,28 +204,27 @@ impl Header {
             "the file names the account of each row; leave out --statement-of, or add --column account="
                 .into()
         } else if self.has(Column::Amount) && self.has_debit_or_credit() {
-            "the file has amounts as well as debits or credits; pass one kind over, as in --column amount="
+            "the file has amounts as well as debits or credits; ignore one kind, as in --column amount="
                 .into()
         } else {
             return Ok(());
         };
-        Err(Mistake::at(self.line, what))
+        Err(ImportMistake::at(self.line, what))
     }
 
     /// Checks that no data row is above the header, where it would be skipped as a title. Sorting a
     /// sheet may move its header down.
-    fn check_titles(&self, source: &Source, layout: &Layout) -> Result<(), Mistake> {
+    fn check_titles(&self, source: &InputFile, layout: &CsvLayout) -> Result<(), ImportMistake> {
         let rows = top_rows(source, self.separator)?;
         let Some(row) = rows.iter().find(|row| row.line < self.line && self.looks_like_data(row, layout))
         else {
             return Ok(());
         };
-        let what =
-            format!("this row stands above the header of line {}; move it down, or delete it", self.line);
-        Err(Mistake::at(row.line, what))
+        let what = format!("this row is above the header of line {}; move it down, or delete it", self.line);
+        Err(ImportMistake::at(row.line, what))
     }
 
-    fn looks_like_data(&self, row: &Row, layout: &Layout) -> bool {
+    fn looks_like_data(&self, row: &CsvRow, layout: &CsvLayout) -> bool {
         let text = |column| self.cell(row, column).text.as_str();
         let is_account = |column| text(column).parse::<Account>().is_ok();
         let is_number =
@@ -237,12 +238,12 @@ impl Header {
                 && has_date
     }
 
-    pub(super) fn place(&self, column: Column) -> Option<usize> {
-        self.places[column as usize]
+    pub(super) fn index_of(&self, column: Column) -> Option<usize> {
+        self.column_indexes[column as usize]
     }
 
     pub(super) fn has(&self, column: Column) -> bool {
-        self.place(column).is_some()
+        self.index_of(column).is_some()
     }
 
     pub(super) fn has_debit_or_credit(&self) -> bool {
@@ -270,7 +271,7 @@ impl Header {
 
     /// Returns the name by which flags can refer to the column at `index`.
     pub(super) fn label(&self, index: usize) -> String {
-        let twins = self.named(self.name(index));
+        let twins = self.indexes_of(self.name(index));
         match twins.iter().position(|twin| *twin == index) {
             None => format!("#{}", index + 1),
             Some(_) if twins.len() == 1 => self.spellings[index].clone(),
@@ -279,7 +280,7 @@ impl Header {
     }
 
     /// Returns the indexes of the `--skip-rows` values that match `row`.
-    pub(super) fn skips<'a>(&'a self, row: &'a Row) -> impl Iterator<Item = usize> {
+    pub(super) fn skips<'a>(&'a self, row: &'a CsvRow) -> impl Iterator<Item = usize> {
         let text = |index: &usize| row.cells.get(*index).map_or("", |cell| cell.text.as_str());
         (0..self.skipped_values.len()).filter(move |number| {
             let (indexes, value) = &self.skipped_values[*number];
@@ -287,28 +288,28 @@ impl Header {
         })
     }
 
-    pub(super) fn is_skipped(&self, row: &Row) -> bool {
+    pub(super) fn is_skipped(&self, row: &CsvRow) -> bool {
         self.skips(row).next().is_some()
     }
 
     /// Returns the indexes of the columns, with or without a name, that are not read as any
     /// [`Column`].
     pub(super) fn unread(&self) -> impl Iterator<Item = usize> {
-        (0..self.width()).filter(|index| !self.places.contains(&Some(*index)))
+        (0..self.width()).filter(|index| !self.column_indexes.contains(&Some(*index)))
     }
 
     /// Returns the cell of `row` in `column`. It is empty if the file or the row has no such
     /// column.
-    pub(super) fn cell<'a>(&self, row: &'a Row, column: Column) -> &'a Cell {
+    pub(super) fn cell<'a>(&self, row: &'a CsvRow, column: Column) -> &'a Cell {
         static EMPTY: Cell = Cell { text: String::new(), is_marked: false };
-        self.place(column).and_then(|index| row.cells.get(index)).unwrap_or(&EMPTY)
+        self.index_of(column).and_then(|index| row.cells.get(index)).unwrap_or(&EMPTY)
     }
 
     /// Returns the indexes and names of the columns that have a name and are not used at all.
     pub(super) fn others(&self) -> impl Iterator<Item = (usize, &str)> {
         let is_used = |index| {
-            self.places.contains(&Some(index))
-                || self.key_places.contains(&index)
+            self.column_indexes.contains(&Some(index))
+                || self.key_indexes.contains(&index)
                 || self.skipped_values.iter().any(|(indexes, _)| indexes.contains(&index))
         };
         self.names
@@ -319,17 +320,17 @@ impl Header {
     }
 
     /// Starts a pass over the rows of data.
-    pub(super) fn body<'a>(&'a self, source: &'a Source) -> Result<Body<'a>, Mistake> {
-        let mut rows = Rows::new(source.bytes()?, self.separator);
-        while next_title(&mut rows)?.is_some_and(|row| row.line < self.line) {}
-        Ok(Body { header: self, rows, header_line: self.line, full_width: self.named_width() })
+    pub(super) fn body<'a>(&'a self, source: &'a InputFile) -> Result<DataRowReader<'a>, ImportMistake> {
+        let mut rows = RowReader::new(source.bytes()?, self.separator);
+        while next_top_row(&mut rows)?.is_some_and(|row| row.line < self.line) {}
+        Ok(DataRowReader { header: self, rows, header_line: self.line, full_width: self.named_width() })
     }
 }
 
 /// Fails if one of the rows at the top has too many cells, because it may be the header.
-fn check_widths(source: &Source) -> Result<(), RowError> {
+fn check_widths(source: &InputFile) -> Result<(), RowError> {
     for separator in SEPARATORS {
-        let mut rows = Rows::new(source.bytes()?, separator);
+        let mut rows = RowReader::new(source.bytes()?, separator);
         for _ in 0..HEADER_ROWS {
             match rows.read() {
                 Err(error @ RowError::TooWide(_)) => return Err(error),
@@ -344,10 +345,10 @@ fn check_widths(source: &Source) -> Result<(), RowError> {
 
 /// Returns the next well-formed row at the top of the file. Malformed rows are skipped, because a
 /// title may have quotes anywhere.
-fn next_title(rows: &mut Rows<BufReader<&File>>) -> Result<Option<Row>, RowError> {
+fn next_top_row(rows: &mut RowReader<BufReader<&File>>) -> Result<Option<CsvRow>, RowError> {
     while rows.bytes_read() < HEADER_BYTES {
         match rows.read() {
-            Err(RowError::BehindQuote(_) | RowError::OpenQuote(_) | RowError::TooWide(_)) => {}
+            Err(RowError::TextAfterQuote(_) | RowError::OpenQuote(_) | RowError::TooWide(_)) => {}
             // With a wrong separator, a closing quote may open a cell that never ends.
             Err(RowError::TooLong(_)) => break,
             read => return read,
@@ -357,9 +358,9 @@ fn next_title(rows: &mut Rows<BufReader<&File>>) -> Result<Option<Row>, RowError
 }
 
 /// A pass over the rows below the header.
-pub(super) struct Body<'a> {
-    header: &'a Header,
-    rows: Rows<BufReader<&'a File>>,
+pub(super) struct DataRowReader<'a> {
+    header: &'a CsvHeader,
+    rows: RowReader<BufReader<&'a File>>,
     /// The line of the most recent header. Concatenated files have several.
     pub header_line: usize,
     /// The number of cells in a complete row. It includes trailing nameless columns once a row has
@@ -367,12 +368,13 @@ pub(super) struct Body<'a> {
     full_width: usize,
 }
 
-impl Body<'_> {
+impl DataRowReader<'_> {
     /// Reads the next row of data, or returns `false` at the end. The pass can continue after an
     /// [`ImportMistake::Line`].
-    pub(super) fn read(&mut self, row: &mut Row) -> Result<bool, Mistake> {
+    pub(super) fn read(&mut self, row: &mut CsvRow) -> Result<bool, ImportMistake> {
         let width = self.header.width();
-        let max_width = self.header.places.iter().flatten().fold(width, |width, index| width.max(index + 1));
+        let max_width =
+            self.header.column_indexes.iter().flatten().fold(width, |width, index| width.max(index + 1));
         while self.rows.read_into(row)? {
             if self.is_header(row) {
                 self.header_line = row.line;
@@ -383,14 +385,14 @@ impl Body<'_> {
             }
             let what = if row.cells.iter().skip(max_width).any(|cell| !cell.text.is_empty()) {
                 "put each cell that contains the separator in quotes"
-            } else if row.cells.len() < self.full_width && !row.is_ended {
+            } else if row.cells.len() < self.full_width && !row.has_line_break {
                 "the file may be cut off here, so copy it again, or complete the row"
             } else {
                 self.full_width = self.full_width.max(row.cells.len().min(width));
                 return Ok(true);
             };
             let cells = row.cells.len();
-            return Err(Mistake::at(
+            return Err(ImportMistake::at(
                 row.line,
                 format!("the header has {width} cells, and this row {cells}; {what}"),
             ));
@@ -398,7 +400,7 @@ impl Body<'_> {
         Ok(false)
     }
 
-    fn is_header(&self, row: &Row) -> bool {
+    fn is_header(&self, row: &CsvRow) -> bool {
         let is_name = |(cell, name): (&Cell, &String)| has_text(&cell.text, name);
         row.cells.iter().zip(&self.header.names).all(is_name)
             && (row.cells.len() == self.header.width() || self.header.is_export())
@@ -406,7 +408,7 @@ impl Body<'_> {
 }
 
 /// Whether a row is empty, or is the closing fence of a Markdown code block.
-fn is_filler(row: &Row) -> bool {
+fn is_filler(row: &CsvRow) -> bool {
     row.cells.iter().all(|cell| cell.text.trim().is_empty())
         || matches!(&row.cells[..], [only] if only.text == "```")
 }

@@ -4,10 +4,10 @@
 use super::amount::{currency_of_symbol, sign_of};
 use super::balances::is_balance_name;
 use super::date::is_date;
-use super::layout::{Column, Layout};
+use super::layout::{Column, CsvLayout};
 use super::survey::sign_of_direction;
-use super::table::{Header, shell_word};
-use crate::operate::csv::Row;
+use super::table::{CsvHeader, shell_word};
+use crate::operate::csv::CsvRow;
 use crate::runner::set_file::cell::excerpt;
 use crate::runner::set_file::text::plain;
 
@@ -57,8 +57,8 @@ type Example = (usize, String);
 
 /// A summary of the non-empty cells of one column.
 #[derive(Default)]
-struct Seen {
-    place: usize,
+struct ColumnSummary {
+    index: usize,
     first: Option<Example>,
     /// The first cell that differs from `first`.
     second: Option<Example>,
@@ -71,7 +71,7 @@ struct Seen {
     unsettled: Vec<Example>,
 }
 
-impl Seen {
+impl ColumnSummary {
     fn observe(&mut self, line: usize, text: &str) {
         let example = || (line, text.to_string());
         match &self.first {
@@ -126,49 +126,56 @@ fn has_decimals(text: &str) -> bool {
 
 /// The summaries of the columns that the import ignores.
 #[derive(Default)]
-pub(super) struct Unread {
-    columns: Vec<Seen>,
+pub(super) struct IgnoredColumns {
+    columns: Vec<ColumnSummary>,
 }
 
-impl Unread {
-    pub(super) fn new(places: impl Iterator<Item = usize>) -> Unread {
-        Unread { columns: places.map(|place| Seen { place, ..Seen::default() }).collect() }
+impl IgnoredColumns {
+    pub(super) fn new(indexes: impl Iterator<Item = usize>) -> IgnoredColumns {
+        IgnoredColumns {
+            columns: indexes.map(|index| ColumnSummary { index, ..ColumnSummary::default() }).collect(),
+        }
     }
 
-    pub(super) fn observe(&mut self, row: &Row) {
-        for seen in &mut self.columns {
-            let text = row.cells.get(seen.place).map_or("", |cell| cell.text.trim());
+    pub(super) fn observe(&mut self, row: &CsvRow) {
+        for summary in &mut self.columns {
+            let text = row.cells.get(summary.index).map_or("", |cell| cell.text.trim());
             if !text.is_empty() {
-                seen.observe(row.line, text);
+                summary.observe(row.line, text);
             }
         }
     }
 
     /// Returns the indexes of the columns that hold amounts.
-    pub(super) fn amounts(&self, header: &Header) -> Vec<usize> {
-        let has_amounts = |seen: &&Seen| seen.amount(header.name(seen.place)).is_some();
-        self.columns.iter().filter(has_amounts).map(|seen| seen.place).collect()
+    pub(super) fn amounts(&self, header: &CsvHeader) -> Vec<usize> {
+        let has_amounts = |summary: &&ColumnSummary| summary.amount(header.name(summary.index)).is_some();
+        self.columns.iter().filter(has_amounts).map(|summary| summary.index).collect()
     }
 
     /// Returns the flags that skip the rows whose state says that they have moved no money, each
     /// with the index of its column.
-    pub(super) fn skip_flags(&self, header: &Header) -> Vec<(usize, String)> {
+    pub(super) fn skip_flags(&self, header: &CsvHeader) -> Vec<(usize, String)> {
         let mut flags = Vec::new();
-        for seen in &self.columns {
-            flags.extend(skip_flags(seen, header).into_iter().map(|flag| (seen.place, flag)));
+        for summary in &self.columns {
+            flags.extend(skip_flags(summary, header).into_iter().map(|flag| (summary.index, flag)));
         }
         flags
     }
 
     /// Returns a warning for each column that may matter. `amount` is the index of the column from
     /// which amounts are read.
-    pub(super) fn warnings(&self, header: &Header, layout: &Layout, amount: Option<usize>) -> Vec<String> {
-        let reads_net = amount.is_some_and(|place| is_net_name(header.name(place)));
+    pub(super) fn warnings(
+        &self,
+        header: &CsvHeader,
+        layout: &CsvLayout,
+        amount: Option<usize>,
+    ) -> Vec<String> {
+        let reads_net = amount.is_some_and(|index| is_net_name(header.name(index)));
         let is_dismissed = |column| layout.name_of(column) == Some("");
         let mut warnings = Vec::new();
-        for seen in &self.columns {
-            let name = header.name(seen.place);
-            let label = header.label(seen.place);
+        for summary in &self.columns {
+            let name = header.name(summary.index);
+            let label = header.label(summary.index);
             let mut warn = |what: &str, (line, text): &Example, remedy: &str| {
                 let column = excerpt(&label);
                 let text = excerpt(text);
@@ -176,18 +183,18 @@ impl Unread {
                     "the column {column} is not read, but has {what} such as {text} in line {line}; {remedy}"
                 ));
             };
-            if let Some(example) = seen.unsettled.first() {
-                let flags = skip_flags(seen, header).join(" ");
+            if let Some(example) = summary.unsettled.first() {
+                let flags = skip_flags(summary, header).join(" ");
                 warn("states", example, &format!("such rows are booked, unless you add {flags}"));
-            } else if let Some(example) = seen.amount(name) {
+            } else if let Some(example) = summary.amount(name) {
                 let is_explained = reads_net && (is_fee_name(name) || has_word(name, &GROSSES))
                     || is_fee_name(name) && is_dismissed(Column::Fee)
                     || is_balance_name(name) && is_dismissed(Column::Balance);
                 if !is_explained {
                     warn("amounts", example, &remedy_for_amounts(name, &label, layout));
                 }
-            } else if let Some(example) = &seen.first
-                && !seen.has_non_mark
+            } else if let Some(example) = &summary.first
+                && !summary.has_non_mark
             {
                 if !is_dismissed(Column::Direction) {
                     warn(
@@ -196,7 +203,7 @@ impl Unread {
                         "check the direction of such rows with --dry-run",
                     );
                 }
-            } else if let Some(example) = &seen.second
+            } else if let Some(example) = &summary.second
                 && has_word(name, &["status", "state"])
             {
                 let flag = format!("--skip-rows {}=VALUE", shell_word(&label));
@@ -207,14 +214,14 @@ impl Unread {
     }
 }
 
-fn skip_flags(seen: &Seen, header: &Header) -> Vec<String> {
+fn skip_flags(summary: &ColumnSummary, header: &CsvHeader) -> Vec<String> {
     let flag = |(_, state): &Example| {
-        format!("--skip-rows {}={}", shell_word(&header.label(seen.place)), shell_word(state))
+        format!("--skip-rows {}={}", shell_word(&header.label(summary.index)), shell_word(state))
     };
-    seen.unsettled.iter().map(flag).collect()
+    summary.unsettled.iter().map(flag).collect()
 }
 
-fn remedy_for_amounts(name: &str, label: &str, layout: &Layout) -> String {
+fn remedy_for_amounts(name: &str, label: &str, layout: &CsvLayout) -> String {
     let label = shell_word(label);
     if is_net_name(name) {
         format!("if these are what has moved, add --column amount={label}")

@@ -12,7 +12,7 @@ pub(crate) const SETTLES: &str = "settles:";
 /// A line of a recovery's report: a change that makes the shards consistent, or a warning. Unless a
 /// variant says otherwise, its `ShardId` is the shard that lacks the transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Item {
+pub(crate) enum RecoveryItem {
     Completed(ShardId, String),
     Undone {
         shard: ShardId,
@@ -38,11 +38,11 @@ pub(crate) enum Item {
     Unchecked(ShardId, Slot),
 }
 
-impl Item {
+impl RecoveryItem {
     /// The shard that has certainly lost the item's transaction, if any.
     pub(super) fn lacking_shard(&self) -> Option<ShardId> {
         match self {
-            Item::Completed(shard, _) | Item::Undone { shard, .. } => Some(*shard),
+            RecoveryItem::Completed(shard, _) | RecoveryItem::Undone { shard, .. } => Some(*shard),
             _ => None,
         }
     }
@@ -60,46 +60,50 @@ pub(crate) fn settling_advice(stamp: Stamp) -> String {
     )
 }
 
-impl fmt::Display for Item {
+impl fmt::Display for RecoveryItem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Item::Completed(shard, what) => write!(f, "completed: {what}; {shard} gets its side"),
-            Item::Undone { shard, what, needs_hold } => {
+            RecoveryItem::Completed(shard, what) => write!(f, "completed: {what}; {shard} gets its side"),
+            RecoveryItem::Undone { shard, what, needs_hold } => {
                 let advice =
                     if *needs_hold { "; its reservation is gone, so repeat the HOLD first" } else { "" };
                 write!(f, "undone: {what}; {shard} has lost its side{advice}")
             }
-            Item::Unmatched(shard, what) => {
+            RecoveryItem::Unmatched(shard, what) => {
                 write!(
                     f,
                     "unmatched: {what}; {shard} lacked its side before the last restore, and does not get it"
                 )
             }
-            Item::Aborted(shard, what) => write!(f, "aborted: {what}; {shard} may have lost its vote"),
-            Item::Partial(stamp, request) => {
+            RecoveryItem::Aborted(shard, what) => {
+                write!(f, "aborted: {what}; {shard} may have lost its vote")
+            }
+            RecoveryItem::Partial(stamp, request) => {
                 write!(
                     f,
                     "in part: {stamp} {request}; its other transfers are lost, and its key is blocked; {}",
                     settling_advice(*stamp)
                 )
             }
-            Item::WithoutReference(what) => write!(
+            RecoveryItem::WithoutReference(what) => write!(
                 f,
                 "no reference: {what}; its HOLD is lost, with any reference and memo, so FIND misses this payment"
             ),
-            Item::Opened(account) => {
+            RecoveryItem::Opened(account) => {
                 write!(f, "opened again: {account}, with the limit 0 until its OPEN is repeated")
             }
-            Item::Overdrawn(account, balance) => write!(f, "beyond its limit: {account}, with {balance}"),
-            Item::Owes(account, amount) => {
+            RecoveryItem::Overdrawn(account, balance) => {
+                write!(f, "beyond its limit: {account}, with {balance}")
+            }
+            RecoveryItem::Owes(account, amount) => {
                 write!(f, "in debt: account {account} has spent {amount} that it should return")
             }
-            Item::Unchecked(shard, first) => write!(
+            RecoveryItem::Unchecked(shard, first) => write!(
                 f,
                 "unchecked: the log of {shard} begins at slot {first}; if another shard has lost its part of an \
-                 earlier transaction of numbered accounts, the rest stays, and a repetition may answer OK all the same"
+                 earlier transaction of numbered accounts, the rest stays, and a retry may still be answered with OK"
             ),
-            Item::Absorbs(account, change) => {
+            RecoveryItem::Absorbs(account, change) => {
                 write!(f, "difference: account {account} changes by {change:+}")
             }
         }

@@ -16,15 +16,15 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::named::Event;
-use crate::bank::numbered::commit_list::WithName;
-use crate::bank::{self, Bank, CannotBegin, Status, StoppedShards};
+use crate::bank::named::JournalEvent;
+use crate::bank::numbered::commit_list::WithFingerprint;
+use crate::bank::{self, Bank, NewBankError, StoppedShards, TxnStatus};
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ShardId, Value};
 use crate::ledger::{Account, Stamp};
 
-pub(crate) use item::{Item, SETTLES, settling_advice};
+pub(crate) use item::{RecoveryItem, SETTLES, settling_advice};
 pub(crate) use relatives::{Extension, Journals, extend, extend_in_memory};
 
 /// The last surviving state of a shard.
@@ -32,7 +32,7 @@ pub(crate) struct Survivor {
     /// The state. Its last slots may be votes for values that were never decided.
     pub bank: Bank,
     /// Whether the state has every decided slot, as far as is known.
-    pub is_whole: bool,
+    pub is_complete: bool,
 }
 
 /// The result of a reconciliation: the shards of the new bank, in order.
@@ -40,8 +40,8 @@ pub(crate) struct Reconciled {
     pub banks: Vec<Bank>,
     /// The events to append to each journal.
     pub events: Vec<Vec<u8>>,
-    pub are_whole: Vec<bool>,
-    pub items: Vec<Item>,
+    pub are_complete: Vec<bool>,
+    pub items: Vec<RecoveryItem>,
     /// The amount by which the sum of the numbered accounts is too high (B2). It is negative if
     /// money is missing.
     pub surplus: i128,
@@ -55,13 +55,13 @@ pub(crate) enum Irreconcilable {
     Imbalance(String, i128),
     #[error("the state of {0} contradicts {1}, which another shard has committed")]
     Contradicted(ShardId, String),
-    #[error("{0} has run on without its side of the transaction {1}, which another shard has committed")]
+    #[error("{0} has continued without its side of the transaction {1}, which another shard has committed")]
     Diverged(ShardId, Stamp),
     #[error("{0} would have a balance beyond 64 bits without its lost transactions")]
     Overflow(Account),
     /// The shard's journal is not a prefix of the donor's, or the shard's time is already later
     /// than `time`, the time of the donor's next event.
-    #[error("{shard} has run on without a split that the journal of {donor} has")]
+    #[error("{shard} has continued without a split that the journal of {donor} has")]
     Forked { shard: ShardId, donor: ShardId, time: u64 },
     #[error("the journal of {donor} continues that of {shard}, but does not fit its accounts")]
     Unreplayable { shard: ShardId, donor: ShardId },
@@ -74,30 +74,30 @@ pub(crate) enum Irreconcilable {
     #[error("{0}")]
     Unreadable(String),
     #[error(transparent)]
-    CannotBegin(#[from] CannotBegin),
+    CannotBegin(#[from] NewBankError),
 }
 
 /// Collects the evidence for a recovery.
 pub(crate) struct Reconciliation {
     topology: Topology,
     banks: Vec<Bank>,
-    are_whole: Vec<bool>,
-    named: named::Evidence,
-    numbered: numbered::Evidence,
+    are_complete: Vec<bool>,
+    named: named::NamedEvidence,
+    numbered: numbered::NumberedEvidence,
 }
 
 impl Reconciliation {
     /// Starts a reconciliation. `survivors` are the shards in order, after [`extend`].
     pub(crate) fn new(topology: Topology, survivors: Vec<Survivor>) -> Reconciliation {
-        let (banks, are_whole): (Vec<_>, _) =
-            survivors.into_iter().map(|shard| (shard.bank, shard.is_whole)).unzip();
-        let named = named::Evidence::new(topology.placement().founding_map(), &banks);
+        let (banks, are_complete): (Vec<_>, _) =
+            survivors.into_iter().map(|shard| (shard.bank, shard.is_complete)).unzip();
+        let named = named::NamedEvidence::new(topology.placement().founding_map(), &banks);
         Reconciliation {
             topology,
             banks,
-            are_whole,
+            are_complete,
             named,
-            numbered: numbered::Evidence::new(topology.placement()),
+            numbered: numbered::NumberedEvidence::new(topology.placement()),
         }
     }
 
@@ -106,7 +106,7 @@ impl Reconciliation {
     /// continue with the journal whose time is earliest.
     pub(crate) fn add_events(&mut self, shard: ShardId, events: &[u8]) -> u64 {
         let mut time = 0;
-        for event in Event::all(events) {
+        for event in JournalEvent::all(events) {
             self.named.add(shard, &event);
             time = event.shard_time;
         }
@@ -114,7 +114,7 @@ impl Reconciliation {
     }
 
     /// Adds consecutive slots of a shard's log, and the transactions that commit in them.
-    pub(crate) fn add_slots(&mut self, shard: ShardId, values: &[Value], committed: &[WithName]) {
+    pub(crate) fn add_slots(&mut self, shard: ShardId, values: &[Value], committed: &[WithFingerprint]) {
         self.numbered.add(&self.banks, shard, values, committed);
     }
 
@@ -130,20 +130,20 @@ impl Reconciliation {
         seconds: u64,
         difference_to: &[AccountId],
     ) -> Result<Reconciled, Irreconcilable> {
-        let Reconciliation { topology, mut banks, mut are_whole, named, numbered } = self;
+        let Reconciliation { topology, mut banks, mut are_complete, named, numbered } = self;
         let opened = i128::from(topology.accounts) * i128::from(topology.initial_balance);
         let mut items = Vec::new();
-        let changes = numbered.judge(&banks, &mut items);
-        let repairs = named.judge(&banks, &mut items)?;
+        let changes = numbered.plan_changes(&banks, &mut items);
+        let repairs = named.plan_repairs(&banks, &mut items)?;
         // A stale copy looks complete if no witness remembers more, so correct that for each shard
         // that has turned out to lack a transaction.
-        for shard in repairs.lacking_shards().chain(items.iter().filter_map(Item::lacking_shard)) {
-            are_whole[shard.index()] = false;
+        for shard in repairs.lacking_shards().chain(items.iter().filter_map(RecoveryItem::lacking_shard)) {
+            are_complete[shard.index()] = false;
         }
-        let mend = |shards: &mut StoppedShards<'_>| -> Result<i128, Irreconcilable> {
+        let repair = |shards: &mut StoppedShards<'_>| -> Result<i128, Irreconcilable> {
             let level = if shards.banks().iter().any(|bank| bank.ledger().open_reservations() > 0) {
                 Feature::ProlongedReservations.level()
-            } else if repairs.add_events() {
+            } else if repairs.adds_events() {
                 Feature::Recoveries.level()
             } else {
                 0
@@ -151,24 +151,24 @@ impl Reconciliation {
             shards.align(level);
             repairs.commit_locks(shards, &mut items);
             changes.end_locks(shards);
-            items.extend(doubts(&are_whole, shards.banks()));
-            shards.finish_doubts();
+            items.extend(aborted_for_lost_votes(&are_complete, shards.banks()));
+            shards.finish_in_doubt();
             repairs.adopt(shards, &mut items)?;
-            changes.make(shards, &mut items);
+            changes.apply(shards, &mut items);
             let mut surplus = shards.banks().iter().map(|bank| bank.total() as i128).sum::<i128>() - opened;
             for account in difference_to {
                 let change = shards.change_balance(*account, -surplus);
                 if change != 0 {
-                    items.push(Item::Absorbs(*account, change));
+                    items.push(RecoveryItem::Absorbs(*account, change));
                 }
                 surplus += change;
             }
             Ok(surplus)
         };
-        let (events, surplus) = bank::begin_mended(&mut banks, seconds, mend)?;
+        let (events, surplus) = bank::begin_recovered(&mut banks, seconds, repair)?;
         let surplus = surplus?;
         check_currencies(&banks)?;
-        Ok(Reconciled { banks, events, are_whole, items, surplus })
+        Ok(Reconciled { banks, events, are_complete, items, surplus })
     }
 }
 
@@ -183,7 +183,7 @@ fn check_currencies(banks: &[Bank]) -> Result<(), Irreconcilable> {
 
 /// Returns the transactions in doubt that abort only because the votes of incomplete shards are
 /// missing.
-fn doubts(are_whole: &[bool], banks: &[Bank]) -> Vec<Item> {
+fn aborted_for_lost_votes(are_complete: &[bool], banks: &[Bank]) -> Vec<RecoveryItem> {
     let mut items = Vec::new();
     let mut seen = BTreeSet::new();
     for (id, lock) in banks.iter().flat_map(|bank| bank.locks().iter()).filter(|(id, _)| seen.insert(*id)) {
@@ -191,11 +191,11 @@ fn doubts(are_whole: &[bool], banks: &[Bank]) -> Vec<Item> {
         let silent: Vec<_> = lock
             .participants()
             .iter()
-            .filter(|shard| !matches!(status(shard), Some(Status::Yes | Status::YesCommitted)))
+            .filter(|shard| !matches!(status(shard), Some(TxnStatus::Yes | TxnStatus::YesCommitted)))
             .collect();
         let may_have_lost = |shard: &&ShardId| {
-            are_whole.get(shard.index()) == Some(&false)
-                && matches!(status(shard), None | Some(Status::Expired))
+            are_complete.get(shard.index()) == Some(&false)
+                && matches!(status(shard), None | Some(TxnStatus::Expired))
         };
         if let Some(first) = silent.first()
             && silent.iter().all(may_have_lost)
@@ -204,7 +204,7 @@ fn doubts(are_whole: &[bool], banks: &[Bank]) -> Vec<Item> {
                 || item::describe(id, lock.transfers()),
                 |lock| lock.entry().to_request().to_string(),
             );
-            items.push(Item::Aborted(**first, text));
+            items.push(RecoveryItem::Aborted(**first, text));
         }
     }
     items

@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Irreconcilable, Item};
+use super::{Irreconcilable, RecoveryItem};
 use crate::bank::command::{self, LedgerEntry};
-use crate::bank::named::{Event, Unadoptable};
-use crate::bank::{Bank, Status, StoppedShards};
+use crate::bank::named::{JournalEvent, LostSideError};
+use crate::bank::{Bank, StoppedShards, TxnStatus};
 use crate::base::config::BucketMap;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, Stamp, bucket_of, is_world};
@@ -45,7 +45,7 @@ fn join(sides: &[LedgerEntry<'_>]) -> Value {
 type Sides = BTreeMap<ShardId, Value>;
 
 /// The transactions that some shard may lack.
-pub(super) struct Evidence {
+pub(super) struct NamedEvidence {
     map: BucketMap,
     /// The time of the last restore or recovery, from which all shards started.
     restored: u64,
@@ -76,8 +76,8 @@ impl Unfinished {
     }
 }
 
-impl Evidence {
-    pub(super) fn new(mut map: BucketMap, banks: &[Bank]) -> Evidence {
+impl NamedEvidence {
+    pub(super) fn new(mut map: BucketMap, banks: &[Bank]) -> NamedEvidence {
         for bank in banks {
             map.learn(bank.ledger().map().cuts());
         }
@@ -87,12 +87,12 @@ impl Evidence {
                 locks.entry(lock.entry().identity()).or_default().push((shard, lock.vote, id));
             }
         }
-        Evidence { map, restored: 0, locks, sides: BTreeMap::new() }
+        NamedEvidence { map, restored: 0, locks, sides: BTreeMap::new() }
     }
 
     /// Adds an event from the journal of `shard`. A transaction is dropped from the evidence once
     /// it is complete.
-    pub(super) fn add(&mut self, shard: ShardId, event: &Event<'_>) {
+    pub(super) fn add(&mut self, shard: ShardId, event: &JournalEvent<'_>) {
         // G9: an event that a child has copied is considered only in the journal of the shard that
         // wrote it.
         if self.map.cut_for(shard).is_some_and(|cut| event.shard_time <= cut.nanos) {
@@ -104,7 +104,7 @@ impl Evidence {
         let Some(entry) = event.entry.filter(|entry| entry.kind.pays()) else { return };
         // A complete entry within one shard needs no matching. If it has only some of the
         // transfers, any shard may be a participant.
-        if homes(&self.map, event.stamp, &entry).all(|home| home == shard) && entry.is_whole() {
+        if homes(&self.map, event.stamp, &entry).all(|home| home == shard) && entry.has_all_transfers() {
             return;
         }
         let key = (event.stamp, entry.identity());
@@ -112,20 +112,26 @@ impl Evidence {
         sides.insert(shard, Value::from_slice(entry.bytes));
         let joined = join(&sides.values().map(decode).collect::<Vec<_>>());
         let joined = decode(&joined);
-        if homes(&self.map, event.stamp, &joined).all(|home| sides.contains_key(&home)) && joined.is_whole() {
+        if homes(&self.map, event.stamp, &joined).all(|home| sides.contains_key(&home))
+            && joined.has_all_transfers()
+        {
             self.sides.remove(&key);
         }
     }
 
     /// Decides how to repair each transaction, in stamp order.
-    pub(super) fn judge(self, banks: &[Bank], items: &mut Vec<Item>) -> Result<Repairs, Irreconcilable> {
+    pub(super) fn plan_repairs(
+        self,
+        banks: &[Bank],
+        items: &mut Vec<RecoveryItem>,
+    ) -> Result<Repairs, Irreconcilable> {
         let mut repairs = Repairs { unfinished: Vec::new(), stamps: BTreeSet::new() };
         for (&(stamp, _), sides) in &self.sides {
             let txn = self.unfinished(banks, stamp, sides);
             // No log reaches back before the last restore, and an earlier recovery has already
             // reported the partial transactions of that time.
             if stamp.nanos() <= self.restored {
-                items.extend(txn.lacking.iter().map(|shard| Item::Unmatched(*shard, txn.describe())));
+                items.extend(txn.lacking.iter().map(|shard| RecoveryItem::Unmatched(*shard, txn.describe())));
                 continue;
             }
             let has_passed =
@@ -161,7 +167,7 @@ impl Evidence {
         // If the other shards have forgotten which attempt committed, any will do, and the rest
         // abort.
         let has_committed =
-            |id| banks.iter().any(|bank| bank.sessions().status(id) == Some(Status::YesCommitted));
+            |id| banks.iter().any(|bank| bank.sessions().status(id) == Some(TxnStatus::YesCommitted));
         locks.sort_unstable_by_key(|(_, vote, id)| (has_committed(*id), *vote));
         let locks: BTreeMap<ShardId, TxnId> = locks.into_iter().map(|(shard, _, id)| (shard, id)).collect();
         entries.extend(locks.iter().filter_map(|(shard, id)| lock_entry(shard, id)));
@@ -171,7 +177,7 @@ impl Evidence {
             .filter(|shard| lacks(shard) && !locks.contains_key(shard))
             .collect();
         // A retry goes to the shard that currently owns the key.
-        let blocked_in = (!joined.is_whole()).then(|| self.map.home(|| bucket_of(joined.account)));
+        let blocked_in = (!joined.has_all_transfers()).then(|| self.map.home(|| bucket_of(joined.account)));
         Unfinished { stamp, entry, locks, lacking, blocked_in }
     }
 }
@@ -189,13 +195,13 @@ impl Repairs {
     }
 
     /// Whether any shard gets events that do not result from committing a lock.
-    pub(super) fn add_events(&self) -> bool {
+    pub(super) fn adds_events(&self) -> bool {
         self.unfinished.iter().any(|txn| !txn.lacking.is_empty() || txn.blocked_in.is_some())
     }
 
     /// Commits the locks whose transactions another shard has committed.
-    pub(super) fn commit_locks(&self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
-        shards.await_lost(true);
+    pub(super) fn commit_locks(&self, shards: &mut StoppedShards<'_>, items: &mut Vec<RecoveryItem>) {
+        shards.expect_lost_sides(true);
         // Lost accounts are reopened first, shortly before the stamps of all these transactions.
         let time =
             self.unfinished.first().map_or(0, |first| first.stamp.nanos().saturating_sub(OPENING_LEAD_NANOS));
@@ -203,7 +209,7 @@ impl Repairs {
             for shard in lacking.iter().chain(blocked_in) {
                 let opened =
                     shards.open_lost(*shard, &decode(entry), time, |stamp| self.stamps.contains(&stamp));
-                items.extend(opened.iter().map(|account| Item::Opened(account.to_string())));
+                items.extend(opened.iter().map(|account| RecoveryItem::Opened(account.to_string())));
             }
         }
         for Unfinished { stamp, locks, .. } in &self.unfinished {
@@ -218,39 +224,39 @@ impl Repairs {
     pub(super) fn adopt(
         self,
         shards: &mut StoppedShards<'_>,
-        items: &mut Vec<Item>,
+        items: &mut Vec<RecoveryItem>,
     ) -> Result<(), Irreconcilable> {
         let mut payers: BTreeSet<(ShardId, Account)> = BTreeSet::new();
         for Unfinished { stamp, entry, lacking, blocked_in, .. } in &self.unfinished {
             let entry = decode(entry);
             let request = entry.to_request();
             for &shard in lacking {
-                let lacks_hold = shards.adopt(shard, *stamp, &entry).map_err(|why| match why {
-                    Unadoptable::Contradicted => {
+                let lacks_hold = shards.apply_lost_side(shard, *stamp, &entry).map_err(|why| match why {
+                    LostSideError::Contradicted => {
                         Irreconcilable::Contradicted(shard, format!("{stamp} {request}"))
                     }
-                    Unadoptable::Overflow(account) => Irreconcilable::Overflow(account),
+                    LostSideError::Overflow(account) => Irreconcilable::Overflow(account),
                 })?;
                 if blocked_in.is_none() {
-                    items.push(Item::Completed(shard, format!("{stamp} {request}")));
+                    items.push(RecoveryItem::Completed(shard, format!("{stamp} {request}")));
                 }
                 if lacks_hold && entry.reference.is_empty() {
-                    items.push(Item::WithoutReference(format!("{stamp} {request}")));
+                    items.push(RecoveryItem::WithoutReference(format!("{stamp} {request}")));
                 }
                 payers.extend(request.transfers().iter().map(|one| (shard, one.from.clone())));
             }
         }
-        shards.await_lost(false);
+        shards.expect_lost_sides(false);
         for (shard, payer) in payers {
             let info = shards.banks()[shard.index()].ledger().account(&payer);
             let beyond = info
                 .filter(|info| info.limit.amount().is_some_and(|limit| info.balance < -i128::from(limit.0)));
-            items.extend(beyond.map(|info| Item::Overdrawn(payer.to_string(), info.balance)));
+            items.extend(beyond.map(|info| RecoveryItem::Overdrawn(payer.to_string(), info.balance)));
         }
         for Unfinished { stamp, entry, blocked_in, .. } in &self.unfinished {
             let Some(home) = blocked_in else { continue };
             shards.block_key(*home, &decode(entry), &format!("{stamp} was recovered in part"));
-            items.push(Item::Partial(*stamp, decode(entry).to_request().into()));
+            items.push(RecoveryItem::Partial(*stamp, decode(entry).to_request().into()));
         }
         Ok(())
     }

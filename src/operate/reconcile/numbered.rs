@@ -9,48 +9,50 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::item::{Item, describe};
+use super::item::{RecoveryItem, describe};
 use crate::bank::command::{self, Command, Intent, hash_contents};
-use crate::bank::numbered::commit_list::WithName;
+use crate::bank::numbered::commit_list::WithFingerprint;
 use crate::bank::numbered::keys::hash_key;
-use crate::bank::{Bank, Fingerprint, Lock, Status, StoppedShards};
+use crate::bank::{Bank, Fingerprint, Lock, StoppedShards, TxnStatus};
 use crate::base::config::{Placement, Topology};
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
 /// Identifies a transaction. The id alone is not enough: a client may have given one id to several
 /// transactions, whose fingerprints then differ.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Identity {
+struct FingerprintedId {
     id: TxnId,
     name: Option<Fingerprint>,
 }
 
 /// The state, in one shard, of a transaction that another shard has committed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Side {
+enum SideState {
     Applied,
     Locked,
     Lost,
 }
 
-fn side(bank: &Bank, shard: ShardId, Identity { id, name }: Identity) -> Side {
+fn side(bank: &Bank, shard: ShardId, FingerprintedId { id, name }: FingerprintedId) -> SideState {
     // An issuer reports a session that it has never opened as expired, so ignore that status.
     let is_unopened = id.session.shard() == shard && !bank.sessions().has_opened(id.session);
     match bank.sessions().status(id).filter(|_| !is_unopened) {
         // A vote that was never decided may be for a different transaction with the same id.
-        Some(Status::Yes | Status::YesCommitted) if bank.sessions().name(id) != name => Side::Lost,
-        Some(Status::YesCommitted | Status::Finished | Status::Expired) => Side::Applied,
-        Some(Status::Yes) => Side::Locked,
-        _ => Side::Lost,
+        Some(TxnStatus::Yes | TxnStatus::YesCommitted) if bank.sessions().fingerprint(id) != name => {
+            SideState::Lost
+        }
+        Some(TxnStatus::YesCommitted | TxnStatus::Finished | TxnStatus::Expired) => SideState::Applied,
+        Some(TxnStatus::Yes) => SideState::Locked,
+        _ => SideState::Lost,
     }
 }
 
-fn have_applied(banks: &[Bank], txn: Identity, mut shards: impl Iterator<Item = ShardId>) -> bool {
-    shards.all(|shard| side(&banks[shard.index()], shard, txn) == Side::Applied)
+fn have_applied(banks: &[Bank], txn: FingerprintedId, mut shards: impl Iterator<Item = ShardId>) -> bool {
+    shards.all(|shard| side(&banks[shard.index()], shard, txn) == SideState::Applied)
 }
 
 /// The transfers that each shard knows of one transaction.
-type Known = BTreeMap<ShardId, Vec<Transfer>>;
+type TransfersByShard = BTreeMap<ShardId, Vec<Transfer>>;
 
 /// Whether the numbered accounts of a shard have changed since the bank was created. The clock of
 /// its keys runs only while there are keys, so it also reveals keys that have been forgotten.
@@ -62,7 +64,7 @@ pub(super) fn are_used(topology: &Topology, bank: &Bank) -> bool {
 
 /// The request for one shard's vote on a transaction that has a key or several transfers.
 #[derive(PartialEq, Eq)]
-struct Prepare {
+struct LoggedPrepare {
     shard: ShardId,
     transfers: Vec<Transfer>,
     participants: Vec<ShardId>,
@@ -71,21 +73,21 @@ struct Prepare {
     /// Whether the transaction spends a reservation under that key.
     is_post: bool,
     /// Whether `transfers` are known to be all transfers of the transaction.
-    is_whole: bool,
+    has_all_transfers: bool,
 }
 
 /// The transactions that some shard has not applied, with the transfers that each shard knows.
-pub(super) struct Evidence {
+pub(super) struct NumberedEvidence {
     placement: Placement,
-    transactions: BTreeMap<Identity, Known>,
-    prepares: BTreeMap<Identity, Vec<Prepare>>,
+    transactions: BTreeMap<FingerprintedId, TransfersByShard>,
+    prepares: BTreeMap<FingerprintedId, Vec<LoggedPrepare>>,
     /// Whether any log has a committed transaction.
     pub has_commits: bool,
 }
 
 /// The changes to numbered accounts that make the shards consistent.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct NumberedChanges {
     /// The locks to end, as (shard, transaction, whether it commits).
     locks: Vec<(ShardId, TxnId, bool)>,
     balances: BTreeMap<AccountId, i128>,
@@ -96,31 +98,36 @@ pub(super) struct Changes {
     keys: Vec<(ShardId, u128)>,
 }
 
-impl Evidence {
-    pub(super) fn new(placement: Placement) -> Evidence {
-        Evidence { placement, transactions: BTreeMap::new(), prepares: BTreeMap::new(), has_commits: false }
+impl NumberedEvidence {
+    pub(super) fn new(placement: Placement) -> NumberedEvidence {
+        NumberedEvidence {
+            placement,
+            transactions: BTreeMap::new(),
+            prepares: BTreeMap::new(),
+            has_commits: false,
+        }
     }
 
     /// Records the prepares in one slot of a shard's log. This must happen before the transactions
     /// that commit in that slot are added.
     fn add_prepares(&mut self, banks: &[Bank], shard: ShardId, value: &Value) {
         for block in command::blocks(&value.0).flatten() {
-            let Command::Transaction { id, transaction, name } = block else { continue };
-            let txn = Identity { id, name };
+            let Command::NumberedTransaction { id, transaction, fingerprint } = block else { continue };
+            let txn = FingerprintedId { id, name: fingerprint };
             if have_applied(banks, txn, transaction.participants().filter(|other| *other != shard)) {
                 continue;
             }
             let transfers: Vec<Transfer> = transaction.transfers().collect();
-            let is_whole = name == Some(Fingerprint::of(&transfers))
+            let has_all_transfers = fingerprint == Some(Fingerprint::of(&transfers))
                 || transaction.key.is_some_and(|key| key.contents == hash_contents(&transfers));
             let key = transaction.key.map(|key| hash_key(key.account, key.text));
-            let prepare = Prepare {
+            let prepare = LoggedPrepare {
                 shard,
                 transfers,
                 participants: transaction.participants().collect(),
                 key,
                 is_post: transaction.key.is_some_and(|key| key.intent == Intent::Post),
-                is_whole,
+                has_all_transfers,
             };
             let known = self.prepares.entry(txn).or_default();
             if !known.contains(&prepare) {
@@ -130,7 +137,12 @@ impl Evidence {
     }
 
     /// Returns the prepare with which `shard` received `transfers`.
-    fn prepare(&self, txn: Identity, shard: ShardId, transfers: &[Transfer]) -> Option<&Prepare> {
+    fn prepare(
+        &self,
+        txn: FingerprintedId,
+        shard: ShardId,
+        transfers: &[Transfer],
+    ) -> Option<&LoggedPrepare> {
         self.prepares
             .get(&txn)?
             .iter()
@@ -138,7 +150,7 @@ impl Evidence {
     }
 
     /// Returns the participants that are known to `shard`, which has `transfers`.
-    fn participants(&self, txn: Identity, shard: ShardId, transfers: &[Transfer]) -> Vec<ShardId> {
+    fn participants(&self, txn: FingerprintedId, shard: ShardId, transfers: &[Transfer]) -> Vec<ShardId> {
         match self.prepare(txn, shard, transfers) {
             Some(prepare) => prepare.participants.clone(),
             None => transfers
@@ -150,15 +162,21 @@ impl Evidence {
     }
 
     /// Adds consecutive slots of a shard's log, and the transactions that commit in them.
-    pub(super) fn add(&mut self, banks: &[Bank], shard: ShardId, values: &[Value], committed: &[WithName]) {
+    pub(super) fn add(
+        &mut self,
+        banks: &[Bank],
+        shard: ShardId,
+        values: &[Value],
+        committed: &[WithFingerprint],
+    ) {
         for value in values {
             self.add_prepares(banks, shard, value);
         }
         self.has_commits |= !committed.is_empty();
-        for own in committed.chunk_by(|(one, _), (next, _)| one.id == next.id) {
-            let (first, name) = own[0];
-            let txn = Identity { id: first.id, name };
-            let transfers: Vec<Transfer> = own.iter().map(|(one, _)| one.transfer).collect();
+        for in_shard in committed.chunk_by(|(one, _), (next, _)| one.id == next.id) {
+            let (first, name) = in_shard[0];
+            let txn = FingerprintedId { id: first.id, name };
+            let transfers: Vec<Transfer> = in_shard.iter().map(|(one, _)| one.transfer).collect();
             let others =
                 self.participants(txn, shard, &transfers).into_iter().filter(|other| *other != shard);
             if !have_applied(banks, txn, others) {
@@ -169,8 +187,8 @@ impl Evidence {
 
     /// Decides whether to complete or undo each transaction. `banks` must not have been turned into
     /// a new bank yet, because that would hide which sessions they never opened.
-    pub(super) fn judge(mut self, banks: &[Bank], items: &mut Vec<Item>) -> Changes {
-        let mut changes = Changes::default();
+    pub(super) fn plan_changes(mut self, banks: &[Bank], items: &mut Vec<RecoveryItem>) -> NumberedChanges {
+        let mut changes = NumberedChanges::default();
         for (txn, mut known) in std::mem::take(&mut self.transactions) {
             let sides = self.follow_locks(banks, txn, &mut known);
             let side_of = |account| self.placement.home_of(account).map(|home| sides[&home]);
@@ -184,15 +202,18 @@ impl Evidence {
                     .is_some_and(|payer| payer == *shard || !known.contains_key(&payer))
             };
             let transfers: Vec<Transfer> = listed.filter(is_first).map(|(_, one)| one).collect();
-            let prepares = || known.iter().filter_map(|(shard, own)| self.prepare(txn, *shard, own));
-            let is_lost = sides.values().any(|side| *side == Side::Lost);
-            let is_whole = prepares().next().is_none() || prepares().any(|prepare| prepare.is_whole);
-            let have_paid = transfers.iter().all(|one| side_of(one.from) != Some(Side::Lost));
-            let completes = !is_lost || is_whole && have_paid;
-            let undone = || prepares().filter(|prepare| !completes && sides[&prepare.shard] == Side::Applied);
+            let prepares =
+                || known.iter().filter_map(|(shard, in_shard)| self.prepare(txn, *shard, in_shard));
+            let is_lost = sides.values().any(|side| *side == SideState::Lost);
+            let has_all_transfers =
+                prepares().next().is_none() || prepares().any(|prepare| prepare.has_all_transfers);
+            let have_paid = transfers.iter().all(|one| side_of(one.from) != Some(SideState::Lost));
+            let completes = !is_lost || has_all_transfers && have_paid;
+            let undone =
+                || prepares().filter(|prepare| !completes && sides[&prepare.shard] == SideState::Applied);
             let needs_hold = undone().any(|prepare| prepare.is_post);
             changes.keys.extend(undone().filter_map(|prepare| Some((prepare.shard, prepare.key?))));
-            let (changed, sign) = if completes { (Side::Lost, 1) } else { (Side::Applied, -1) };
+            let (changed, sign) = if completes { (SideState::Lost, 1) } else { (SideState::Applied, -1) };
             for one in &transfers {
                 for (account, change) in [(one.from, -one.amount), (one.to, one.amount)] {
                     if side_of(account) == Some(changed) {
@@ -206,10 +227,10 @@ impl Evidence {
             for (shard, side) in sides {
                 let text = || describe(txn.id, &transfers);
                 match side {
-                    Side::Locked => changes.locks.push((shard, txn.id, completes)),
-                    Side::Lost if completes => items.push(Item::Completed(shard, text())),
-                    Side::Lost => items.push(Item::Undone { shard, what: text(), needs_hold }),
-                    Side::Applied => {}
+                    SideState::Locked => changes.locks.push((shard, txn.id, completes)),
+                    SideState::Lost if completes => items.push(RecoveryItem::Completed(shard, text())),
+                    SideState::Lost => items.push(RecoveryItem::Undone { shard, what: text(), needs_hold }),
+                    SideState::Applied => {}
                 }
             }
         }
@@ -218,33 +239,38 @@ impl Evidence {
 
     /// Adds the transfers in the transaction's locks to `known`; they may involve further shards.
     /// Returns the state of the transaction in every shard that is involved.
-    fn follow_locks(&self, banks: &[Bank], txn: Identity, known: &mut Known) -> BTreeMap<ShardId, Side> {
-        let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, Side::Applied)).collect();
+    fn follow_locks(
+        &self,
+        banks: &[Bank],
+        txn: FingerprintedId,
+        known: &mut TransfersByShard,
+    ) -> BTreeMap<ShardId, SideState> {
+        let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, SideState::Applied)).collect();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             let is_same = |lock: &&Lock| {
-                let has_applied = |other: &ShardId| sides.get(other) == Some(&Side::Applied);
-                lock.name() == txn.name && lock.participants().iter().any(has_applied)
+                let has_applied = |other: &ShardId| sides.get(other) == Some(&SideState::Applied);
+                lock.fingerprint() == txn.name && lock.participants().iter().any(has_applied)
             };
             if let Some(lock) = bank.locks().get(&txn.id).filter(is_same) {
-                sides.insert(shard, Side::Locked);
+                sides.insert(shard, SideState::Locked);
                 known.insert(shard, lock.transfers().to_vec());
             }
         }
         while let Some(shard) = known
             .iter()
-            .flat_map(|(shard, own)| self.participants(txn, *shard, own))
+            .flat_map(|(shard, in_shard)| self.participants(txn, *shard, in_shard))
             .find(|home| !sides.contains_key(home))
         {
             let bank = &banks[shard.index()];
             sides.insert(shard, side(bank, shard, txn));
-            let lock = bank.locks().get(&txn.id).filter(|lock| lock.name() == txn.name);
+            let lock = bank.locks().get(&txn.id).filter(|lock| lock.fingerprint() == txn.name);
             known.extend(lock.map(|lock| (shard, lock.transfers().to_vec())));
         }
         sides
     }
 }
 
-impl Changes {
+impl NumberedChanges {
     pub(super) fn end_locks(&self, shards: &mut StoppedShards<'_>) {
         for (shard, id, commits) in &self.locks {
             shards.end_lock(*shard, *id, *commits, None);
@@ -253,7 +279,7 @@ impl Changes {
 
     /// Applies the changes, and reports the accounts that have already spent the money that they
     /// should return.
-    pub(super) fn make(self, shards: &mut StoppedShards<'_>, items: &mut Vec<Item>) {
+    pub(super) fn apply(self, shards: &mut StoppedShards<'_>, items: &mut Vec<RecoveryItem>) {
         for session in self.sessions {
             shards.expire(session);
         }
@@ -263,7 +289,7 @@ impl Changes {
         for (account, change) in self.balances {
             let owed = shards.change_balance(account, change) - change;
             if owed > 0 {
-                items.push(Item::Owes(account, owed));
+                items.push(RecoveryItem::Owes(account, owed));
             }
         }
     }

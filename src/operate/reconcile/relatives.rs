@@ -10,14 +10,14 @@ use std::cmp::Reverse;
 
 use super::{Irreconcilable, Survivor};
 use crate::bank::Bank;
-use crate::bank::named::{Anchor, Event, Ledger};
+use crate::bank::named::{Anchor, JournalEvent, Ledger};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::ShardId;
 
 /// The journals of all survivors.
 pub(crate) trait Journals {
     /// Whether the journal that ends at `anchor` is a prefix of the journal of `shard`.
-    fn continues(&mut self, shard: ShardId, place: Anchor) -> Result<bool, Irreconcilable>;
+    fn continues(&mut self, shard: ShardId, anchor: Anchor) -> Result<bool, Irreconcilable>;
 
     /// Passes the journal of `shard` to `take` in batches of complete events, starting with the
     /// event at position `from`.
@@ -91,15 +91,15 @@ impl Donor {
         }
         let mut result = Ok(true);
         journals.read(self.shard, head.position, |mut events| {
-            while let Some(first) = Event::decode(events)
+            while let Some(first) = JournalEvent::decode(events)
                 && matches!(result, Ok(true))
                 && !has_parted(bank)
             {
-                let (run, rest) = events.split_at(length_through_cut(events));
+                let (batch, rest) = events.split_at(length_through_cut(events));
                 events = rest;
                 if first.shard_time < time {
                     result = forked(first.shard_time);
-                } else if bank.extend(run, bucket, self.forgotten).is_err() {
+                } else if bank.apply_lost_events(batch, bucket, self.forgotten).is_err() {
                     result = Err(Irreconcilable::Unreplayable { shard, donor: self.shard });
                 }
             }
@@ -110,9 +110,11 @@ impl Donor {
 
 /// Returns the number of bytes up to the end of the first cut, or of all events if there is no cut.
 fn length_through_cut(events: &[u8]) -> usize {
-    let before: usize =
-        Event::all(events).take_while(|event| event.cut().is_none()).map(|event| event.bytes.len()).sum();
-    before + Event::length(&events[before..]).unwrap_or(0)
+    let before: usize = JournalEvent::all(events)
+        .take_while(|event| event.cut().is_none())
+        .map(|event| event.bytes.len())
+        .sum();
+    before + JournalEvent::length(&events[before..]).unwrap_or(0)
 }
 
 /// Merges the cuts of all journals, and checks that a single bank can have made them.
@@ -152,7 +154,7 @@ pub(crate) fn extend(
     let map = join_cuts(survivors[0].bank.ledger().map().clone(), &donors)?;
     let founder = |bucket| map.home_at(0, || bucket);
     let mut extensions = Vec::new();
-    for (shard, Survivor { bank, is_whole }) in shards.zip(survivors) {
+    for (shard, Survivor { bank, is_complete }) in shards.zip(survivors) {
         // A child that merely had not finished copying has lost nothing.
         let was_copying = bank.ledger().copy_status().is_some_and(|copy| copy.fault.is_none());
         bank.drop_copy();
@@ -169,7 +171,7 @@ pub(crate) fn extend(
         for donor in relatives {
             if donor.give(shard, bucket, bank, journals)? {
                 last = Some(Extension { shard, donor: donor.shard });
-                *is_whole &= was_copying;
+                *is_complete &= was_copying;
             }
         }
         extensions.extend(last);
@@ -178,8 +180,8 @@ pub(crate) fn extend(
 }
 
 impl Journals for [Vec<u8>] {
-    fn continues(&mut self, shard: ShardId, place: Anchor) -> Result<bool, Irreconcilable> {
-        Ok(Anchor::default().follow(&self[shard.index()], place.position) == place)
+    fn continues(&mut self, shard: ShardId, anchor: Anchor) -> Result<bool, Irreconcilable> {
+        Ok(Anchor::default().follow(&self[shard.index()], anchor.position) == anchor)
     }
 
     fn read(&mut self, shard: ShardId, from: u64, mut take: impl FnMut(&[u8])) -> Result<(), Irreconcilable> {

@@ -1,14 +1,14 @@
 //! Recoveries after a client has given one id to two transactions of numbered accounts (R3).
 
 use super::*;
-use crate::bank::command::{self, Range, with_client_id};
-use crate::bank::{Effects, Fingerprint};
+use crate::bank::command::{self, TxnRange, with_client_id};
+use crate::bank::{Fingerprint, SlotEffects};
 use crate::base::types::{Session, Transfer};
 
 const TOPOLOGY: Topology = Topology { clusters: 4, servers_per_cluster: 1, accounts: 8, initial_balance: 10 };
 
-fn shared_id() -> Range {
-    Range { session: Session::new(ShardId(1), 1), first: 1, count: 1 }
+fn shared_id() -> TxnRange {
+    TxnRange { session: Session::new(ShardId(1), 1), first: 1, count: 1 }
 }
 
 fn transfer(from: u64, to: u64) -> Transfer {
@@ -18,18 +18,18 @@ fn transfer(from: u64, to: u64) -> Transfer {
 struct Log {
     bank: Bank,
     values: Vec<Value>,
-    committed: Vec<WithName>,
+    committed: Vec<WithFingerprint>,
 }
 
 impl Log {
     fn apply(&mut self, put: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         put(&mut bytes);
         let slot = self.bank.applied().next();
         let value = Value::from_slice(&bytes);
         self.bank.apply(slot, &value, &mut effects);
-        self.committed.extend(effects.committed_with_names(slot, &value));
+        self.committed.extend(effects.committed_with_fingerprints(slot, &value));
         self.values.push(value);
     }
 
@@ -56,7 +56,7 @@ fn logs() -> [Log; 4] {
 }
 
 fn recovered_balances(logs: &[Log]) -> Vec<u64> {
-    let survivors = logs.iter().map(|log| Survivor { bank: log.bank.clone(), is_whole: false });
+    let survivors = logs.iter().map(|log| Survivor { bank: log.bank.clone(), is_complete: false });
     let mut reconciliation = Reconciliation::new(TOPOLOGY, survivors.collect());
     for (shard, log) in (1..).map(ShardId).zip(logs) {
         reconciliation.add_slots(shard, &log.values, &log.committed);

@@ -21,18 +21,18 @@ use crate::base::print;
 use crate::base::print::layout::joined;
 use crate::base::types::{AccountId, ShardId};
 use crate::client::config_file;
-use crate::operate::backup::copy::Source;
+use crate::operate::backup::copy::DiskSource;
 use crate::operate::backup::copy::remains::{self, Remains};
 use crate::operate::backup::journal::Lost;
-use crate::operate::backup::journal::Verified;
+use crate::operate::backup::journal::VerifiedJournal;
 use crate::operate::backup::restore::{NewBank, describe_time, seconds_now};
 use crate::operate::backup::settings::OldSettings;
 use crate::operate::backup::{GivenBackup, find_journal, find_manifest, sources, target};
 use crate::operate::data_dirs::servers;
 use crate::operate::health::poll::listens;
-use crate::operate::reconcile::{self, Item, Reconciled, Reconciliation};
-use crate::shard::Piece;
-use crate::wal::{Disk, FileDisk, Identity};
+use crate::operate::reconcile::{self, Reconciled, Reconciliation, RecoveryItem};
+use crate::shard::EventChunk;
+use crate::wal::{DirectoryIdentity, Disk, FileDisk};
 use shorten::shorten;
 use survivors::Survivors;
 
@@ -49,13 +49,13 @@ pub struct RecoverArgs {
 }
 
 /// A recovered bank that exists only in memory.
-struct Recovered {
+struct RecoveredBank {
     banks: Vec<Bank>,
-    journals: Vec<Verified>,
+    journals: Vec<VerifiedJournal>,
     events: Vec<Vec<u8>>,
     /// One line for each shard, and then the warnings about their slots.
     summary: Vec<String>,
-    items: Vec<Item>,
+    items: Vec<RecoveryItem>,
 }
 
 /// Prints what a recovery loses, asks for confirmation, and writes the directories of all servers.
@@ -67,7 +67,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     // Load the file without checking certificates, because the surviving host has no operator's
     // certificate.
     let config = config_file::load(&args.config).map_err(CommandError::usage)?;
-    let (dirs, backups) = sort_arguments(&args.dirs)?;
+    let (dirs, backups) = separate_backups(&args.dirs)?;
     target::check(&args.to).map_err(CommandError::usage)?;
     let running: Vec<_> =
         config.context.roster().servers().filter(|server| listens(&config.context, *server)).collect();
@@ -86,8 +86,8 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
     let sources = sources(&dirs);
     let newer_backup = report::newer_backup(&dirs, &backups);
     let (identity, mut remains, faults) = remains::read(&sources, &backups).inspect_err(|_| {
-        if let Some(item) = &newer_backup {
-            print::note(item);
+        if let Some(note) = &newer_backup {
+            print::note(note);
         }
     })?;
     if (identity.cluster_id, identity.topology) != (config.context.cluster_id, config.context.topology) {
@@ -102,10 +102,10 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
             .map_err(|lost| NoJournal::of(shard, &lost))
     };
     let difference_to: Vec<_> = args.difference_to.iter().copied().map(AccountId).collect();
-    let Recovered { banks, journals, events, summary, items } =
+    let RecoveredBank { banks, journals, events, summary, items } =
         plan(&identity, &sources, &mut remains, &journal, &difference_to)?;
-    let newer_backup = newer_backup.filter(|_| remains.iter().any(|shard| !shard.is_whole));
-    let lines = summary.into_iter().chain(items.iter().map(Item::to_string)).chain(newer_backup);
+    let newer_backup = newer_backup.filter(|_| remains.iter().any(|shard| !shard.is_complete));
+    let lines = summary.into_iter().chain(items.iter().map(RecoveryItem::to_string)).chain(newer_backup);
     if deliver(print::escape_hidden(&lines.collect::<Vec<_>>().join("\n")), Exit::Success) != Exit::Success {
         return Ok(Exit::Failure);
     }
@@ -122,7 +122,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
 }
 
 /// Separates the arguments into data directories of servers, and backups.
-fn sort_arguments(given: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<GivenBackup>), CommandError> {
+fn separate_backups(given: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<GivenBackup>), CommandError> {
     let (backups, dirs): (Vec<_>, Vec<_>) = given.iter().partition(|dir| find_manifest(dir).is_ok());
     if dirs.is_empty() {
         return Err(CommandError::usage(
@@ -144,7 +144,7 @@ fn confirm(banks: &[Bank]) -> Result<(), CommandError> {
 
 /// A function that finds and verifies the journal of a shard up to a state, given the journal's
 /// last events.
-type FindJournal<'a> = &'a dyn Fn(ShardId, &Bank, Vec<Piece>) -> Result<Verified, NoJournal>;
+type FindJournal<'a> = &'a dyn Fn(ShardId, &Bank, Vec<EventChunk>) -> Result<VerifiedJournal, NoJournal>;
 
 /// The reason why the journal of a shard cannot be verified.
 struct NoJournal {
@@ -169,12 +169,12 @@ impl From<NoJournal> for CommandError {
 /// Recovers the bank in memory. If the shards cannot be made consistent, this truncates a log and
 /// tries again.
 fn plan<D: Disk, F: Fn() -> D>(
-    identity: &Identity,
-    sources: &[Source<F>],
+    identity: &DirectoryIdentity,
+    sources: &[DiskSource<F>],
     remains: &mut Vec<Remains>,
     journal: FindJournal<'_>,
     difference_to: &[AccountId],
-) -> Result<Recovered, CommandError> {
+) -> Result<RecoveredBank, CommandError> {
     let mut survivors = Survivors::read(identity, remains, journal)?;
     let extensions = match reconcile::extend(&mut survivors.states, &mut survivors.journals[..]) {
         Ok(extensions) => extensions,
@@ -201,12 +201,14 @@ fn plan<D: Disk, F: Fn() -> D>(
         }
     }
     if journals.len() > 1 {
-        Verified::read_together(&mut journals, |shard, events| reconciliation.add_events(shard, events))?;
+        VerifiedJournal::read_together(&mut journals, |shard, events| {
+            reconciliation.add_events(shard, events)
+        })?;
     }
     if !reconciliation.uses_numbered_accounts() {
         short_logs.clear();
     }
-    let Reconciled { banks, events, are_whole, mut items, surplus } =
+    let Reconciled { banks, events, are_complete, mut items, surplus } =
         match reconciliation.finish(seconds_now(), difference_to) {
             Ok(reconciled) => reconciled,
             Err(why) => {
@@ -218,25 +220,26 @@ fn plan<D: Disk, F: Fn() -> D>(
         return Err(unbalanced(surplus, &items));
     }
     remains.truncate(banks.len());
-    for (shard, is_whole) in remains.iter_mut().zip(are_whole) {
-        shard.is_whole = is_whole;
+    for (shard, is_complete) in remains.iter_mut().zip(are_complete) {
+        shard.is_complete = is_complete;
     }
     short_logs
-        .retain(|(id, _)| remains[..founders].iter().any(|other| other.shard() != *id && !other.is_whole));
-    items.extend(short_logs.into_iter().map(|(id, first)| Item::Unchecked(id, first)));
+        .retain(|(id, _)| remains[..founders].iter().any(|other| other.shard() != *id && !other.is_complete));
+    items.extend(short_logs.into_iter().map(|(id, first)| RecoveryItem::Unchecked(id, first)));
     let summary = remains.iter().zip(times).map(|(shard, time)| report::describe(shard, time));
     let summary = summary
         .chain(remains.iter().flat_map(report::warnings))
         .chain(report::splits(&extensions, &banks))
         .chain(report::prolongations(&banks, &events))
         .collect();
-    Ok(Recovered { banks, journals, events, summary, items })
+    Ok(RecoveredBank { banks, journals, events, summary, items })
 }
 
 /// Returns the error for a bank whose numbered accounts have `surplus` units too many, or too few
 /// if it is negative (B2).
-fn unbalanced(surplus: i128, items: &[Item]) -> CommandError {
-    let debts = items.iter().filter(|item| matches!(item, Item::Owes(..) | Item::Absorbs(..)));
+fn unbalanced(surplus: i128, items: &[RecoveryItem]) -> CommandError {
+    let debts =
+        items.iter().filter(|item| matches!(item, RecoveryItem::Owes(..) | RecoveryItem::Absorbs(..)));
     let debts: String = debts.map(|item| format!("\n{item}")).collect();
     let (amount, sign, verb) =
         if surplus > 0 { (surplus, "many", "pays") } else { (-surplus, "few", "gets") };

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use crate::bank::Bank;
-use crate::bank::named::Event;
+use crate::bank::named::JournalEvent;
 use crate::base::print::layout::count;
 use crate::base::types::Slot;
 use crate::ledger::Stamp;
@@ -17,7 +17,7 @@ use crate::wal::FileDisk;
 
 /// The tolerance for comparing the times of backups. Servers record them by their own clocks, in
 /// whole seconds.
-const DATING_ERROR: Duration = Duration::from_secs(1);
+const TIME_TOLERANCE: Duration = Duration::from_secs(1);
 
 /// Describes how much is left of a shard. `time` is the time, in nanoseconds, that its named
 /// accounts have reached.
@@ -31,8 +31,8 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
              name its directories or a backup, if there are any"
         );
     }
-    if remains.is_whole {
-        return format!("{shard}: whole up to slot {last}, from {servers}");
+    if remains.is_complete {
+        return format!("{shard}: complete up to slot {last}, from {servers}");
     }
     let lost = match remains.remembered > last {
         true => format!("{} and any later ones are lost", slots(last.next(), remains.remembered)),
@@ -42,7 +42,7 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
         format!("{shard}: reaches slot {last}, from {servers}; {lost}, with their acknowledged transactions");
     if remains.known < last {
         let votes = slots(remains.known.next(), last);
-        text += &format!("; for {votes} it has only votes, and clients may have heard of other outcomes");
+        text += &format!("; for {votes} it has only votes, and clients may have received other outcomes");
     }
     if time > 0 {
         text += &format!("; its named accounts end at {}", Stamp::last_of(time));
@@ -53,7 +53,7 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
 /// Returns warnings about the slots of a shard that the recovery leaves out, or cannot verify.
 pub(super) fn warnings(remains: &Remains) -> impl Iterator<Item = String> + '_ {
     let shard = remains.shard();
-    let cut = remains.cut.as_ref().map(|(last, reason)| {
+    let truncated = remains.truncation.as_ref().map(|(last, reason)| {
         format!(
             "cut back: {shard} {reason}, so it loses {}, with their acknowledged transactions",
             slots(remains.last().next(), *last)
@@ -73,7 +73,7 @@ pub(super) fn warnings(remains: &Remains) -> impl Iterator<Item = String> + '_ {
             slots(first, remains.last())
         )
     });
-    cut.into_iter().chain(differing).chain(bridged)
+    truncated.into_iter().chain(differing).chain(bridged)
 }
 
 /// Describes what the recovery has done about splits that were unfinished or lost.
@@ -91,7 +91,9 @@ pub(super) fn splits(extensions: &[Extension], banks: &[Bank]) -> Vec<String> {
 pub(super) fn prolongations(banks: &[Bank], events: &[Vec<u8>]) -> Vec<String> {
     let mut lines = Vec::new();
     for ((number, bank), events) in (1..).zip(banks).zip(events) {
-        let Some(nanos) = Event::all(events).find_map(|event| event.details.prolonged) else { continue };
+        let Some(nanos) = JournalEvent::all(events).find_map(|event| event.details.prolonged) else {
+            continue;
+        };
         let Some(first_end) = bank.ledger().next_deadline() else { continue };
         let reservations = count(bank.ledger().open_reservations() as u64, "reservation");
         let time = humantime::format_duration(Duration::from_secs(Duration::from_nanos(nanos).as_secs()));
@@ -106,11 +108,14 @@ pub(super) fn prolongations(banks: &[Bank], events: &[Vec<u8>]) -> Vec<String> {
 /// Returns a note about the last backup that the servers of `dirs` have recorded, if it is newer
 /// than all `given` backups.
 pub(super) fn newer_backup(dirs: &[PathBuf], given: &[GivenBackup]) -> Option<String> {
-    let seconds =
-        dirs.iter().map(|dir| last_backup(&FileDisk::look(dir))).max().filter(|seconds| *seconds > 0)?;
+    let seconds = dirs
+        .iter()
+        .map(|dir| last_backup(&FileDisk::open_read_only(dir)))
+        .max()
+        .filter(|seconds| *seconds > 0)?;
     let last = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
     let is_given =
-        given.iter().filter_map(|backup| backup.made_at).any(|made_at| made_at + DATING_ERROR >= last);
+        given.iter().filter_map(|backup| backup.made_at).any(|made_at| made_at + TIME_TOLERANCE >= last);
     (!is_given).then(|| {
         let time = humantime::format_rfc3339_seconds(last);
         format!("not given: the backup made at {time} may have more; name it among the directories")

@@ -8,7 +8,7 @@ use crate::base::exit::CommandError;
 use crate::base::types::ShardId;
 use crate::ledger::Stamp;
 use crate::operate::backup::copy::remains::Remains;
-use crate::operate::backup::journal::Verified;
+use crate::operate::backup::journal::VerifiedJournal;
 use crate::operate::reconcile::{Extension, Irreconcilable};
 
 /// Truncates a log, so that another attempt may succeed. `journals` and `extensions` are those of
@@ -19,17 +19,17 @@ use crate::operate::reconcile::{Extension, Irreconcilable};
 /// Truncating a log cannot help.
 pub(super) fn shorten(
     remains: &mut [Remains],
-    mut journals: Vec<Verified>,
+    mut journals: Vec<VerifiedJournal>,
     extensions: &[Extension],
     why: &Irreconcilable,
 ) -> Result<(), CommandError> {
     let (is_shorter, remedy) = match *why {
-        Irreconcilable::Diverged(shard, stamp) => cut_before(remains, extensions, shard, stamp),
+        Irreconcilable::Diverged(shard, stamp) => truncate_before(remains, extensions, shard, stamp),
         Irreconcilable::Forked { shard, donor, time } => {
-            let own = &mut remains[shard.index()];
+            let target = &mut remains[shard.index()];
             (
-                own.drop_votes() || cut_to_fork(own, donor, &mut journals[donor.index()], time)?,
-                older_sources(own, shard),
+                target.drop_votes() || truncate_to_fork(target, donor, &mut journals[donor.index()], time)?,
+                older_sources(target, shard),
             )
         }
         Irreconcilable::RivalCuts(_) => {
@@ -50,33 +50,33 @@ pub(super) fn shorten(
 /// Drops the slots in which the time of `shard` has reached `stamp`, the stamp of a transaction
 /// that it lacks (R2). If these slots are gone already, drops those in which a relative has copied
 /// them (G10). Returns whether that was possible, and the remedy to show if it was not.
-fn cut_before(
+fn truncate_before(
     remains: &mut [Remains],
     extensions: &[Extension],
     shard: ShardId,
     stamp: Stamp,
 ) -> (bool, String) {
     let precedes = |(time, _): &(u64, _)| *time < stamp.nanos();
-    let (own, reason) = match extensions.iter().find(|extension| extension.shard == shard) {
+    let (target, reason) = match extensions.iter().find(|extension| extension.shard == shard) {
         Some(Extension { donor, .. }) if remains[shard.index()].ledger_ends().iter().all(precedes) => {
             (&mut remains[donor.index()], format!("has copied a journal of {shard} that lacks {stamp}"))
         }
-        _ => (&mut remains[shard.index()], format!("has run on without its side of {stamp}")),
+        _ => (&mut remains[shard.index()], format!("has continued without its side of {stamp}")),
     };
-    let remedy = older_sources(own, shard);
-    (own.drop_votes() || own.cut_back(own.ledger_ends().partition_point(precedes), reason), remedy)
+    let remedy = older_sources(target, shard);
+    (target.drop_votes() || target.truncate(target.ledger_ends().partition_point(precedes), reason), remedy)
 }
 
 /// Truncates a shard's log to the states up to the time `until` whose journals are a prefix of
 /// `journal`, the journal of the relative `donor` (G10). Returns whether that was possible.
-fn cut_to_fork(
-    own: &mut Remains,
+fn truncate_to_fork(
+    target: &mut Remains,
     donor: ShardId,
-    journal: &mut Verified,
+    journal: &mut VerifiedJournal,
     until: u64,
 ) -> Result<bool, CommandError> {
     let mut failure = None;
-    let kept = own.ledger_ends().partition_point(|(time, head)| {
+    let kept = target.ledger_ends().partition_point(|(time, head)| {
         *time <= until
             && journal.continues(*head).unwrap_or_else(|e| {
                 failure = Some(e);
@@ -85,7 +85,7 @@ fn cut_to_fork(
     });
     match failure {
         Some(e) => Err(e),
-        None => Ok(own.cut_back(kept, format!("has run on without a split that {donor} has"))),
+        None => Ok(target.truncate(kept, format!("has continued without a split that {donor} has"))),
     }
 }
 

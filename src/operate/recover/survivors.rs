@@ -6,18 +6,18 @@ use crate::bank::named::Anchor;
 use crate::base::exit::CommandError;
 use crate::base::types::ShardId;
 use crate::operate::backup::copy::remains::Remains;
-use crate::operate::backup::journal::Verified;
+use crate::operate::backup::journal::VerifiedJournal;
 use crate::operate::reconcile::{Extension, Irreconcilable, Journals, Survivor};
-use crate::shard::Piece;
-use crate::wal::Identity;
+use crate::shard::EventChunk;
+use crate::wal::DirectoryIdentity;
 
 /// All shards in order, including those that have not joined the bank.
 #[derive(Default)]
 pub(super) struct Survivors {
     pub states: Vec<Survivor>,
-    pub journals: Vec<Verified>,
+    pub journals: Vec<VerifiedJournal>,
     /// The last events of each journal, which may be in no journal file yet.
-    logged: Vec<Vec<Piece>>,
+    logged: Vec<Vec<EventChunk>>,
     /// The children that have not reached their cuts, as (child, parent, end of the child's copy of
     /// the parent's journal).
     copies: Vec<(ShardId, ShardId, Anchor)>,
@@ -27,19 +27,19 @@ impl Survivors {
     /// Reads the state and the journal of each of `remains`. Appends blank remains for the clusters
     /// that have joined, but of which nothing is left.
     pub(super) fn read(
-        identity: &Identity,
+        identity: &DirectoryIdentity,
         remains: &mut Vec<Remains>,
         find: FindJournal<'_>,
     ) -> Result<Survivors, CommandError> {
         let mut all = Survivors::default();
-        while let Some(own) = remains.get_mut(all.states.len()) {
-            let shard = own.shard();
-            let (mut state, logged) = own.state(identity)?;
+        while let Some(shard_remains) = remains.get_mut(all.states.len()) {
+            let shard = shard_remains.shard();
+            let (mut state, logged) = shard_remains.state(identity)?;
             let ledger = state.bank.ledger();
             all.copies.extend(ledger.copy_status().map(|copy| (shard, copy.parent.shard, ledger.head())));
             let journal = match find(shard, &state.bank, logged.clone()) {
                 Ok(mut journal) => {
-                    own.compare_journal(&mut journal)?;
+                    shard_remains.compare_journal(&mut journal)?;
                     journal
                 }
                 // A child's damaged copy of its parent's journal is discarded. It is reported later
@@ -50,7 +50,7 @@ impl Survivors {
                 }
                 Err(e) => return Err(e.into()),
             };
-            let missing = remains.len() as u16 + 1..=state.bank.ledger().counted_clusters();
+            let missing = remains.len() as u16 + 1..=state.bank.ledger().joined_clusters();
             remains.extend(missing.map(|number| Remains::blank(identity.topology, ShardId(number))));
             all.states.push(state);
             all.journals.push(journal);
@@ -66,7 +66,7 @@ impl Survivors {
         extensions: &[Extension],
         remains: &mut [Remains],
         find: FindJournal<'_>,
-    ) -> Result<(Vec<Survivor>, Vec<Verified>), CommandError> {
+    ) -> Result<(Vec<Survivor>, Vec<VerifiedJournal>), CommandError> {
         let Survivors { mut states, mut journals, logged, copies } = self;
         for &Extension { shard, donor } in extensions {
             journals[shard.index()] =
@@ -87,7 +87,7 @@ impl Survivors {
             };
         }
         let counted =
-            states.iter().map(|state| state.bank.ledger().counted_clusters()).max().unwrap_or_default();
+            states.iter().map(|state| state.bank.ledger().joined_clusters()).max().unwrap_or_default();
         states.truncate(counted.into());
         journals.truncate(counted.into());
         Ok((states, journals))
@@ -98,9 +98,9 @@ fn unreadable(shard: ShardId, e: CommandError) -> Irreconcilable {
     Irreconcilable::Unreadable(e.about(shard).message)
 }
 
-impl Journals for [Verified] {
-    fn continues(&mut self, shard: ShardId, place: Anchor) -> Result<bool, Irreconcilable> {
-        self[shard.index()].continues(place).map_err(|e| unreadable(shard, e))
+impl Journals for [VerifiedJournal] {
+    fn continues(&mut self, shard: ShardId, anchor: Anchor) -> Result<bool, Irreconcilable> {
+        self[shard.index()].continues(anchor).map_err(|e| unreadable(shard, e))
     }
 
     fn read(&mut self, shard: ShardId, from: u64, mut take: impl FnMut(&[u8])) -> Result<(), Irreconcilable> {

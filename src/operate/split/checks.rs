@@ -12,14 +12,14 @@ use crate::net::admin::connection::AskError;
 use crate::net::admin::growth::outdated_file;
 use crate::net::admin::status::{LedgerStatus, Status};
 use crate::net::connections::Context;
-use crate::node::health::{Answers, Cluster, are, list};
+use crate::node::health::{ClusterHealth, StatusByServer, list, servers_are};
 use crate::operate::configuration::{advise_start, argument};
 use crate::operate::health::poll;
 use crate::wal::DiskSpace;
 
 /// The time that servers which have just started may take to elect leaders and to raise their
 /// level.
-const SETTLING: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The space that the child's copy needs, in percent of the journal's size. The copied bytes also
 /// stay in the log, and they get an index.
 const COPY_PERCENT: u64 = 250;
@@ -32,7 +32,7 @@ const RESERVATION_BYTES: u64 = 256;
 
 /// Checks that the child is an added cluster in the configuration, with a higher number than the
 /// parent.
-pub(super) fn check_names(args: &SplitArgs, context: &Context) -> Result<(), CommandError> {
+pub(super) fn check_clusters(args: &SplitArgs, context: &Context) -> Result<(), CommandError> {
     let roster = context.roster();
     let add = format!("`bank add {} C{}` adds a cluster", argument(&args.config), roster.clusters() + 1);
     let [parent, child] = [args.parent, args.child].map(cluster);
@@ -53,7 +53,7 @@ pub(super) fn check_names(args: &SplitArgs, context: &Context) -> Result<(), Com
 /// the servers that answer.
 pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<Status>, CommandError> {
     let begun = Instant::now();
-    let mut has_told = false;
+    let mut has_reported = false;
     loop {
         let mut statuses = Vec::new();
         for status in poll::ask_all(context).into_values() {
@@ -74,14 +74,14 @@ pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<S
         // A child that is copying is busy, and may need longer to become ready than an idle one.
         let is_begun =
             statuses.iter().flat_map(|status| &status.growth).any(|growth| growth.split.copy.is_some());
-        let timeout = if is_begun { args.timeout } else { SETTLING.min(args.timeout) };
+        let timeout = if is_begun { args.timeout } else { READY_TIMEOUT.min(args.timeout) };
         match unready_cluster(args, context, &statuses) {
             None => return Ok(statuses),
             Some(why) if begun.elapsed() > timeout => {
                 return Err(CommandError::failure(why));
             }
-            Some(why) if begun.elapsed() > SETTLING && !has_told => {
-                has_told = true;
+            Some(why) if begun.elapsed() > READY_TIMEOUT && !has_reported => {
+                has_reported = true;
                 print::note(format_args!("waiting, because {why}"));
             }
             Some(_) => std::thread::park_timeout(POLL_INTERVAL),
@@ -98,7 +98,7 @@ fn outdated_servers(args: &SplitArgs, statuses: &[Status]) -> Option<String> {
     (!servers.is_empty()).then(|| {
         format!(
             "{} without {}; restart each with this release and this configuration (`bank restart {}`)",
-            are(&servers, "running"),
+            servers_are(&servers, "running"),
             cluster(args.child),
             argument(&args.config)
         )
@@ -108,10 +108,10 @@ fn outdated_servers(args: &SplitArgs, statuses: &[Status]) -> Option<String> {
 /// Describes the first cluster that is not ready for the split, if any. Until the child has joined,
 /// all of its servers must be ready.
 fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> Option<String> {
-    let answers: Answers<'_> = statuses.iter().map(|status| (status.server, status)).collect();
+    let answers: StatusByServer<'_> = statuses.iter().map(|status| (status.server, status)).collect();
     (1..=args.child.0).map(ShardId).find_map(|shard| {
-        let health = Cluster::new(shard, &context.topology, &answers);
-        if let Some(what) = health.unreadiness() && (!health.works() || !health.is_counted) {
+        let health = ClusterHealth::new(shard, &context.topology, &answers);
+        if let Some(what) = health.unreadiness() && (!health.works() || !health.has_joined) {
             return Some(format!("{what}; a split needs a leader in every cluster, and all servers of the new one"));
         }
         // The child could not read the events of a parent at a higher level.
@@ -148,17 +148,21 @@ pub(super) fn check_space(
     missing: u64,
     reserve: u64,
 ) -> Result<(), CommandError> {
-    let place = |(server, space): &(NodeId, DiskSpace)| (context.addresses[server].peer.host(), space.volume);
+    let volume_of =
+        |(server, space): &(NodeId, DiskSpace)| (context.addresses[server].peer.host(), space.volume);
     for disk in disks {
-        let users: Vec<NodeId> =
-            disks.iter().filter(|other| place(other) == place(disk)).map(|(server, _)| *server).collect();
-        let needed = (missing * COPY_PERCENT / 100 + reserve) * users.len() as u64;
+        let sharing: Vec<NodeId> = disks
+            .iter()
+            .filter(|other| volume_of(other) == volume_of(disk))
+            .map(|(server, _)| *server)
+            .collect();
+        let needed = (missing * COPY_PERCENT / 100 + reserve) * sharing.len() as u64;
         if disk.1.free < needed {
             return Err(CommandError::failure(format!(
                 "the disk of {} has {} free, and needs about {} for the copy and the work after the cut; make \
                  room there and repeat this command, or add --no-space-check if old files move to a cold \
                  directory with room",
-                list(&users),
+                list(&sharing),
                 bytes(disk.1.free),
                 bytes(needed)
             )));
@@ -174,7 +178,7 @@ mod tests {
 
     use super::*;
     use crate::client::config_file;
-    use crate::net::admin::status::Role;
+    use crate::net::admin::status::ServerRole;
 
     fn context() -> Context {
         let text = include_str!("../../../data/cluster.toml").replace("clusters = 3", "clusters = 2");
@@ -201,13 +205,13 @@ mod tests {
             child: ShardId(3),
             is_confirmed: true,
             checks_space: true,
-            timeout: SETTLING,
+            timeout: READY_TIMEOUT,
         };
         let obstacle = |down: u16, level_of_c2| {
             let status = |server: u16| {
-                let role = if server % 3 == 1 { Role::Leader } else { Role::Follower };
+                let role = if server % 3 == 1 { ServerRole::Leader } else { ServerRole::Follower };
                 let level = if (4..=6).contains(&server) { level_of_c2 } else { LEVEL_OF_0_4 };
-                Status { role, level, led_until: SETTLING, ..Status::new(NodeId(server)) }
+                Status { role, level, led_until: READY_TIMEOUT, ..Status::new(NodeId(server)) }
             };
             let statuses: Vec<Status> = (1..=9).filter(|server| *server != down).map(status).collect();
             unready_cluster(&args, &context(), &statuses).unwrap_or_default()

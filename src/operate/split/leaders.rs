@@ -8,7 +8,7 @@ use crate::bank::command::SplitStep;
 use crate::bank::named::SplitStatus;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, ShardId};
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnections, AskError};
 use crate::net::admin::growth::SplitReport;
 use crate::net::connections::Context;
@@ -85,9 +85,9 @@ impl Leaders<'_> {
 
     fn ask(&mut self, server: NodeId, step: Option<SplitStep>) -> Result<SplitReport, AskError> {
         match self.connections.ask(self.context, server, &AdminCommand::Split(step))? {
-            Report::Split(report) => Ok(report),
-            Report::Failed(why) => Err(AskError::Refused(why)),
-            _ => Err(AskError::Refused(format!("{server} answered another question"))),
+            AdminReport::Split(report) => Ok(report),
+            AdminReport::Failed(why) => Err(AskError::Refused(why)),
+            _ => Err(AskError::Refused(format!("{server} sent an unexpected answer"))),
         }
     }
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use crate::bank::command::SplitStep;
 use crate::bank::named::SplitStatus;
-use crate::bank::named::split_plan::{self, Next, SplitError};
+use crate::bank::named::split_plan::{self, NextStep, SplitError};
 use crate::base::exit::{CommandError, Exit};
 use crate::base::print::layout::{bytes, cluster, fold};
 use crate::base::types::ShardId;
@@ -26,7 +26,7 @@ use crate::net::connections::Context;
 use crate::operate::health::poll;
 use crate::operate::{configuration, grow};
 use leaders::Leaders;
-use progress::Progress;
+use progress::SplitProgress;
 
 /// The time between two polls of the shards.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,14 +59,14 @@ pub struct SplitArgs {
 /// progress.
 pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
     let context = &configuration::load(&args.config)?.context;
-    checks::check_names(args, context)?;
+    checks::check_clusters(args, context)?;
     let statuses = checks::await_servers(args, context)?;
     let mut leaders = Leaders::new(context, args.child);
     let shards = leaders.await_states(args.timeout)?;
     let is_of_parent = |status: &&Status| context.roster().shard_of(status.server) == args.parent;
     let ledgers = statuses.iter().filter(is_of_parent).filter_map(|status| status.ledger.as_ref());
     let reserve = ledgers.map(checks::reserve).max().unwrap_or(0);
-    if !matches!(plan(&shards, args.parent, 0)?, Next::Finishing | Next::Done) {
+    if !matches!(plan(&shards, args.parent, 0)?, NextStep::Finishing | NextStep::Done) {
         let missing = missing_bytes(args, &shards);
         if args.checks_space {
             checks::check_space(context, &leaders.spaces_of_child(), missing, reserve)?;
@@ -89,7 +89,7 @@ fn missing_bytes(args: &SplitArgs, shards: &[SplitStatus]) -> u64 {
     shards[args.parent.index()].position.saturating_sub(shards[args.child.index()].position)
 }
 
-fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<Next, CommandError> {
+fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextStep, CommandError> {
     split_plan::next(shards, parent, token).map_err(|e| match e {
         SplitError::Failed { fault, .. } => CommandError::failure(format!("{e}; {}", remedy(fault))),
         _ => CommandError::usage(e),
@@ -106,7 +106,7 @@ fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
     };
     print::note(fold(&format!(
         "{child} {copy} take half of its named accounts. The cut is final: clusters never merge, and once \
-         the copy is nearly complete, the bank needs {child} for good."
+         the copy is nearly complete, the bank needs {child} permanently."
     )));
     if args.is_confirmed
         || print::is_interactive() && print::confirm(format_args!("Type yes to split {parent}:"))
@@ -126,32 +126,33 @@ fn run(
 ) -> Result<Vec<SplitStatus>, CommandError> {
     let interrupt = signals::interrupt()?;
     let token = rand::random();
-    let mut progress = Progress::new(args.parent, args.child, Instant::now());
+    let mut progress = SplitProgress::new(args.parent, args.child, Instant::now());
     let mut space_due = Instant::now();
     loop {
-        let mut pause = POLL_INTERVAL;
+        let mut interval = POLL_INTERVAL;
         let obstacle = match leaders.states() {
             Err(leaderless) => leaderless.to_string(),
             Ok(shards) => {
                 let next = plan(&shards, args.parent, token)?;
                 // The parent was queried before the child, and may have cut in between, so wait for
                 // a state that shows the cut.
-                if next == Next::Done && shards[args.parent.index()].map.cut_for(args.child).is_some() {
+                if next == NextStep::Done && shards[args.parent.index()].map.cut_for(args.child).is_some() {
                     return Ok(shards);
                 }
                 // Check the space again: the first check was an estimate, and neither a count nor a
                 // cut can be undone.
-                let is_final = matches!(next, Next::Propose(_, SplitStep::Count(_) | SplitStep::Cut { .. }));
+                let is_final =
+                    matches!(next, NextStep::Propose(_, SplitStep::Count(_) | SplitStep::Cut { .. }));
                 if is_final && args.checks_space && space_due <= Instant::now() {
                     space_due = Instant::now() + SPACE_INTERVAL;
                     let missing = missing_bytes(args, &shards);
                     checks::check_space(context, &leaders.spaces_of_child(), missing, reserve)?;
                 }
                 progress.observe(next, Instant::now());
-                if let Next::Propose(shard, step) = next {
+                if let NextStep::Propose(shard, step) = next {
                     leaders.propose(shard, step);
                     if matches!(step, SplitStep::Cut { .. }) {
-                        pause = CUT_INTERVAL;
+                        interval = CUT_INTERVAL;
                     }
                 }
                 progress.obstacle(next)
@@ -164,7 +165,7 @@ fn run(
                 "no progress for {seconds} s: {obstacle}\n{verdict}\n{UNFINISHED}"
             )));
         }
-        if interrupt.recv_timeout(pause).is_ok() {
+        if interrupt.recv_timeout(interval).is_ok() {
             return Err(CommandError::new(Exit::Interrupted, format!("interrupted; {UNFINISHED}")));
         }
     }

@@ -30,7 +30,7 @@ fn slots(sent: &[(NodeId, Message)], to: NodeId) -> Vec<u64> {
 
 // ---- elections ----
 
-/// Time-outs last between one and two times the configured one, and depend on the random number.
+/// Timeouts last between one and two times the configured one, and depend on the random number.
 /// Otherwise servers would campaign against each other for ever.
 #[test]
 fn time_outs_are_spread_over_a_whole_time_out() {
@@ -91,7 +91,7 @@ fn a_server_campaigns_on_request_only_if_nobody_leads() {
         Heartbeat { ballot: Ballot::new(1, S2), round: 1, decided: Slot::ZERO, phase1_end: Slot::ZERO };
     step(&mut s1, now, |r, out| r.message(now, S2, Message::Heartbeat(beat), out));
     assert_eq!(ask(&mut s1, now), 0, "S2 leads");
-    assert_eq!(ask(&mut s1, now + Timeouts::default().election()), 2, "S2 was not heard for a time-out");
+    assert_eq!(ask(&mut s1, now + Timeouts::default().election()), 2, "S2 was not heard for a timeout");
     assert_eq!(ask(&mut s1, now + Timeouts::default().election()), 0, "it asks already");
     let (mut s1, now) = leader();
     assert_eq!(ask(&mut s1, now), 0, "it leads itself");
@@ -242,7 +242,7 @@ fn messages_of_strangers_and_in_the_name_of_others_change_nothing() {
     assert_eq!((s1.promised(), s1.is_leader(), out.records), (before.promised(), true, vec![]));
 }
 
-/// Clients are told *no quorum* only after a search of one time-out in which less than a majority
+/// Clients are told *no quorum* only after a search of one timeout in which less than a majority
 /// answered.
 #[test]
 fn a_server_that_hears_enough_others_goes_on_searching() {
@@ -355,7 +355,7 @@ fn a_follower_that_lags_far_is_sent_entries_from_disk_and_then_from_memory() {
     let mut out = Output::default();
     behind(&mut s1, &mut out);
     let [read] = &out.reads[..] else { panic!("one read: {:?}", out.reads) };
-    assert_eq!((read.purpose, read.from, read.to), (Purpose::CatchUp(S3), Slot(2), Slot(3)));
+    assert_eq!((read.purpose, read.from, read.to), (ReadPurpose::CatchUp(S3), Slot(2), Slot(3)));
     let mut out = Output::default();
     behind(&mut s1, &mut out);
     assert_eq!(out, Output::default(), "it is being read");
@@ -366,7 +366,7 @@ fn a_follower_that_lags_far_is_sent_entries_from_disk_and_then_from_memory() {
 
     let entries = |n| vec![(Ballot::ZERO, value(2)); n];
     let read = |s1: &mut Replica, first, n| {
-        step(s1, now, |r, out| r.log_read(now, Purpose::CatchUp(S3), Slot(first), entries(n), out))
+        step(s1, now, |r, out| r.log_read(now, ReadPurpose::CatchUp(S3), Slot(first), entries(n), out))
     };
     let sent = read(&mut s1, 2, 2);
     assert_eq!(slots(&sent, S3), [2, 3, 4], "two from disk, one from memory");

@@ -200,7 +200,7 @@ fn a_provisional_disk_founds_no_bank_of_those_that_vote() {
     assert!(!s1.is_leader());
 }
 
-/// Each campaign restarts the time-outs of the others. If that of S1 is shorter, nobody ever leads.
+/// Each campaign restarts the timeouts of the others. If that of S1 is shorter, nobody ever leads.
 #[test]
 fn a_provisional_disk_does_not_campaign_against_a_majority_that_votes() {
     assert_eq!(ask(&mut provisional(3), &[(S2, true), (S3, true)]), Ballot::ZERO);

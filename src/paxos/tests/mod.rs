@@ -117,7 +117,7 @@ fn a_follower_that_restarts_below_its_acknowledgement_is_sent_the_rest_again() {
         sent.iter().any(|(to, m)| *to == S3 && (matches!(m, Message::Accept(a) if a.first == Slot(3))));
     // Slot 3 is decided and no longer in this leader's memory, so it is read from disk.
     let mut out = Output::default();
-    s1.log_read(Time(0), Purpose::CatchUp(S3), Slot(3), vec![(Ballot::ZERO, Value::noop())], &mut out);
+    s1.log_read(Time(0), ReadPurpose::CatchUp(S3), Slot(3), vec![(Ballot::ZERO, Value::noop())], &mut out);
     let read =
         out.now.iter().any(|(to, m)| *to == S3 && matches!(m, Message::Accept(a) if a.first == Slot(3)));
     assert!(again || read, "S3 is never sent slot 3 again: {sent:?}");
@@ -300,7 +300,7 @@ fn a_pre_vote_counts_fresh_grants_only() {
     now = now + timeouts.election() + Duration::from_micros(1);
     step(&mut s1, now, |r, out| r.timer(now, 1, out));
     reply(&mut s1, now, S2, 2, true);
-    assert_eq!(s1.promised(), Ballot::ZERO, "S3 granted longer ago than an election time-out");
+    assert_eq!(s1.promised(), Ballot::ZERO, "S3 granted longer ago than an election timeout");
     reply(&mut s1, now, NodeId(4), 1, true);
     assert_eq!(s1.promised(), Ballot::ZERO, "what S4 grants was asked too long ago");
     reply(&mut s1, now, NodeId(4), 2, true);
@@ -327,7 +327,7 @@ fn a_client_does_not_make_a_server_campaign_against_a_candidate() {
     assert!(asks(&mut s1, later), "the candidate had its time");
 }
 
-/// A follower's trust in its leader lasts exactly one election time-out. A leader that asks its own
+/// A follower's trust in its leader lasts exactly one election timeout. A leader that asks its own
 /// followers, because it was refused for a higher ballot, receives their grants.
 #[test]
 fn a_pre_vote_is_granted_to_the_leader_and_to_others_only_when_it_is_silent() {
@@ -369,11 +369,12 @@ fn entries_from_disk_follow_each_other() {
     };
     assert_eq!(asked(&mut |r, out| r.message(now, S3, reply(0), out)).0, Some(Slot(1)));
     let entries = vec![(Ballot::ZERO, Value::noop()); 2];
-    let read = asked(&mut |r, out| r.log_read(Time(0), Purpose::CatchUp(S3), Slot(1), entries.clone(), out));
+    let read =
+        asked(&mut |r, out| r.log_read(Time(0), ReadPurpose::CatchUp(S3), Slot(1), entries.clone(), out));
     assert_eq!(read.0, Some(Slot(3)));
     // The entries are gone, so a snapshot is due: once for each time that the follower reports its
     // position.
-    let gone = asked(&mut |r, out| r.log_read(Time(0), Purpose::CatchUp(S3), Slot(3), Vec::new(), out));
+    let gone = asked(&mut |r, out| r.log_read(Time(0), ReadPurpose::CatchUp(S3), Slot(3), Vec::new(), out));
     assert_eq!(gone, (None, vec![S3]));
     assert_eq!(asked(&mut |_, _| ()).0, None);
     assert_eq!(asked(&mut |r, out| r.message(now, S3, reply(2), out)).0, Some(Slot(3)));

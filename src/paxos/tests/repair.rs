@@ -128,12 +128,16 @@ fn a_damaged_server_vouches_again_in_a_later_ballot() {
     // Once it has the value, it continues to read its own log.
     let (out, s) = turn(accept(2, 4, 4, &[4]));
     assert_eq!(s.decided(), Slot(4));
-    let read =
-        ReadLog { purpose: Purpose::Salvage, from: Slot(5), to: Slot(5), max_bytes: s.limits.catch_up_bytes };
+    let read = ReadLog {
+        purpose: ReadPurpose::Salvage,
+        from: Slot(5),
+        to: Slot(5),
+        max_bytes: s.limits.catch_up_bytes,
+    };
     assert_eq!(out.reads, [read]);
     let mut out = Output::default();
     let mut s1 = s;
-    s1.log_read(now, Purpose::Salvage, Slot(5), vec![(Ballot::new(1, S2), value(5))], &mut out);
+    s1.log_read(now, ReadPurpose::Salvage, Slot(5), vec![(Ballot::new(1, S2), value(5))], &mut out);
     assert_eq!((s1.decided(), s1.position(), s1.is_repairing()), (Slot(5), Slot(5), true));
     // It handles messages from others before it continues.
     let due = s1.next_deadline();
@@ -215,14 +219,14 @@ fn a_leader_decides_nothing_by_its_own_old_log() {
     }
     assert!(s1.is_leader() && s1.decided() == Slot(3) && s1.known() == Slot(5));
     let own = [4, 5].map(|byte| (Ballot::new(1, S2), value(byte))).to_vec();
-    step(&mut s1, now, |r, out| r.log_read(now, Purpose::Salvage, Slot(4), own.clone(), out));
+    step(&mut s1, now, |r, out| r.log_read(now, ReadPurpose::Salvage, Slot(4), own.clone(), out));
     assert_eq!(s1.decided(), Slot(3));
     step(&mut s1, now, |r, out| r.step_down(now, "it is over", out));
     let mut out = Output::default();
     s1.timer(s1.next_deadline(), 1, &mut out);
-    let read = |read: &ReadLog| (read.purpose == Purpose::Salvage).then_some(read.from);
+    let read = |read: &ReadLog| (read.purpose == ReadPurpose::Salvage).then_some(read.from);
     assert_eq!(out.reads.iter().filter_map(read).next(), Some(Slot(4)));
-    s1.log_read(now, Purpose::Salvage, Slot(4), own, &mut out);
+    s1.log_read(now, ReadPurpose::Salvage, Slot(4), own, &mut out);
     assert_eq!(s1.decided(), Slot(5));
 }
 
@@ -278,14 +282,14 @@ fn a_value_that_goes_bad_is_written_again() {
     let start = DurableState { promised: Ballot::new(2, S2), decided: Slot(3), votes: Vec::new() };
     let mut s1 = Replica::new(S1, vec![S1, S2, S3], Timeouts::default(), Time(0), 1, start);
     let mut out = Output::default();
-    s1.log_unreadable(Time(0), Purpose::Fetch(S3), Slot(2), &mut out);
+    s1.log_unreadable(Time(0), ReadPurpose::Fetch(S3), Slot(2), &mut out);
     let asked: Vec<_> = out.now.iter().map(|(to, message)| (*to, message.clone())).collect();
     let fetch = Message::Fetch(Fetch { from: Slot(2) });
     assert_eq!((asked, out.gone), (vec![(S2, fetch.clone()), (S3, fetch)], vec![S3]));
     // A server that cannot read the value either asks in turn, and receives an answer, but this
     // does not go on for ever.
     let mut out = Output::default();
-    s1.log_unreadable(Time(1), Purpose::Fetch(S3), Slot(2), &mut out);
+    s1.log_unreadable(Time(1), ReadPurpose::Fetch(S3), Slot(2), &mut out);
     assert!(out.now.is_empty());
     for (first, rewritten) in [(1, false), (2, true), (2, false)] {
         let mut out = Output::default();

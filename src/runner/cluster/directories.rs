@@ -4,20 +4,23 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{Blank, open_log, server_dir, unusable};
+use super::{IfUnformatted, open_log, server_dir, unusable};
 use crate::base::config::Topology;
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::parallel::in_parallel;
 use crate::base::types::{NodeId, Origin};
 use crate::runner::capacity::check_space;
-use crate::wal::{Expected, FileDisk, Identity, Recovered, StorageError, Wal, expect_identity, holds_log};
+use crate::wal::{
+    DirectoryIdentity, ExpectedIdentity, FileDisk, RecoveredLog, StorageError, Wal, expect_identity,
+    holds_log,
+};
 
-pub(super) type Log = (Wal<FileDisk>, Recovered);
+pub(super) type OpenedWal = (Wal<FileDisk>, RecoveredLog);
 
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct BankLogs {
     pub cluster_id: u128,
-    pub logs: BTreeMap<NodeId, Log>,
+    pub logs: BTreeMap<NodeId, OpenedWal>,
     /// The servers that are left out because their directories are damaged or empty, each with the
     /// reason.
     pub excluded: BTreeMap<NodeId, String>,
@@ -29,10 +32,10 @@ pub(super) struct Found {
 ///
 /// A directory is missing or belongs to another bank, or damage leaves a cluster without a
 /// majority.
-pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, CommandError> {
+pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<BankLogs, CommandError> {
     // Before anything is changed, this checks that all directories belong to the same bank. The
     // first one identifies the bank.
-    let mut identities: Vec<(NodeId, Identity)> = Vec::new();
+    let mut identities: Vec<(NodeId, DirectoryIdentity)> = Vec::new();
     let mut missing = None;
     let mut empty = Vec::new();
     let mut excluded = BTreeMap::new();
@@ -48,7 +51,7 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
             continue;
         }
         let cluster_id = identities.first().map(|(_, identity)| identity.cluster_id);
-        match expect_identity(&disk, Expected { cluster_id, topology, server }) {
+        match expect_identity(&disk, ExpectedIdentity { cluster_id, topology, server }) {
             Ok((identity, _)) => identities.push((server, identity)),
             Err(StorageError::NotFormatted) => {
                 excluded.insert(server, format!("{}: there is a log in it, but no identity", dir.display()));
@@ -57,15 +60,15 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
             Err(e) => return Err(unusable(&dir, e)),
         }
     }
-    let Some((there, Identity { cluster_id, .. })) = identities.first() else {
+    let Some((formatted, DirectoryIdentity { cluster_id, .. })) = identities.first() else {
         return match excluded.into_values().next() {
             Some(why) => Err(CommandError::usage(why)),
-            None => found(topology, data),
+            None => create_bank(topology, data),
         };
     };
     if let Some(missing) = missing {
         return Err(CommandError::usage(format!(
-            "{}: {there} is formatted but {missing} is not; give back {missing}'s directory, or start anew with --fresh",
+            "{}: {formatted} is formatted but {missing} is not; restore {missing}'s directory, or start anew with --fresh",
             data.display()
         )));
     }
@@ -77,7 +80,7 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
     let open = |server| {
         let dir = server_dir(data, server);
         let disk = FileDisk::open(&dir).map_err(CommandError::usage)?;
-        match Wal::open(disk, Expected { cluster_id: Some(*cluster_id), topology, server }) {
+        match Wal::open(disk, ExpectedIdentity { cluster_id: Some(*cluster_id), topology, server }) {
             Ok(log) => Ok((server, Ok(log))),
             Err(e @ StorageError::Damaged { .. }) => Ok((server, Err(damaged(&dir, &e)))),
             Err(e) => Err(unusable(&dir, e)),
@@ -91,18 +94,18 @@ pub(super) fn open_logs(topology: Topology, data: &Path) -> Result<Found, Comman
         }
     }
     check_majorities(&topology, &excluded)?;
-    Ok(Found { cluster_id: *cluster_id, logs, excluded })
+    Ok(BankLogs { cluster_id: *cluster_id, logs, excluded })
 }
 
-fn found(topology: Topology, data: &Path) -> Result<Found, CommandError> {
+fn create_bank(topology: Topology, data: &Path) -> Result<BankLogs, CommandError> {
     check_space(data, &topology)?;
     let cluster_id = rand::random();
-    let blank = Blank::Format(cluster_id, Origin::Founder);
+    let blank = IfUnformatted::Format(cluster_id, Origin::Founder);
     let open = |server| {
         Ok((server, open_log(&server_dir(data, server), server, topology, Some(cluster_id), blank)?))
     };
     let logs = BTreeMap::from_iter(in_parallel("opening", topology.roster().servers(), open)?);
-    Ok(Found { cluster_id, logs, excluded: BTreeMap::new() })
+    Ok(BankLogs { cluster_id, logs, excluded: BTreeMap::new() })
 }
 
 fn damaged(dir: &Path, e: &StorageError) -> String {

@@ -27,28 +27,29 @@ use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::types::{NodeId, Origin};
 use crate::journal;
 use crate::journal::Inventory;
-use crate::net::admin::command::{AdminCommand, Report, wal_report};
+use crate::net::admin::command::{AdminCommand, AdminReport, wal_report};
 use crate::net::admin::status::Status;
 use crate::net::connections::{Audience, Context, Endpoints};
 use crate::net::{Address, listen};
-use crate::node::event_loop::{self, Control, Setup, State, StateReader, Unreadable, poll_and_waker};
-use crate::node::http::{self, Http, Pages};
+use crate::node::event_loop::{self, Control, NodeState, Setup, StateReadError, StateReader, poll_and_waker};
+use crate::node::http::{self, Http, ServerPages};
 use crate::runner::capacity::{
-    affordable, check_descriptors, check_memory, check_threads, spare_memory, witness_reach,
+    affordable_connections, check_descriptors, check_memory, check_threads, limit_huge_pages, witness_reach,
 };
 use crate::runner::cores;
-use crate::runner::report::{Change, ServerState};
-use crate::runner::trace::{Place, Recorder, What};
+use crate::runner::report::{ServerChange, ServerState};
+use crate::runner::trace::{Actor, Recorder, TraceEventKind};
 use crate::shard::drive::{self, ServerConfig};
 use crate::wal::{
-    Expected, FileDisk, Identity, Recovered, Retention, SharedDisk, StorageError, Wal, is_formatted,
+    DirectoryIdentity, ExpectedIdentity, FileDisk, RecoveredLog, Retention, SharedDisk, StorageError, Wal,
+    is_formatted,
 };
 
 mod directories;
 mod port;
 mod processes;
 
-use directories::{Found, Log, open_logs, set_aside};
+use directories::{BankLogs, OpenedWal, open_logs, set_aside};
 pub use port::Port;
 pub(crate) use processes::Processes;
 
@@ -58,31 +59,31 @@ const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of changing a server's state. It holds the new path of the server's old directory, if
-/// [`Change::Rejoin`] has moved one aside.
-pub type Changed = Result<Option<PathBuf>, CommandError>;
+/// [`ServerChange::Rejoin`] has moved one aside.
+pub type ChangeResult = Result<Option<PathBuf>, CommandError>;
 
 /// The servers of a bank as a runner sees them: threads of this process, or processes elsewhere.
 pub trait Fleet {
     fn context(&self) -> &Context;
     fn state(&self, server: NodeId) -> ServerState;
     /// Sends one command and waits for its report.
-    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError>;
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<AdminReport, CommandError>;
     /// Like [`Fleet::ask`], but returns `None` if the server turns out to be down.
     fn ask_unless_down(
         &mut self,
         server: NodeId,
         command: AdminCommand,
-    ) -> Result<Option<Report>, CommandError> {
+    ) -> Result<Option<AdminReport>, CommandError> {
         match self.ask(server, command) {
             Err(e) if self.state(server) == ServerState::Crashed => {
-                log::warn!("{e}; it counts as down");
+                log::warn!("{e}; it is treated as down");
                 Ok(None)
             }
             report => report.map(Some),
         }
     }
     /// Changes the state of a server.
-    fn change(&mut self, server: NodeId, change: Change) -> Changed;
+    fn change(&mut self, server: NodeId, change: ServerChange) -> ChangeResult;
     /// Whether the server was left out because it cannot start from its directory.
     fn is_excluded(&self, _server: NodeId) -> bool {
         false
@@ -104,10 +105,10 @@ pub trait Fleet {
 }
 
 /// Returns the error for a report that does not match the command that was sent.
-pub(crate) fn unexpected(server: NodeId, report: Report) -> CommandError {
+pub(crate) fn unexpected(server: NodeId, report: AdminReport) -> CommandError {
     match report {
-        Report::Failed(why) => CommandError::failure(why),
-        _ => CommandError::failure(format!("{server} answered another question")),
+        AdminReport::Failed(why) => CommandError::failure(why),
+        _ => CommandError::failure(format!("{server} sent an unexpected answer")),
     }
 }
 
@@ -170,7 +171,7 @@ fn unusable(dir: &Path, e: StorageError) -> CommandError {
 
 /// The action to take if a server's directory is not formatted yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Blank {
+pub(crate) enum IfUnformatted {
     Refuse,
     /// Format the directory for the bank with this id.
     Format(u128, Origin),
@@ -183,15 +184,15 @@ pub(crate) fn open_log(
     server: NodeId,
     topology: Topology,
     cluster_id: Option<u128>,
-    blank: Blank,
-) -> Result<(Wal<FileDisk>, Recovered), CommandError> {
-    let named = |e| unusable(dir, e);
-    if blank == Blank::Refuse && !dir.exists() {
+    blank: IfUnformatted,
+) -> Result<(Wal<FileDisk>, RecoveredLog), CommandError> {
+    let with_dir = |e| unusable(dir, e);
+    if blank == IfUnformatted::Refuse && !dir.exists() {
         // A refused start must not create anything.
-        return Err(named(StorageError::NotFormatted));
+        return Err(with_dir(StorageError::NotFormatted));
     }
     let disk = FileDisk::open(dir).map_err(CommandError::usage)?;
-    if let Blank::Format(cluster_id, origin) = blank
+    if let IfUnformatted::Format(cluster_id, origin) = blank
         && !is_formatted(&disk).or_usage(dir.display())?
     {
         // Journal files may be all that is left of a bank's history, and the server would overwrite
@@ -203,61 +204,62 @@ pub(crate) fn open_log(
                 dir.join(file.name()).display()
             )));
         }
-        let identity = Identity { cluster_id, topology, server, incarnation: rand::random(), origin };
-        format_log(disk.clone(), identity).map_err(named)?;
+        let identity =
+            DirectoryIdentity { cluster_id, topology, server, incarnation: rand::random(), origin };
+        format_log(disk.clone(), identity).map_err(with_dir)?;
     }
-    Wal::open(disk, Expected { cluster_id, topology, server }).map_err(named)
+    Wal::open(disk, ExpectedIdentity { cluster_id, topology, server }).map_err(with_dir)
 }
 
 /// Formats a directory with an empty log. The founding servers of a bank begin at the highest level
 /// (version of the rules) of this release.
-pub(crate) fn format_log(disk: FileDisk, identity: Identity) -> Result<(), StorageError> {
+pub(crate) fn format_log(disk: FileDisk, identity: DirectoryIdentity) -> Result<(), StorageError> {
     let wal = Wal::format(disk, identity, limits::SEGMENT_BYTES)?;
     if identity.origin == Origin::Founder { wal.record_founding_level(HIGHEST_LEVEL) } else { Ok(()) }
 }
 
-struct Server {
+struct LocalServer {
     port: Port,
     state: ServerState,
     /// The status that the server publishes. It remains available after a crash.
     status: Arc<Mutex<Status>>,
-    running: Option<Running>,
+    running: Option<ServerThread>,
 }
 
-struct Running {
+struct ServerThread {
     state: StateReader<FileDisk>,
     control: Sender<Control>,
     waker: Arc<Waker>,
     thread: JoinHandle<Option<io::Result<()>>>,
 }
 
-impl Running {
+impl ServerThread {
     /// Sends a message to the server's event loop. It is dropped if the loop has ended.
-    fn tell(&self, message: Control) {
+    fn send(&self, message: Control) {
         let _ = self.control.send(message);
         let _ = self.waker.wake();
     }
 
-    fn ask(&self, command: AdminCommand) -> Result<Report, Unreadable> {
+    fn ask(&self, command: AdminCommand) -> Result<AdminReport, StateReadError> {
         if command.reads_state() {
             match self.state.read(command.clone(), CATCH_UP_TIMEOUT) {
                 // Falls through: the reply channel below closes once the server has published why
                 // it stopped.
-                Err(Unreadable::Stopped) => {}
+                Err(StateReadError::Stopped) => {}
                 result => return result,
             }
         }
         let (reply, report) = bounded(1);
         // A loop that has ended drops the command, and so closes the channel for the report.
-        self.tell(Control::Admin(command, reply));
+        self.send(Control::Admin(command, reply));
         report.recv_timeout(CATCH_UP_TIMEOUT).map_err(|e| match e {
-            RecvTimeoutError::Timeout => Unreadable::TimedOut,
-            RecvTimeoutError::Disconnected => Unreadable::Stopped,
+            RecvTimeoutError::Timeout => StateReadError::TimedOut,
+            RecvTimeoutError::Disconnected => StateReadError::Stopped,
         })
     }
 
     fn stop(self, how: Control) {
-        self.tell(how);
+        self.send(how);
         if self.thread.join().is_err() {
             log::error!("a server's thread has panicked; see its message above");
         }
@@ -265,11 +267,11 @@ impl Running {
 }
 
 /// All servers of a bank, of every cluster, as threads of this process.
-pub struct Cluster {
+pub struct ThreadFleet {
     context: Context,
     settings: Settings,
     data: DataDir,
-    servers: BTreeMap<NodeId, Server>,
+    servers: BTreeMap<NodeId, LocalServer>,
     /// Servers that cannot start from their directories.
     excluded: BTreeSet<NodeId>,
     clock: Clock,
@@ -278,20 +280,21 @@ pub struct Cluster {
     console: Option<Http>,
 }
 
-impl Cluster {
+impl ThreadFleet {
     /// Starts all servers, on ports that the system chooses. If no directory is formatted yet, all
     /// are formatted. Otherwise, all directories must exist and belong to the same bank. A server
     /// whose log is damaged beyond use is left out and treated as crashed, provided that its
     /// cluster has a majority without it.
-    pub fn start(topology: Topology, settings: Settings, data: DataDir) -> Result<Cluster, CommandError> {
+    pub fn start(topology: Topology, settings: Settings, data: DataDir) -> Result<ThreadFleet, CommandError> {
         topology.validate().map_err(CommandError::usage)?;
         check_descriptors(&topology)?;
         check_threads(&topology)?;
         check_memory(&topology)?;
-        spare_memory(&topology);
-        let connections = affordable(settings.connections, topology.roster().server_count(), &topology);
+        limit_huge_pages(&topology);
+        let connections =
+            affordable_connections(settings.connections, topology.roster().server_count(), &topology);
         let settings = Settings { connections, ..settings };
-        let Found { cluster_id, logs, excluded } = open_logs(topology, data.path())?;
+        let BankLogs { cluster_id, logs, excluded } = open_logs(topology, data.path())?;
         for (server, why) in &excluded {
             log::error!("{why}");
             log::error!(
@@ -305,7 +308,7 @@ impl Cluster {
             let (listener, _) = listen(port.address()).or_usage(server)?;
             let status = Arc::new(Mutex::new(Status::new(server)));
             listeners.insert(server, listener);
-            servers.insert(server, Server { port, state: ServerState::Crashed, status, running: None });
+            servers.insert(server, LocalServer { port, state: ServerState::Crashed, status, running: None });
         }
         let addresses =
             servers.iter().map(|(id, s)| (*id, Endpoints::from(Address::from(s.port.address())))).collect();
@@ -314,7 +317,7 @@ impl Cluster {
         let clock = Clock::start();
         let recorder = Recorder::default();
         let mut cluster =
-            Cluster { context, settings, data, servers, excluded, clock, recorder, console: None };
+            ThreadFleet { context, settings, data, servers, excluded, clock, recorder, console: None };
         for (server, log) in logs {
             let listener = listeners.remove(&server).expect("every server has one");
             cluster.spawn(server, listener, log)?;
@@ -322,7 +325,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn spawn(&mut self, server: NodeId, listener: TcpListener, log: Log) -> Result<(), CommandError> {
+    fn spawn(&mut self, server: NodeId, listener: TcpListener, log: OpenedWal) -> Result<(), CommandError> {
         let (control, commands) = unbounded();
         let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
         let status = self.servers[&server].status.clone();
@@ -340,24 +343,24 @@ impl Cluster {
         let topology = &self.context.topology;
         let within = server.index() % topology.roster().cluster_size();
         let recorder = self.recorder.clone();
-        let turn = self.settings.pinned.then(|| topology.roster().shard_of(server).index() + within);
+        let core_index = self.settings.pinned.then(|| topology.roster().shard_of(server).index() + within);
         let state = StateReader::new(&setup.state);
         let run = move || event_loop::run_recorded(setup, Some(recorder));
-        let thread =
-            cores::spawn(&server.to_string(), turn, run).or_usage(format_args!("{server}: no thread"))?;
-        let slot = self.server_mut(server);
-        slot.state = ServerState::Live;
-        slot.running = Some(Running { state, control, waker, thread });
-        self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Up);
+        let thread = cores::spawn(&server.to_string(), core_index, run)
+            .or_usage(format_args!("{server}: no thread"))?;
+        let entry = self.server_mut(server);
+        entry.state = ServerState::Live;
+        entry.running = Some(ServerThread { state, control, waker, thread });
+        self.recorder.add_one(self.recorder.now(), Actor::Server(server), TraceEventKind::Up);
         self.excluded.remove(&server);
         Ok(())
     }
 
-    fn server_mut(&mut self, server: NodeId) -> &mut Server {
+    fn server_mut(&mut self, server: NodeId) -> &mut LocalServer {
         self.servers.get_mut(&server).expect("the topology names every server")
     }
 
-    fn start_again(&mut self, server: NodeId, blank: Blank) -> Result<(), CommandError> {
+    fn start_again(&mut self, server: NodeId, blank: IfUnformatted) -> Result<(), CommandError> {
         let dir = server_dir(self.data.path(), server);
         let log = open_log(&dir, server, self.context.topology, Some(self.context.cluster_id), blank)?;
         let (listener, _) = listen(self.servers[&server].port.address()).or_usage(server)?;
@@ -380,7 +383,7 @@ impl Cluster {
         self.server_mut(server).state = ServerState::Crashed;
         if let Some(running) = self.server_mut(server).running.take() {
             running.stop(Control::Stop);
-            self.recorder.add_one(self.recorder.now(), Place::Server(server), What::Down);
+            self.recorder.add_one(self.recorder.now(), Actor::Server(server), TraceEventKind::Down);
             log::info!("{server} has crashed");
         }
     }
@@ -412,7 +415,7 @@ pub fn prepare<D: SharedDisk>(
     context: Context,
     settings: Settings,
     clock: Clock,
-    opened_log: (Wal<D>, Recovered),
+    opened_log: (Wal<D>, RecoveredLog),
     event_loop: EventLoop,
 ) -> Result<Setup<D>, CommandError> {
     let (mut wal, recovered) = opened_log;
@@ -425,7 +428,7 @@ pub fn prepare<D: SharedDisk>(
     }
     match (&recovered.loss, recovered.damaged.is_empty()) {
         (_, true) => {}
-        (None, false) => log::warn!("{server}: nothing is lost with it that others rely on"),
+        (None, false) => log::warn!("{server}: the damage has lost nothing that other servers rely on"),
         (Some(loss), false) => log::warn!(
             "{server}: of what is decided, it has the values up to slot {} of {}, and it may have voted up to slot {}; the \
              rest comes from its peers",
@@ -439,14 +442,15 @@ pub fn prepare<D: SharedDisk>(
     let keys = keep.keys as usize;
     let key_ms = keep.key_ms();
     let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, ..Limits::default() };
-    let journal_held = journal::held(wal.disk()).or_usage(server)?;
+    let journal_held = journal::contiguous_end(wal.disk()).or_usage(server)?;
     let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_held };
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).or_usage(server)?;
     let EventLoop { poll, waker, listeners, control, status, admin, reach } = event_loop;
-    let shard = drive::watch(shard.with_roster(context.roster(), clock.now()), rand::random(), &wal, reach);
-    let state = State::guarded(shard, wal);
+    let shard =
+        drive::make_witness(shard.with_roster(context.roster(), clock.now()), rand::random(), &wal, reach);
+    let state = NodeState::new_shared(shard, wal);
     Ok(Setup {
         context,
         state,
@@ -462,7 +466,7 @@ pub fn prepare<D: SharedDisk>(
     })
 }
 
-impl Fleet for Cluster {
+impl Fleet for ThreadFleet {
     fn context(&self) -> &Context {
         &self.context
     }
@@ -475,33 +479,38 @@ impl Fleet for Cluster {
         self.servers[&server].state
     }
 
-    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<AdminReport, CommandError> {
         let running = self.servers[&server].running.as_ref();
         if running.is_none() && command == AdminCommand::Wal {
             // The log is all that is left of a server that has crashed.
-            return Ok(wal_report(server, &FileDisk::look(server_dir(self.data.path(), server))));
+            return Ok(wal_report(server, &FileDisk::open_read_only(server_dir(self.data.path(), server))));
         }
         let running = running.ok_or_else(|| CommandError::failure(format!("{server} has crashed")))?;
         running.ask(command).map_err(|why| match why {
-            Unreadable::TimedOut => CommandError::failure(format!("{server} does not answer")),
-            Unreadable::Stopped => self.why_stopped(server),
+            StateReadError::TimedOut => CommandError::failure(format!("{server} does not answer")),
+            StateReadError::Stopped => self.why_stopped(server),
         })
     }
 
-    fn change(&mut self, server: NodeId, change: Change) -> Changed {
+    fn change(&mut self, server: NodeId, change: ServerChange) -> ChangeResult {
         use ServerState::{Crashed, Failed, Live};
         match (change, self.state(server)) {
-            (Change::Fail, Failed | Crashed) | (Change::Recover, Live) => {}
-            (Change::Fail, Live) => self.switch(server, AdminCommand::Fail, Failed)?,
-            (Change::Recover, Failed) => self.switch(server, AdminCommand::Recover, Live)?,
-            (Change::Crash, _) => self.crash(server),
-            (Change::Recover | Change::Restart, Crashed) => self.start_again(server, Blank::Refuse)?,
-            (Change::Rejoin, Crashed) => {
+            (ServerChange::Fail, Failed | Crashed) | (ServerChange::Recover, Live) => {}
+            (ServerChange::Fail, Live) => self.switch(server, AdminCommand::Fail, Failed)?,
+            (ServerChange::Recover, Failed) => self.switch(server, AdminCommand::Recover, Live)?,
+            (ServerChange::Crash, _) => self.crash(server),
+            (ServerChange::Recover | ServerChange::Restart, Crashed) => {
+                self.start_again(server, IfUnformatted::Refuse)?
+            }
+            (ServerChange::Rejoin, Crashed) => {
                 let aside = set_aside(self.data.path(), server)?;
-                self.start_again(server, Blank::Format(self.context.cluster_id, Origin::Replacement))?;
+                self.start_again(
+                    server,
+                    IfUnformatted::Format(self.context.cluster_id, Origin::Replacement),
+                )?;
                 return Ok(aside);
             }
-            (Change::Restart | Change::Rejoin, Live | Failed) => {
+            (ServerChange::Restart | ServerChange::Rejoin, Live | Failed) => {
                 return Err(CommandError::failure(format!("{server} is running; crash it first")));
             }
         }
@@ -511,14 +520,14 @@ impl Fleet for Cluster {
     fn pause_recovery(&mut self, is_paused: bool) {
         for running in self.servers.values().filter_map(|server| server.running.as_ref()) {
             // If the server has stopped, the next command reports that.
-            running.tell(Control::PauseRecovery(is_paused));
+            running.send(Control::PauseRecovery(is_paused));
         }
     }
 
     fn console(&mut self) -> Result<String, CommandError> {
         if self.console.is_none() {
             let (_, first) = self.servers.first_key_value().expect("a bank has servers");
-            let pages = Pages::new(first.status.clone(), self.context.clone(), self.clock);
+            let pages = ServerPages::new(first.status.clone(), self.context.clone(), self.clock);
             self.console = Some(http::serve(ANY_PORT, pages).map_err(CommandError::failure)?);
         }
         let address = self.console.as_ref().map(Http::address).expect("it was just opened");
@@ -530,7 +539,7 @@ impl Fleet for Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for ThreadFleet {
     fn drop(&mut self) {
         for running in self.servers.values_mut().filter_map(|server| server.running.take()) {
             running.stop(Control::Finish);

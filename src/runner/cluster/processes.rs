@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Slot};
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnections, AskError};
 use crate::net::admin::growth::outdated_file;
 use crate::net::connections::Context;
-use crate::runner::cluster::{Changed, Fleet};
-use crate::runner::report::{Change, ServerState};
+use crate::runner::cluster::{ChangeResult, Fleet};
+use crate::runner::report::{ServerChange, ServerState};
 
 /// Servers that run as processes.
 ///
@@ -33,7 +33,7 @@ impl Processes {
     pub(crate) fn connect(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
-            fleet.change(server, Change::Recover)?;
+            fleet.change(server, ServerChange::Recover)?;
         }
         Ok(fleet)
     }
@@ -43,12 +43,12 @@ impl Processes {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
             let state = match fleet.ask_unless_down(server, AdminCommand::Status)? {
-                Some(Report::Status(status))
+                Some(AdminReport::Status(status))
                     if let Some(why) = outdated_file(context.roster(), [&*status]) =>
                 {
                     return Err(CommandError::usage(why));
                 }
-                Some(Report::Status(status)) if status.failed => ServerState::Failed,
+                Some(AdminReport::Status(status)) if status.failed => ServerState::Failed,
                 Some(_) => fleet.check_rights(server).map(|()| ServerState::Live)?,
                 None => ServerState::Crashed,
             };
@@ -64,7 +64,7 @@ impl Processes {
             return Ok(());
         }
         match self.ask(server, AdminCommand::AwaitApplied(Slot(0)))? {
-            Report::Failed(why) => Err(CommandError::usage(why)),
+            AdminReport::Failed(why) => Err(CommandError::usage(why)),
             _ => Ok(()),
         }
     }
@@ -79,7 +79,7 @@ impl Fleet for Processes {
         self.states[&server]
     }
 
-    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<Report, CommandError> {
+    fn ask(&mut self, server: NodeId, command: AdminCommand) -> Result<AdminReport, CommandError> {
         self.connections.ask(&self.context, server, &command).map_err(|e| {
             let away = matches!(e, AskError::Unreachable(_));
             self.states.insert(server, if away { ServerState::Crashed } else { ServerState::Live });
@@ -95,18 +95,18 @@ impl Fleet for Processes {
         page.ok_or_else(|| CommandError::failure(none))
     }
 
-    fn change(&mut self, server: NodeId, change: Change) -> Changed {
+    fn change(&mut self, server: NodeId, change: ServerChange) -> ChangeResult {
         let refuse =
             |advice| Err(CommandError::failure(format!("{server} is a process of its own; {advice}")));
         let (command, state) = match change {
-            Change::Fail => (AdminCommand::Fail, ServerState::Failed),
-            Change::Recover => (AdminCommand::Recover, ServerState::Live),
-            Change::Crash => return refuse("kill it where it runs"),
-            Change::Restart => return refuse("start it where it runs"),
-            Change::Rejoin => return refuse("start it where it runs, with bank node --rejoin"),
+            ServerChange::Fail => (AdminCommand::Fail, ServerState::Failed),
+            ServerChange::Recover => (AdminCommand::Recover, ServerState::Live),
+            ServerChange::Crash => return refuse("kill it where it runs"),
+            ServerChange::Restart => return refuse("start it where it runs"),
+            ServerChange::Rejoin => return refuse("start it where it runs, with bank node --rejoin"),
         };
         match self.ask_unless_down(server, command)? {
-            Some(Report::Failed(why)) => return Err(CommandError::failure(why)),
+            Some(AdminReport::Failed(why)) => return Err(CommandError::failure(why)),
             Some(_) => _ = self.states.insert(server, state),
             None => {}
         }

@@ -24,8 +24,8 @@ fn entries(dir: &Path) -> Vec<String> {
 fn a_directory_that_is_not_there_is_refused_and_not_made() {
     let data = tempfile::tempdir().expect("a directory");
     let dir = data.path().join("S1");
-    let refused =
-        open_log(&dir, NodeId(1), Topology::default(), None, Blank::Refuse).expect_err("it is refused");
+    let refused = open_log(&dir, NodeId(1), Topology::default(), None, IfUnformatted::Refuse)
+        .expect_err("it is refused");
     assert!(refused.message.contains("S1") && refused.message.contains("--format"), "{refused}");
     assert_eq!(entries(data.path()), Vec::<String>::new());
 }
@@ -52,11 +52,11 @@ fn another_number_of_clusters_is_named_and_nothing_is_made() {
 fn a_server_without_peers_tells_how_long_its_slots_take() {
     let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
     let data = DataDir::temporary().expect("a directory");
-    let mut cluster = Cluster::start(topology, Settings::default(), data).expect("it starts");
+    let mut cluster = ThreadFleet::start(topology, Settings::default(), data).expect("it starts");
     let relay = Relay::start(cluster.context()).expect("a thread");
     let reply = relay.ask(Op::Open, CATCH_UP_TIMEOUT).expect("an answer");
     assert!(matches!(reply.outcome, Outcome::Opened(_)), "{:?}", reply.outcome);
-    let Ok(Report::Status(status)) = cluster.ask(NodeId(1), AdminCommand::Status) else {
+    let Ok(AdminReport::Status(status)) = cluster.ask(NodeId(1), AdminCommand::Status) else {
         panic!("no status")
     };
     let metrics = status.metrics;
@@ -72,13 +72,13 @@ fn a_server_that_is_down_keeps_its_port_and_refuses_connections() {
 
     let (data, topology) = three_clusters();
     let mut cluster =
-        Cluster::start(topology, Settings::default(), DataDir::Temporary(data)).expect("it starts");
+        ThreadFleet::start(topology, Settings::default(), DataDir::Temporary(data)).expect("it starts");
     let address = cluster.servers[&NodeId(1)].port.address();
     let connect = || std::net::TcpStream::connect(address).map(drop).map_err(|e| e.kind());
-    cluster.change(NodeId(1), Change::Crash).expect("it crashes");
+    cluster.change(NodeId(1), ServerChange::Crash).expect("it crashes");
     assert_eq!(connect(), Err(io::ErrorKind::ConnectionRefused));
     let stranger = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
     assert_eq!(bind(&stranger, &address), Err(rustix::io::Errno::ADDRINUSE));
-    cluster.change(NodeId(1), Change::Restart).expect("it starts again");
+    cluster.change(NodeId(1), ServerChange::Restart).expect("it starts again");
     assert_eq!(connect(), Ok(()));
 }

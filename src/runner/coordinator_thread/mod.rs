@@ -14,9 +14,11 @@ use crate::base::metrics::Latencies;
 use crate::base::types::{NodeId, Time};
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::net::connections::coordinator_io::CoordinatorIo;
-use crate::net::connections::{Context, Received, Role};
-use crate::runner::trace::{Packet, Place, Recorder, What, coordinator_sends};
-use crate::two_phase::{Answer, Coordinator, Input, Op, Outcome, Output, PipelineId, PipelineMode, Retries};
+use crate::net::connections::{ConnectionRole, Context, Received};
+use crate::runner::trace::{Actor, Recorder, TraceEventKind, TracePacket, coordinator_sends};
+use crate::two_phase::{
+    Coordinator, Input, Op, OpAnswer, Outcome, Output, PipelineId, PipelineMode, Retries,
+};
 
 /// The first tag for [`CoordinatorCommand::Op`], far above the tags of rows.
 const FIRST_OP: u64 = 1 << 63;
@@ -30,16 +32,16 @@ const IDLE_TICK: Duration = Duration::from_secs(1);
 
 /// A row for the coordinator: an operation with a tag that identifies its answer. Tags are never
 /// reused.
-pub struct Row {
+pub struct TaggedOp {
     pub tag: u64,
     pub op: Op,
 }
 
 /// Commands to the coordinator thread.
-pub enum Command {
+pub enum CoordinatorCommand {
     /// Run these rows, at most `in_flight` at a time. With `race`, rows that share an account are
     /// not kept in order. [`CoordinatorUpdate::RowsDone`] follows when all have an outcome.
-    Rows { rows: Vec<Row>, in_flight: usize, race: bool },
+    Rows { rows: Vec<TaggedOp>, in_flight: usize, race: bool },
     /// End the thread between the phases of the row with this tag: when its votes are known, and
     /// before any shard receives the outcome. The row is answered first (T3).
     DieAfter(u64),
@@ -52,14 +54,14 @@ pub enum Command {
 }
 
 /// The updates that the coordinator thread sends to its owner.
-pub enum News {
-    Row {
+pub enum CoordinatorUpdate {
+    RowAnswered {
         tag: u64,
         outcome: Outcome,
         latency: Option<Duration>,
         retries: Retries,
     },
-    RowsDone(Box<Segment>),
+    RowsDone(Box<BatchMeasurements>),
     Op(Outcome),
     /// A server rejected this client, which belongs to another bank or has another configuration.
     TurnedAway(String),
@@ -72,7 +74,7 @@ pub enum News {
 
 /// The measurements of one batch of rows.
 #[derive(Clone, Default)]
-pub struct Segment {
+pub struct BatchMeasurements {
     pub latency: Latencies,
     /// The times for which rows waited for earlier rows.
     pub held_back: Latencies,
@@ -87,8 +89,8 @@ pub struct Segment {
 
 /// A handle for a running coordinator thread. Dropping it stops the thread.
 pub struct CoordinatorThread {
-    thread: ClientThread<Command>,
-    pub news: Receiver<News>,
+    thread: ClientThread<CoordinatorCommand>,
+    pub updates: Receiver<CoordinatorUpdate>,
 }
 
 impl CoordinatorThread {
@@ -105,8 +107,8 @@ impl CoordinatorThread {
         recorder: Option<Recorder>,
         number: u32,
     ) -> io::Result<CoordinatorThread> {
-        let tap = recorder.map(|recorder| (recorder, Place::Coordinator(number)));
-        CoordinatorThread::spawn(context, Coordinator::alone, tap)
+        let tap = recorder.map(|recorder| (recorder, Actor::Coordinator(number)));
+        CoordinatorThread::spawn(context, Coordinator::with_fixed_accounts, tap)
     }
 
     fn spawn(
@@ -114,7 +116,7 @@ impl CoordinatorThread {
         adapt: fn(Coordinator) -> Coordinator,
         tap: Option<Tap>,
     ) -> io::Result<CoordinatorThread> {
-        let (reports, news) = unbounded();
+        let (reports, updates) = unbounded();
         let topology = context.topology;
         let timeouts = context.timeouts;
         let thread = ClientThread::spawn("coordinator", context, move |poller, conns, commands| {
@@ -123,20 +125,20 @@ impl CoordinatorThread {
                 adapt(Coordinator::new(topology, timeouts, now).with_roster(conns.context.roster(), now));
             CoordinatorLoop::new(CoordinatorIo { conns, coordinator }, commands, reports, tap).run(poller);
         })?;
-        Ok(CoordinatorThread { thread, news })
+        Ok(CoordinatorThread { thread, updates })
     }
 
-    pub fn send(&self, command: Command) {
+    pub fn send(&self, command: CoordinatorCommand) {
         self.thread.send(command);
     }
 }
 
 /// A trace recorder, and the identity under which it records this coordinator.
-type Tap = (Recorder, Place);
+type Tap = (Recorder, Actor);
 
 /// The batch of rows in progress.
-struct Run {
-    rows: Vec<Row>,
+struct RowBatch {
+    rows: Vec<TaggedOp>,
     /// The state of each row that was submitted.
     states: Vec<RowState>,
     /// The pipeline that keeps the rows in order, or `None` if they race.
@@ -150,7 +152,7 @@ struct Run {
     last_done: Time,
     /// The time of the last turn, if all rows in progress were backing off at its end.
     paused_at: Option<Time>,
-    measurements: Segment,
+    measurements: BatchMeasurements,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -161,7 +163,7 @@ enum RowState {
     Answered,
 }
 
-impl Run {
+impl RowBatch {
     /// The number of rows that were submitted and have no answer.
     fn unanswered(&self) -> usize {
         self.states.len() + self.left - self.rows.len()
@@ -170,9 +172,9 @@ impl Run {
 
 struct CoordinatorLoop {
     io: CoordinatorIo,
-    commands: Receiver<Command>,
-    reports: Sender<News>,
-    batch: Option<Run>,
+    commands: Receiver<CoordinatorCommand>,
+    reports: Sender<CoordinatorUpdate>,
+    batch: Option<RowBatch>,
     next_op: u64,
     tap: Option<Tap>,
     reporter: Reporter,
@@ -181,7 +183,12 @@ struct CoordinatorLoop {
 }
 
 impl CoordinatorLoop {
-    fn new(io: CoordinatorIo, commands: Receiver<Command>, reports: Sender<News>, tap: Option<Tap>) -> Self {
+    fn new(
+        io: CoordinatorIo,
+        commands: Receiver<CoordinatorCommand>,
+        reports: Sender<CoordinatorUpdate>,
+        tap: Option<Tap>,
+    ) -> Self {
         let reporter = Reporter::default();
         CoordinatorLoop {
             io,
@@ -214,13 +221,18 @@ impl CoordinatorLoop {
         }
         let mut out = Output::default();
         for item in received {
-            if let (Role::Dialled(server), Received::Response(response)) = (item.role, &item.received) {
-                self.reporter.heard = Some(server);
-                let packet = || Packet::Response(response.clone());
-                record(&self.tap, || What::Received { from: Place::Server(server), packet: packet() });
+            if let (ConnectionRole::Dialled(server), Received::Response(response)) =
+                (item.role, &item.received)
+            {
+                self.reporter.last_responder = Some(server);
+                let packet = || TracePacket::Response(response.clone());
+                record(&self.tap, || TraceEventKind::Received {
+                    from: Actor::Server(server),
+                    packet: packet(),
+                });
             }
             if let Some(why) = self.io.take(now, item, &mut out) {
-                self.tell(News::TurnedAway(why));
+                self.emit(CoordinatorUpdate::TurnedAway(why));
             }
         }
         // Requests are sent only at the end of a turn, so no outcome has been sent yet.
@@ -228,14 +240,14 @@ impl CoordinatorLoop {
             self.die(now, out);
             return false;
         }
-        if !self.obey(now, &mut out) {
+        if !self.execute_commands(now, &mut out) {
             return false;
         }
         self.turn(now, out);
         if let Some(batch) = &mut self.batch {
             let in_flight = batch.unanswered() - self.io.coordinator.waiting_in_pipelines();
             batch.measurements.peak_in_flight = batch.measurements.peak_in_flight.max(in_flight);
-            batch.paused_at = self.io.coordinator.has_pausing(now, in_flight).then_some(now);
+            batch.paused_at = self.io.coordinator.has_backing_off(now, in_flight).then_some(now);
         }
         self.reporter.report(now, &mut self.io.conns);
         poller.flush(&mut self.io.conns);
@@ -247,25 +259,25 @@ impl CoordinatorLoop {
         for answer in out.answers {
             self.answer(now, answer);
         }
-        record(&self.tap, || What::Down);
+        record(&self.tap, || TraceEventKind::Down);
         if let Some(batch) = &mut self.batch {
             batch.measurements.has_died = true;
         }
-        self.finish_run();
+        self.finish_batch();
     }
 
     /// Executes all pending commands. Returns `false` if the handle has been dropped.
-    fn obey(&mut self, now: Time, out: &mut Output) -> bool {
+    fn execute_commands(&mut self, now: Time, out: &mut Output) -> bool {
         loop {
             match self.commands.try_recv() {
-                Ok(Command::Rows { rows, in_flight, race }) => {
+                Ok(CoordinatorCommand::Rows { rows, in_flight, race }) => {
                     let mode = if rows.len() > FEW_ROWS {
                         PipelineMode::Overlapping
                     } else {
                         PipelineMode::LocalOverlap
                     };
                     let left = rows.len();
-                    self.batch = Some(Run {
+                    self.batch = Some(RowBatch {
                         rows,
                         states: Vec::with_capacity(left),
                         pipeline: (!race).then_some(PipelineId { number: 0, mode }),
@@ -275,11 +287,11 @@ impl CoordinatorLoop {
                         first_sent: None,
                         last_done: now,
                         paused_at: None,
-                        measurements: Segment::default(),
+                        measurements: BatchMeasurements::default(),
                     });
                 }
-                Ok(Command::DieAfter(tag)) => self.dies_after = Some(tag),
-                Ok(Command::Op(op)) => {
+                Ok(CoordinatorCommand::DieAfter(tag)) => self.dies_after = Some(tag),
+                Ok(CoordinatorCommand::Op(op)) => {
                     // The operation may be a barrier after which servers are disconnected, so
                     // failures are reported now.
                     self.reporter.hurry();
@@ -287,15 +299,15 @@ impl CoordinatorLoop {
                     self.next_op += 1;
                     self.io.coordinator.step(now, Input::Submit { tag, op }, out);
                 }
-                Ok(Command::Hints(servers)) => {
+                Ok(CoordinatorCommand::Hints(servers)) => {
                     for server in servers {
                         self.io.coordinator.step(now, Input::Hint(server), out);
                     }
                 }
-                Ok(Command::Absent(absent)) => {
+                Ok(CoordinatorCommand::Absent(absent)) => {
                     let servers = self.io.conns.context.roster().servers();
                     for server in servers.filter(|server| !absent.contains(server)) {
-                        self.io.conns.end_redial_pause(now, server);
+                        self.io.conns.end_redial_backoff(now, server);
                     }
                     self.io.coordinator.step(now, Input::Absent(absent), out);
                 }
@@ -315,13 +327,13 @@ impl CoordinatorLoop {
                 {
                     let tag = row.tag;
                     let op = row.op.clone();
-                    record(&self.tap, || What::Submitted { tag, op: op.clone() });
+                    record(&self.tap, || TraceEventKind::Submitted { tag, op: op.clone() });
                     let input = match batch.pipeline {
                         Some(pipeline) => Input::Enqueue { pipeline, tag, op },
                         None => Input::Submit { tag, op },
                     };
                     self.io.coordinator.step(now, input, &mut out);
-                    if self.io.coordinator.is_behind_others(tag) {
+                    if self.io.coordinator.has_unanswered_predecessors(tag) {
                         batch.states.push(RowState::Queued);
                     } else {
                         batch.states.push(RowState::Started);
@@ -331,7 +343,7 @@ impl CoordinatorLoop {
             }
             let answers = match recording(&self.tap) {
                 None => self.io.end_turn(now, &mut out),
-                Some((recorder, me)) => self.io.end_turn_seen(now, &mut out, |coordinator, sends| {
+                Some((recorder, me)) => self.io.end_turn_observed(now, &mut out, |coordinator, sends| {
                     recorder.add(coordinator_sends(recorder.now(), *me, coordinator, sends));
                 }),
             };
@@ -342,13 +354,13 @@ impl CoordinatorLoop {
             for answer in answers {
                 self.answer(now, answer);
             }
-            self.finish_run();
+            self.finish_batch();
         }
     }
 
-    fn answer(&mut self, now: Time, Answer { tag, outcome, first_sent, retries }: Answer) {
+    fn answer(&mut self, now: Time, OpAnswer { tag, outcome, first_sent, retries }: OpAnswer) {
         if tag >= FIRST_OP {
-            self.tell(News::Op(outcome));
+            self.emit(CoordinatorUpdate::Op(outcome));
             return;
         }
         // The tags of a batch are consecutive, so the tag gives the index.
@@ -357,7 +369,7 @@ impl CoordinatorLoop {
             (*batch.states.get(index)? != RowState::Answered).then_some(index)
         });
         let (Some(batch), Some(index)) = (&mut self.batch, index) else {
-            self.tell(News::Resolved { tag, outcome });
+            self.emit(CoordinatorUpdate::Resolved { tag, outcome });
             return;
         };
         if std::mem::replace(&mut batch.states[index], RowState::Answered) == RowState::Queued {
@@ -365,27 +377,27 @@ impl CoordinatorLoop {
         }
         batch.left -= 1;
         self.reporter.unsent.count(&batch.rows[index].op, &outcome);
-        record(&self.tap, || What::Answered { tag, outcome: outcome.clone() });
+        record(&self.tap, || TraceEventKind::Answered { tag, outcome: outcome.clone() });
         let latency = first_sent.map(|sent| now.since(sent));
         if let (Some(latency), Some(sent)) = (latency, first_sent) {
             batch.first_sent = Some(batch.first_sent.map_or(sent, |first| first.min(sent)));
             batch.last_done = now;
             batch.measurements.latency.record(latency);
         }
-        self.tell(News::Row { tag, outcome, latency, retries });
+        self.emit(CoordinatorUpdate::RowAnswered { tag, outcome, latency, retries });
     }
 
-    fn finish_run(&mut self) {
+    fn finish_batch(&mut self) {
         if self.batch.as_ref().is_some_and(|batch| batch.left == 0)
             && let Some(mut batch) = self.batch.take()
         {
             let span = batch.first_sent.map_or(Duration::ZERO, |first| batch.last_done.since(first));
             batch.measurements.span = span.saturating_sub(batch.measurements.paused);
-            self.tell(News::RowsDone(Box::new(batch.measurements)));
+            self.emit(CoordinatorUpdate::RowsDone(Box::new(batch.measurements)));
         }
     }
 
-    fn tell(&self, update: News) {
+    fn emit(&self, update: CoordinatorUpdate) {
         // The send fails only while the handle is being dropped.
         let _ = self.reports.send(update);
     }
@@ -398,7 +410,7 @@ fn recording(tap: &Option<Tap>) -> Option<&Tap> {
 
 /// Records an event, if the coordinator is currently being traced.
 #[inline]
-fn record(tap: &Option<Tap>, what: impl FnOnce() -> What) {
+fn record(tap: &Option<Tap>, what: impl FnOnce() -> TraceEventKind) {
     if let Some((recorder, me)) = recording(tap) {
         recorder.add_one(recorder.now(), *me, what());
     }

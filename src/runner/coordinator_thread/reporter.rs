@@ -17,7 +17,7 @@ pub(super) struct Reporter {
     /// The failures since the last report.
     pub unsent: Failures,
     /// The server that answered last, and so is most likely up.
-    pub heard: Option<NodeId>,
+    pub last_responder: Option<NodeId>,
     due: Time,
 }
 
@@ -33,7 +33,7 @@ impl Reporter {
             return;
         }
         self.due = now + REPORT_EVERY;
-        let servers = self.heard.into_iter().chain(conns.context.roster().servers());
+        let servers = self.last_responder.into_iter().chain(conns.context.roster().servers());
         let token = servers.filter_map(|server| conns.dialled(server)).find(|token| conns.is_usable(*token));
         // The failures are appended to a capabilities frame, because earlier releases skip whatever
         // follows the capabilities.

@@ -5,12 +5,12 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Instant;
 
 use super::*;
-use crate::bank::{BlockResult, Status};
+use crate::bank::{BlockResult, TxnStatus};
 use crate::base::codec::{self, kind};
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{AccountId, Ballot, Session, ShardId, Slot, Transfer};
 use crate::net::{Address, FrameReader, encode};
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TOPOLOGY: Topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 10 };
@@ -21,7 +21,7 @@ fn next_request(
     stream: &mut TcpStream,
     reader: &mut FrameReader,
     mut turn_of_the_loop: impl FnMut(),
-) -> Request {
+) -> ShardRequest {
     let start = Instant::now();
     loop {
         while let Some(frame) = reader.next_frame(1 << 20).expect("frames of our own") {
@@ -39,7 +39,7 @@ fn next_request(
     }
 }
 
-fn answer(stream: &mut TcpStream, response: &Response) {
+fn answer(stream: &mut TcpStream, response: &ShardResponse) {
     let mut bytes = Vec::new();
     encode(kind::RESPONSE, &mut bytes, |out| codec::encode(response, out));
     stream.write_all(&bytes).expect("room for an answer");
@@ -62,8 +62,8 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
 
     let accounts = [AccountId(1), AccountId(2)];
     let op = Op::Transfer(Transfer { from: accounts[0], to: accounts[1], amount: 1 });
-    let rows = vec![Row { tag: 1, op }];
-    commands.send(Command::Rows { rows, in_flight: 1, race: false }).expect("the loop is there");
+    let rows = vec![TaggedOp { tag: 1, op }];
+    commands.send(CoordinatorCommand::Rows { rows, in_flight: 1, race: false }).expect("the loop is there");
     // Each poll waits for the next deadline at most, and there is one while an operation is in
     // progress.
     let mut turn = || assert!(event_loop.step(&mut poller));
@@ -74,22 +74,22 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     let mut opened = false;
     loop {
         match next_request(&mut stream, &mut reader, &mut turn) {
-            Request::Submit { request, .. } if opened => {
-                let results = vec![BlockResult::pack(Status::Committed, &[Status::Committed])];
-                answer(&mut stream, &Response::Done { request, results });
+            ShardRequest::Submit { request, .. } if opened => {
+                let results = vec![BlockResult::pack(TxnStatus::Committed, &[TxnStatus::Committed])];
+                answer(&mut stream, &ShardResponse::Done { request, results });
                 break;
             }
-            Request::Submit { request, .. } => {
+            ShardRequest::Submit { request, .. } => {
                 let results = vec![BlockResult::Opened(Session::new(ShardId(1), 1))];
-                answer(&mut stream, &Response::Done { request, results });
+                answer(&mut stream, &ShardResponse::Done { request, results });
                 opened = true;
             }
-            Request::Probe { request, .. } => {
+            ShardRequest::Probe { request, .. } => {
                 let ballot = Ballot::new(1, S1);
                 let decided = Slot(1);
                 answer(
                     &mut stream,
-                    &Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },
+                    &ShardResponse::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },
                 );
             }
             other => panic!("nobody asks for {other:?}"),
@@ -99,7 +99,7 @@ fn an_answer_that_arrives_with_the_end_of_its_connection_counts() {
     let start = Instant::now();
     let outcome = loop {
         match news.try_recv() {
-            Ok(News::Row { outcome, .. }) => break outcome,
+            Ok(CoordinatorUpdate::RowAnswered { outcome, .. }) => break outcome,
             _ => assert!(start.elapsed() < TEST_TIMEOUT, "no outcome came"),
         }
         turn();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::numbers::{is_digits, without_point};
 use super::text::plain;
-use super::{Command, Keyed, Mistake, coordinator, invalid, keyed, malformed, transaction};
+use super::{RowKey, RowMistake, SetCommand, coordinator, invalid, keyed, malformed, transaction};
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
 use crate::ledger::grammar;
@@ -17,16 +17,16 @@ const LIST: &str = "a list such as \"[S1, S2, n3]\"";
 
 /// The consistency levels that a read or a transfer may name, in files for banks that offer a
 /// choice. They are ignored, because every answer of this bank satisfies the strictest one.
-const LEVELS: &[&str] = &["linearizable", "quorum", "ryw", "eventual"];
+const CONSISTENCY_LEVELS: &[&str] = &["linearizable", "quorum", "ryw", "eventual"];
 
 /// The parsed content of a transaction's cell.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Said {
-    Command(Command),
+pub(super) enum ParsedCell {
+    Command(SetCommand),
     /// `(100, 501, 8) (100, 1501, 3)`: transfers that take effect together.
     Transaction(Vec<Transfer>),
     /// `(100, 501, 8) KEY rent`: transfers with an idempotency key, or a reservation.
-    Keyed(Vec<Transfer>, Keyed),
+    Keyed(Vec<Transfer>, RowKey),
     /// `LF`: fail the leader.
     LeaderFails,
     /// `CF (100, 1501, 8)`: transfers whose coordinator dies between the phases.
@@ -35,27 +35,27 @@ pub(super) enum Said {
     Negated(AccountId),
     /// `(1,234,567)`, which is read as a transfer, but may be meant as one number with thousands
     /// separators.
-    Grouped(Command),
+    Grouped(SetCommand),
 }
 
 /// Parses a transaction as written in a set file.
-pub(super) fn transaction(text: &str, topology: &Topology) -> Result<Said, Mistake> {
+pub(super) fn transaction(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
     numbered(text, topology).map_err(|mistake| named_account(text).unwrap_or(mistake))
 }
 
 /// Returns the error for a named account, if `text` has a word like `alice/EUR` before `KEY`.
-fn named_account(text: &str) -> Option<Mistake> {
+fn named_account(text: &str) -> Option<RowMistake> {
     let is_currency = |end: &str| end.len() > 1 && end.starts_with(|c: char| c.is_ascii_alphabetic());
     let text = plain(text);
     let words = text.split(|c: char| c.is_whitespace() || "(),;'\"".contains(c));
     let mut before_key = words.take_while(|word| !word.eq_ignore_ascii_case("key"));
     let name = before_key.find(|word| word.rsplit_once('/').is_some_and(|(_, end)| is_currency(end)))?;
-    Some(Mistake::NamedAccount(name.into()))
+    Some(RowMistake::NamedAccount(name.into()))
 }
 
 /// Parses a transaction of numbered accounts. A named account yields only a generic error, which
 /// [`transaction()`] replaces.
-fn numbered(text: &str, topology: &Topology) -> Result<Said, Mistake> {
+fn numbered(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
     let cleaned = plain(text);
     let cleaned = cleaned.trim_matches(['\'', '"']);
     let Some(rest) = coordinator::strip_word(cleaned) else { return ordinary(text, topology) };
@@ -63,38 +63,38 @@ fn numbered(text: &str, topology: &Topology) -> Result<Said, Mistake> {
         return Err(coordinator::misplaced(cleaned));
     }
     match ordinary(rest, topology)? {
-        Said::Command(Command::Transfer(one)) | Said::Grouped(Command::Transfer(one)) => {
-            Ok(Said::CoordinatorFails(vec![one]))
+        ParsedCell::Command(SetCommand::Transfer(one)) | ParsedCell::Grouped(SetCommand::Transfer(one)) => {
+            Ok(ParsedCell::CoordinatorFails(vec![one]))
         }
-        Said::Transaction(transfers) => Ok(Said::CoordinatorFails(transfers)),
+        ParsedCell::Transaction(transfers) => Ok(ParsedCell::CoordinatorFails(transfers)),
         _ => Err(coordinator::misplaced(cleaned)),
     }
 }
 
 /// Parses a transaction without `CF`.
-fn ordinary(text: &str, topology: &Topology) -> Result<Said, Mistake> {
+fn ordinary(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
     if let Some(parsed) = keyed::parse(text) {
-        return parsed.map(|(transfers, keyed)| Said::Keyed(transfers, keyed));
+        return parsed.map(|(transfers, keyed)| ParsedCell::Keyed(transfers, keyed));
     }
     let text = &*plain(text);
     // An apostrophe marks a cell as text in spreadsheets.
     let text = text.trim_matches(['\'', '"']);
     let malformed = || malformed("transaction", text, COMMANDS);
     if text.strip_prefix('-').is_some_and(|number| number.starts_with(|c: char| c.is_ascii_digit())) {
-        return negated(text).map(Said::Negated);
+        return negated(text).map(ParsedCell::Negated);
     }
     if text.eq_ignore_ascii_case("LF") {
-        return Ok(Said::LeaderFails);
+        return Ok(ParsedCell::LeaderFails);
     }
     if let Some(transfers) = transaction::parse(text) {
-        return transfers.map(Said::Transaction);
+        return transfers.map(ParsedCell::Transaction);
     }
     let (name, inside) =
         text.strip_suffix(')').and_then(|text| text.split_once('(')).ok_or_else(malformed)?;
     match name.trim_end() {
         "" => {}
-        "F" | "f" => return Ok(Said::Command(Command::Fail(server(inside, topology.roster())?))),
-        "R" | "r" => return Ok(Said::Command(Command::Recover(server(inside, topology.roster())?))),
+        "F" | "f" => return Ok(ParsedCell::Command(SetCommand::Fail(server(inside, topology.roster())?))),
+        "R" | "r" => return Ok(ParsedCell::Command(SetCommand::Recover(server(inside, topology.roster())?))),
         _ => return Err(malformed()),
     }
     let command = separated(inside)?.ok_or_else(malformed)?;
@@ -103,31 +103,33 @@ fn ordinary(text: &str, topology: &Topology) -> Result<Said, Mistake> {
         [first, second, third] => first.len() <= 3 && is_digits(first) && is_group(second) && is_group(third),
         _ => false,
     };
-    Ok(if is_grouped { Said::Grouped(command) } else { Said::Command(command) })
+    Ok(if is_grouped { ParsedCell::Grouped(command) } else { ParsedCell::Command(command) })
 }
 
 /// Like [`command`], for numbers with commas or semicolons between them.
-pub(super) fn separated(inside: &str) -> Result<Option<Command>, Mistake> {
+pub(super) fn separated(inside: &str) -> Result<Option<SetCommand>, RowMistake> {
     command(&inside.split([',', ';']).map(str::trim).collect::<Vec<_>>())
 }
 
 /// Interprets the numbers between a pair of parentheses. Returns `None` if they form neither a
 /// transfer nor a read.
-pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, Mistake> {
+pub(crate) fn command(parts: &[&str]) -> Result<Option<SetCommand>, RowMistake> {
     let parts = match parts {
         // Python writes a tuple with one element as `(44,)`.
         [rest @ .., ""] if !rest.is_empty() => rest,
         _ => parts,
     };
     let parts = match parts {
-        [rest @ .., last] if LEVELS.iter().any(|level| level.eq_ignore_ascii_case(last)) => rest,
+        [rest @ .., last] if CONSISTENCY_LEVELS.iter().any(|level| level.eq_ignore_ascii_case(last)) => rest,
         _ => parts,
     };
     Ok(match *parts {
-        [one] => Some(Command::Balance(account(one)?)),
-        [from, to, sum] => {
-            Some(Command::Transfer(Transfer { from: account(from)?, to: account(to)?, amount: amount(sum)? }))
-        }
+        [one] => Some(SetCommand::Balance(account(one)?)),
+        [from, to, sum] => Some(SetCommand::Transfer(Transfer {
+            from: account(from)?,
+            to: account(to)?,
+            amount: amount(sum)?,
+        })),
         _ => None,
     })
 }
@@ -137,7 +139,7 @@ pub(crate) fn command(parts: &[&str]) -> Result<Option<Command>, Mistake> {
 /// Spreadsheets do this to transfers, too, and drop the commas: `(100,501,800)` becomes -100501800.
 /// Such a number has at least five digits, because a spreadsheet drops commas only before groups of
 /// three. So only numbers of up to four digits are accepted.
-pub(crate) fn negated(text: &str) -> Result<AccountId, Mistake> {
+pub(crate) fn negated(text: &str) -> Result<AccountId, RowMistake> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let digits = without_point(digits, "account").unwrap_or(digits);
     let number = if is_digits(digits) && digits.len() <= 4 { digits.parse().ok() } else { None };
@@ -151,7 +153,7 @@ pub(crate) fn negated(text: &str) -> Result<AccountId, Mistake> {
 
 /// Parses an account: a number, or one of the letters A to J for accounts 1 to 10. Numbers outside
 /// of the bank and 0 are accepted here, because the servers abort transactions with them.
-pub(crate) fn account(text: &str) -> Result<AccountId, Mistake> {
+pub(crate) fn account(text: &str) -> Result<AccountId, RowMistake> {
     let digits = without_point(text, "account")?;
     let number = match text.as_bytes() {
         [letter @ (b'A'..=b'J' | b'a'..=b'j')] => Some(u64::from(letter.to_ascii_uppercase() - b'A') + 1),
@@ -162,13 +164,13 @@ pub(crate) fn account(text: &str) -> Result<AccountId, Mistake> {
     number.map(AccountId).ok_or_else(|| named_account(text).unwrap_or_else(wrong))
 }
 
-fn amount(text: &str) -> Result<i64, Mistake> {
+fn amount(text: &str) -> Result<i64, RowMistake> {
     let wrong = |_| malformed("amount", text, format!("an integer from {} to {}", i64::MIN, i64::MAX));
     without_point(text, "amount")?.parse().map_err(wrong)
 }
 
 /// Parses a server of `roster`, written as `S3`, `n3`, `n_3`, `N-3`, `S 3` or `3`.
-pub(crate) fn server(text: &str, roster: Roster) -> Result<NodeId, Mistake> {
+pub(crate) fn server(text: &str, roster: Roster) -> Result<NodeId, RowMistake> {
     let name = &*plain(text);
     let name = name.trim().trim_matches(['\'', '"']);
     let accepted = || format!("S1…S{0} or n1…n{0}", roster.server_count());
@@ -176,7 +178,7 @@ pub(crate) fn server(text: &str, roster: Roster) -> Result<NodeId, Mistake> {
     let digits = digits.ok_or_else(|| malformed("server", name, accepted()))?;
     // A number that overflows the type is reported like one that is too large for the topology.
     let server = digits.parse().ok().map(NodeId).filter(|server| roster.has_server(*server));
-    server.ok_or_else(|| Mistake::UnknownServer { name: name.into(), accepted: accepted() })
+    server.ok_or_else(|| RowMistake::UnknownServer { name: name.into(), accepted: accepted() })
 }
 
 /// Returns the digits in the name of a server.
@@ -187,7 +189,11 @@ fn server_number(name: &str) -> Option<&str> {
 
 /// Parses a list of servers and sorts it. Returns `None` for an empty cell, whereas `[]` is a list
 /// of no servers. `what` names the list in error messages.
-pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Option<Vec<NodeId>>, Mistake> {
+pub(super) fn servers(
+    text: &str,
+    what: &str,
+    topology: &Topology,
+) -> Result<Option<Vec<NodeId>>, RowMistake> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -202,7 +208,7 @@ pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Opt
     for name in inside.split([',', ';']) {
         let server = server(name, topology.roster())?;
         if !servers.insert(server) {
-            return Err(invalid(format!("{server} stands twice in the list of {what}"), "each server once"));
+            return Err(invalid(format!("{server} appears twice in the list of {what}"), "each server once"));
         }
     }
     Ok(Some(servers.into_iter().collect()))
@@ -210,11 +216,11 @@ pub(super) fn servers(text: &str, what: &str, topology: &Topology) -> Result<Opt
 
 /// Parses a set number. The `bool` is `true` for the form `12.0`, which programs write if they
 /// treat the column as floating-point numbers.
-pub(super) fn set_number(text: &str) -> Result<(u64, bool), Mistake> {
+pub(super) fn set_number(text: &str) -> Result<(u64, bool), RowMistake> {
     let text = &*plain(text);
     let (digits, zeros) = text.split_once('.').unwrap_or((text, ""));
-    let is_whole = digits.len() == text.len() || !zeros.is_empty() && zeros.bytes().all(|b| b == b'0');
-    let number = if is_whole && is_digits(digits) { digits.parse().ok() } else { None };
+    let is_integer = digits.len() == text.len() || !zeros.is_empty() && zeros.bytes().all(|b| b == b'0');
+    let number = if is_integer && is_digits(digits) { digits.parse().ok() } else { None };
     let wrong = || malformed("set number", text, format!("0 to {} in the first column", u64::MAX));
     Ok((number.ok_or_else(|| named_account(text).unwrap_or_else(wrong))?, digits.len() < text.len()))
 }
@@ -225,9 +231,9 @@ pub(super) fn looks_like_data(text: &str) -> bool {
     let text = &*plain(text);
     // For example `100, 501, 8`, where the parentheses are missing.
     let are_numbers = text.contains([',', ';']) && text.split([',', ';']).all(|part| is_digits(part.trim()));
-    let holds_transfer = text.split('(').skip(1).any(|behind| {
+    let holds_transfer = text.split('(').skip(1).any(|after_bracket| {
         let (inside, is_closed) =
-            behind.split_once(')').map_or((behind, false), |(inside, _)| (inside, true));
+            after_bracket.split_once(')').map_or((after_bracket, false), |(inside, _)| (inside, true));
         let is_number = inside.trim_start().starts_with(|c: char| c.is_ascii_digit());
         is_number && (inside.contains([',', ';']) || !is_closed)
     });

@@ -38,17 +38,15 @@ pub(super) fn split(cell: &str, commas: Commas) -> Vec<&str> {
     let mut depth = 0usize;
     let mut closing = None;
     for (at, c) in cell.char_indices() {
-        let behind = at + c.len_utf8();
+        let after = at + c.len_utf8();
         match c {
             _ if closing.is_some() => closing = closing.filter(|closing| *closing != c),
             '(' | '（' => depth += 1,
             ')' | '）' => depth = depth.saturating_sub(1),
             ',' | '，' if commas == Commas::Join => {}
-            ';' | '；' | ',' | '，'
-                if depth == 0 && (behind == cell.len() || begins_row(&cell[behind..])) =>
-            {
+            ';' | '；' | ',' | '，' if depth == 0 && (after == cell.len() || begins_row(&cell[after..])) => {
                 rows.push(cell[from..at].trim());
-                from = behind;
+                from = after;
             }
             _ => {
                 let quote = QUOTES.iter().find(|(open, _)| *open == c && ends_with_key(&cell[..at]));

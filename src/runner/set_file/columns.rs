@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::cell::{begins_with_server, excerpt};
 use super::keyed::open_parentheses;
 use super::notes::is_note;
-use super::{Kind, Warnings};
+use super::{WarningKind, Warnings};
 
 /// The standard indexes of the columns for the live servers and for the contact servers.
 const LIVE: usize = 2;
@@ -13,7 +13,7 @@ const CONTACTS: usize = 3;
 
 /// The meaning of a column, as far as its name reveals it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Meaning {
+enum ColumnMeaning {
     /// A list of servers, identified by the index of its standard column: [`LIVE`] or [`CONTACTS`].
     List(usize),
     /// Servers in a role that this bank does not know.
@@ -25,15 +25,15 @@ enum Meaning {
 
 /// The word prefixes that identify the meaning of a column's name. The first entry that matches
 /// applies.
-const WORDS: [(&[&str], Meaning); 3] = [
-    (&["live", "alive", "active"], Meaning::List(LIVE)),
-    (&["contact"], Meaning::List(CONTACTS)),
-    (&["byzantine", "malicious", "faulty", "failed", "down", "expected"], Meaning::OtherServers),
+const WORDS: [(&[&str], ColumnMeaning); 3] = [
+    (&["live", "alive", "active"], ColumnMeaning::List(LIVE)),
+    (&["contact"], ColumnMeaning::List(CONTACTS)),
+    (&["byzantine", "malicious", "faulty", "failed", "down", "expected"], ColumnMeaning::OtherServers),
 ];
 
 /// The columns that the header of a file names, up to the last non-empty name. Empty if there is no
 /// header.
-pub(super) struct Columns(Vec<(String, Meaning)>);
+pub(super) struct Columns(Vec<(String, ColumnMeaning)>);
 
 impl Columns {
     pub(crate) fn new<'a>(header: impl Iterator<Item = &'a str>) -> Columns {
@@ -46,15 +46,16 @@ impl Columns {
             }
         }
         names.truncate(names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1));
-        let mut columns: Vec<(String, Meaning)> = Vec::new();
+        let mut columns: Vec<(String, ColumnMeaning)> = Vec::new();
         for (at, name) in names.into_iter().enumerate() {
             let lower = name.to_lowercase();
             let has =
                 |start: &&str| lower.split(|c: char| !c.is_alphabetic()).any(|word| word.starts_with(start));
             let found = WORDS.iter().find(|(starts, _)| at >= LIVE && starts.iter().any(has));
-            let meaning = found.map_or(Meaning::Unclear, |(_, meaning)| *meaning);
-            let is_second = matches!(meaning, Meaning::List(_)) && columns.iter().any(|(_, m)| *m == meaning);
-            columns.push((name, if is_second { Meaning::OtherServers } else { meaning }));
+            let meaning = found.map_or(ColumnMeaning::Unclear, |(_, meaning)| *meaning);
+            let is_second =
+                matches!(meaning, ColumnMeaning::List(_)) && columns.iter().any(|(_, m)| *m == meaning);
+            columns.push((name, if is_second { ColumnMeaning::OtherServers } else { meaning }));
         }
         Columns(columns)
     }
@@ -68,7 +69,7 @@ impl Columns {
         };
         let lists = header.split(|c: char| !c.is_alphabetic()).filter(names_list);
         let columns = Columns::new([""; LIVE].into_iter().chain(lists));
-        let has_live = columns.0.iter().any(|(_, meaning)| *meaning == Meaning::List(LIVE));
+        let has_live = columns.0.iter().any(|(_, meaning)| *meaning == ColumnMeaning::List(LIVE));
         if has_live { columns } else { Columns(Vec::new()) }
     }
 
@@ -90,8 +91,9 @@ impl Columns {
                     arranged[column] = field
                 }
                 Err(name) if !is_note(&field) => {
-                    warnings
-                        .add(Kind::Column, line, || format!("the column {} is passed over", excerpt(name)));
+                    warnings.add(WarningKind::Column, line, || {
+                        format!("the column {} is skipped", excerpt(name))
+                    });
                 }
                 _ => arranged.push(field),
             }
@@ -104,7 +106,7 @@ impl Columns {
     fn standard_column(&self, at: usize, field: &str) -> Result<usize, &str> {
         let has_bracket = field.starts_with(['[', '［']);
         let has_server = begins_with_server(field);
-        let lacks_live = self.0.iter().all(|(_, meaning)| *meaning != Meaning::List(LIVE));
+        let lacks_live = self.0.iter().all(|(_, meaning)| *meaning != ColumnMeaning::List(LIVE));
         let is_list = match at {
             // Outcomes depend on the list of live servers, so even a malformed one is not skipped.
             LIVE => lacks_live && (has_bracket || has_server),
@@ -113,13 +115,13 @@ impl Columns {
         };
         match self.0.get(at) {
             _ if at < LIVE => Ok(at),
-            Some((_, Meaning::List(column))) => Ok(*column),
-            Some((name, Meaning::Unclear)) if is_list || name.is_empty() => Ok(at),
+            Some((_, ColumnMeaning::List(column))) => Ok(*column),
+            Some((name, ColumnMeaning::Unclear)) if is_list || name.is_empty() => Ok(at),
             Some((name, _)) => Err(name),
             // A remark after the lists may contain separators, and so extend beyond the header's
             // last column.
             None => match self.0.last() {
-                Some((name, Meaning::Unclear)) if self.0.len() > CONTACTS => Err(name),
+                Some((name, ColumnMeaning::Unclear)) if self.0.len() > CONTACTS => Err(name),
                 _ => Ok(at),
             },
         }

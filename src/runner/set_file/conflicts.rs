@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::model::{self, Outcome};
-use super::{Command, Row, Set, SetFile};
+use super::model::{self, ExpectedOutcome};
+use super::{Set, SetCommand, SetFile, SetRow};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Reason};
 
@@ -34,7 +34,7 @@ impl SetFile {
     fn conflict_in(
         &self,
         set: &Set,
-        outcomes: &[Outcome],
+        outcomes: &[ExpectedOutcome],
         topology: &Topology,
         in_flight: usize,
     ) -> Option<Conflict> {
@@ -50,12 +50,14 @@ impl SetFile {
                 // skipped.
                 next += self.rows_meeting_locks(&set.rows[next..]);
             }
-            if coordinator_dies || matches!(row.command, Command::Fail(_) | Command::Recover(_)) {
+            if coordinator_dies || matches!(row.command, SetCommand::Fail(_) | SetCommand::Recover(_)) {
                 locked_by.clear();
                 continue;
             }
-            let is_sent =
-                matches!(outcomes[at], Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance));
+            let is_sent = matches!(
+                outcomes[at],
+                ExpectedOutcome::Committed | ExpectedOutcome::Aborted(Reason::InsufficientBalance)
+            );
             // A row with an idempotency key may need no lock, because it may be a duplicate or a
             // reservation.
             if !is_sent || self.keyed.contains_key(&row.line) || !self.crosses_shards(row, topology) {
@@ -71,14 +73,14 @@ impl SetFile {
                     });
                 }
             }
-            if outcomes[at] == Outcome::Committed {
+            if outcomes[at] == ExpectedOutcome::Committed {
                 locked_by.extend(accounts.into_iter().map(|account| (account, at)));
             }
         }
         None
     }
 
-    fn crosses_shards(&self, row: &Row, topology: &Topology) -> bool {
+    fn crosses_shards(&self, row: &SetRow, topology: &Topology) -> bool {
         let homes = self.accounts(row).into_iter().map(|account| topology.placement().first_home_of(account));
         homes.collect::<BTreeSet<_>>().len() > 1
     }

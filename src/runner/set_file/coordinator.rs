@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::cell::excerpt;
-use super::{Command, Mistake, Row, SetFile, accounts_of, invalid};
+use super::{RowMistake, SetCommand, SetFile, SetRow, accounts_of, invalid};
 use crate::base::config::Topology;
 use crate::base::types::{ShardId, Transfer};
 
@@ -17,12 +17,12 @@ pub(super) fn strip_word(text: &str) -> Option<&str> {
 }
 
 /// Returns the error for a cell in which `CF` precedes anything but transfers without a key.
-pub(crate) fn misplaced(text: &str) -> Mistake {
+pub(crate) fn misplaced(text: &str) -> RowMistake {
     invalid(format!("the coordinator cannot die between two phases in {}", excerpt(text)), ACCEPTED)
 }
 
 /// Refuses transfers that stay within one shard. Unknown accounts are accepted, as in other rows.
-pub(crate) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), Mistake> {
+pub(crate) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), RowMistake> {
     let shards: Option<BTreeSet<ShardId>> =
         accounts_of(transfers).map(|a| topology.placement().first_home_of(a)).collect();
     let Some(&[shard]) = shards.map(Vec::from_iter).as_deref() else { return Ok(()) };
@@ -31,16 +31,16 @@ pub(crate) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), M
         _ => format!("accounts of different shards, such as 1 and {}", topology.accounts),
     };
     let why = "so there is no two-phase commit in which the coordinator could die";
-    let what = format!("all accounts behind CF are in shard {shard}, {why}");
+    let what = format!("all accounts after CF are in shard {shard}, {why}");
     Err(invalid(what, format!("{remedy}, or the row without CF")))
 }
 
 impl SetFile {
     /// Counts the rows that run while the locks of a dead coordinator are held. `below` holds the
     /// rows after the `CF` row. The count covers its leading single transfers without a key.
-    pub(crate) fn rows_meeting_locks(&self, below: &[Row]) -> usize {
-        let is_plain = |row: &&Row| {
-            matches!(row.command, Command::Transfer(_))
+    pub(crate) fn rows_meeting_locks(&self, below: &[SetRow]) -> usize {
+        let is_plain = |row: &&SetRow| {
+            matches!(row.command, SetCommand::Transfer(_))
                 && !self.transactions.contains_key(&row.line)
                 && !self.keyed.contains_key(&row.line)
                 && !self.coordinator_failures.contains(&row.line)

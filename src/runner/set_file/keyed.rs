@@ -6,7 +6,7 @@ use std::fmt;
 use super::cell::{self, excerpt};
 use super::numbers::without_point;
 use super::text::{is_visible, plain};
-use super::{Command, Letters, Mistake, invalid, transaction};
+use super::{Letters, RowMistake, SetCommand, invalid, transaction};
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 
 /// The action that a row performs under its key.
@@ -24,7 +24,7 @@ pub enum Action {
 
 /// The idempotency key of a row, and the action that the row performs under it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Keyed {
+pub struct RowKey {
     pub key: String,
     pub action: Action,
 }
@@ -81,7 +81,7 @@ fn split_quoted(text: &str) -> Result<(&str, &str), &'static str> {
         };
     };
     let inside = &text[open.len_utf8()..];
-    let end = inside.rfind(*close).ok_or("a quote before the key and none behind it")?;
+    let end = inside.rfind(*close).ok_or("a quote before the key and none after it")?;
     Ok((&inside[..end], &inside[end + close.len_utf8()..]))
 }
 
@@ -89,22 +89,23 @@ fn split_quoted(text: &str) -> Result<(&str, &str), &'static str> {
 ///
 /// The key is the user's own text, so it stays as it is. Around it, typographic characters are
 /// replaced.
-pub(crate) fn parse(text: &str) -> Option<Result<(Vec<Transfer>, Keyed), Mistake>> {
+pub(crate) fn parse(text: &str) -> Option<Result<(Vec<Transfer>, RowKey), RowMistake>> {
     let text = text.trim();
     let inside = QUOTES.iter().find_map(|(open, close)| text.strip_prefix(*open)?.strip_suffix(*close));
     // An apostrophe marks a cell as text in spreadsheets.
     let text = inside.unwrap_or(text.trim_start_matches('\''));
-    let (front, behind) = split_key(text).map_or((text, None), |(front, behind)| (front, Some(behind)));
+    let (front, after_key) =
+        split_key(text).map_or((text, None), |(front, after_key)| (front, Some(after_key)));
     let front = plain(front);
     // Some people separate the key with a comma, or write it inside the parentheses.
-    let is_inside = behind.is_some() && open_parentheses(&front) > 0;
+    let is_inside = after_key.is_some() && open_parentheses(&front) > 0;
     let front = front.trim_end_matches(|c: char| c.is_whitespace() || is_separator(c));
     let front = format!("{front}{}", if is_inside { ")" } else { "" });
     let (verb, transfers) =
         split_verb(front.trim()).map_or((None, front.trim()), |(verb, rest)| (Some(verb), rest));
     let malformed = |why: &str| invalid(format!("{why} in {}", excerpt(text)), ACCEPTED);
-    let Some(behind) = behind else { return verb.map(|_| Err(malformed("no KEY"))) };
-    let key = if is_inside { behind.trim_end().strip_suffix([')', '）']) } else { Some(behind) };
+    let Some(after_key) = after_key else { return verb.map(|_| Err(malformed("no KEY"))) };
+    let key = if is_inside { after_key.trim_end().strip_suffix([')', '）']) } else { Some(after_key) };
     let key = key.ok_or_else(|| malformed("a parenthesis that is not closed"));
     Some(key.and_then(|key| with_key(verb, transfers, key, malformed)))
 }
@@ -112,10 +113,10 @@ pub(crate) fn parse(text: &str) -> Option<Result<(Vec<Transfer>, Keyed), Mistake
 fn with_key(
     verb: Option<&str>,
     transfers: &str,
-    behind: &str,
-    malformed: impl Fn(&str) -> Mistake,
-) -> Result<(Vec<Transfer>, Keyed), Mistake> {
-    let (key, rest) = split_quoted(behind).map_err(&malformed)?;
+    after_key: &str,
+    malformed: impl Fn(&str) -> RowMistake,
+) -> Result<(Vec<Transfer>, RowKey), RowMistake> {
+    let (key, rest) = split_quoted(after_key).map_err(&malformed)?;
     let key: String = key.chars().filter(is_visible).collect();
     if key.is_empty() || key.contains(char::is_control) {
         return Err(malformed("a key without text, or with a control character"));
@@ -125,7 +126,7 @@ fn with_key(
     let seconds = match rest.split_whitespace().collect::<Vec<_>>()[..] {
         [] => None,
         [ttl, seconds] if ttl.eq_ignore_ascii_case("ttl") => Some(seconds),
-        _ => return Err(malformed("more than a TTL behind the key, which needs quotes if it has spaces,")),
+        _ => return Err(malformed("more than a TTL after the key, which needs quotes if it has spaces,")),
     };
     if key.len() > MAX_KEY_BYTES {
         return Err(invalid(format!("a key of {} bytes", key.len()), format!("at most {MAX_KEY_BYTES}")));
@@ -141,28 +142,28 @@ fn with_key(
                 return Err(invalid(format!("a TTL of {}", excerpt(ttl)), accepted));
             }
         },
-        (Some("hold"), None) => return Err(malformed("no TTL behind the key")),
+        (Some("hold"), None) => return Err(malformed("no TTL after the key")),
         _ => return Err(malformed("a TTL without HOLD")),
     };
-    let keyed = Keyed { key, action };
+    let keyed = RowKey { key, action };
     if let Some(several) = transaction::parse(transfers) {
-        let refused = || malformed("several transfers, where one can be pending,");
+        let refused = || malformed("several transfers, although only one can be reserved,");
         return if action == Action::Pay { Ok((several?, keyed)) } else { Err(refused()) };
     }
     let inside = transfers.trim_start_matches('(').trim_end_matches(')');
     let is_break = |c: char| matches!(c, ',' | ';') || c.is_whitespace();
     let parts: Vec<&str> = inside.split(is_break).filter(|part| !part.is_empty()).collect();
     match (cell::command(&parts)?, action) {
-        (Some(Command::Balance(from)), Action::Void) => {
+        (Some(SetCommand::Balance(from)), Action::Void) => {
             Ok((vec![Transfer { from, to: from, amount: 0 }], keyed))
         }
-        (Some(Command::Transfer(transfer)), _) if action != Action::Void => Ok((vec![transfer], keyed)),
+        (Some(SetCommand::Transfer(transfer)), _) if action != Action::Void => Ok((vec![transfer], keyed)),
         (_, Action::Void) => Err(malformed("more or less than an account before the key")),
         _ => Err(malformed("more or less than a transfer before the key")),
     }
 }
 
-impl Keyed {
+impl RowKey {
     /// Formats the row as it is written in a set file.
     pub fn written(&self, transfers: &[Transfer], letters: Letters) -> String {
         let all = letters.written(transfers);
@@ -175,7 +176,7 @@ impl Keyed {
     }
 }
 
-impl fmt::Display for Keyed {
+impl fmt::Display for RowKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let needs_quotes = self.key.contains(char::is_whitespace)
             || self.key.ends_with(is_separator)

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::keyed::{Action, Keyed};
-use super::model::{Model, Outcome};
+use super::keyed::{Action, RowKey};
+use super::model::{ExpectedOutcome, SetFileModel};
 use crate::base::types::{AccountId, Reason, Transfer};
 
 /// The state that the bank remembers under a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Known {
+enum KeyState {
     /// These transfers were made.
     Done(Vec<Transfer>),
     Reserved(Transfer),
@@ -18,35 +18,35 @@ enum Known {
 
 /// The state of every used key. A key is scoped to the account that pays.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Keys(BTreeMap<(AccountId, String), Known>);
+pub(super) struct KeyTable(BTreeMap<(AccountId, String), KeyState>);
 
-impl Model {
+impl SetFileModel {
     /// Runs a row with a key. Its transfers take effect atomically.
-    pub(super) fn run_keyed(&mut self, keyed: &Keyed, transfers: &[Transfer]) -> Outcome {
+    pub(super) fn run_keyed(&mut self, keyed: &RowKey, transfers: &[Transfer]) -> ExpectedOutcome {
         let payer = transfers.iter().map(|transfer| transfer.from).min().expect("a row has transfers");
         let name = (payer, keyed.key.clone());
-        let known = self.keys.0.get(&name).cloned();
-        let reused = Outcome::Aborted(Reason::IdReused);
-        let (outcome, next) = match (keyed.action, known) {
+        let state = self.keys.0.get(&name).cloned();
+        let reused = ExpectedOutcome::Aborted(Reason::IdReused);
+        let (outcome, next) = match (keyed.action, state) {
             (Action::Void, _) if self.home_of(payer).is_none() => {
-                return Outcome::Aborted(Reason::UnknownAccount);
+                return ExpectedOutcome::Aborted(Reason::UnknownAccount);
             }
-            (Action::Void, _) if !self.reaches(&[payer]) => return Outcome::Unknown,
-            (Action::Void, Some(Known::Reserved(held))) => {
+            (Action::Void, _) if !self.have_majorities(&[payer]) => return ExpectedOutcome::Unknown,
+            (Action::Void, Some(KeyState::Reserved(held))) => {
                 self.add(payer, held.amount);
-                (Outcome::Committed, Some(Known::Released))
+                (ExpectedOutcome::Committed, Some(KeyState::Released))
             }
-            (Action::Void, Some(Known::Released)) => (Outcome::Committed, None),
-            (Action::Void, Some(Known::Done(_))) => (reused, None),
-            (Action::Void, None) => (Outcome::NotReserved, None),
-            (action, known) => match self.check(transfers) {
-                Err(reason) => return Outcome::Aborted(reason),
+            (Action::Void, Some(KeyState::Released)) => (ExpectedOutcome::Committed, None),
+            (Action::Void, Some(KeyState::Done(_))) => (reused, None),
+            (Action::Void, None) => (ExpectedOutcome::NotReserved, None),
+            (action, state) => match self.check(transfers) {
+                Err(reason) => return ExpectedOutcome::Aborted(reason),
                 Ok(accounts) => {
                     let needed = if matches!(action, Action::Hold { .. }) { vec![payer] } else { accounts };
-                    if !self.reaches(&needed) {
-                        return Outcome::Unknown;
+                    if !self.have_majorities(&needed) {
+                        return ExpectedOutcome::Unknown;
                     }
-                    self.spend(action, known, transfers)
+                    self.spend(action, state, transfers)
                 }
             },
         };
@@ -61,36 +61,38 @@ impl Model {
     fn spend(
         &mut self,
         action: Action,
-        known: Option<Known>,
+        state: Option<KeyState>,
         transfers: &[Transfer],
-    ) -> (Outcome, Option<Known>) {
+    ) -> (ExpectedOutcome, Option<KeyState>) {
         let first = transfers[0];
-        let reused = Outcome::Aborted(Reason::IdReused);
-        let done = Some(Known::Done(transfers.to_vec()));
-        match (action, known) {
+        let reused = ExpectedOutcome::Aborted(Reason::IdReused);
+        let done = Some(KeyState::Done(transfers.to_vec()));
+        match (action, state) {
             (Action::Pay, None) => match self.transfer(transfers) {
-                Ok(()) => (Outcome::Committed, done),
-                Err(reason) => (Outcome::Aborted(reason), None),
+                Ok(()) => (ExpectedOutcome::Committed, done),
+                Err(reason) => (ExpectedOutcome::Aborted(reason), None),
             },
-            (Action::Pay | Action::Post, Some(Known::Done(before))) if before == transfers => {
-                (Outcome::Committed, None)
+            (Action::Pay | Action::Post, Some(KeyState::Done(before))) if before == transfers => {
+                (ExpectedOutcome::Committed, None)
             }
             (Action::Hold { .. }, None) if self.balance(first.from) < first.amount.unsigned_abs() => {
-                (Outcome::Aborted(Reason::InsufficientBalance), None)
+                (ExpectedOutcome::Aborted(Reason::InsufficientBalance), None)
             }
             (Action::Hold { .. }, None) => {
                 self.add(first.from, -first.amount);
-                (Outcome::Committed, Some(Known::Reserved(first)))
+                (ExpectedOutcome::Committed, Some(KeyState::Reserved(first)))
             }
-            (Action::Hold { .. }, Some(Known::Reserved(held))) if held == first => (Outcome::Committed, None),
-            (Action::Post, Some(Known::Reserved(held)))
+            (Action::Hold { .. }, Some(KeyState::Reserved(held))) if held == first => {
+                (ExpectedOutcome::Committed, None)
+            }
+            (Action::Post, Some(KeyState::Reserved(held)))
                 if (held.from, held.to) == (first.from, first.to) && first.amount <= held.amount =>
             {
                 self.add(first.from, held.amount - first.amount);
                 self.add(first.to, first.amount);
-                (Outcome::Committed, done)
+                (ExpectedOutcome::Committed, done)
             }
-            (Action::Post, None | Some(Known::Released)) => (Outcome::NotReserved, None),
+            (Action::Post, None | Some(KeyState::Released)) => (ExpectedOutcome::NotReserved, None),
             _ => (reused, None),
         }
     }

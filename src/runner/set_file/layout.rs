@@ -9,9 +9,9 @@ use std::borrow::Cow;
 use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction};
 use super::cell_rows::{self, begins_row};
 use super::columns::Columns;
-use super::rows::{Row, Rows, is_comment};
-use super::triples::{self, Order};
-use super::{Commas, Fault, Kind, Warnings, invalid, spaced};
+use super::rows::{RawRow, RawRows, is_comment};
+use super::triples::{self, ColumnOrder};
+use super::{Commas, MistakeAtLine, WarningKind, Warnings, invalid, spaced};
 use crate::base::config::Topology;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
@@ -22,48 +22,48 @@ pub(super) const MARKS: [char; 3] = ['#', '/', ' '];
 const ROWS_TO_LOOK_AT: usize = 100;
 
 /// Reads the rows of the sets in file order.
-pub(super) struct Layout<'a> {
-    rows: Rows<'a>,
+pub(super) struct DataRows<'a> {
+    rows: RawRows<'a>,
     /// All rows from the start of the file.
-    all_rows: Rows<'a>,
+    all_rows: RawRows<'a>,
     topology: &'a Topology,
     /// The header, if there is one. Rows above it are titles.
-    header: Option<Row<'a>>,
+    header: Option<RawRow<'a>>,
     /// The structure of the rows, known once the first data row has been read.
-    form: Option<Form>,
+    form: Option<RowStructure>,
 }
 
-struct Form {
+struct RowStructure {
     /// Whether the rows begin with their transactions, without a set number. The file is then one
     /// set.
     is_bare: bool,
     /// The order of sender, receiver and amount in rows that consist of three bare numbers.
-    order: Order,
+    order: ColumnOrder,
     columns: Columns,
 }
 
-impl Form {
+impl RowStructure {
     fn new(
-        all_rows: Rows<'_>,
-        mut header: Option<Row<'_>>,
-        first: &Row<'_>,
+        all_rows: RawRows<'_>,
+        mut header: Option<RawRow<'_>>,
+        first: &RawRow<'_>,
         warnings: &mut Warnings,
-    ) -> Result<Form, Fault> {
+    ) -> Result<RowStructure, MistakeAtLine> {
         if all_rows.is_spaced() {
-            warnings.add(Kind::Spaces, first.line, || {
+            warnings.add(WarningKind::Spaces, first.line, || {
                 "spaces separate the columns: each line is one row, and without a number belongs to the set above".into()
             });
             let columns = Columns::from_words(header.map_or("", |header| header.text));
-            return Ok(Form { is_bare: false, order: Order::USUAL, columns });
+            return Ok(RowStructure { is_bare: false, order: ColumnOrder::USUAL, columns });
         }
         let is_triple = triples::find(&first.fields).is_some();
         let is_bare = is_triple || begins_row(&first.fields[0]);
         let order = match &mut header {
             // Triples may also follow a failure or a read in the first row.
             Some(header) if is_triple || is_bare && triples::are_named_by(header) => {
-                Order::from_header(header)?
+                ColumnOrder::from_header(header)?
             }
-            _ => Order::USUAL,
+            _ => ColumnOrder::USUAL,
         };
         if is_triple {
             let above = all_rows.map_while(Result::ok).take_while(|row| row.line < first.line);
@@ -72,14 +72,18 @@ impl Form {
             }
         }
         if is_bare {
-            warnings.add(Kind::NoNumbers, first.line, || {
+            warnings.add(WarningKind::NoNumbers, first.line, || {
                 let columns =
                     if is_triple { format!("; three numbers are read as {order}") } else { String::new() };
                 format!("the rows have no set numbers: they are set 1, and without a list all servers are live{columns}")
             });
         }
         let names = header.iter().flat_map(|header| &header.fields).map(|name| &**name);
-        Ok(Form { is_bare, order, columns: Columns::new(is_bare.then_some("").into_iter().chain(names)) })
+        Ok(RowStructure {
+            is_bare,
+            order,
+            columns: Columns::new(is_bare.then_some("").into_iter().chain(names)),
+        })
     }
 }
 
@@ -106,11 +110,11 @@ impl DataRow<'_> {
     }
 }
 
-impl<'a> Layout<'a> {
-    pub(crate) fn new(text: &'a str, topology: &'a Topology) -> Layout<'a> {
+impl<'a> DataRows<'a> {
+    pub(crate) fn new(text: &'a str, topology: &'a Topology) -> DataRows<'a> {
         let separator = find_separator(text, topology);
-        let rows = Rows::new(text, separator);
-        Layout { all_rows: rows.clone(), rows, topology, header: None, form: None }
+        let rows = RawRows::new(text, separator);
+        DataRows { all_rows: rows.clone(), rows, topology, header: None, form: None }
     }
 
     /// Whether only spaces separate the columns.
@@ -118,7 +122,7 @@ impl<'a> Layout<'a> {
         self.rows.is_spaced()
     }
 
-    pub(crate) fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, Fault> {
+    pub(crate) fn next_row(&mut self, warnings: &mut Warnings) -> Result<Option<DataRow<'a>>, MistakeAtLine> {
         let mut commented_out = None;
         let mut comment = Comment::default();
         while let Some(row) = self.rows.next() {
@@ -148,9 +152,9 @@ impl<'a> Layout<'a> {
             }
             check_lines(&row)?;
             if let Some(title) = self.header.replace(row) {
-                warnings.add(Kind::Title, title.line, || {
+                warnings.add(WarningKind::Title, title.line, || {
                     let text = title.fields.iter().find(|field| !field.is_empty()).map_or("", |field| field);
-                    format!("{} stands above the header and is passed over", excerpt(text))
+                    format!("{} is above the header and is skipped", excerpt(text))
                 });
             }
         }
@@ -159,10 +163,16 @@ impl<'a> Layout<'a> {
 
     /// Returns the fields of a row in the standard order. The first data row determines the
     /// structure for all rows.
-    fn arrange(&mut self, mut row: Row<'a>, warnings: &mut Warnings) -> Result<Vec<Cow<'a, str>>, Fault> {
+    fn arrange(
+        &mut self,
+        mut row: RawRow<'a>,
+        warnings: &mut Warnings,
+    ) -> Result<Vec<Cow<'a, str>>, MistakeAtLine> {
         let form = match &mut self.form {
             Some(form) => form,
-            none => none.insert(Form::new(self.all_rows.clone(), self.header.take(), &row, warnings)?),
+            none => {
+                none.insert(RowStructure::new(self.all_rows.clone(), self.header.take(), &row, warnings)?)
+            }
         };
         if form.is_bare {
             form.order.join(&mut row.fields).map_err(|mistake| (row.line, mistake))?;
@@ -178,14 +188,14 @@ impl<'a> Layout<'a> {
     }
 
     /// Whether a comment is a row of a set that its author disabled.
-    fn is_disabled(&self, comment: &Row<'_>) -> bool {
+    fn is_disabled(&self, comment: &RawRow<'_>) -> bool {
         let [number, command, ..] = &comment.fields[..] else { return false };
         let number = number.trim_start_matches(MARKS);
         are_transactions(command, self.topology) && (number.is_empty() || looks_like_number(number))
     }
 
     /// Returns the set number in `comment`, if the comment is a disabled row that has one.
-    fn start_of_set(&self, comment: &Row<'_>) -> Option<u64> {
+    fn start_of_set(&self, comment: &RawRow<'_>) -> Option<u64> {
         let number = comment.fields.first()?;
         let command = comment.fields.get(1)?;
         let (number, _) = set_number(number.trim_start_matches(MARKS)).ok()?;
@@ -203,7 +213,7 @@ struct Comment {
 
 impl Comment {
     /// Adds a line. The fence of a Markdown code block is skipped.
-    fn add(&mut self, row: &Row<'_>) {
+    fn add(&mut self, row: &RawRow<'_>) {
         let line = match row.fields.first() {
             Some(first) if !row.comment => first,
             // A spreadsheet appends a separator for each column.
@@ -229,7 +239,7 @@ fn are_transactions(cell: &str, topology: &Topology) -> bool {
 }
 
 /// Refuses an unclosed quote in a header or comment, because it would swallow the rows after it.
-fn check_lines(row: &Row<'_>) -> Result<(), Fault> {
+fn check_lines(row: &RawRow<'_>) -> Result<(), MistakeAtLine> {
     let holds_rows =
         |field: &&Cow<'_, str>| field.contains('\n') && field.contains(|c: char| c.is_ascii_digit());
     let Some(field) = row.fields.iter().find(holds_rows) else { return Ok(()) };
@@ -238,7 +248,7 @@ fn check_lines(row: &Row<'_>) -> Result<(), Fault> {
 }
 
 /// Whether the row is `sep=;`, which tells Excel the separator.
-fn is_separator_hint(row: &Row<'_>) -> bool {
+fn is_separator_hint(row: &RawRow<'_>) -> bool {
     row.line == 1 && row.fields[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("sep="))
 }
 
@@ -247,25 +257,25 @@ fn is_separator_hint(row: &Row<'_>) -> bool {
 /// several, the one that does so on the earliest line wins. Spaces are accepted only if they
 /// separate a set number from a transaction.
 fn find_separator(text: &str, topology: &Topology) -> char {
-    let first = |separators: &[char], fits: &dyn Fn(&Row<'_>) -> bool| {
+    let first = |separators: &[char], fits: &dyn Fn(&RawRow<'_>) -> bool| {
         let found = separators.iter().filter_map(|separator| {
-            let rows = Rows::new(text, *separator).map_while(Result::ok).filter(|row| !row.comment);
+            let rows = RawRows::new(text, *separator).map_while(Result::ok).filter(|row| !row.comment);
             let row = rows.take(ROWS_TO_LOOK_AT).find(|row| row.fields.len() > 1 && fits(row))?;
             Some((row.line, *separator))
         });
         found.min()
     };
-    let has_transaction = |row: &Row<'_>| {
+    let has_transaction = |row: &RawRow<'_>| {
         !row.fields[0].contains('(')
             && !begins_row(&row.fields[0])
             && are_transactions(&row.fields[1], topology)
     };
-    let has_number = |row: &Row<'_>| looks_like_number(&row.fields[0]);
+    let has_number = |row: &RawRow<'_>| looks_like_number(&row.fields[0]);
     let has_list =
-        |row: &Row<'_>| are_transactions(&row.fields[0], topology) && row.fields[1].starts_with('[');
+        |row: &RawRow<'_>| are_transactions(&row.fields[0], topology) && row.fields[1].starts_with('[');
     // A malformed transaction is accepted too, so that the error names it, unless its line has
     // tabs.
-    let is_spaced = |row: &Row<'_>| {
+    let is_spaced = |row: &RawRow<'_>| {
         has_number(row) && begins_row(&row.fields[1]) && (has_transaction(row) || !row.text.contains('\t'))
     };
     first(&SEPARATORS, &has_transaction)

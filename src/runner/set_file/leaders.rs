@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Command, Set};
+use super::{Set, SetCommand};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, NodeId, ShardId};
 
@@ -23,13 +23,13 @@ pub(super) fn resolve(
         let line = set.rows[at].line;
         if lines.contains(&line) {
             let cluster = cluster_of(set, at, |account| topology.placement().first_home_of(account));
-            set.rows[at].command = Command::Fail(expected_leader(set, cluster, &up, topology));
+            set.rows[at].command = SetCommand::Fail(expected_leader(set, cluster, &up, topology));
             found.insert(line, cluster);
         }
         match set.rows[at].command {
-            Command::Fail(server) => _ = up.remove(&server),
-            Command::Recover(server) => _ = up.insert(server),
-            Command::Transfer(_) | Command::Balance(_) => {}
+            SetCommand::Fail(server) => _ = up.remove(&server),
+            SetCommand::Recover(server) => _ = up.insert(server),
+            SetCommand::Transfer(_) | SetCommand::Balance(_) => {}
         }
     }
     found

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Command, Row};
+use super::{SetCommand, SetRow};
 use crate::base::types::NodeId;
 
 /// The servers that are up at some row of a set, as far as the file determines it.
@@ -21,13 +21,13 @@ impl LiveServers {
 
     /// Applies the failures and recoveries in `rows`. `leader_lines` has the lines of the `LF`
     /// rows.
-    pub(super) fn follow(&mut self, rows: &[Row], leader_lines: &BTreeSet<usize>) {
+    pub(super) fn follow(&mut self, rows: &[SetRow], leader_lines: &BTreeSet<usize>) {
         for row in rows {
             match row.command {
                 _ if leader_lines.contains(&row.line) => self.failed_leaders += 1,
-                Command::Fail(server) => _ = self.up.remove(&server),
-                Command::Recover(server) => _ = self.up.insert(server),
-                Command::Transfer(_) | Command::Balance(_) => {}
+                SetCommand::Fail(server) => _ = self.up.remove(&server),
+                SetCommand::Recover(server) => _ = self.up.insert(server),
+                SetCommand::Transfer(_) | SetCommand::Balance(_) => {}
             }
         }
     }

@@ -6,7 +6,7 @@ use super::cell::{excerpt, is_formula_error};
 
 /// Text that cannot be understood. Its message is one line, which also names what is accepted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Mistake {
+pub enum RowMistake {
     /// The text is not a valid spelling of an account, a server, a list or the like.
     #[error("malformed {kind} {}{}; accepted: {accepted}", excerpt(text), broken_formula(text))]
     Malformed { kind: String, text: String, accepted: String },
@@ -27,14 +27,14 @@ pub enum Mistake {
 }
 
 /// A mistake with its line number.
-pub(crate) type Fault = (usize, Mistake);
+pub(crate) type MistakeAtLine = (usize, RowMistake);
 
-pub(super) fn malformed(kind: &str, text: &str, accepted: impl Display) -> Mistake {
-    Mistake::Malformed { kind: kind.into(), text: text.into(), accepted: accepted.to_string() }
+pub(super) fn malformed(kind: &str, text: &str, accepted: impl Display) -> RowMistake {
+    RowMistake::Malformed { kind: kind.into(), text: text.into(), accepted: accepted.to_string() }
 }
 
-pub(super) fn invalid(what: impl Display, accepted: impl Display) -> Mistake {
-    Mistake::Invalid { what: what.to_string(), accepted: accepted.to_string() }
+pub(super) fn invalid(what: impl Display, accepted: impl Display) -> RowMistake {
+    RowMistake::Invalid { what: what.to_string(), accepted: accepted.to_string() }
 }
 
 fn broken_formula(text: &str) -> &'static str {

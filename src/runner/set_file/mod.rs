@@ -48,19 +48,19 @@ use std::sync::Arc;
 
 pub use cell_rows::Commas;
 pub use conflicts::Conflict;
-pub use keyed::{Action, Keyed};
+pub use keyed::{Action, RowKey};
 pub(crate) use leaders::cluster_of;
 pub use letters::Letters;
-pub(crate) use mistake::Fault;
-pub use mistake::Mistake;
+pub(crate) use mistake::MistakeAtLine;
+pub use mistake::RowMistake;
 use mistake::{invalid, malformed};
-pub use notes::Note;
+pub use notes::ReportNote;
 pub(crate) use parse::parse_sets;
 pub use parse::{ParseError, parse, parse_with};
 pub use text::read;
 pub use transaction::transfer;
 pub(crate) use warnings::Warning;
-use warnings::{Kind, Warnings};
+use warnings::{WarningKind, Warnings};
 
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer};
@@ -84,14 +84,14 @@ pub struct SetFile {
     pub transactions: BTreeMap<usize, Arc<[Transfer]>>,
     /// The rows with an idempotency key, which include all reservations. The command of such a row
     /// is a transfer.
-    pub keyed: BTreeMap<usize, Keyed>,
+    pub keyed: BTreeMap<usize, RowKey>,
     /// Warnings for the author of the file about input that the parser repaired, skipped or had to
     /// interpret.
     pub warnings: Vec<Warning>,
     /// The comments above the sets, by the line of each set's first row.
     pub comments: BTreeMap<usize, String>,
     /// The reports that the file asks for after each set, by the line of the set's first row.
-    pub notes: BTreeMap<usize, BTreeSet<Note>>,
+    pub notes: BTreeMap<usize, BTreeSet<ReportNote>>,
     pub letters: Letters,
 }
 
@@ -109,19 +109,19 @@ pub struct Set {
     pub contacts: Vec<NodeId>,
     /// The rows, at least one. A row's number in the set (`n` in JSON) is its index plus one,
     /// whatever its command.
-    pub rows: Vec<Row>,
+    pub rows: Vec<SetRow>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Row {
+pub struct SetRow {
     /// The line in the file, from 1. It identifies the row, so rows that share a line get
     /// consecutive numbers, as if each had a line of its own.
     pub line: usize,
-    pub command: Command,
+    pub command: SetCommand,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Command {
+pub enum SetCommand {
     /// `(100, 501, 8)`: a transfer, not validated yet, see [`Transfer`].
     Transfer(Transfer),
     /// `(100)`: read a balance.
@@ -132,13 +132,13 @@ pub enum Command {
     Recover(NodeId),
 }
 
-impl Command {
+impl SetCommand {
     /// Returns the accounts of the command as written: at most two, which may be equal or unknown.
     pub fn accounts(&self) -> impl Iterator<Item = AccountId> + use<> {
         let (first, second) = match *self {
-            Command::Transfer(t) => (Some(t.from), Some(t.to)),
-            Command::Balance(account) => (Some(account), None),
-            Command::Fail(_) | Command::Recover(_) => (None, None),
+            SetCommand::Transfer(t) => (Some(t.from), Some(t.to)),
+            SetCommand::Balance(account) => (Some(account), None),
+            SetCommand::Fail(_) | SetCommand::Recover(_) => (None, None),
         };
         first.into_iter().chain(second)
     }
@@ -158,7 +158,7 @@ pub(crate) fn accounts_of(transfers: &[Transfer]) -> impl Iterator<Item = Accoun
 
 impl SetFile {
     /// Returns all accounts of a row as written.
-    pub fn accounts(&self, row: &Row) -> Vec<AccountId> {
+    pub fn accounts(&self, row: &SetRow) -> Vec<AccountId> {
         match self.transactions.get(&row.line) {
             Some(transfers) => accounts_of(transfers).collect(),
             None => row.command.accounts().collect(),
@@ -172,7 +172,7 @@ impl SetFile {
 
     /// Returns the accounts that occur in transfers of a set, whether the bank has them or not.
     pub(crate) fn all_transfer_accounts(&self, set: &Set) -> BTreeSet<AccountId> {
-        let transfers = set.rows.iter().filter(|row| matches!(row.command, Command::Transfer(_)));
+        let transfers = set.rows.iter().filter(|row| matches!(row.command, SetCommand::Transfer(_)));
         transfers.flat_map(|row| self.accounts(row)).collect()
     }
 
@@ -192,7 +192,7 @@ impl SetFile {
         let mut needed: BTreeSet<ShardId> = homes.collect();
         for set in &self.sets {
             let recovered = set.rows.iter().filter_map(|row| match row.command {
-                Command::Recover(server) => Some(server),
+                SetCommand::Recover(server) => Some(server),
                 _ => None,
             });
             for server in set.live.iter().copied().chain(recovered) {
@@ -208,7 +208,7 @@ impl SetFile {
     }
 
     /// Returns the reports that the file asks for after a set.
-    pub fn notes(&self, set: &Set) -> impl Iterator<Item = Note> {
+    pub fn notes(&self, set: &Set) -> impl Iterator<Item = ReportNote> {
         self.notes.get(&set.line).into_iter().flatten().copied()
     }
 

@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::keys::Keys;
-use super::{Action, Command, Row, Set, SetFile, accounts_of};
+use super::keys::KeyTable;
+use super::{Action, Set, SetCommand, SetFile, SetRow, accounts_of};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
 /// Expected outcome of a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Outcome {
+pub enum ExpectedOutcome {
     /// A committed transfer.
     Committed,
     /// An aborted transfer or read.
@@ -41,7 +41,7 @@ pub enum Outcome {
 pub struct SetOutcome {
     pub number: u64,
     /// One outcome per row, in file order.
-    pub rows: Vec<Outcome>,
+    pub rows: Vec<ExpectedOutcome>,
     /// Final balances of all accounts of the bank that occur in the set's transfers, whatever their
     /// outcomes.
     pub balances: BTreeMap<AccountId, u64>,
@@ -49,31 +49,31 @@ pub struct SetOutcome {
 
 /// The whole bank as a single machine.
 #[derive(Clone, Debug)]
-pub struct Model {
+pub struct SetFileModel {
     topology: Topology,
     up: BTreeSet<NodeId>,
     /// The balances of the accounts that have been changed. All others have the initial balance.
     changed: BTreeMap<AccountId, u64>,
-    pub(super) keys: Keys,
+    pub(super) keys: KeyTable,
 }
 
 /// Runs a whole file on a new bank, or each set on a bank of its own.
 pub fn run(topology: &Topology, file: &SetFile, reset_each_set: bool) -> Vec<SetOutcome> {
-    let mut model = Model::new(*topology);
+    let mut model = SetFileModel::new(*topology);
     let run_set = |set| {
         if reset_each_set {
-            model = Model::new(*topology);
+            model = SetFileModel::new(*topology);
         }
         model.run_set_of(file, set)
     };
     file.sets.iter().map(run_set).collect()
 }
 
-impl Model {
+impl SetFileModel {
     /// Creates a bank with all servers up.
-    pub fn new(topology: Topology) -> Model {
+    pub fn new(topology: Topology) -> SetFileModel {
         let up = topology.roster().servers().collect();
-        Model { topology, up, changed: BTreeMap::new(), keys: Keys::default() }
+        SetFileModel { topology, up, changed: BTreeMap::new(), keys: KeyTable::default() }
     }
 
     pub fn run_set(&mut self, set: &Set) -> SetOutcome {
@@ -85,7 +85,7 @@ impl Model {
         self.up = set.live.iter().copied().collect();
         let mut rows = Vec::new();
         while let Some((row, below)) = set.rows[rows.len()..].split_first() {
-            let Command::Transfer(first) = &row.command else {
+            let SetCommand::Transfer(first) = &row.command else {
                 rows.push(self.run_command(&row.command));
                 continue;
             };
@@ -103,21 +103,21 @@ impl Model {
         SetOutcome { number: set.number, rows, balances }
     }
 
-    pub fn run_command(&mut self, command: &Command) -> Outcome {
+    pub fn run_command(&mut self, command: &SetCommand) -> ExpectedOutcome {
         match *command {
-            Command::Transfer(transfer) => self.run_transfers(&[transfer]),
-            Command::Balance(account) => match self.home_of(account) {
-                None => Outcome::Aborted(Reason::UnknownAccount),
-                Some(shard) if !self.has_quorum(shard) => Outcome::Aborted(Reason::NoQuorum),
-                Some(_) => Outcome::Balance(self.balance(account)),
+            SetCommand::Transfer(transfer) => self.run_transfers(&[transfer]),
+            SetCommand::Balance(account) => match self.home_of(account) {
+                None => ExpectedOutcome::Aborted(Reason::UnknownAccount),
+                Some(shard) if !self.has_quorum(shard) => ExpectedOutcome::Aborted(Reason::NoQuorum),
+                Some(_) => ExpectedOutcome::Balance(self.balance(account)),
             },
-            Command::Fail(server) => {
+            SetCommand::Fail(server) => {
                 self.up.remove(&server);
-                Outcome::Done
+                ExpectedOutcome::Done
             }
-            Command::Recover(server) => {
+            SetCommand::Recover(server) => {
                 self.up.insert(server);
-                Outcome::Done
+                ExpectedOutcome::Done
             }
         }
     }
@@ -137,8 +137,8 @@ impl Model {
         up >= self.topology.roster().majority()
     }
 
-    pub(super) fn run_transfers(&mut self, transfers: &[Transfer]) -> Outcome {
-        self.transfer(transfers).map_or_else(Outcome::Aborted, |()| Outcome::Committed)
+    pub(super) fn run_transfers(&mut self, transfers: &[Transfer]) -> ExpectedOutcome {
+        self.transfer(transfers).map_or_else(ExpectedOutcome::Aborted, |()| ExpectedOutcome::Committed)
     }
 
     /// Returns the accounts of `transfers`, or the reason why a transfer is invalid regardless of
@@ -161,7 +161,7 @@ impl Model {
     }
 
     /// Whether all shards of `accounts` have a majority.
-    pub(super) fn reaches(&self, accounts: &[AccountId]) -> bool {
+    pub(super) fn have_majorities(&self, accounts: &[AccountId]) -> bool {
         accounts.iter().filter_map(|account| self.home_of(*account)).all(|shard| self.has_quorum(shard))
     }
 
@@ -172,7 +172,7 @@ impl Model {
 
     /// Applies `transfers` atomically.
     pub(super) fn transfer(&mut self, transfers: &[Transfer]) -> Result<(), Reason> {
-        if !self.reaches(&self.check(transfers)?) {
+        if !self.have_majorities(&self.check(transfers)?) {
             return Err(Reason::NoQuorum);
         }
         let changes = net_changes(transfers);
@@ -211,27 +211,29 @@ pub fn to_json(file: &SetFile, outcomes: &[SetOutcome]) -> Value {
     Value::Array(sets.collect())
 }
 
-fn kind(file: &SetFile, row: &Row) -> &'static str {
+fn kind(file: &SetFile, row: &SetRow) -> &'static str {
     match (row.command, file.keyed.get(&row.line).map(|keyed| keyed.action)) {
         (_, Some(Action::Hold { .. })) => "hold",
         (_, Some(Action::Post)) => "post",
         (_, Some(Action::Void)) => "void",
         _ if file.transactions.contains_key(&row.line) => "transaction",
-        (Command::Transfer(_), _) => "transfer",
-        (Command::Balance(_), _) => "balance",
-        (Command::Fail(_), _) => "fail",
-        (Command::Recover(_), _) => "recover",
+        (SetCommand::Transfer(_), _) => "transfer",
+        (SetCommand::Balance(_), _) => "balance",
+        (SetCommand::Fail(_), _) => "fail",
+        (SetCommand::Recover(_), _) => "recover",
     }
 }
 
-fn row_json(n: usize, kind: &str, outcome: &Outcome) -> Value {
+fn row_json(n: usize, kind: &str, outcome: &ExpectedOutcome) -> Value {
     let aborted = |reason: &str| json!({"n": n, "kind": kind, "outcome": "aborted", "reason": reason});
     match outcome {
-        Outcome::Committed => json!({"n": n, "kind": kind, "outcome": "committed"}),
-        Outcome::Aborted(reason) => aborted(reason.name()),
-        Outcome::Balance(balance) => json!({"n": n, "kind": kind, "outcome": "ok", "balance": balance}),
-        Outcome::NotReserved => aborted("not-reserved"),
-        Outcome::Unknown => json!({"n": n, "kind": kind, "outcome": "unknown"}),
-        Outcome::Done => json!({"n": n, "kind": kind}),
+        ExpectedOutcome::Committed => json!({"n": n, "kind": kind, "outcome": "committed"}),
+        ExpectedOutcome::Aborted(reason) => aborted(reason.name()),
+        ExpectedOutcome::Balance(balance) => {
+            json!({"n": n, "kind": kind, "outcome": "ok", "balance": balance})
+        }
+        ExpectedOutcome::NotReserved => aborted("not-reserved"),
+        ExpectedOutcome::Unknown => json!({"n": n, "kind": kind, "outcome": "unknown"}),
+        ExpectedOutcome::Done => json!({"n": n, "kind": kind}),
     }
 }

@@ -6,12 +6,12 @@ use super::text::plain;
 pub(super) const VIEW: &str = "view";
 
 pub(super) fn is_note(text: &str) -> bool {
-    Note::parse(text).is_some() || plain(text).eq_ignore_ascii_case(VIEW)
+    ReportNote::parse(text).is_some() || plain(text).eq_ignore_ascii_case(VIEW)
 }
 
 /// A report that a set file asks for. Each note is spelt like the equivalent command of the prompt.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Note {
+pub enum ReportNote {
     /// The balances of the set's accounts, on every server.
     Db,
     /// The committed transactions of every server.
@@ -22,19 +22,20 @@ pub enum Note {
     Reshard,
 }
 
-impl Note {
-    pub(super) const ALL: [Note; 4] = [Note::Db, Note::Log, Note::Performance, Note::Reshard];
+impl ReportNote {
+    pub(super) const ALL: [ReportNote; 4] =
+        [ReportNote::Db, ReportNote::Log, ReportNote::Performance, ReportNote::Reshard];
 
     pub fn word(self) -> &'static str {
         match self {
-            Note::Db => "db",
-            Note::Log => "log",
-            Note::Performance => "performance",
-            Note::Reshard => "reshard",
+            ReportNote::Db => "db",
+            ReportNote::Log => "log",
+            ReportNote::Performance => "performance",
+            ReportNote::Reshard => "reshard",
         }
     }
 
-    pub(super) fn parse(text: &str) -> Option<Note> {
-        Note::ALL.into_iter().find(|note| note.word().eq_ignore_ascii_case(&plain(text)))
+    pub(super) fn parse(text: &str) -> Option<ReportNote> {
+        ReportNote::ALL.into_iter().find(|note| note.word().eq_ignore_ascii_case(&plain(text)))
     }
 }

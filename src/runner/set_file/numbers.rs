@@ -3,7 +3,7 @@
 //! countries write a fraction in the same way.
 
 use super::cell::excerpt;
-use super::{Mistake, invalid};
+use super::{RowMistake, invalid};
 
 pub(super) fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
@@ -22,13 +22,13 @@ fn split_at_point(text: &str) -> Option<(&str, &str)> {
 /// # Errors
 ///
 /// The number has a fraction, or its point may separate thousands, as in `1.000`.
-pub(super) fn without_point<'a>(text: &'a str, kind: &str) -> Result<&'a str, Mistake> {
+pub(super) fn without_point<'a>(text: &'a str, kind: &str) -> Result<&'a str, RowMistake> {
     let Some((whole, fraction)) = split_at_point(text) else { return Ok(text) };
     let digits = whole.trim_start_matches(['+', '-']);
-    let is_whole = fraction.bytes().all(|b| b == b'0');
+    let is_integer = fraction.bytes().all(|b| b == b'0');
     let may_be_grouped = digits.len() <= 3 && !digits.starts_with('0') && fraction.len() == 3;
     let shown = excerpt(text);
-    match (is_whole, may_be_grouped) {
+    match (is_integer, may_be_grouped) {
         (true, false) => Ok(whole),
         (true, true) => Err(invalid(
             format!("the {kind} {shown} may mean {whole} or {whole}{fraction}"),
@@ -61,7 +61,7 @@ pub(super) fn is_grouped(text: &str) -> bool {
 }
 
 /// Refuses a number such as `1,650` in a column of its own.
-pub(super) fn check_ungrouped(text: &str) -> Result<(), Mistake> {
+pub(super) fn check_ungrouped(text: &str) -> Result<(), RowMistake> {
     if !is_grouped(text) {
         return Ok(());
     }

@@ -10,13 +10,13 @@
 
 use std::collections::BTreeSet;
 
-use super::cell::{self, Said, excerpt};
-use super::layout::{DataRow, Layout};
+use super::cell::{self, ParsedCell, excerpt};
+use super::layout::{DataRow, DataRows};
 use super::live::LiveServers;
 use super::notes::{VIEW, is_note};
 use super::{
-    Command, Commas, Fault, Kind, Letters, Mistake, Note, Row, Set, SetFile, Warnings, cell_rows,
-    coordinator, invalid, leaders, numbers, spaced, text,
+    Commas, Letters, MistakeAtLine, ReportNote, RowMistake, Set, SetCommand, SetFile, SetRow, WarningKind,
+    Warnings, cell_rows, coordinator, invalid, leaders, numbers, spaced, text,
 };
 use crate::base::config::Topology;
 use crate::base::types::{NodeId, Transfer};
@@ -33,7 +33,7 @@ pub struct ParseError {
 }
 
 impl ParseError {
-    pub(crate) fn new(file_name: &str, (line, mistake): Fault) -> ParseError {
+    pub(crate) fn new(file_name: &str, (line, mistake): MistakeAtLine) -> ParseError {
         ParseError { file: file_name.into(), line, message: mistake.to_string() }
     }
 }
@@ -55,10 +55,15 @@ pub fn parse_with(
 }
 
 /// Like [`parse_with`], for callers that need to know the kind of a mistake.
-pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> Result<SetFile, Fault> {
+pub(crate) fn parse_sets(
+    bytes: &[u8],
+    topology: &Topology,
+    commas: Commas,
+) -> Result<SetFile, MistakeAtLine> {
     let text = text::decode(bytes).map_err(|mistake| (1, mistake))?;
-    let mut layout = Layout::new(&text, topology);
-    let mut sets = Sets { topology: *topology, commas, is_spaced: layout.is_spaced(), ..Sets::default() };
+    let mut layout = DataRows::new(&text, topology);
+    let mut sets =
+        SetsBuilder { topology: *topology, commas, is_spaced: layout.is_spaced(), ..SetsBuilder::default() };
     while let Some(row) = layout.next_row(&mut sets.warnings)? {
         sets.check_comments(&row)?;
         let is_spaced = sets.is_spaced;
@@ -71,7 +76,7 @@ pub(crate) fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> R
 /// The parser's state: the sets parsed so far. The last set is open: rows without a number, or with
 /// the same number, belong to it.
 #[derive(Default)]
-struct Sets {
+struct SetsBuilder {
     topology: Topology,
     commas: Commas,
     /// Whether only spaces separate the columns, as in a table pasted from a PDF.
@@ -88,10 +93,10 @@ struct Sets {
     last_line: usize,
 }
 
-impl Sets {
+impl SetsBuilder {
     /// Refuses a comment that hides the first row of a set, because the set's other rows would join
     /// the previous set.
-    fn check_comments(&self, row: &DataRow<'_>) -> Result<(), Fault> {
+    fn check_comments(&self, row: &DataRow<'_>) -> Result<(), MistakeAtLine> {
         let Some((line, number)) = row.commented_out else { return Ok(()) };
         if !row.field(0).is_empty() || self.file.sets.last().is_some_and(|set| set.number == number) {
             return Ok(());
@@ -104,7 +109,7 @@ impl Sets {
         Err((line, invalid(what, accepted)))
     }
 
-    fn add_row(&mut self, row: &DataRow<'_>) -> Result<(), Mistake> {
+    fn add_row(&mut self, row: &DataRow<'_>) -> Result<(), RowMistake> {
         let number = self.number(row)?;
         // If the file lists no contact servers, their column may hold a note.
         let has_list = row.field(3).starts_with(['[', '［']);
@@ -114,7 +119,7 @@ impl Sets {
         }
         let rows = self.rows(row)?;
         if cell_rows::begins_row(row.field(2)) && cell::transaction(row.field(2), &self.topology).is_ok() {
-            let what = format!("{} stands in the column of the live servers", excerpt(row.field(2)));
+            let what = format!("{} is in the column of the live servers", excerpt(row.field(2)));
             return Err(invalid(what, "one pair of quotes around all transactions of a line"));
         }
         let live = cell::servers(row.field(2), "live servers", &self.topology)?;
@@ -170,7 +175,12 @@ impl Sets {
 
     /// Applies a further line of the open set to the live servers. A `list` in that line must equal
     /// the live servers at the start of the set, just before the line, or just after it.
-    fn follow_live(&mut self, line: usize, rows: &[Row], list: Option<&[NodeId]>) -> Result<(), Mistake> {
+    fn follow_live(
+        &mut self,
+        line: usize,
+        rows: &[SetRow],
+        list: Option<&[NodeId]>,
+    ) -> Result<(), RowMistake> {
         let fits_before = list.is_some_and(|list| self.live.may_be(list));
         self.live.follow(rows, &self.leaders);
         let Some(list) = list else { return Ok(()) };
@@ -187,7 +197,7 @@ impl Sets {
             return Err(invalid(what, accepted));
         }
         if list != set.live && self.live.has_more_than(list) {
-            self.warnings.add(Kind::ListAfterLeader, line, || {
+            self.warnings.add(WarningKind::ListAfterLeader, line, || {
                 "LF fails the server that leads, whichever this list leaves out; F names a server".into()
             });
         }
@@ -201,11 +211,11 @@ impl Sets {
         number: Option<u64>,
         has_live_list: bool,
         contacts: Option<Vec<NodeId>>,
-    ) -> Result<(), Mistake> {
+    ) -> Result<(), RowMistake> {
         let set = self.file.sets.last_mut().expect("a set is open");
         if has_live_list && number.is_none() {
             let what = "the row has a list of live servers but no set number, and belongs to set";
-            self.warnings.add(Kind::ListWithoutNumber, line, || format!("{what} {}", set.number));
+            self.warnings.add(WarningKind::ListWithoutNumber, line, || format!("{what} {}", set.number));
         }
         match contacts {
             Some(contacts) if set.contacts.is_empty() => set.contacts = contacts,
@@ -219,19 +229,20 @@ impl Sets {
     }
 
     /// Returns the notes that have an effect, from column `from` on.
-    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<Vec<Note>, Mistake> {
+    fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<Vec<ReportNote>, RowMistake> {
         let mut notes = Vec::new();
         for note in row.fields_from(from) {
-            if let Some(known) = Note::parse(note) {
+            if let Some(known) = ReportNote::parse(note) {
                 notes.push(known);
             } else if is_note(note) {
-                let why = "is passed over; the prompt and --json show what became of a set";
-                self.warnings.add(Kind::Note, row.line, || format!("the note {} {why}", excerpt(note)));
+                let why = "is skipped; the prompt and --json show the results of a set";
+                self.warnings
+                    .add(WarningKind::Note, row.line, || format!("the note {} {why}", excerpt(note)));
             } else {
                 let accepted = format!(
                     "set number, transaction, live servers, contact servers, and the notes {} and {VIEW}; a remark \
-                     stands on a line of its own that starts with #, or in a column that the header names",
-                    Note::ALL.map(Note::word).join(", ")
+                     belongs on a line of its own that starts with #, or in a column that the header names",
+                    ReportNote::ALL.map(ReportNote::word).join(", ")
                 );
                 return Err(invalid(format!("unexpected field {}", excerpt(note)), accepted));
             }
@@ -239,14 +250,14 @@ impl Sets {
         Ok(notes)
     }
 
-    fn number(&mut self, row: &DataRow<'_>) -> Result<Option<u64>, Mistake> {
+    fn number(&mut self, row: &DataRow<'_>) -> Result<Option<u64>, RowMistake> {
         let text = row.field(0);
         if text.is_empty() {
             return Ok(None);
         }
         let (number, has_point) = cell::set_number(text)?;
         if has_point {
-            self.warnings.add(Kind::SetNumberWithPoint, row.line, || {
+            self.warnings.add(WarningKind::SetNumberWithPoint, row.line, || {
                 format!("the set number {} is read as {number}", excerpt(text))
             });
         }
@@ -254,10 +265,10 @@ impl Sets {
     }
 
     /// Parses the transaction cell of `row`, which may hold several rows of the set.
-    fn rows(&mut self, row: &DataRow<'_>) -> Result<Vec<Row>, Mistake> {
+    fn rows(&mut self, row: &DataRow<'_>) -> Result<Vec<SetRow>, RowMistake> {
         let texts = cell_rows::split(row.field(1), self.commas);
         if texts.len() > 1 && self.commas == Commas::Join {
-            self.warnings.add(Kind::Semicolons, row.line, || {
+            self.warnings.add(WarningKind::Semicolons, row.line, || {
                 let count = texts.len();
                 format!("semicolons separate {count} rows; transfers with only spaces between them take effect together")
             });
@@ -270,61 +281,61 @@ impl Sets {
                 self.file.letters.extend(Letters::in_text(text));
             }
             if let Some((written, whole)) = numbers::first_with_point(text) {
-                self.warnings.add(Kind::NumberWithPoint, row.line, || {
+                self.warnings.add(WarningKind::NumberWithPoint, row.line, || {
                     format!("the number {} is read as {whole}", excerpt(written))
                 });
             }
-            rows.push(Row { line: self.last_line, command });
+            rows.push(SetRow { line: self.last_line, command });
         }
         Ok(rows)
     }
 
     /// Parses one transaction, and warns about commas that may be meant to separate rows.
-    fn transaction(&mut self, text: &str, line: usize) -> Result<Said, Mistake> {
-        let said = cell::transaction(text, &self.topology);
+    fn transaction(&mut self, text: &str, line: usize) -> Result<ParsedCell, RowMistake> {
+        let parsed = cell::transaction(text, &self.topology);
         let parts = cell_rows::split(text, Commas::Split);
         let count = parts.len();
         if count == 1 || parts.iter().any(|part| cell::transaction(part, &self.topology).is_err()) {
-            return said;
+            return parsed;
         }
-        self.warnings.add(Kind::Commas, line, || {
+        self.warnings.add(WarningKind::Commas, line, || {
             format!(
                 "the transfers in this cell are read as one transaction, and take effect together or not at all; \
                  --split-commas reads them as {count} rows"
             )
         });
         let what = format!("{} has commas between rows", excerpt(text));
-        said.map_err(|_| invalid(what, "semicolons between them, or the flag --split-commas"))
+        parsed.map_err(|_| invalid(what, "semicolons between them, or the flag --split-commas"))
     }
 
-    fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<Command, Mistake> {
+    fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<SetCommand, RowMistake> {
         Ok(match self.transaction(text, row.line)? {
-            Said::Command(command) => command,
-            Said::Transaction(transfers) => self.transfers(transfers),
-            Said::Keyed(transfers, keyed) => {
+            ParsedCell::Command(command) => command,
+            ParsedCell::Transaction(transfers) => self.transfers(transfers),
+            ParsedCell::Keyed(transfers, keyed) => {
                 self.file.keyed.insert(self.last_line, keyed);
                 self.transfers(transfers)
             }
-            Said::CoordinatorFails(transfers) => {
+            ParsedCell::CoordinatorFails(transfers) => {
                 coordinator::check(&transfers, &self.topology)?;
                 self.file.coordinator_failures.insert(self.last_line);
                 self.transfers(transfers)
             }
-            Said::LeaderFails => {
+            ParsedCell::LeaderFails => {
                 self.leaders.insert(self.last_line);
                 // The leader depends on the other rows of the set, and is filled in at the end.
-                Command::Fail(NodeId(1))
+                SetCommand::Fail(NodeId(1))
             }
-            Said::Negated(account) => {
+            ParsedCell::Negated(account) => {
                 let advice = "and it is read as that; format the column as text";
                 let warning = || format!("a spreadsheet made {text} of ({account}), {advice}");
-                self.warnings.add(Kind::NegatedRead, row.line, warning);
-                Command::Balance(account)
+                self.warnings.add(WarningKind::NegatedRead, row.line, warning);
+                SetCommand::Balance(account)
             }
-            Said::Grouped(command) => {
+            ParsedCell::Grouped(command) => {
                 let advice = "if it is one number, write it without commas";
                 let warning = || format!("{text} is read as a transfer with three numbers; {advice}");
-                self.warnings.add(Kind::GroupedNumber, row.line, warning);
+                self.warnings.add(WarningKind::GroupedNumber, row.line, warning);
                 command
             }
         })
@@ -332,15 +343,15 @@ impl Sets {
 
     /// Returns the command for the current row, which is its first transfer. If there are several
     /// `transfers`, it also records them in the file.
-    fn transfers(&mut self, transfers: Vec<Transfer>) -> Command {
+    fn transfers(&mut self, transfers: Vec<Transfer>) -> SetCommand {
         let first = transfers[0];
         if transfers.len() > 1 {
             self.file.transactions.insert(self.last_line, transfers.into());
         }
-        Command::Transfer(first)
+        SetCommand::Transfer(first)
     }
 
-    fn check_contacts(&self, contacts: &[NodeId]) -> Result<(), Mistake> {
+    fn check_contacts(&self, contacts: &[NodeId]) -> Result<(), RowMistake> {
         // The list is sorted and clusters are ranges of numbers, so two servers of one cluster are
         // neighbours.
         let shard = |server: &NodeId| self.topology.roster().shard_of(*server);
@@ -351,7 +362,7 @@ impl Sets {
         Err(invalid(what, "at most one of each"))
     }
 
-    fn finish(mut self) -> Result<SetFile, Fault> {
+    fn finish(mut self) -> Result<SetFile, MistakeAtLine> {
         let Some(first) = self.file.sets.first() else {
             let example = "rows such as 1,\"(100, 501, 8)\",\"[S1, S2, S3]\"";
             return Err((1, invalid("no set in this file", example)));
@@ -361,8 +372,8 @@ impl Sets {
                 let what = format!("set {} has no list of live servers, though others have one", set.number);
                 return Err((set.line, invalid(what, "one in the third field, such as \"[S1, S2, n3]\"")));
             }
-            if !self.warnings.has(Kind::NoNumbers) {
-                self.warnings.add(Kind::NoLists, first.line, || {
+            if !self.warnings.has(WarningKind::NoNumbers) {
+                self.warnings.add(WarningKind::NoLists, first.line, || {
                     "no set has a list of live servers: all servers are live in each".to_string()
                 });
             }

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use super::cell::excerpt;
 use super::cell_rows::begins_row;
-use super::{Fault, Mistake, coordinator, invalid, keyed, spaced};
+use super::{MistakeAtLine, RowMistake, coordinator, invalid, keyed, spaced};
 
 /// The maximum size of a row or of an unfinished quote, in bytes. A list of 9,000 servers takes a
 /// tenth of that.
@@ -16,7 +16,7 @@ pub(super) const ROW_BYTES: usize = 1 << 20;
 /// Straight quotes, and the typographic ones that word processors substitute for them.
 const QUOTES: &[(char, &[char])] = &[('"', &['"']), ('“', &['”', '“']), ('„', &['“', '”'])];
 
-pub(super) struct Row<'a> {
+pub(super) struct RawRow<'a> {
     /// The line of the file on which the row begins, from 1.
     pub line: usize,
     /// The fields, trimmed and without their quotes.
@@ -29,15 +29,15 @@ pub(super) struct Row<'a> {
 
 /// Iterates over all rows of a text, including blank ones. It ends at the first error.
 #[derive(Clone)]
-pub(super) struct Rows<'a> {
+pub(super) struct RawRows<'a> {
     rest: &'a str,
     line: usize,
     separator: char,
 }
 
-impl<'a> Rows<'a> {
-    pub(crate) fn new(text: &'a str, separator: char) -> Rows<'a> {
-        Rows { rest: text, line: 1, separator }
+impl<'a> RawRows<'a> {
+    pub(crate) fn new(text: &'a str, separator: char) -> RawRows<'a> {
+        RawRows { rest: text, line: 1, separator }
     }
 
     /// Whether only spaces separate the columns.
@@ -45,9 +45,9 @@ impl<'a> Rows<'a> {
         self.separator == spaced::SEPARATOR
     }
 
-    fn split_next(&mut self) -> Result<Row<'a>, Mistake> {
+    fn split_next(&mut self) -> Result<RawRow<'a>, RowMistake> {
         let within = &self.rest[..self.rest.floor_char_boundary(ROW_BYTES)];
-        let is_whole = within.len() == self.rest.len();
+        let reaches_end = within.len() == self.rest.len();
         let start = within.trim_start_matches(' ');
         let comment = is_comment(start) || start.starts_with("```");
         let (fields, length) = if comment {
@@ -55,11 +55,12 @@ impl<'a> Rows<'a> {
             let text = &within[..within.find('\n').map_or(within.len(), |at| at + 1)];
             split(text, self.separator).unwrap_or_else(|_| (vec![Cow::Borrowed(text.trim())], text.len()))
         } else {
-            let explain =
-                |open: Unclosed<'_>| if open.is_unclosed && !is_whole { too_long() } else { open.mistake() };
+            let explain = |open: QuoteError<'_>| {
+                if open.is_unclosed && !reaches_end { too_long() } else { open.mistake() }
+            };
             split(within, self.separator).map_err(explain)?
         };
-        if length == within.len() && !is_whole && !within.ends_with('\n') {
+        if length == within.len() && !reaches_end && !within.ends_with('\n') {
             return Err(too_long());
         }
         let fields = unwrapped(&fields, self.separator).unwrap_or(fields);
@@ -67,12 +68,12 @@ impl<'a> Rows<'a> {
         self.line += self.rest[..length].matches('\n').count();
         let (text, rest) = self.rest.split_at(length);
         self.rest = rest;
-        Ok(Row { line, fields, comment, text })
+        Ok(RawRow { line, fields, comment, text })
     }
 }
 
-impl<'a> Iterator for Rows<'a> {
-    type Item = Result<Row<'a>, Fault>;
+impl<'a> Iterator for RawRows<'a> {
+    type Item = Result<RawRow<'a>, MistakeAtLine>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
@@ -103,20 +104,21 @@ fn unwrapped<'a>(fields: &[Cow<'_, str>], separator: char) -> Option<Vec<Cow<'a,
     (length == whole.len()).then_some(owned)
 }
 
-fn too_long() -> Mistake {
+fn too_long() -> RowMistake {
     invalid(format!("a row does not end within {ROW_BYTES} bytes"), "shorter rows, with every quote closed")
 }
 
 /// A malformed quoted field.
-struct Unclosed<'a> {
+struct QuoteError<'a> {
     text: &'a str,
     /// `true` if the closing quote is missing, and `false` if more text follows the closing quote.
     is_unclosed: bool,
 }
 
-impl Unclosed<'_> {
-    fn mistake(&self) -> Mistake {
-        let what = if self.is_unclosed { "has no closing quote" } else { "goes on behind its closing quote" };
+impl QuoteError<'_> {
+    fn mistake(&self) -> RowMistake {
+        let what =
+            if self.is_unclosed { "has no closing quote" } else { "continues after its closing quote" };
         let line = excerpt(self.text.lines().next().unwrap_or(""));
         invalid(format!("the quoted field {line} {what}"), "fields such as \"(100, 501, 8)\"")
     }
@@ -127,35 +129,35 @@ type Field<'a> = (Cow<'a, str>, &'a str);
 
 /// Splits the first row of `text`. Returns its fields, and its length in bytes, including the line
 /// end.
-fn split(text: &str, separator: char) -> Result<(Vec<Cow<'_, str>>, usize), Unclosed<'_>> {
+fn split(text: &str, separator: char) -> Result<(Vec<Cow<'_, str>>, usize), QuoteError<'_>> {
     if separator == spaced::SEPARATOR {
         return Ok(spaced::split(text));
     }
     let mut fields = Vec::new();
     let mut rest = text;
     loop {
-        let (value, behind) = field(rest, separator)?;
+        let (value, after) = field(rest, separator)?;
         fields.push(value);
         // A field ends with one byte: a separator or a line feed.
-        rest = behind.get(1..).unwrap_or("");
-        if !behind.starts_with(separator) {
+        rest = after.get(1..).unwrap_or("");
+        if !after.starts_with(separator) {
             return Ok((fields, text.len() - rest.len()));
         }
     }
 }
 
-fn field(text: &str, separator: char) -> Result<Field<'_>, Unclosed<'_>> {
+fn field(text: &str, separator: char) -> Result<Field<'_>, QuoteError<'_>> {
     let start = text.trim_start_matches(|c| c == ' ' || c == '\t' && c != separator);
     if let Some((open, close)) = QUOTES.iter().find(|(open, _)| start.starts_with(*open)) {
         return quoted(&start[open.len_utf8()..], close, separator);
     }
-    let behind_word =
+    let after_word =
         keyed::split_verb(start).map(|(_, rest)| rest).or_else(|| coordinator::strip_word(start));
     // Separators inside a transaction or list belong to the field. If the closing bracket is
     // missing, the field takes the rest of the line.
     let mut from = match start.as_bytes().first() {
         Some(b'(') => end_of_transfers(start),
-        _ if behind_word.is_some_and(|rest| rest.starts_with('(')) => end_of_transfers(start),
+        _ if after_word.is_some_and(|rest| rest.starts_with('(')) => end_of_transfers(start),
         Some(b'[') => start.find([']', '\n']).unwrap_or(start.len()),
         _ => 0,
     };
@@ -176,8 +178,8 @@ fn end_of_transfers(text: &str) -> usize {
     let mut from = 0;
     loop {
         from += text[from..].find([')', '\n']).unwrap_or(text.len() - from);
-        let behind = text[from..].strip_prefix(')').unwrap_or("");
-        let next = behind.trim_start_matches([' ', '+']);
+        let after = text[from..].strip_prefix(')').unwrap_or("");
+        let next = after.trim_start_matches([' ', '+']);
         if !next.starts_with('(') {
             return from;
         }
@@ -186,22 +188,22 @@ fn end_of_transfers(text: &str) -> usize {
 }
 
 /// Reads a quoted field. `text` starts after the opening quote.
-fn quoted<'a>(text: &'a str, close: &[char], separator: char) -> Result<Field<'a>, Unclosed<'a>> {
+fn quoted<'a>(text: &'a str, close: &[char], separator: char) -> Result<Field<'a>, QuoteError<'a>> {
     let mut value = Cow::Borrowed("");
     let mut rest = text;
     loop {
-        let (before, from) = rest.split_at(rest.find(close).ok_or(Unclosed { text, is_unclosed: true })?);
+        let (before, from) = rest.split_at(rest.find(close).ok_or(QuoteError { text, is_unclosed: true })?);
         value += before;
-        let (quote, behind) = from.split_at(from.chars().next().map_or(0, char::len_utf8));
+        let (quote, after) = from.split_at(from.chars().next().map_or(0, char::len_utf8));
         // A doubled quote is an escaped quote.
-        if let Some(behind) = behind.strip_prefix(quote) {
+        if let Some(after) = after.strip_prefix(quote) {
             value += quote;
-            rest = behind;
+            rest = after;
             continue;
         }
-        let end = behind.trim_start_matches(|c| matches!(c, ' ' | '\t' | '\r') && c != separator);
+        let end = after.trim_start_matches(|c| matches!(c, ' ' | '\t' | '\r') && c != separator);
         if !end.is_empty() && !end.starts_with([separator, '\n']) {
-            return Err(Unclosed { text, is_unclosed: false });
+            return Err(QuoteError { text, is_unclosed: false });
         }
         let value = match value {
             Cow::Borrowed(text) => Cow::Borrowed(text.trim()),

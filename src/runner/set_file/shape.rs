@@ -7,10 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use super::cell::{self, Said};
-use super::layout::Layout;
+use super::cell::{self, ParsedCell};
+use super::layout::DataRows;
 use super::text::{decode, plain};
-use super::{Command, Commas, Warnings, cell_rows};
+use super::{Commas, SetCommand, Warnings, cell_rows};
 use crate::base::config::Topology;
 use crate::base::types::NodeId;
 
@@ -40,7 +40,7 @@ impl Guess {
 
 /// A survey of the servers and accounts that a file mentions.
 #[derive(Default)]
-struct Named {
+struct Mentions {
     servers: BTreeSet<NodeId>,
     /// Whether a list writes its servers as `n1`, `n2`, ….
     has_n_names: bool,
@@ -56,19 +56,19 @@ struct Named {
 
 /// Returns the topology that fits the file, if that differs from `usual`.
 pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
-    let named = Named::read(&decode(bytes).ok()?, usual, commas);
+    let mentions = Mentions::read(&decode(bytes).ok()?, usual, commas);
     let mut topology = *usual;
     let mut evidence = Vec::new();
-    let servers = named.servers.last().map_or(0, |server| server.0);
+    let servers = mentions.servers.last().map_or(0, |server| server.0);
     // The division into clusters of three must be unambiguous: fifteen servers could also be three
     // clusters of five.
     let has_one_division = servers.is_multiple_of(3) && [5, 7, 9].iter().all(|n| !servers.is_multiple_of(*n));
-    if 2 * named.with_letters > named.rows && servers <= LETTER_SERVERS {
+    if 2 * mentions.with_letters > mentions.rows && servers <= LETTER_SERVERS {
         topology.clusters = 1;
         topology.servers_per_cluster = LETTER_SERVERS;
         evidence.push(format!("its accounts are letters and it names no server beyond S{LETTER_SERVERS}"));
-    } else if named.servers.len() == usize::from(servers)
-        && named.servers.len() > usual.roster().server_count()
+    } else if mentions.servers.len() == usize::from(servers)
+        && mentions.servers.len() > usual.roster().server_count()
         && has_one_division
     {
         topology.clusters = servers / 3;
@@ -76,51 +76,53 @@ pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
         evidence.push(format!("it names {servers} servers"));
     }
     // The first account beyond the bank is the usual test of `unknown-account`.
-    if 2 * named.beyond > named.rows && named.highest > usual.accounts + 1 {
+    if 2 * mentions.beyond > mentions.rows && mentions.highest > usual.accounts + 1 {
         topology.accounts = MORE_ACCOUNTS;
         evidence
             .push(format!("most of its rows name accounts from {} to {MORE_ACCOUNTS}", usual.accounts + 1));
-    } else if named.has_n_names && named.highest > usual.accounts + JUST_BEYOND {
+    } else if mentions.has_n_names && mentions.highest > usual.accounts + JUST_BEYOND {
         topology.accounts = MORE_ACCOUNTS;
-        evidence.push(format!("it names account {} and writes servers as n1", named.highest));
+        evidence.push(format!("it names account {} and writes servers as n1", mentions.highest));
     }
     (topology != *usual).then(|| Guess { topology, evidence: evidence.join(", and ") })
 }
 
-impl Named {
+impl Mentions {
     /// Surveys `text`. Malformed input is skipped, because the parser reports it later.
-    fn read(text: &str, usual: &Topology, commas: Commas) -> Named {
+    fn read(text: &str, usual: &Topology, commas: Commas) -> Mentions {
         let any = Topology { clusters: 1000, servers_per_cluster: 3, ..*usual };
-        let mut named = Named::default();
-        let mut layout = Layout::new(text, &any);
+        let mut mentions = Mentions::default();
+        let mut layout = DataRows::new(text, &any);
         while let Ok(Some(row)) = layout.next_row(&mut Warnings::default()) {
             for list in [row.field(2), row.field(3)] {
                 let Ok(Some(servers)) = cell::servers(list, "servers", &any) else { continue };
-                named.servers.extend(servers);
-                named.has_n_names |= plain(list).contains(['n', 'N']);
+                mentions.servers.extend(servers);
+                mentions.has_n_names |= plain(list).contains(['n', 'N']);
             }
             for text in cell_rows::split(row.field(1), commas) {
                 let commands = match cell::transaction(text, &any) {
-                    Ok(Said::Command(command) | Said::Grouped(command)) => vec![command],
-                    Ok(Said::Transaction(all) | Said::Keyed(all, _) | Said::CoordinatorFails(all)) => {
-                        all.into_iter().map(Command::Transfer).collect()
-                    }
-                    Ok(Said::Negated(account)) => vec![Command::Balance(account)],
-                    Ok(Said::LeaderFails) | Err(_) => continue,
+                    Ok(ParsedCell::Command(command) | ParsedCell::Grouped(command)) => vec![command],
+                    Ok(
+                        ParsedCell::Transaction(all)
+                        | ParsedCell::Keyed(all, _)
+                        | ParsedCell::CoordinatorFails(all),
+                    ) => all.into_iter().map(SetCommand::Transfer).collect(),
+                    Ok(ParsedCell::Negated(account)) => vec![SetCommand::Balance(account)],
+                    Ok(ParsedCell::LeaderFails) | Err(_) => continue,
                 };
-                named.add(text, &commands, usual);
+                mentions.add(text, &commands, usual);
             }
         }
-        named
+        mentions
     }
 
-    fn add(&mut self, text: &str, commands: &[Command], usual: &Topology) {
-        if let [Command::Fail(server) | Command::Recover(server)] = commands {
+    fn add(&mut self, text: &str, commands: &[SetCommand], usual: &Topology) {
+        if let [SetCommand::Fail(server) | SetCommand::Recover(server)] = commands {
             self.servers.insert(*server);
             return;
         }
         let is_letter = |inside: &str| inside.trim_start().starts_with(|c: char| c.is_ascii_alphabetic());
-        let accounts = commands.iter().flat_map(Command::accounts).map(|account| account.0);
+        let accounts = commands.iter().flat_map(SetCommand::accounts).map(|account| account.0);
         let beyond = accounts.filter(|account| (usual.accounts + 1..=MORE_ACCOUNTS).contains(account)).max();
         self.rows += 1;
         self.with_letters +=

@@ -11,7 +11,7 @@
 
 use std::borrow::Cow;
 
-use super::Mistake;
+use super::RowMistake;
 use super::cell_rows::begins_row;
 use super::layout::MARKS;
 use super::rows::is_comment;
@@ -27,17 +27,17 @@ const QUOTES: [char; 3] = ['"', '“', '”'];
 /// end. A line that begins with neither a number nor a transaction is one field.
 pub(super) fn split(text: &str) -> (Vec<Cow<'_, str>>, usize) {
     let line = first_line(text);
-    let (number, behind_number) = line.split_at(number_length(line));
-    let start = behind_number.trim_start_matches(is_padding);
+    let (number, after_number) = line.split_at(number_length(line));
+    let start = after_number.trim_start_matches(is_padding);
     if number.is_empty() && !begins_row(start) {
         return (vec![Cow::Borrowed(line.trim())], line.len());
     }
-    let transaction = &behind_number[..transaction_length(behind_number)];
+    let transaction = &after_number[..transaction_length(after_number)];
     let mut fields = vec![Cow::Borrowed(number.trim()), Cow::Borrowed(unquoted(transaction))];
     let mut rest = &text[number.len() + transaction.len()..];
-    while let Some((list, behind)) = next_list(rest) {
+    while let Some((list, after)) = next_list(rest) {
         fields.push(Cow::Borrowed(list));
-        rest = behind;
+        rest = after;
     }
     fields.resize(fields.len().max(NOTES), Cow::Borrowed(""));
     let notes = first_line(rest);
@@ -47,8 +47,8 @@ pub(super) fn split(text: &str) -> (Vec<Cow<'_, str>>, usize) {
 
 /// Appends the usual remedy to a mistake: in a pasted table, cells of several lines scatter a row
 /// over those lines.
-pub(super) fn explain(mut mistake: Mistake) -> Mistake {
-    if let Mistake::Malformed { accepted, .. } | Mistake::Invalid { accepted, .. } = &mut mistake {
+pub(super) fn explain(mut mistake: RowMistake) -> RowMistake {
+    if let RowMistake::Malformed { accepted, .. } | RowMistake::Invalid { accepted, .. } = &mut mistake {
         accepted.push_str(
             ". In a table pasted from a PDF, put a set's number and lists on the line of its first row",
         );

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use super::{Mistake, invalid};
+use super::{RowMistake, invalid};
 
 /// Maximum size of a set file in bytes.
 const FILE_BYTES: u64 = 1 << 30;
@@ -56,7 +56,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 ///
 /// The file is not text. The message says what it is.
-pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, Mistake> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, RowMistake> {
     if let Some(mistake) = not_text(bytes) {
         return Err(mistake);
     }
@@ -87,7 +87,7 @@ fn with_line_feeds(text: Cow<'_, str>) -> Cow<'_, str> {
 }
 
 /// Returns an error if the file begins like another format.
-pub(crate) fn not_text(bytes: &[u8]) -> Option<Mistake> {
+pub(crate) fn not_text(bytes: &[u8]) -> Option<RowMistake> {
     let begins = |start: &[u8]| bytes.get(..start.len()).is_some_and(|b| b.eq_ignore_ascii_case(start));
     NOT_TEXT.iter().find(|(start, ..)| begins(start)).map(|(_, what, accepted)| invalid(what, accepted))
 }

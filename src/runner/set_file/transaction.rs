@@ -1,7 +1,7 @@
 //! Cells with several transfers, which take effect together or not at all.
 
 use super::cell::{excerpt, separated};
-use super::{Command, Mistake, invalid};
+use super::{RowMistake, SetCommand, invalid};
 use crate::base::types::Transfer;
 
 const ACCEPTED: &str = "several transfers such as \"(100, 501, 8) (100, 1501, 3)\"";
@@ -12,13 +12,13 @@ fn split(text: &str) -> Option<Vec<&str>> {
     let mut rest = text.strip_prefix('(')?;
     let mut groups = Vec::new();
     loop {
-        let (inside, behind) = rest.split_once(')')?;
+        let (inside, after) = rest.split_once(')')?;
         groups.push(inside);
-        let behind = behind.trim_start_matches(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | '+'));
-        if behind.is_empty() {
+        let after = after.trim_start_matches(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | '+'));
+        if after.is_empty() {
             return (groups.len() > 1).then_some(groups);
         }
-        rest = behind.strip_prefix('(')?;
+        rest = after.strip_prefix('(')?;
     }
 }
 
@@ -27,15 +27,15 @@ fn split(text: &str) -> Option<Vec<&str>> {
 /// # Errors
 ///
 /// The text is anything else.
-pub fn transfer(text: &str) -> Result<Transfer, Mistake> {
+pub fn transfer(text: &str) -> Result<Transfer, RowMistake> {
     match separated(text.trim().trim_start_matches('(').trim_end_matches(')'))? {
-        Some(Command::Transfer(transfer)) => Ok(transfer),
-        _ => Err(Mistake::NoTransfer),
+        Some(SetCommand::Transfer(transfer)) => Ok(transfer),
+        _ => Err(RowMistake::NoTransfer),
     }
 }
 
 /// Parses a cell with several transfers. Returns `None` for a cell with anything else.
-pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, Mistake>> {
+pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, RowMistake>> {
     let Some(groups) = split(text) else {
         let inside = text.strip_prefix('(')?.strip_suffix(')')?;
         let refused = || Err(invalid(format!("{} has more than transfers", excerpt(text)), ACCEPTED));
@@ -49,10 +49,10 @@ pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, Mistake>> {
         )));
     }
     let transfer = |inside: &&str| match separated(inside)? {
-        Some(Command::Transfer(transfer)) => Ok(transfer),
+        Some(SetCommand::Transfer(transfer)) => Ok(transfer),
         _ => {
             let other = excerpt(&format!("({inside})"));
-            Err(invalid(format!("{other} stands beside other transactions"), ACCEPTED))
+            Err(invalid(format!("{other} appears beside other transactions"), ACCEPTED))
         }
     };
     Some(groups.iter().map(transfer).collect())

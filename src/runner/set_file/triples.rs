@@ -6,9 +6,9 @@ use std::fmt;
 
 use super::cell::{self, excerpt};
 use super::numbers::{check_ungrouped, is_digits, is_grouped, without_point};
-use super::rows::Row;
+use super::rows::RawRow;
 use super::text::plain;
-use super::{Fault, Mistake, invalid};
+use super::{MistakeAtLine, RowMistake, invalid};
 
 /// The words by which a header names the payer, the payee and the amount.
 const NAMES: [&[&str]; 3] = [
@@ -22,29 +22,29 @@ const OTHER_NAMES: [&str; 4] = ["set", "balance", "date", "time"];
 
 /// The column indexes of the payer, the payee and the amount.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Order([usize; 3]);
+pub(super) struct ColumnOrder([usize; 3]);
 
-impl Order {
-    pub(super) const USUAL: Order = Order([0, 1, 2]);
+impl ColumnOrder {
+    pub(super) const USUAL: ColumnOrder = ColumnOrder([0, 1, 2]);
 
     /// Reads the order from a header, and merges the header's three names into one column. Names in
     /// another language imply the usual order.
-    pub(super) fn from_header(header: &mut Row<'_>) -> Result<Order, Fault> {
+    pub(super) fn from_header(header: &mut RawRow<'_>) -> Result<ColumnOrder, MistakeAtLine> {
         let words: Vec<&str> = header.text.split(is_separator).filter(|word| !word.is_empty()).collect();
         // A row with a typing error must not be taken for a header.
         if words.iter().step_by(2).take(2).any(|word| word.starts_with(|c: char| c.is_ascii_digit())) {
             return Err(refusal(header, "is neither a header nor a transfer"));
         }
-        let Some((names, width)) = first_three(&header.fields) else { return Ok(Order::USUAL) };
+        let Some((names, width)) = first_three(&header.fields) else { return Ok(ColumnOrder::USUAL) };
         let column = |words: &[&str]| names.iter().position(|name| has_word(name, words));
         let order = match NAMES.map(column) {
             [Some(from), Some(to), Some(amount)] if from != to && to != amount && amount != from => {
-                Order([from, to, amount])
+                ColumnOrder([from, to, amount])
             }
             // Three words in one field are probably a title.
-            [None, None, None] if width == 1 => Order::USUAL,
+            [None, None, None] if width == 1 => ColumnOrder::USUAL,
             [None | Some(0), None | Some(1), None | Some(2)] if column(&OTHER_NAMES).is_none() => {
-                Order::USUAL
+                ColumnOrder::USUAL
             }
             _ => return Err(refusal(header, "does not name the payer, the payee and the amount")),
         };
@@ -53,23 +53,23 @@ impl Order {
     }
 
     /// Refuses a line above the rows that names the three columns in an order other than `self`.
-    pub(super) fn check(self, line: &Row<'_>) -> Result<(), Fault> {
+    pub(super) fn check(self, line: &RawRow<'_>) -> Result<(), MistakeAtLine> {
         let words = line.text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
         let named: Vec<usize> =
             words.clone().filter_map(|word| NAMES.iter().position(|names| has_word(word, names))).collect();
         let is_prose = line.comment && words.count() > NAMES.len();
         match [0, 1, 2].map(|part| named.iter().position(|named| *named == part)) {
             [Some(from), Some(to), Some(amount)]
-                if named.len() == 3 && !is_prose && Order([from, to, amount]) != self =>
+                if named.len() == 3 && !is_prose && ColumnOrder([from, to, amount]) != self =>
             {
-                Err(refusal(line, "names the columns in an unusual order, but is no plain header"))
+                Err(refusal(line, "names the columns in an unusual order, but is not a plain header"))
             }
             _ => Ok(()),
         }
     }
 
     /// Replaces a triple at the start of a row by one field, `(from, to, amount)`.
-    pub(super) fn join(self, fields: &mut Vec<Cow<'_, str>>) -> Result<(), Mistake> {
+    pub(super) fn join(self, fields: &mut Vec<Cow<'_, str>>) -> Result<(), RowMistake> {
         let Some((parts, width)) = find(fields) else { return Ok(()) };
         for part in &parts {
             check_ungrouped(part)?;
@@ -80,7 +80,7 @@ impl Order {
     }
 }
 
-impl fmt::Display for Order {
+impl fmt::Display for ColumnOrder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut names = [""; 3];
         for (column, words) in self.0.into_iter().zip(NAMES) {
@@ -90,14 +90,14 @@ impl fmt::Display for Order {
     }
 }
 
-fn refusal(line: &Row<'_>, what: &str) -> Fault {
+fn refusal(line: &RawRow<'_>, what: &str) -> MistakeAtLine {
     let accepted =
         "three numbers a line, directly below a header such as from,to,amount or none; a title begins with #";
     (line.line, invalid(format!("{} {what}", excerpt(line.text.trim())), accepted))
 }
 
 /// Whether a header has separate columns for the payer, the payee and the amount.
-pub(super) fn are_named_by(header: &Row<'_>) -> bool {
+pub(super) fn are_named_by(header: &RawRow<'_>) -> bool {
     let Some((names, _)) = first_three(&header.fields) else { return false };
     !names[0].contains('(') && NAMES.iter().all(|words| names.iter().any(|name| has_word(name, words)))
 }

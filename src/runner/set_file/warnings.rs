@@ -15,7 +15,7 @@ pub struct Warning {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum WarningKind {
     Title,
     Spaces,
     SetNumberWithPoint,
@@ -34,18 +34,18 @@ pub(super) enum Kind {
 
 #[derive(Default)]
 pub(super) struct Warnings {
-    found: BTreeMap<Kind, Warning>,
+    found: BTreeMap<WarningKind, Warning>,
 }
 
 impl Warnings {
-    pub(crate) fn add(&mut self, kind: Kind, line: usize, message: impl FnOnce() -> String) {
+    pub(crate) fn add(&mut self, kind: WarningKind, line: usize, message: impl FnOnce() -> String) {
         match self.found.get_mut(&kind) {
             Some(first) => first.more += 1,
             None => _ = self.found.insert(kind, Warning { line, message: message(), more: 0 }),
         }
     }
 
-    pub(crate) fn has(&self, kind: Kind) -> bool {
+    pub(crate) fn has(&self, kind: WarningKind) -> bool {
         self.found.contains_key(&kind)
     }
 

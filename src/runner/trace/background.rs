@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::recorder::Place;
-use super::step::{Part, Role, Step};
+use super::recorder::Actor;
+use super::step::{Role, RowStep, TraceStep};
 use crate::base::config::Roster;
 use crate::base::types::{NodeId, ShardId, Time};
 use crate::paxos::Message;
-use crate::two_phase::message::Response;
+use crate::two_phase::message::ShardResponse;
 
 /// A period in which a server was down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,26 +22,26 @@ pub(crate) struct Outage {
 pub(crate) struct Background {
     roster: Roster,
     /// The steps of elections, failures and recoveries.
-    changes: Vec<Part>,
+    changes: Vec<RowStep>,
     outages: Vec<Outage>,
     /// The last pre-vote or heartbeat that each server sent to each peer, by sender and receiver.
-    calls: BTreeMap<(NodeId, NodeId), Part>,
+    calls: BTreeMap<(NodeId, NodeId), RowStep>,
     /// The searches that have found no leader yet, by the searching coordinator and the probed
     /// server.
-    searches: BTreeMap<(Place, NodeId), Search>,
+    searches: BTreeMap<(Actor, NodeId), LeaderSearch>,
 }
 
 #[derive(Default)]
-struct Search {
+struct LeaderSearch {
     /// The request number and the step index of the last probe.
     probe: Option<(u64, usize)>,
     /// The steps of the last refused probe: the server's preceding pre-votes or heartbeats, the
     /// probe, and the refusal.
-    refusal: Vec<Part>,
+    refusal: Vec<RowStep>,
 }
 
-fn part(step: usize, role: Role) -> Part {
-    Part { step, role, act: None }
+fn part(step: usize, role: Role) -> RowStep {
+    RowStep { step, role, act: None }
 }
 
 impl Background {
@@ -93,14 +93,14 @@ impl Background {
         }
     }
 
-    pub(crate) fn probe_sent(&mut self, from: Place, server: NodeId, request: u64, step: usize) {
+    pub(crate) fn probe_sent(&mut self, from: Actor, server: NodeId, request: u64, step: usize) {
         self.searches.entry((from, server)).or_default().probe = Some((request, step));
     }
 
     /// Records a response if it answers a probe.
-    pub(crate) fn response_sent(&mut self, server: NodeId, to: Place, step: usize, response: &Response) {
+    pub(crate) fn response_sent(&mut self, server: NodeId, to: Actor, step: usize, response: &ShardResponse) {
         let peers = self.roster.cluster_of(server);
-        if let Response::Leading { .. } = response {
+        if let ShardResponse::Leading { .. } = response {
             for peer in peers {
                 self.searches.remove(&(to, peer));
             }
@@ -116,9 +116,9 @@ impl Background {
 
     /// Returns the steps from which `coordinator` has so far concluded that `shard` has no
     /// majority: for each server, its last refusal, or else the probe that it has not answered.
-    pub(crate) fn failed_search(&self, coordinator: Place, shard: ShardId) -> Vec<Part> {
+    pub(crate) fn failed_search(&self, coordinator: Actor, shard: ShardId) -> Vec<RowStep> {
         let searches = self.roster.servers_of(shard).filter_map(|s| self.searches.get(&(coordinator, s)));
-        let steps = |search: &Search| match search.probe {
+        let steps = |search: &LeaderSearch| match search.probe {
             Some((_, probe)) if search.refusal.is_empty() => vec![part(probe, Role::Probe)],
             _ => search.refusal.clone(),
         };
@@ -126,7 +126,7 @@ impl Background {
     }
 
     /// Returns the changes from `from` to `until`, inclusive.
-    pub(crate) fn between(&self, steps: &[Step], from: Time, until: Time) -> &[Part] {
+    pub(crate) fn between(&self, steps: &[TraceStep], from: Time, until: Time) -> &[RowStep] {
         let first = self.changes.partition_point(|part| steps[part.step].at < from);
         let count = self.changes[first..].partition_point(|part| steps[part.step].at <= until);
         &self.changes[first..first + count]
@@ -137,15 +137,15 @@ impl Background {
     /// because a transaction has its own.
     pub(crate) fn concerns(
         &self,
-        step: &Step,
+        step: &TraceStep,
         role: Role,
-        coordinator: Place,
+        coordinator: Actor,
         shards: &BTreeSet<ShardId>,
     ) -> bool {
         match (step.from, role) {
             (_, Role::PreVote | Role::PreVoteReply | Role::CatchUp) => false,
-            (Place::Server(server), _) => shards.contains(&self.roster.shard_of(server)),
-            (place, _) => place == coordinator && role == Role::Down,
+            (Actor::Server(server), _) => shards.contains(&self.roster.shard_of(server)),
+            (actor, _) => actor == coordinator && role == Role::Down,
         }
     }
 }

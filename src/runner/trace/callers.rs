@@ -8,13 +8,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-use super::recorder::{Event, Packet, Place, What};
+use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket};
 use crate::base::types::ClientId;
-use crate::two_phase::message::Request;
+use crate::two_phase::message::ShardRequest;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Connection {
-    server: Place,
+struct TracedConnection {
+    server: Actor,
     /// The number of times that the server went down or came back before this connection. After a
     /// restart, a server reuses connection numbers.
     period: u32,
@@ -23,22 +23,22 @@ struct Connection {
 
 /// Returns, for each event, the other end of its connection. The result is `None` for an event
 /// without a connection, and if the recording has no request from that end.
-pub(super) fn callers(events: &[Event]) -> Vec<Option<Place>> {
+pub(super) fn callers(events: &[TraceEvent]) -> Vec<Option<Actor>> {
     let connections = connections(events);
-    let mut senders: HashMap<(Place, &Request), Vec<Place>> = HashMap::new();
-    let mut received: BTreeMap<Connection, Vec<&Request>> = BTreeMap::new();
+    let mut senders: HashMap<(Actor, &ShardRequest), Vec<Actor>> = HashMap::new();
+    let mut received: BTreeMap<TracedConnection, Vec<&ShardRequest>> = BTreeMap::new();
     for (event, connection) in events.iter().zip(&connections) {
         match (&event.what, connection) {
-            (What::Sent { to, packet: Packet::Request(request) }, _) => {
-                senders.entry((*to, request)).or_default().push(event.place);
+            (TraceEventKind::Sent { to, packet: TracePacket::Request(request) }, _) => {
+                senders.entry((*to, request)).or_default().push(event.actor);
             }
-            (What::Received { packet: Packet::Request(request), .. }, Some(connection)) => {
+            (TraceEventKind::Received { packet: TracePacket::Request(request), .. }, Some(connection)) => {
                 received.entry(*connection).or_default().push(request);
             }
             _ => {}
         }
     }
-    let mut matches: BTreeMap<(Connection, Place), usize> = BTreeMap::new();
+    let mut matches: BTreeMap<(TracedConnection, Actor), usize> = BTreeMap::new();
     for (connection, requests) in &received {
         for sender in requests.iter().filter_map(|r| senders.get(&(connection.server, *r))).flatten() {
             *matches.entry((*connection, *sender)).or_default() += 1;
@@ -66,16 +66,16 @@ pub(super) fn callers(events: &[Event]) -> Vec<Option<Place>> {
 }
 
 /// Returns the connection of each event, if it has one.
-fn connections(events: &[Event]) -> Vec<Option<Connection>> {
-    let mut periods: HashMap<Place, u32> = HashMap::new();
-    let connection = |event: &Event| {
-        let period = periods.entry(event.place).or_default();
+fn connections(events: &[TraceEvent]) -> Vec<Option<TracedConnection>> {
+    let mut periods: HashMap<Actor, u32> = HashMap::new();
+    let connection = |event: &TraceEvent| {
+        let period = periods.entry(event.actor).or_default();
         match event.what {
-            What::Sent { to: Place::Connection(client), .. }
-            | What::Received { from: Place::Connection(client), .. } => {
-                Some(Connection { server: event.place, period: *period, client })
+            TraceEventKind::Sent { to: Actor::Connection(client), .. }
+            | TraceEventKind::Received { from: Actor::Connection(client), .. } => {
+                Some(TracedConnection { server: event.actor, period: *period, client })
             }
-            What::Down | What::Up => {
+            TraceEventKind::Down | TraceEventKind::Up => {
                 *period += 1;
                 None
             }

@@ -279,7 +279,7 @@ const ARROWS = {
   "2PC ACK": ["twopc", "The shard has applied the outcome."],
   "2PC QUERY": ["twopc", "The termination protocol: somebody who lacks the outcome asks a shard for its vote. A shard that has not voted yet votes NO."],
   "2PC DONE": ["twopc", "The shard has finished the transaction, and no longer keeps its vote."],
-  PreVote: ["paxos", "No part of textbook Paxos: a server asks whether the others miss the leader too, before it starts a ballot."],
+  PreVote: ["paxos", "Not part of textbook Paxos: a server asks whether the others miss the leader too, before it starts a ballot."],
   PreVoteReply: ["paxos", "The answer to a PreVote. It promises nothing."],
   Prepare: ["paxos", "Paxos, phase 1a. Multi-Paxos sends it once for each election, for all later slots. Ballot 2.S3 is round 2 of server S3."],
   Promise: ["paxos", "Paxos, phase 1b: the acceptor will refuse lower ballots, and reports the accepted values that may still be undecided."],
@@ -290,7 +290,7 @@ const ARROWS = {
   "Catch-up": ["paxos", "A server learns the slots that were chosen without it."],
   Heartbeat: ["paxos", "The leader checks that a majority still follows its ballot."],
   HeartbeatReply: ["paxos", "The follower has promised no higher ballot."],
-  Resign: ["paxos", "The leader steps down, so that the next election need not wait for a time-out."],
+  Resign: ["paxos", "The leader steps down, so that the next election need not wait for a timeout."],
 };
 
 function nameOf({ role, act }) {

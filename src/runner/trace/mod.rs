@@ -25,6 +25,6 @@ pub mod story;
 mod tests;
 
 pub use operations::operations;
-pub use recorder::{Event, LIMIT, Place, Record, Recorder};
-pub(crate) use recorder::{Packet, What, coordinator_input, coordinator_sends};
+pub use recorder::{Actor, MAX_EVENTS, Recorder, TraceEvent, TraceRecording};
+pub(crate) use recorder::{TraceEventKind, TracePacket, coordinator_input, coordinator_sends};
 pub(crate) use server::ServerTap;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::recorder::{Record, What};
-use super::story::Subject;
+use super::recorder::{TraceEventKind, TraceRecording};
+use super::story::RowSubject;
 use crate::bank::command::Intent;
 use crate::base::config::{Scope, Topology};
 use crate::base::types::{ShardId, Time, Transfer};
@@ -13,13 +13,13 @@ use crate::two_phase::{Op, Outcome};
 
 /// Returns all transfers and reads in the order in which they began, in the format of `bank run
 /// --json`.
-pub fn operations(topology: &Topology, record: &Record) -> Vec<(Value, Subject)> {
+pub fn operations(topology: &Topology, record: &TraceRecording) -> Vec<(Value, RowSubject)> {
     let mut order = Vec::new();
     let mut ends: BTreeMap<u64, (Time, &Outcome)> = BTreeMap::new();
     for event in &record.events {
         match &event.what {
-            What::Submitted { tag, op } => order.push((*tag, op, event.at)),
-            What::Answered { tag, outcome } => _ = ends.insert(*tag, (event.at, outcome)),
+            TraceEventKind::Submitted { tag, op } => order.push((*tag, op, event.at)),
+            TraceEventKind::Answered { tag, outcome } => _ = ends.insert(*tag, (event.at, outcome)),
             _ => {}
         }
     }
@@ -44,7 +44,7 @@ pub fn operations(topology: &Topology, record: &Record) -> Vec<(Value, Subject)>
         if let Some((at, _)) = ends.get(&tag) {
             row["latency_us"] = json!(at.since(begun).as_micros() as u64);
         }
-        rows.push((row, Subject::Operation { tag }));
+        rows.push((row, RowSubject::Operation { tag }));
     }
     rows
 }

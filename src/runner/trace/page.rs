@@ -9,11 +9,11 @@ use std::collections::HashMap;
 use serde_json::{Value, json};
 
 use super::background::Outage;
-use super::recorder::{LIMIT, Place, Record};
-use super::replay::Effect;
-use super::step::{Part, Role, Step};
-use super::story::{self, Act, RowStory, Subject};
-use crate::bank::{KeyAnswer, Status};
+use super::recorder::{Actor, MAX_EVENTS, TraceRecording};
+use super::replay::TxnEffect;
+use super::step::{Role, RowStep, TraceStep};
+use super::story::{self, Act, RowStory, RowSubject};
+use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::config::{Placement, Timeouts, Topology};
 use crate::base::types::{NodeId, Time};
 
@@ -23,7 +23,7 @@ const SCRIPTS: [&str; 3] = [include_str!("words.js"), include_str!("diagram.js")
 
 /// The information that applies to the whole page.
 #[derive(Clone, Debug)]
-pub struct About {
+pub struct PageInfo {
     /// Usually the name of the set file.
     pub title: String,
     pub topology: Topology,
@@ -33,28 +33,28 @@ pub struct About {
 }
 
 /// One recorded set, or one simulation.
-pub struct Set {
+pub struct TracedSet {
     pub name: String,
     /// The comment above the set in its file.
     pub comment: String,
     /// The servers that were down at the beginning.
     pub down: Vec<NodeId>,
     /// Each row as `bank run --json` prints it, with the subject that selects its steps.
-    pub rows: Vec<(Value, Subject)>,
+    pub rows: Vec<(Value, RowSubject)>,
 }
 
 /// Serializes one set as JSON, for [`html`].
-pub fn data(about: &About, record: &Record, set: Set) -> String {
+pub fn data(about: &PageInfo, record: &TraceRecording, set: TracedSet) -> String {
     let start = record.events.first().map_or(Time::default(), |event| event.at);
-    let subjects: Vec<Subject> = set.rows.iter().map(|(_, subject)| *subject).collect();
-    let story = story::tell(&about.topology, record, &subjects, &set.down);
+    let subjects: Vec<RowSubject> = set.rows.iter().map(|(_, subject)| *subject).collect();
+    let story = story::build(&about.topology, record, &subjects, &set.down);
     let mut paths = Paths::default();
     let stories: Vec<Value> = story.rows.iter().map(|row| row_data(start, row, &mut paths)).collect();
     let rows: Vec<Value> = set.rows.into_iter().map(|(row, _)| row).collect();
     json!({
         "name": set.name,
         "comment": set.comment,
-        "cut": record.is_cut,
+        "cut": record.is_truncated,
         "rows": rows,
         "stories": stories,
         "paths": paths.all,
@@ -65,7 +65,7 @@ pub fn data(about: &About, record: &Record, set: Set) -> String {
 }
 
 /// Builds the page. `sets` holds the results of [`data`].
-pub(crate) fn html(about: &About, sets: &[String]) -> String {
+pub(crate) fn html(about: &PageInfo, sets: &[String]) -> String {
     let topology = about.topology;
     let ranges =
         topology.roster().shards().map(|shard| topology.placement().first_accounts(shard).into_inner());
@@ -76,7 +76,7 @@ pub(crate) fn html(about: &About, sets: &[String]) -> String {
         "block": Placement::BLOCK,
         "inDoubt": about.timeouts.in_doubt_timeout_ms,
         "simulated": about.is_simulated,
-        "limit": LIMIT,
+        "limit": MAX_EVENTS,
         "roles": Role::ALL.map(Role::name),
     });
     let data = format!("{{\"about\":{whole},\"sets\":[{}]}}", sets.join(","));
@@ -112,16 +112,16 @@ fn since(start: Time, at: Time) -> i64 {
 
 /// Encodes an actor for the page: servers are positive numbers, coordinators negative ones, and an
 /// unknown caller is 0.
-fn actor_number(place: Place) -> i64 {
-    match place {
-        Place::Server(NodeId(id)) => id.into(),
-        Place::Coordinator(id) => -i64::from(id),
-        Place::Connection(_) => 0,
+fn actor_number(actor: Actor) -> i64 {
+    match actor {
+        Actor::Server(NodeId(id)) => id.into(),
+        Actor::Coordinator(id) => -i64::from(id),
+        Actor::Connection(_) => 0,
     }
 }
 
 /// Encodes a step as an array. A duration of -1 means that the message did not arrive.
-fn step_data(start: Time, step: &Step) -> Value {
+fn step_data(start: Time, step: &TraceStep) -> Value {
     let lasted = step.until.map_or(-1, |until| since(step.at, until).max(0));
     let ballot = step.ballot.map_or(String::new(), |ballot| ballot.to_string());
     json!([since(start, step.at), lasted, actor_number(step.from), actor_number(step.to), ballot])
@@ -135,16 +135,16 @@ fn outage_data(start: Time, outage: &Outage) -> Value {
 /// The distinct lists of steps, numbered so that rows can share them.
 #[derive(Default)]
 struct Paths {
-    numbers: HashMap<Vec<Part>, usize>,
+    numbers: HashMap<Vec<RowStep>, usize>,
     all: Vec<Value>,
 }
 
 impl Paths {
-    fn number(&mut self, parts: &[Part]) -> usize {
+    fn number(&mut self, parts: &[RowStep]) -> usize {
         if let Some(number) = self.numbers.get(parts) {
             return *number;
         }
-        let act = |part: &Part| part.act.map_or(-1, |act| act as i64);
+        let act = |part: &RowStep| part.act.map_or(-1, |act| act as i64);
         let flat = parts.iter().flat_map(|part| [part.step as i64, part.role as i64, act(part)]);
         self.all.push(json!(flat.collect::<Vec<_>>()));
         self.numbers.insert(parts.to_vec(), self.all.len() - 1);
@@ -164,7 +164,7 @@ fn act_data(act: &Act) -> Value {
     let id = act.id.map(|id| id.to_string());
     match &act.effect {
         None => json!([act.shard.0, slot, purpose, id]),
-        Some(Effect { status, is_duplicate, changes }) => {
+        Some(TxnEffect { status, is_duplicate, changes }) => {
             let changes: Vec<Value> = changes
                 .iter()
                 .map(|c| json!([c.account.0, c.before, c.after, u8::from(c.is_locked)]))
@@ -175,24 +175,24 @@ fn act_data(act: &Act) -> Value {
 }
 
 /// Encodes the answer of a shard. A NO is followed by its reason.
-fn answer(status: Status) -> String {
+fn answer(status: TxnStatus) -> String {
     match status {
-        Status::Committed => "committed".into(),
-        Status::Yes | Status::YesCommitted | Status::YesAborted => "yes".into(),
-        Status::Aborted(reason) => format!("no {}", reason.name()),
-        Status::Contended => "no lock-contention".into(),
-        Status::Keyed(KeyAnswer::Done) => "no done-before".into(),
-        Status::Keyed(KeyAnswer::Taken) => "no id-reused".into(),
-        Status::Keyed(KeyAnswer::Pending) => "no in-doubt".into(),
-        Status::Keyed(KeyAnswer::Gone) => "no not-reserved".into(),
-        Status::Keyed(KeyAnswer::Moved) => "no moved".into(),
-        Status::Keyed(KeyAnswer::Late) => "no too-late".into(),
-        Status::Declined => "no declined".into(),
-        Status::Done => "done".into(),
-        Status::Finished => "finished".into(),
-        Status::Closed => "closed".into(),
-        Status::Expired => "expired".into(),
-        Status::Busy => "busy".into(),
-        Status::Invalid => "invalid".into(),
+        TxnStatus::Committed => "committed".into(),
+        TxnStatus::Yes | TxnStatus::YesCommitted | TxnStatus::YesAborted => "yes".into(),
+        TxnStatus::Aborted(reason) => format!("no {}", reason.name()),
+        TxnStatus::Contended => "no lock-contention".into(),
+        TxnStatus::Keyed(KeyAnswer::Done) => "no done-before".into(),
+        TxnStatus::Keyed(KeyAnswer::Taken) => "no id-reused".into(),
+        TxnStatus::Keyed(KeyAnswer::Pending) => "no in-doubt".into(),
+        TxnStatus::Keyed(KeyAnswer::Gone) => "no not-reserved".into(),
+        TxnStatus::Keyed(KeyAnswer::Moved) => "no moved".into(),
+        TxnStatus::Keyed(KeyAnswer::Late) => "no too-late".into(),
+        TxnStatus::Declined => "no declined".into(),
+        TxnStatus::Done => "done".into(),
+        TxnStatus::Finished => "finished".into(),
+        TxnStatus::Closed => "closed".into(),
+        TxnStatus::Expired => "expired".into(),
+        TxnStatus::Busy => "busy".into(),
+        TxnStatus::Invalid => "invalid".into(),
     }
 }

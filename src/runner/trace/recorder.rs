@@ -7,19 +7,19 @@ use std::time::Instant;
 use crossbeam::channel::{Receiver, Sender, unbounded};
 
 use crate::bank::Bank;
-use crate::bank::command::{self, Command, Range};
+use crate::bank::command::{self, Command, TxnRange};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::paxos::{self, Message};
 use crate::shard;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::two_phase::{self, Coordinator, Op, Outcome};
 
 /// The number of events after which a recording ends.
-pub const LIMIT: usize = 200_000;
+pub const MAX_EVENTS: usize = 200_000;
 
 /// The sender or receiver of a message, or the party at which an event happens.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Place {
+pub enum Actor {
     Server(NodeId),
     Coordinator(u32),
     /// The other end of a connection to the server that reports the event, known only by the
@@ -28,28 +28,28 @@ pub enum Place {
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub enum Packet {
+pub enum TracePacket {
     Peer(Message),
-    Request(Request),
-    Response(Response),
+    Request(ShardRequest),
+    Response(ShardResponse),
 }
 
 #[derive(Clone, Debug)]
-pub struct Event {
+pub struct TraceEvent {
     pub at: Time,
-    pub place: Place,
-    pub what: What,
+    pub actor: Actor,
+    pub what: TraceEventKind,
 }
 
 #[derive(Clone, Debug)]
-pub enum What {
+pub enum TraceEventKind {
     Sent {
-        to: Place,
-        packet: Packet,
+        to: Actor,
+        packet: TracePacket,
     },
     Received {
-        from: Place,
-        packet: Packet,
+        from: Actor,
+        packet: TracePacket,
     },
     /// The state of a server when its recording began.
     State(Box<Bank>),
@@ -82,8 +82,8 @@ pub enum What {
     },
     /// The coordinator has assigned the transaction ids in `range` to the operations with `tags`,
     /// in order.
-    Named {
-        range: Range,
+    IdsAssigned {
+        range: TxnRange,
         tags: Vec<u64>,
     },
     /// The request with the number `request`, sent to the server `to`, reads a balance for the
@@ -97,43 +97,43 @@ pub enum What {
 
 /// A finished recording.
 #[derive(Debug)]
-pub struct Record {
+pub struct TraceRecording {
     /// The events in chronological order.
-    pub events: Vec<Event>,
+    pub events: Vec<TraceEvent>,
     /// Whether the recording ended early because it reached its limit of events.
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
 /// A handle to the trace recorder, which all threads of a bank share.
 #[derive(Clone, Debug)]
-pub struct Recorder(Arc<Shared>);
+pub struct Recorder(Arc<RecorderState>);
 
 #[derive(Debug)]
-struct Shared {
+struct RecorderState {
     /// The number of the current recording, or 0 if there is none.
     recording: AtomicU64,
     /// The number of recordings begun so far.
     recordings: AtomicU64,
     /// The number of further events that the current recording accepts.
     left: AtomicUsize,
-    is_cut: AtomicBool,
-    chunks: (Sender<Chunk>, Receiver<Chunk>),
+    is_truncated: AtomicBool,
+    chunks: (Sender<RecordedChunk>, Receiver<RecordedChunk>),
     origin: Instant,
 }
 
 #[derive(Debug)]
-struct Chunk {
+struct RecordedChunk {
     recording: u64,
-    events: Vec<Event>,
+    events: Vec<TraceEvent>,
 }
 
 impl Default for Recorder {
     fn default() -> Recorder {
-        Recorder(Arc::new(Shared {
+        Recorder(Arc::new(RecorderState {
             recording: AtomicU64::new(0),
             recordings: AtomicU64::new(0),
             left: AtomicUsize::new(0),
-            is_cut: AtomicBool::new(false),
+            is_truncated: AtomicBool::new(false),
             chunks: unbounded(),
             origin: Instant::now(),
         }))
@@ -143,13 +143,13 @@ impl Default for Recorder {
 impl Recorder {
     /// The number of the current recording, or 0 if there is none.
     #[inline]
-    pub fn run(&self) -> u64 {
+    pub fn recording_number(&self) -> u64 {
         self.0.recording.load(Ordering::Relaxed)
     }
 
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
-        self.run() != 0
+        self.recording_number() != 0
     }
 
     /// The current time for the events of a real bank. Simulations supply their own time.
@@ -161,100 +161,103 @@ impl Recorder {
     pub fn begin(&self, limit: usize) {
         self.0.chunks.1.try_iter().for_each(drop);
         self.0.left.store(limit, Ordering::Relaxed);
-        self.0.is_cut.store(false, Ordering::Relaxed);
+        self.0.is_truncated.store(false, Ordering::Relaxed);
         let recording = self.0.recordings.fetch_add(1, Ordering::Relaxed) + 1;
         self.0.recording.store(recording, Ordering::Release);
     }
 
     /// Ends the recording and returns it.
-    pub fn end(&self) -> Record {
+    pub fn end(&self) -> TraceRecording {
         let recording = self.0.recordings.load(Ordering::Relaxed);
         self.0.recording.store(0, Ordering::Release);
         let chunks = self.0.chunks.1.try_iter().filter(|chunk| chunk.recording == recording);
-        let mut events: Vec<Event> = chunks.flat_map(|chunk| chunk.events).collect();
+        let mut events: Vec<TraceEvent> = chunks.flat_map(|chunk| chunk.events).collect();
         // The sort is stable, so events of one server keep their order.
         events.sort_by_key(|event| event.at);
-        Record { events, is_cut: self.0.is_cut.load(Ordering::Relaxed) }
+        TraceRecording { events, is_truncated: self.0.is_truncated.load(Ordering::Relaxed) }
     }
 
     /// Adds the events of one thread, which are in chronological order. If they exceed the limit,
     /// they are dropped and the recording ends.
-    pub fn add(&self, events: Vec<Event>) {
-        let recording = self.run();
+    pub fn add(&self, events: Vec<TraceEvent>) {
+        let recording = self.recording_number();
         let count = events.len();
         if recording == 0 || count == 0 {
             return;
         }
         let take = |left: usize| left.checked_sub(count);
         if self.0.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
-            self.0.is_cut.store(true, Ordering::Relaxed);
+            self.0.is_truncated.store(true, Ordering::Relaxed);
             self.0.recording.store(0, Ordering::Release);
             return;
         }
         // The send cannot fail, because the recorder also owns the receiver.
-        let _ = self.0.chunks.0.send(Chunk { recording, events });
+        let _ = self.0.chunks.0.send(RecordedChunk { recording, events });
     }
 
-    pub(crate) fn add_one(&self, at: Time, place: Place, what: What) {
-        self.add(vec![Event { at, place, what }]);
+    pub(crate) fn add_one(&self, at: Time, actor: Actor, what: TraceEventKind) {
+        self.add(vec![TraceEvent { at, actor, what }]);
     }
 }
 
 /// Converts an input of a coordinator into an event, if the page can show it.
-pub(crate) fn coordinator_input(at: Time, place: Place, input: &two_phase::Input) -> Option<Event> {
+pub(crate) fn coordinator_input(at: Time, actor: Actor, input: &two_phase::Input) -> Option<TraceEvent> {
     let what = match input {
         two_phase::Input::Submit { tag, op } | two_phase::Input::Enqueue { tag, op, .. } => {
-            What::Submitted { tag: *tag, op: op.clone() }
+            TraceEventKind::Submitted { tag: *tag, op: op.clone() }
         }
-        two_phase::Input::Response { from, response } => {
-            What::Received { from: Place::Server(*from), packet: Packet::Response(response.clone()) }
-        }
+        two_phase::Input::Response { from, response } => TraceEventKind::Received {
+            from: Actor::Server(*from),
+            packet: TracePacket::Response(response.clone()),
+        },
         _ => return None,
     };
-    Some(Event { at, place, what })
+    Some(TraceEvent { at, actor, what })
 }
 
 /// Returns the events for the requests that a coordinator sends, including those that link each
 /// request to its operations.
 pub(crate) fn coordinator_sends(
     at: Time,
-    place: Place,
+    actor: Actor,
     coordinator: &Coordinator,
-    sends: &[(NodeId, Request)],
-) -> Vec<Event> {
+    sends: &[(NodeId, ShardRequest)],
+) -> Vec<TraceEvent> {
     let mut events = Vec::new();
-    let mut add = |what| events.push(Event { at, place, what });
+    let mut add = |what| events.push(TraceEvent { at, actor, what });
     for (to, request) in sends {
         match request {
-            Request::Submit { blocks, .. } => {
+            ShardRequest::Submit { blocks, .. } => {
                 for block in command::blocks(&blocks.0).flatten() {
                     let executes = matches!(
                         block,
-                        Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
+                        Command::Transfers { .. }
+                            | Command::Prepare { .. }
+                            | Command::NumberedTransaction { .. }
                     );
                     if executes
                         && let Some(range) = block.range()
                         && let Some(tags) = coordinator.tags_of(range)
                     {
-                        add(What::Named { range, tags: tags.to_vec() });
+                        add(TraceEventKind::IdsAssigned { range, tags: tags.to_vec() });
                     }
                 }
             }
-            Request::Read { request, .. } | Request::LocalRead { request, .. } => {
+            ShardRequest::Read { request, .. } | ShardRequest::LocalRead { request, .. } => {
                 if let Some(tag) = coordinator.reader_of(*to, *request) {
-                    add(What::Reads { to: *to, request: *request, tag });
+                    add(TraceEventKind::Reads { to: *to, request: *request, tag });
                 }
             }
-            Request::Status { .. }
-            | Request::Journal { .. }
-            | Request::Clock { .. }
-            | Request::Account { .. }
-            | Request::Books { .. }
-            | Request::Key { .. }
-            | Request::Statement { .. }
-            | Request::Probe { .. } => {}
+            ShardRequest::Status { .. }
+            | ShardRequest::Journal { .. }
+            | ShardRequest::Clock { .. }
+            | ShardRequest::Account { .. }
+            | ShardRequest::Books { .. }
+            | ShardRequest::Key { .. }
+            | ShardRequest::Statement { .. }
+            | ShardRequest::Probe { .. } => {}
         }
-        add(What::Sent { to: Place::Server(*to), packet: Packet::Request(request.clone()) });
+        add(TraceEventKind::Sent { to: Actor::Server(*to), packet: TracePacket::Request(request.clone()) });
     }
     events
 }

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::recorder::{Event, Packet, Place, What};
-use crate::bank::command::{self, Command, Guard, GuardBlock, Range};
-use crate::bank::{Bank, Effects, KeyAnswer, Status};
+use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket};
+use crate::bank::command::{self, Command, Guard, GuardBlock, TxnRange};
+use crate::bank::{Bank, KeyAnswer, SlotEffects, TxnStatus};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Ballot, ShardId, Slot, Transfer, TxnId, Value, named_enum};
 use crate::paxos::Message;
@@ -29,7 +29,7 @@ named_enum! {
 
 /// The effect of a transaction on one account.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Change {
+pub(crate) struct BalanceChange {
     pub account: AccountId,
     pub before: u64,
     pub after: u64,
@@ -38,31 +38,31 @@ pub(crate) struct Change {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Effect {
-    pub status: Status,
+pub(crate) struct TxnEffect {
+    pub status: TxnStatus,
     /// Whether the shard had answered the transaction before, so that nothing changed.
     pub is_duplicate: bool,
-    pub changes: Vec<Change>,
+    pub changes: Vec<BalanceChange>,
 }
 
 /// One transaction in a slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct ReplayedTxn {
     pub id: TxnId,
     pub purpose: Purpose,
     /// `None` if no server was recorded applying the slot, or the recording is missing an earlier
     /// slot.
-    pub effect: Option<Effect>,
+    pub effect: Option<TxnEffect>,
 }
 
-pub(crate) type Slots = BTreeMap<(ShardId, Slot), Vec<Entry>>;
+pub(crate) type Slots = BTreeMap<(ShardId, Slot), Vec<ReplayedTxn>>;
 
 /// Lists the transactions that a value refers to, without their effects.
-pub(crate) fn entries(value: &[u8]) -> Vec<Entry> {
+pub(crate) fn entries(value: &[u8]) -> Vec<ReplayedTxn> {
     let mut all = Vec::new();
     for command in command::blocks(value).flatten() {
         let Some(range) = command.range() else { continue };
-        let entry = |(i, seq)| Entry { id: range.id(seq), purpose: purpose(&command, i), effect: None };
+        let entry = |(i, seq)| ReplayedTxn { id: range.id(seq), purpose: purpose(&command, i), effect: None };
         all.extend(range.seqs().enumerate().map(entry));
     }
     all
@@ -71,7 +71,7 @@ pub(crate) fn entries(value: &[u8]) -> Vec<Entry> {
 fn purpose(command: &Command<'_>, i: usize) -> Purpose {
     match command {
         Command::Prepare { .. } => Purpose::Prepare,
-        Command::Transaction { transaction, .. } if !transaction.is_local() => Purpose::Prepare,
+        Command::NumberedTransaction { transaction, .. } if !transaction.is_local() => Purpose::Prepare,
         Command::Ledger(block) if !block.is_local() => Purpose::Prepare,
         Command::Outcome { commits, .. } if command::bit(commits, i) => Purpose::Commit,
         Command::Outcome { .. } => Purpose::Abort,
@@ -81,17 +81,19 @@ fn purpose(command: &Command<'_>, i: usize) -> Purpose {
 }
 
 /// Returns every slot of the recording with its transactions and their effects.
-pub(crate) fn replay(topology: &Topology, events: &[Event]) -> Slots {
+pub(crate) fn replay(topology: &Topology, events: &[TraceEvent]) -> Slots {
     let mut states: BTreeMap<(ShardId, Slot), &Bank> = BTreeMap::new();
     let mut values: BTreeMap<(ShardId, Slot), &Value> = BTreeMap::new();
     let mut proposals: BTreeMap<(ShardId, Slot), (Ballot, &Value)> = BTreeMap::new();
     for event in events {
-        let Place::Server(server) = event.place else { continue };
+        let Actor::Server(server) = event.actor else { continue };
         let shard = topology.roster().shard_of(server);
         match &event.what {
-            What::State(bank) => _ = states.insert((shard, bank.applied()), bank),
-            What::Applied { slot, value: Some(value) } => _ = values.entry((shard, *slot)).or_insert(value),
-            What::Sent { packet: Packet::Peer(Message::Accept(accept)), .. } => {
+            TraceEventKind::State(bank) => _ = states.insert((shard, bank.applied()), bank),
+            TraceEventKind::Applied { slot, value: Some(value) } => {
+                _ = values.entry((shard, *slot)).or_insert(value)
+            }
+            TraceEventKind::Sent { packet: TracePacket::Peer(Message::Accept(accept)), .. } => {
                 for (slot, value) in (accept.first.0..).zip(&accept.values) {
                     let latest = proposals.entry((shard, Slot(slot))).or_insert((accept.ballot, value));
                     if accept.ballot > latest.0 {
@@ -130,7 +132,7 @@ fn apply_all(
 ) {
     let mut next = Slot::ZERO;
     while let Some(((_, applied), bank)) = states.range((shard, next)..=(shard, Slot(u64::MAX))).next() {
-        let mut shard_replay = Ledger::new((*bank).clone().with_all_rules());
+        let mut shard_replay = ShardReplay::new((*bank).clone().with_all_rules());
         next = applied.next();
         while let Some(entries) = values.get(&(shard, next)).and_then(|value| shard_replay.apply(&value.0)) {
             slots.insert((shard, next), entries);
@@ -141,20 +143,20 @@ fn apply_all(
 
 /// A shard's state, with a cache of the balances of the accounts that were used. Without the cache,
 /// [`Bank`] would scan all locks for the balance of a locked account.
-struct Ledger {
+struct ShardReplay {
     bank: Bank,
     balances: HashMap<AccountId, u64>,
-    effects: Effects,
+    effects: SlotEffects,
 }
 
-impl Ledger {
-    fn new(bank: Bank) -> Ledger {
-        Ledger { bank, balances: HashMap::new(), effects: Effects::default() }
+impl ShardReplay {
+    fn new(bank: Bank) -> ShardReplay {
+        ShardReplay { bank, balances: HashMap::new(), effects: SlotEffects::default() }
     }
 
     /// Applies a value, and returns its transactions with their effects. Returns `None` if the
     /// value needs a later release.
-    fn apply(&mut self, value: &[u8]) -> Option<Vec<Entry>> {
+    fn apply(&mut self, value: &[u8]) -> Option<Vec<ReplayedTxn>> {
         let mut all = Vec::new();
         let mut guards = None;
         for block in command::encoded_blocks(value) {
@@ -188,19 +190,19 @@ impl Ledger {
                 let mut transfers = transfers(&command, i);
                 let lock = self.bank.locks().get(&id);
                 let has_key = match &command {
-                    Command::Transaction { transaction, .. } => transaction.key.is_some(),
+                    Command::NumberedTransaction { transaction, .. } => transaction.key.is_some(),
                     _ => lock.is_some_and(|lock| lock.key().is_some()),
                 };
                 if transfers.is_empty() {
                     transfers = lock.map_or(Vec::new(), |lock| lock.transfers().to_vec());
                 }
                 let alone = match command {
-                    Command::Transaction { .. } => block.to_vec(),
+                    Command::NumberedTransaction { .. } => block.to_vec(),
                     _ => single_block(&command, i, id),
                 };
                 let alone = [guards_of(&mut guards, id), alone].concat();
                 let effect = self.apply_one(&alone, purpose, &transfers, has_key)?;
-                all.push(Entry { id, purpose, effect: Some(effect) });
+                all.push(ReplayedTxn { id, purpose, effect: Some(effect) });
             }
         }
         Some(all)
@@ -220,7 +222,7 @@ impl Ledger {
         purpose: Purpose,
         transfers: &[Transfer],
         has_key: bool,
-    ) -> Option<Effect> {
+    ) -> Option<TxnEffect> {
         let mut accounts: Vec<(AccountId, i64)> = Vec::new();
         for (account, amount) in transfers.iter().flat_map(|t| [(t.from, -t.amount), (t.to, t.amount)]) {
             match accounts.iter_mut().find(|(known, _)| *known == account) {
@@ -248,21 +250,22 @@ impl Ledger {
                 before
             };
             self.balances.insert(account, after);
-            changes.push(Change { account, before, after, is_locked: self.bank.is_locked(account) });
+            changes.push(BalanceChange { account, before, after, is_locked: self.bank.is_locked(account) });
         }
         // A shard gives the same answer when it reserves or releases money as when it has done so
         // before. Only a changed balance distinguishes the two.
-        let is_done = status == Status::Keyed(KeyAnswer::Done) && changes.iter().any(|c| c.before != c.after);
+        let is_done =
+            status == TxnStatus::Keyed(KeyAnswer::Done) && changes.iter().any(|c| c.before != c.after);
         if is_done {
-            status = Status::Committed;
+            status = TxnStatus::Committed;
         }
         let is_new = moves
             || is_done
             || !self.effects.tally.prepared.is_empty()
-            || !self.effects.tally.settled.is_empty()
+            || !self.effects.tally.resolved.is_empty()
             || !self.effects.tally.aborted.is_empty();
         let is_duplicate = !is_new && purpose != Purpose::Fence;
-        Some(Effect { status, is_duplicate, changes })
+        Some(TxnEffect { status, is_duplicate, changes })
     }
 }
 
@@ -282,16 +285,16 @@ fn transfers(command: &Command<'_>, i: usize) -> Vec<Transfer> {
                 Vec::new()
             }
         }
-        Command::Transaction { transaction, .. } => transaction.transfers().collect(),
-        other => other.name(i).and_then(|fingerprint| fingerprint.transfer()).into_iter().collect(),
+        Command::NumberedTransaction { transaction, .. } => transaction.transfers().collect(),
+        other => other.fingerprint(i).and_then(|fingerprint| fingerprint.transfer()).into_iter().collect(),
     }
 }
 
 /// Encodes a block that contains only transaction `i` of `command`.
 fn single_block(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
     let mut out = Vec::new();
-    let range = Range::one(id);
-    let fingerprint = command.name(i);
+    let range = TxnRange::one(id);
+    let fingerprint = command.fingerprint(i);
     let transfers = transfers(command, i);
     let commit = |commits| command::bits([command::bit(commits, i)]);
     match (*command, fingerprint) {
@@ -320,7 +323,7 @@ fn guards_of(all: &mut Option<GuardBlock<'_>>, id: TxnId) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(all) = all {
         let guards: Vec<Guard> = all.take(id).iter().map(|guard| Guard::new(0, guard.distance())).collect();
-        GuardBlock { range: Range::one(id), guards: &guards, ..*all }.put(&mut bytes);
+        GuardBlock { range: TxnRange::one(id), guards: &guards, ..*all }.put(&mut bytes);
     }
     bytes
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::recorder::{Event, Packet, Place, Recorder, What};
+use super::recorder::{Actor, Recorder, TraceEvent, TraceEventKind, TracePacket};
 use crate::base::types::{Ballot, ClientId, NodeId, Slot, Time};
 use crate::paxos::{self, Message};
 use crate::shard::drive::{self, Ports};
 use crate::shard::witness::Testimony;
 use crate::shard::{self, Input, PeerMessage, Shard};
 use crate::two_phase;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::{CommitStats, StableLog};
 
 /// The recorder of one server, with the part of the server's state that it has already recorded.
@@ -46,8 +46,8 @@ impl ServerTap {
     }
 
     /// Records that the server is down, or is back.
-    pub(crate) fn changed(&self, at: Time, what: What) {
-        self.recorder.add_one(at, Place::Server(self.me), what);
+    pub(crate) fn changed(&self, at: Time, what: TraceEventKind) {
+        self.recorder.add_one(at, Actor::Server(self.me), what);
     }
 
     /// Runs [`drive::turn`] and records it. `clock` returns the time on the recorder's clock.
@@ -63,7 +63,7 @@ impl ServerTap {
         let at = clock(ports);
         let mut tapped =
             Tapped { since: at, unsynced: Vec::new(), events: Vec::new(), tap: self, ports, clock };
-        if tapped.tap.recording != tapped.tap.recorder.run() {
+        if tapped.tap.recording != tapped.tap.recorder.recording_number() {
             tapped.begin(at, shard);
         }
         for input in &inputs {
@@ -81,7 +81,7 @@ struct Tapped<'a, P, C> {
     tap: &'a mut ServerTap,
     ports: &'a mut P,
     clock: C,
-    events: Vec<Event>,
+    events: Vec<TraceEvent>,
     /// The time at which the current disk operation began, if there is one.
     since: Time,
     /// The slots for which this turn has votes that are not on disk yet.
@@ -89,38 +89,38 @@ struct Tapped<'a, P, C> {
 }
 
 impl<P: Ports, C: Fn(&P) -> Time> Tapped<'_, P, C> {
-    fn push(&mut self, at: Time, what: What) {
-        self.events.push(Event { at, place: Place::Server(self.tap.me), what });
+    fn push(&mut self, at: Time, what: TraceEventKind) {
+        self.events.push(TraceEvent { at, actor: Actor::Server(self.tap.me), what });
     }
 
-    fn sent(&mut self, to: Place, packet: Packet) {
+    fn sent(&mut self, to: Actor, packet: TracePacket) {
         let at = (self.clock)(self.ports);
-        self.push(at, What::Sent { to, packet });
+        self.push(at, TraceEventKind::Sent { to, packet });
     }
 
     fn begin(&mut self, at: Time, shard: &Shard) {
-        self.tap.recording = self.tap.recorder.run();
+        self.tap.recording = self.tap.recorder.recording_number();
         self.tap.applied = shard.bank().applied();
         self.tap.votes.clear();
         self.note_votes(shard);
         self.unsynced.clear();
-        self.push(at, What::State(Box::new(shard.bank().clone())));
+        self.push(at, TraceEventKind::State(Box::new(shard.bank().clone())));
     }
 
     fn received(&mut self, at: Time, input: &Input) {
         let (from, packet) = match input {
             Input::Peer { from, message: PeerMessage::Paxos(message) } if is_shown(message) => {
-                (Place::Server(*from), Packet::Peer(message.clone()))
+                (Actor::Server(*from), TracePacket::Peer(message.clone()))
             }
             Input::Request { client, request } => {
-                (Place::Connection(*client), Packet::Request(request.clone()))
+                (Actor::Connection(*client), TracePacket::Request(request.clone()))
             }
             Input::Remote(two_phase::Input::Response { from, response }) => {
-                (Place::Server(*from), Packet::Response(response.clone()))
+                (Actor::Server(*from), TracePacket::Response(response.clone()))
             }
             _ => return,
         };
-        self.push(at, What::Received { from, packet });
+        self.push(at, TraceEventKind::Received { from, packet });
     }
 
     /// Adds to `unsynced` the slots whose votes are new, or have another ballot than before.
@@ -144,18 +144,18 @@ fn is_shown(message: &Message) -> bool {
 impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
     fn peer(&mut self, to: NodeId, message: &PeerMessage) {
         if let Some(shown) = message.as_paxos().filter(|message| is_shown(message)) {
-            self.sent(Place::Server(to), Packet::Peer(shown.clone()));
+            self.sent(Actor::Server(to), TracePacket::Peer(shown.clone()));
         }
         self.ports.peer(to, message);
     }
 
-    fn client(&mut self, to: ClientId, response: Response) {
-        self.sent(Place::Connection(to), Packet::Response(response.clone()));
+    fn client(&mut self, to: ClientId, response: ShardResponse) {
+        self.sent(Actor::Connection(to), TracePacket::Response(response.clone()));
         self.ports.client(to, response);
     }
 
-    fn remote(&mut self, to: NodeId, request: Request) {
-        self.sent(Place::Server(to), Packet::Request(request.clone()));
+    fn remote(&mut self, to: NodeId, request: ShardRequest) {
+        self.sent(Actor::Server(to), TracePacket::Request(request.clone()));
         self.ports.remote(to, request);
     }
 
@@ -176,7 +176,7 @@ impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
         self.ports.synced(stats);
         let at = (self.clock)(self.ports);
         let votes = std::mem::take(&mut self.unsynced);
-        self.push(at, What::Synced { since: self.since, votes });
+        self.push(at, TraceEventKind::Synced { since: self.since, votes });
     }
 
     fn stepped(&mut self, shard: &Shard) {
@@ -187,21 +187,21 @@ impl<P: Ports, C: Fn(&P) -> Time> Ports for Tapped<'_, P, C> {
             self.tap.applied = slot;
             self.tap.votes.remove(&slot);
             let value = shard.replica().entry(slot).map(|(_, value)| value.clone());
-            self.push(at, What::Applied { slot, value });
+            self.push(at, TraceEventKind::Applied { slot, value });
         }
         self.ports.stepped(shard);
     }
 
     fn paxos_event(&mut self, event: paxos::Event) {
         let at = (self.clock)(self.ports);
-        self.push(at, What::Paxos(event.clone()));
+        self.push(at, TraceEventKind::Paxos(event.clone()));
         self.ports.paxos_event(event);
     }
 
     fn shard_event(&mut self, event: shard::Event) {
         if !matches!(event, shard::Event::Led { .. } | shard::Event::Applied { .. }) {
             let at = (self.clock)(self.ports);
-            self.push(at, What::Shard(event.clone()));
+            self.push(at, TraceEventKind::Shard(event.clone()));
         }
         self.ports.shard_event(event);
     }

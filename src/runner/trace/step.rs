@@ -1,19 +1,19 @@
 //! The steps of a recording, and the roles that they play in a row.
 
-use super::recorder::Place;
+use super::recorder::Actor;
 use crate::base::types::{Ballot, Time, named_enum};
 use crate::paxos::Message;
-use crate::two_phase::message::{Refusal, Response};
+use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 /// A message, or work inside one server or coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Step {
+pub(crate) struct TraceStep {
     pub at: Time,
     /// The time at which the message arrived or the work was done; `None` for a message that was
     /// lost.
     pub until: Option<Time>,
-    pub from: Place,
-    pub to: Place,
+    pub from: Actor,
+    pub to: Actor,
     /// The ballot of a Paxos message, or the ballot in which a server begins to lead.
     pub ballot: Option<Ballot>,
 }
@@ -70,12 +70,12 @@ named_enum! {
 }
 
 impl Role {
-    pub(crate) fn of(response: &Response) -> Role {
+    pub(crate) fn of(response: &ShardResponse) -> Role {
         match response {
-            Response::Refused { why: Refusal::NotLeader(_), .. } => Role::NotLeader,
-            Response::Refused { why: Refusal::NoQuorum, .. } => Role::NoQuorum,
-            Response::Refused { .. } => Role::Refused,
-            Response::Unsure { .. } => Role::Unsure,
+            ShardResponse::Refused { why: ServerRefusal::NotLeader(_), .. } => Role::NotLeader,
+            ShardResponse::Refused { why: ServerRefusal::NoQuorum, .. } => Role::NoQuorum,
+            ShardResponse::Refused { .. } => Role::Refused,
+            ShardResponse::Unsure { .. } => Role::Unsure,
             _ => Role::Answer,
         }
     }
@@ -83,7 +83,7 @@ impl Role {
 
 /// A step as it occurs in one row: the index of the step, and its role in that row.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) struct Part {
+pub(crate) struct RowStep {
     pub step: usize,
     pub role: Role,
     /// The index into the row's acts, if the step belongs to one of them.

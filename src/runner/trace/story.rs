@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use super::background::{Background, Outage};
 use super::callers::callers;
-use super::recorder::{Event, Packet, Place, Record, What};
-use super::replay::{self, Effect, Entry, Purpose};
-use super::step::{Part, Role, Step, ballot_of};
+use super::recorder::{Actor, TraceEvent, TraceEventKind, TracePacket, TraceRecording};
+use super::replay::{self, Purpose, ReplayedTxn, TxnEffect};
+use super::step::{Role, RowStep, TraceStep, ballot_of};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Time, TxnId};
 use crate::paxos::{self, Message};
 use crate::shard;
-use crate::two_phase::message::Request;
+use crate::two_phase::message::ShardRequest;
 use crate::two_phase::{Op, Outcome};
 
 /// The subject of a row of the page, which selects the steps that the row shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Subject {
+pub enum RowSubject {
     /// The operation that the coordinator knows by this tag.
     Operation { tag: u64 },
     /// The events between two times, such as the failure of a server.
@@ -38,7 +38,7 @@ pub(crate) struct Act {
     pub slot: Option<Slot>,
     pub id: Option<TxnId>,
     pub purpose: Purpose,
-    pub effect: Option<Effect>,
+    pub effect: Option<TxnEffect>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -47,12 +47,12 @@ pub(crate) struct RowStory {
     pub answered: Option<Time>,
     pub acts: Vec<Act>,
     /// The steps of the row in chronological order.
-    pub parts: Vec<Part>,
+    pub parts: Vec<RowStep>,
 }
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Story {
-    pub steps: Vec<Step>,
+    pub steps: Vec<TraceStep>,
     /// One story per subject.
     pub rows: Vec<RowStory>,
     pub outages: Vec<Outage>,
@@ -60,7 +60,12 @@ pub(crate) struct Story {
 
 /// Assigns the steps of a recording to the rows in `subjects`. `down` lists the servers that were
 /// down when the recording began.
-pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], down: &[NodeId]) -> Story {
+pub(crate) fn build(
+    topology: &Topology,
+    record: &TraceRecording,
+    subjects: &[RowSubject],
+    down: &[NodeId],
+) -> Story {
     let mut joiner = Joiner {
         topology: *topology,
         carriers: Vec::new(),
@@ -89,7 +94,7 @@ pub(crate) fn tell(topology: &Topology, record: &Record, subjects: &[Subject], d
 
 /// An item that a carrier refers to: a transaction by its id, or a read by its tag.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-enum Key {
+enum CarriedItem {
     Txn(TxnId),
     Tag(u64),
 }
@@ -98,7 +103,7 @@ enum Key {
 struct Carrier {
     shard: ShardId,
     slot: Option<Slot>,
-    refers: Vec<(Key, Purpose, Option<Effect>)>,
+    refers: Vec<(CarriedItem, Purpose, Option<TxnEffect>)>,
     parts: Vec<(usize, Role)>,
 }
 
@@ -108,25 +113,25 @@ struct Joiner<'a> {
     topology: Topology,
     carriers: Vec<Carrier>,
     slots: HashMap<(ShardId, Slot), usize>,
-    steps: Vec<Step>,
+    steps: Vec<TraceStep>,
     /// The messages that have not arrived, each with its step, by destination and in the order of
     /// sending.
-    in_transit: HashMap<Place, VecDeque<(usize, &'a Packet)>>,
+    in_transit: HashMap<Actor, VecDeque<(usize, &'a TracePacket)>>,
     /// The carriers of requests, by sender, server and request number.
-    requests: HashMap<(Place, Place, u64), usize>,
+    requests: HashMap<(Actor, Actor, u64), usize>,
     /// The tags of reads, by sender, server and request number.
-    readers: HashMap<(Place, Place, u64), u64>,
+    readers: HashMap<(Actor, Actor, u64), u64>,
     /// The carriers of the reads that wait for the next heartbeat round of each server (P5).
-    unconfirmed: HashMap<Place, Vec<usize>>,
+    unconfirmed: HashMap<Actor, Vec<usize>>,
     /// The carriers of the reads that each heartbeat round confirms, by leader, ballot and round.
-    rounds: HashMap<(Place, Ballot, u64), Vec<usize>>,
+    rounds: HashMap<(Actor, Ballot, u64), Vec<usize>>,
     /// The slots that a follower was asked to accept in a ballot and has not accepted yet.
-    proposed: HashMap<(Place, Ballot), BTreeSet<Slot>>,
+    proposed: HashMap<(Actor, Ballot), BTreeSet<Slot>>,
     /// For each server, the step of the last message that carried a decided slot number, and that
     /// slot.
-    decider: HashMap<Place, (usize, Slot)>,
+    decider: HashMap<Actor, (usize, Slot)>,
     /// The carriers of the reads that each server has received, by account.
-    reads: HashMap<(Place, AccountId), Vec<usize>>,
+    reads: HashMap<(Actor, AccountId), Vec<usize>>,
     /// The operations by their tags.
     operations: HashMap<u64, TracedOperation>,
     background: Background,
@@ -135,40 +140,40 @@ struct Joiner<'a> {
 #[derive(Clone, Default)]
 struct TracedOperation {
     /// The time at which the operation was submitted, and its coordinator.
-    submitted: Option<(Time, Place)>,
+    submitted: Option<(Time, Actor)>,
     answered: Option<Time>,
     shards: BTreeSet<ShardId>,
     ids: Vec<TxnId>,
     /// The steps of the search for a leader, if the operation aborted because it found no quorum.
-    failed_search: Vec<Part>,
+    failed_search: Vec<RowStep>,
 }
 
 impl<'a> Joiner<'a> {
-    fn carrier(&mut self, shard: ShardId, slot: Option<Slot>, entries: Vec<Entry>) -> usize {
-        let refers = entries.into_iter().map(|e| (Key::Txn(e.id), e.purpose, e.effect)).collect();
+    fn carrier(&mut self, shard: ShardId, slot: Option<Slot>, entries: Vec<ReplayedTxn>) -> usize {
+        let refers = entries.into_iter().map(|e| (CarriedItem::Txn(e.id), e.purpose, e.effect)).collect();
         self.carriers.push(Carrier { shard, slot, refers, parts: Vec::new() });
         self.carriers.len() - 1
     }
 
-    fn step(&mut self, step: Step) -> usize {
+    fn step(&mut self, step: TraceStep) -> usize {
         self.steps.push(step);
         self.steps.len() - 1
     }
 
     /// Adds a step that happens at one actor and takes no time.
-    fn moment(&mut self, at: Time, place: Place) -> usize {
-        self.step(Step { at, until: Some(at), from: place, to: place, ballot: None })
+    fn instant_step(&mut self, at: Time, actor: Actor) -> usize {
+        self.step(TraceStep { at, until: Some(at), from: actor, to: actor, ballot: None })
     }
 
-    fn shard_of(&self, place: Place) -> Option<ShardId> {
-        match place {
-            Place::Server(server) => Some(self.topology.roster().shard_of(server)),
+    fn shard_of(&self, actor: Actor) -> Option<ShardId> {
+        match actor {
+            Actor::Server(server) => Some(self.topology.roster().shard_of(server)),
             _ => None,
         }
     }
 
     /// Adds a step to the carrier of a slot in the server's shard.
-    fn add_to_slot(&mut self, server: Place, slot: Slot, step: usize, role: Role) {
+    fn add_to_slot(&mut self, server: Actor, slot: Slot, step: usize, role: Role) {
         let Some(shard) = self.shard_of(server) else { return };
         if let Some(carrier) = self.slots.get(&(shard, slot)) {
             self.carriers[*carrier].parts.push((step, role));
@@ -176,30 +181,37 @@ impl<'a> Joiner<'a> {
     }
 
     /// Processes one event. `caller` is the other end of the event's connection, if that is known.
-    fn take(&mut self, event: &'a Event, caller: Option<Place>) {
-        let Event { at, place, what } = event;
+    fn take(&mut self, event: &'a TraceEvent, caller: Option<Actor>) {
+        let TraceEvent { at, actor, what } = event;
         let at = *at;
-        let place = *place;
+        let actor = *actor;
         match what {
-            What::Sent { to, packet } => self.sent(at, place, caller.unwrap_or(*to), packet),
-            What::Received { from, packet } => self.received(at, place, caller.unwrap_or(*from), packet),
-            What::Synced { since, votes } => {
-                let step =
-                    self.step(Step { at: *since, until: Some(at), from: place, to: place, ballot: None });
+            TraceEventKind::Sent { to, packet } => self.sent(at, actor, caller.unwrap_or(*to), packet),
+            TraceEventKind::Received { from, packet } => {
+                self.received(at, actor, caller.unwrap_or(*from), packet)
+            }
+            TraceEventKind::Synced { since, votes } => {
+                let step = self.step(TraceStep {
+                    at: *since,
+                    until: Some(at),
+                    from: actor,
+                    to: actor,
+                    ballot: None,
+                });
                 for slot in votes {
-                    self.add_to_slot(place, *slot, step, Role::Disk);
+                    self.add_to_slot(actor, *slot, step, Role::Disk);
                 }
             }
-            What::Applied { slot, .. } => self.applied(at, place, *slot),
-            What::Paxos(paxos::Event::Leading { ballot, .. }) => {
-                let step = self.moment(at, place);
+            TraceEventKind::Applied { slot, .. } => self.applied(at, actor, *slot),
+            TraceEventKind::Paxos(paxos::Event::Leading { ballot, .. }) => {
+                let step = self.instant_step(at, actor);
                 self.steps[step].ballot = Some(*ballot);
                 self.background.add(step, Role::Leads);
             }
-            What::Shard(shard::Event::Recovering { id }) => {
-                let Some(shard) = self.shard_of(place) else { return };
-                let step = self.moment(at, place);
-                let refers = vec![(Key::Txn(*id), Purpose::Fence, None)];
+            TraceEventKind::Shard(shard::Event::Recovering { id }) => {
+                let Some(shard) = self.shard_of(actor) else { return };
+                let step = self.instant_step(at, actor);
+                let refers = vec![(CarriedItem::Txn(*id), Purpose::Fence, None)];
                 self.carriers.push(Carrier {
                     shard,
                     slot: None,
@@ -207,12 +219,16 @@ impl<'a> Joiner<'a> {
                     parts: vec![(step, Role::Recovering)],
                 });
             }
-            What::Shard(shard::Event::ReadWaits { account }) => self.read_waits(at, place, *account),
-            What::State(_) | What::Paxos(_) | What::Shard(_) => {}
-            What::Down | What::Up => self.changed(at, place, matches!(what, What::Down)),
-            What::Submitted { tag, op } => self.submitted(at, place, *tag, op),
-            What::Answered { tag, outcome } => self.answered(at, place, *tag, outcome),
-            What::Named { range, tags } => {
+            TraceEventKind::Shard(shard::Event::ReadWaits { account }) => {
+                self.read_waits(at, actor, *account)
+            }
+            TraceEventKind::State(_) | TraceEventKind::Paxos(_) | TraceEventKind::Shard(_) => {}
+            TraceEventKind::Down | TraceEventKind::Up => {
+                self.changed(at, actor, matches!(what, TraceEventKind::Down))
+            }
+            TraceEventKind::Submitted { tag, op } => self.submitted(at, actor, *tag, op),
+            TraceEventKind::Answered { tag, outcome } => self.answered(at, actor, *tag, outcome),
+            TraceEventKind::IdsAssigned { range, tags } => {
                 for (seq, tag) in range.seqs().zip(tags) {
                     let ids = &mut self.operations.entry(*tag).or_default().ids;
                     if !ids.contains(&range.id(seq)) {
@@ -220,15 +236,15 @@ impl<'a> Joiner<'a> {
                     }
                 }
             }
-            What::Reads { to, request, tag } => {
-                self.readers.insert((place, Place::Server(*to), *request), *tag);
+            TraceEventKind::Reads { to, request, tag } => {
+                self.readers.insert((actor, Actor::Server(*to), *request), *tag);
             }
         }
     }
 
-    fn submitted(&mut self, at: Time, place: Place, tag: u64, op: &Op) {
+    fn submitted(&mut self, at: Time, actor: Actor, tag: u64, op: &Op) {
         let operation = self.operations.entry(tag).or_default();
-        operation.submitted.get_or_insert((at, place));
+        operation.submitted.get_or_insert((at, actor));
         if let Op::WithClientId { id, .. } | Op::Transaction { id: Some(id), .. } = op {
             operation.ids.push(*id);
         }
@@ -238,59 +254,59 @@ impl<'a> Joiner<'a> {
     }
 
     /// Records an answer. The last answer wins, because an unknown outcome may become known.
-    fn answered(&mut self, at: Time, place: Place, tag: u64, outcome: &Outcome) {
+    fn answered(&mut self, at: Time, actor: Actor, tag: u64, outcome: &Outcome) {
         let operation = self.operations.entry(tag).or_default();
         operation.answered = Some(at);
         if *outcome == Outcome::Aborted(Reason::NoQuorum) {
-            let search = |shard: &ShardId| self.background.failed_search(place, *shard);
+            let search = |shard: &ShardId| self.background.failed_search(actor, *shard);
             operation.failed_search = operation.shards.iter().flat_map(search).collect();
         }
     }
 
-    fn sent(&mut self, at: Time, place: Place, to: Place, packet: &'a Packet) {
-        if let Place::Connection(_) = to {
+    fn sent(&mut self, at: Time, actor: Actor, to: Actor, packet: &'a TracePacket) {
+        if let Actor::Connection(_) = to {
             // The request was sent before the recording began, or by a client that is not recorded.
             return;
         }
-        let ballot = if let Packet::Peer(message) = packet { ballot_of(message) } else { None };
-        let step = self.step(Step { at, until: None, from: place, to, ballot });
+        let ballot = if let TracePacket::Peer(message) = packet { ballot_of(message) } else { None };
+        let step = self.step(TraceStep { at, until: None, from: actor, to, ballot });
         self.in_transit.entry(to).or_default().push_back((step, packet));
         match packet {
-            Packet::Peer(message) => self.peer_sent(place, to, step, message),
-            Packet::Request(request) => self.request_sent(place, to, step, request),
-            Packet::Response(response) => {
-                if let Some(carrier) = self.requests.get(&(to, place, response.number())) {
+            TracePacket::Peer(message) => self.peer_sent(actor, to, step, message),
+            TracePacket::Request(request) => self.request_sent(actor, to, step, request),
+            TracePacket::Response(response) => {
+                if let Some(carrier) = self.requests.get(&(to, actor, response.number())) {
                     self.carriers[*carrier].parts.push((step, Role::of(response)));
-                } else if let Place::Server(server) = place {
+                } else if let Actor::Server(server) = actor {
                     self.background.response_sent(server, to, step, response);
                 }
             }
         }
     }
 
-    fn peer_sent(&mut self, place: Place, to: Place, step: usize, message: &Message) {
-        if let (Place::Server(from), Place::Server(to)) = (place, to) {
+    fn peer_sent(&mut self, actor: Actor, to: Actor, step: usize, message: &Message) {
+        if let (Actor::Server(from), Actor::Server(to)) = (actor, to) {
             self.background.peer_sent(from, to, step, message);
         }
         match message {
             Message::Accept(m) => {
                 for slot in (m.first.0..).map(Slot).take(m.values.len()) {
                     let role = if m.decided >= slot { Role::AcceptDecided } else { Role::Accept };
-                    self.add_to_slot(place, slot, step, role);
+                    self.add_to_slot(actor, slot, step, role);
                     self.proposed.entry((to, m.ballot)).or_default().insert(slot);
                 }
             }
             Message::Accepted(m) => {
-                let Some(open) = self.proposed.get_mut(&(place, m.ballot)) else { return };
+                let Some(open) = self.proposed.get_mut(&(actor, m.ballot)) else { return };
                 let later = open.split_off(&m.position.next());
                 let accepted = std::mem::replace(open, later);
                 for slot in accepted {
-                    self.add_to_slot(place, slot, step, Role::Accepted);
+                    self.add_to_slot(actor, slot, step, Role::Accepted);
                 }
             }
             Message::Heartbeat(m) => {
-                let key = (place, m.ballot, m.round);
-                let waiting = self.unconfirmed.remove(&place);
+                let key = (actor, m.ballot, m.round);
+                let waiting = self.unconfirmed.remove(&actor);
                 self.rounds.entry(key).or_default().extend(waiting.into_iter().flatten());
                 self.add_to_round(key, step, Role::Heartbeat);
             }
@@ -301,7 +317,7 @@ impl<'a> Joiner<'a> {
         }
     }
 
-    fn add_to_round(&mut self, key: (Place, Ballot, u64), step: usize, role: Role) {
+    fn add_to_round(&mut self, key: (Actor, Ballot, u64), step: usize, role: Role) {
         for carrier in self.rounds.get(&key).into_iter().flatten() {
             let parts = &mut self.carriers[*carrier].parts;
             // An idle leader repeats the number of its last round, so reads that already have their
@@ -312,74 +328,74 @@ impl<'a> Joiner<'a> {
         }
     }
 
-    fn request_sent(&mut self, place: Place, to: Place, step: usize, request: &Request) {
-        let Place::Server(server) = to else { return };
+    fn request_sent(&mut self, actor: Actor, to: Actor, step: usize, request: &ShardRequest) {
+        let Actor::Server(server) = to else { return };
         let shard = self.topology.roster().shard_of(server);
-        let key = (place, to, request.number());
+        let key = (actor, to, request.number());
         let carrier = match request {
-            Request::Submit { blocks, .. } => self.carrier(shard, None, replay::entries(&blocks.0)),
-            Request::Read { .. } | Request::LocalRead { .. } => {
+            ShardRequest::Submit { blocks, .. } => self.carrier(shard, None, replay::entries(&blocks.0)),
+            ShardRequest::Read { .. } | ShardRequest::LocalRead { .. } => {
                 let Some(tag) = self.readers.get(&key).copied() else { return };
-                let refers = vec![(Key::Tag(tag), Purpose::Read, None)];
+                let refers = vec![(CarriedItem::Tag(tag), Purpose::Read, None)];
                 self.carriers.push(Carrier { shard, slot: None, refers, parts: Vec::new() });
                 self.carriers.len() - 1
             }
-            Request::Probe { request, .. } => {
-                self.background.probe_sent(place, server, *request, step);
+            ShardRequest::Probe { request, .. } => {
+                self.background.probe_sent(actor, server, *request, step);
                 return;
             }
-            Request::Status { .. }
-            | Request::Journal { .. }
-            | Request::Clock { .. }
-            | Request::Account { .. }
-            | Request::Books { .. }
-            | Request::Key { .. }
-            | Request::Statement { .. } => return,
+            ShardRequest::Status { .. }
+            | ShardRequest::Journal { .. }
+            | ShardRequest::Clock { .. }
+            | ShardRequest::Account { .. }
+            | ShardRequest::Books { .. }
+            | ShardRequest::Key { .. }
+            | ShardRequest::Statement { .. } => return,
         };
         self.carriers[carrier].parts.push((step, Role::Request));
         self.requests.insert(key, carrier);
     }
 
-    fn received(&mut self, at: Time, place: Place, from: Place, packet: &'a Packet) {
-        let Some(queue) = self.in_transit.get_mut(&place) else { return };
+    fn received(&mut self, at: Time, actor: Actor, from: Actor, packet: &'a TracePacket) {
+        let Some(queue) = self.in_transit.get_mut(&actor) else { return };
         let found = queue.iter().position(|(step, sent)| self.steps[*step].from == from && *sent == packet);
         let Some((step, _)) = found.and_then(|found| queue.remove(found)) else { return };
         self.steps[step].until = Some(at);
         match packet {
-            Packet::Peer(message) => {
+            TracePacket::Peer(message) => {
                 if let Some(decided) = message.decided() {
-                    self.decider.insert(place, (step, decided));
+                    self.decider.insert(actor, (step, decided));
                 }
             }
-            Packet::Request(Request::Read { request, account, .. }) => {
-                if let Some(carrier) = self.requests.get(&(from, place, *request)) {
-                    self.unconfirmed.entry(place).or_default().push(*carrier);
-                    self.reads.entry((place, *account)).or_default().push(*carrier);
+            TracePacket::Request(ShardRequest::Read { request, account, .. }) => {
+                if let Some(carrier) = self.requests.get(&(from, actor, *request)) {
+                    self.unconfirmed.entry(actor).or_default().push(*carrier);
+                    self.reads.entry((actor, *account)).or_default().push(*carrier);
                 }
             }
             _ => {}
         }
     }
 
-    fn applied(&mut self, at: Time, place: Place, slot: Slot) {
-        if let Some((step, decided)) = self.decider.get(&place).copied()
+    fn applied(&mut self, at: Time, actor: Actor, slot: Slot) {
+        if let Some((step, decided)) = self.decider.get(&actor).copied()
             && decided >= slot
         {
-            let carrier = self.shard_of(place).and_then(|shard| self.slots.get(&(shard, slot)));
+            let carrier = self.shard_of(actor).and_then(|shard| self.slots.get(&(shard, slot)));
             let is_there = carrier.is_some_and(|c| self.carriers[*c].parts.iter().any(|p| p.0 == step));
             if !is_there {
-                self.add_to_slot(place, slot, step, Role::Decided);
+                self.add_to_slot(actor, slot, step, Role::Decided);
             }
         }
-        let step = self.moment(at, place);
-        self.add_to_slot(place, slot, step, Role::Applied);
+        let step = self.instant_step(at, actor);
+        self.add_to_slot(actor, slot, step, Role::Applied);
     }
 
     /// Records that a read waits for a lock. The event does not identify the read, so this takes
     /// the oldest unanswered read of the account.
-    fn read_waits(&mut self, at: Time, place: Place, account: AccountId) {
-        let step = self.moment(at, place);
-        let Some(reads) = self.reads.get_mut(&(place, account)) else { return };
+    fn read_waits(&mut self, at: Time, actor: Actor, account: AccountId) {
+        let step = self.instant_step(at, actor);
+        let Some(reads) = self.reads.get_mut(&(actor, account)) else { return };
         let is_open = |role| matches!(role, Role::Request | Role::Heartbeat | Role::HeartbeatReply);
         reads.retain(|read| self.carriers[*read].parts.iter().all(|(_, role)| is_open(*role)));
         if let Some(read) = reads.first() {
@@ -387,55 +403,55 @@ impl<'a> Joiner<'a> {
         }
     }
 
-    fn changed(&mut self, at: Time, place: Place, is_down: bool) {
-        if let Place::Server(server) = place
+    fn changed(&mut self, at: Time, actor: Actor, is_down: bool) {
+        if let Actor::Server(server) = actor
             && !self.background.set_down(at, server, is_down)
         {
             return;
         }
-        let step = self.moment(at, place);
+        let step = self.instant_step(at, actor);
         self.background.add(step, if is_down { Role::Down } else { Role::Up });
     }
 
     // ---- rows ----
 
-    fn finish(mut self, subjects: &[Subject]) -> Story {
+    fn finish(mut self, subjects: &[RowSubject]) -> Story {
         // The occurrences of each transaction and read: the index of the carrier, and the position
         // in it.
-        let mut places: BTreeMap<Key, Vec<(usize, usize)>> = BTreeMap::new();
+        let mut occurrences: BTreeMap<CarriedItem, Vec<(usize, usize)>> = BTreeMap::new();
         for (at, carrier) in self.carriers.iter().enumerate() {
             for (i, (key, ..)) in carrier.refers.iter().enumerate() {
-                places.entry(*key).or_default().push((at, i));
+                occurrences.entry(*key).or_default().push((at, i));
             }
         }
         let rows = subjects.iter().map(|subject| match subject {
-            Subject::Operation { tag } => self.row(*tag, &places),
-            Subject::Between(from, until) => RowStory {
+            RowSubject::Operation { tag } => self.row(*tag, &occurrences),
+            RowSubject::Between(from, until) => RowStory {
                 submitted: Some(*from),
                 answered: Some(*until),
                 acts: Vec::new(),
                 parts: self.background.between(&self.steps, *from, *until).to_vec(),
             },
-            Subject::Nothing => RowStory::default(),
+            RowSubject::Nothing => RowStory::default(),
         });
         let mut rows: Vec<RowStory> = rows.collect();
         let steps = keep_used(std::mem::take(&mut self.steps), &mut rows);
         Story { steps, rows, outages: self.background.into_outages() }
     }
 
-    fn row(&self, tag: u64, places: &BTreeMap<Key, Vec<(usize, usize)>>) -> RowStory {
+    fn row(&self, tag: u64, occurrences: &BTreeMap<CarriedItem, Vec<(usize, usize)>>) -> RowStory {
         let Some(operation) = self.operations.get(&tag) else { return RowStory::default() };
         let submitted = operation.submitted.map(|(at, _)| at);
         let mut row = RowStory { submitted, answered: operation.answered, ..RowStory::default() };
-        let keys = operation.ids.iter().map(|id| Key::Txn(*id)).chain([Key::Tag(tag)]);
+        let keys = operation.ids.iter().map(|id| CarriedItem::Txn(*id)).chain([CarriedItem::Tag(tag)]);
         // Slots come first in the list of carriers, so a request finds the act that it led to
         // already in the row.
-        for (key, at, i) in
-            keys.flat_map(|key| places.get(&key).into_iter().flatten().map(move |(at, i)| (key, *at, *i)))
+        for (key, at, i) in keys
+            .flat_map(|key| occurrences.get(&key).into_iter().flatten().map(move |(at, i)| (key, *at, *i)))
         {
             let Carrier { shard, slot, refers, parts } = &self.carriers[at];
             let (_, purpose, effect) = &refers[i];
-            let id = if let Key::Txn(id) = key { Some(id) } else { None };
+            let id = if let CarriedItem::Txn(id) = key { Some(id) } else { None };
             let act = Act { shard: *shard, slot: *slot, id, purpose: *purpose, effect: effect.clone() };
             let same =
                 |other: &Act| (other.shard, other.id, other.purpose) == (act.shard, act.id, act.purpose);
@@ -446,7 +462,7 @@ impl<'a> Joiner<'a> {
                     row.acts.len() - 1
                 }
             };
-            row.parts.extend(parts.iter().map(|(step, role)| Part {
+            row.parts.extend(parts.iter().map(|(step, role)| RowStep {
                 step: *step,
                 role: *role,
                 act: Some(index),
@@ -461,7 +477,7 @@ impl<'a> Joiner<'a> {
     /// failed search for a leader that made it abort.
     fn add_background(&self, operation: &TracedOperation, row: &mut RowStory) {
         let Some((from, coordinator)) = operation.submitted else { return };
-        let at = |part: &Part| self.steps[part.step].at;
+        let at = |part: &RowStep| self.steps[part.step].at;
         let asked = row.parts.iter().filter(|part| matches!(part.role, Role::Request | Role::Answer));
         let ended = asked.map(at).chain(row.answered).max().unwrap_or(from);
         // A server that was down receives the slots long after the operation has ended. Of that
@@ -479,7 +495,7 @@ impl<'a> Joiner<'a> {
 }
 
 /// Drops the steps that belong to no row, and renumbers the rest.
-fn keep_used(steps: Vec<Step>, rows: &mut [RowStory]) -> Vec<Step> {
+fn keep_used(steps: Vec<TraceStep>, rows: &mut [RowStory]) -> Vec<TraceStep> {
     let mut numbers = vec![None; steps.len()];
     for part in rows.iter().flat_map(|row| &row.parts) {
         numbers[part.step] = Some(0);

@@ -5,19 +5,21 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::page::{self, About};
+use super::page::{self, PageInfo};
 use super::replay::Purpose::{Commit, Execute, Prepare, Read};
 use super::step::Role;
-use super::story::{self, RowStory, Story, Subject};
-use super::{Event, LIMIT, Packet, Place, Record, Recorder, What, operations};
+use super::story::{self, RowStory, RowSubject, Story};
+use super::{
+    Actor, MAX_EVENTS, Recorder, TraceEvent, TraceEventKind, TracePacket, TraceRecording, operations,
+};
 use crate::bank::command::{Intent, Ttl};
-use crate::bank::{KeyAnswer, Status};
+use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::config::{Limits, Locks, Timeouts, Topology};
 use crate::base::types::{AccountId, ClientId, NodeId, Reason, ShardId, Time, Transfer};
 use crate::ledger::{Account, Amount, Limit, Request};
 use crate::sim::world::releases::Releases;
-use crate::sim::{self, Options, Trace, Weather, World};
-use crate::two_phase::message::{self, Response};
+use crate::sim::{self, Options, TraceSink, Weather, World};
+use crate::two_phase::message::{self, ShardResponse};
 use crate::two_phase::{Detail, Op, Outcome};
 use crate::wal::Retention;
 
@@ -44,7 +46,7 @@ fn world(topology: Topology) -> (World, u32) {
         odd_clocks: true,
         provisional: BTreeSet::new(),
         releases: Releases::newest(Locks::Shared),
-        trace: Trace::Off,
+        trace: TraceSink::Off,
     });
     let client = world.add_client();
     run(&mut world, client, &[transfer(4, 8, 1)]);
@@ -55,7 +57,7 @@ fn world(topology: Topology) -> (World, u32) {
 /// their tags.
 fn run(world: &mut World, client: u32, ops: &[Op]) -> Vec<u64> {
     let tags: Vec<u64> = ops.iter().map(|op| world.submit(client, op.clone())).collect();
-    while !tags.iter().all(|tag| world.clients[&client].asked[tag].is_answered()) {
+    while !tags.iter().all(|tag| world.clients[&client].submissions[tag].is_answered()) {
         assert!(world.step(), "every operation is answered");
     }
     let later = world.now + Duration::from_millis(200);
@@ -65,30 +67,30 @@ fn run(world: &mut World, client: u32, ops: &[Op]) -> Vec<u64> {
 
 fn record(world: &mut World) -> Recorder {
     let recorder = Recorder::default();
-    recorder.begin(LIMIT);
+    recorder.begin(MAX_EVENTS);
     world.record(&recorder);
     recorder
 }
 
 /// Records operations, and builds their story.
-fn recorded(world: &mut World, client: u32, ops: &[Op]) -> (Record, Story) {
+fn recorded(world: &mut World, client: u32, ops: &[Op]) -> (TraceRecording, Story) {
     let recorder = record(world);
     let tags = run(world, client, ops);
     let record = recorder.end();
-    let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
-    let story = story::tell(&world.options.topology, &record, &subjects, &[]);
+    let subjects: Vec<RowSubject> = tags.into_iter().map(|tag| RowSubject::Operation { tag }).collect();
+    let story = story::build(&world.options.topology, &record, &subjects, &[]);
     (record, story)
 }
 
 /// Returns the actors from which a row has steps in a role.
-fn places(story: &Story, row: &RowStory, role: Role) -> Vec<Place> {
+fn places(story: &Story, row: &RowStory, role: Role) -> Vec<Actor> {
     let parts = row.parts.iter().filter(|part| part.role == role);
-    let all: BTreeSet<Place> = parts.map(|part| story.steps[part.step].from).collect();
+    let all: BTreeSet<Actor> = parts.map(|part| story.steps[part.step].from).collect();
     all.into_iter().collect()
 }
 
-fn servers(numbers: impl IntoIterator<Item = u16>) -> Vec<Place> {
-    numbers.into_iter().map(|n| Place::Server(NodeId(n))).collect()
+fn servers(numbers: impl IntoIterator<Item = u16>) -> Vec<Actor> {
+    numbers.into_iter().map(|n| Actor::Server(NodeId(n))).collect()
 }
 
 #[test]
@@ -103,14 +105,14 @@ fn a_transfer_across_shards_shows_votes_balances_and_every_server() {
         let changes = effect.changes.iter().map(|c| (c.account.0, c.before, c.after, c.is_locked));
         (effect.status, changes.collect::<Vec<_>>())
     };
-    assert_eq!(changed(0), (Status::Yes, vec![(1, 10, 10, true)]));
-    assert_eq!(changed(1), (Status::Done, vec![(1, 10, 7, false)]));
-    assert_eq!(changed(2), (Status::Yes, vec![(5, 10, 10, true)]));
-    assert_eq!(changed(3), (Status::Done, vec![(5, 10, 13, false)]));
+    assert_eq!(changed(0), (TxnStatus::Yes, vec![(1, 10, 10, true)]));
+    assert_eq!(changed(1), (TxnStatus::Done, vec![(1, 10, 7, false)]));
+    assert_eq!(changed(2), (TxnStatus::Yes, vec![(5, 10, 10, true)]));
+    assert_eq!(changed(3), (TxnStatus::Done, vec![(5, 10, 13, false)]));
 
     assert_eq!(places(&story, row, Role::Disk), servers(1..=6));
     assert_eq!(places(&story, row, Role::Applied), servers(1..=6));
-    assert_eq!(places(&story, row, Role::Request), [Place::Coordinator(client)]);
+    assert_eq!(places(&story, row, Role::Request), [Actor::Coordinator(client)]);
     let leaders = places(&story, row, Role::Answer);
     assert_eq!((leaders.len(), places(&story, row, Role::Accepted).len()), (2, 4));
     assert!(story.steps.iter().all(|step| step.until >= Some(step.at)), "every message has arrived");
@@ -127,24 +129,26 @@ fn a_transfer_across_shards_shows_votes_balances_and_every_server() {
 fn equal_probes_that_overtake_each_other_confuse_no_connections() {
     let (mut world, client) = world(TOPOLOGY);
     let recorder = record(&mut world);
-    let subjects = [Subject::Operation { tag: run(&mut world, client, &[transfer(1, 2, 3)])[0] }];
+    let subjects = [RowSubject::Operation { tag: run(&mut world, client, &[transfer(1, 2, 3)])[0] }];
     let mut record = recorder.end();
-    let plain = story::tell(&TOPOLOGY, &record, &subjects, &[]);
+    let plain = story::build(&TOPOLOGY, &record, &subjects, &[]);
     assert_eq!(places(&plain, &plain.rows[0], Role::Answer).len(), 1);
 
-    let answer = |event: &Event| match event.what {
-        What::Sent { to, packet: Packet::Response(Response::Done { .. }) } => Some((event.place, to)),
+    let answer = |event: &TraceEvent| match event.what {
+        TraceEventKind::Sent { to, packet: TracePacket::Response(ShardResponse::Done { .. }) } => {
+            Some((event.actor, to))
+        }
         _ => None,
     };
     let (leader, own) = record.events.iter().find_map(answer).expect("an answer");
-    let probe = || Packet::Request(message::Request::Probe { request: 1, campaign: true });
-    let sent = |place| (place, What::Sent { to: leader, packet: probe() });
-    let received = |from| (leader, What::Received { from, packet: probe() });
-    let other = Place::Server(NodeId(4));
-    let others_connection = Place::Connection(ClientId(999));
-    let probes = [sent(other), sent(Place::Coordinator(client)), received(own), received(others_connection)];
-    record.events.splice(..0, probes.map(|(place, what)| Event { at: Time::default(), place, what }));
-    let probed = story::tell(&TOPOLOGY, &record, &subjects, &[]);
+    let probe = || TracePacket::Request(message::ShardRequest::Probe { request: 1, campaign: true });
+    let sent = |actor| (actor, TraceEventKind::Sent { to: leader, packet: probe() });
+    let received = |from| (leader, TraceEventKind::Received { from, packet: probe() });
+    let other = Actor::Server(NodeId(4));
+    let others_connection = Actor::Connection(ClientId(999));
+    let probes = [sent(other), sent(Actor::Coordinator(client)), received(own), received(others_connection)];
+    record.events.splice(..0, probes.map(|(actor, what)| TraceEvent { at: Time::default(), actor, what }));
+    let probed = story::build(&TOPOLOGY, &record, &subjects, &[]);
     assert_eq!((probed.steps, probed.rows), (plain.steps, plain.rows));
 }
 
@@ -156,12 +160,15 @@ fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects()
     assert!(story.rows.iter().all(|row| row.parts == story.rows[0].parts && row.acts.len() == 1));
     let effects: Vec<_> = story.rows.iter().map(|row| row.acts[0].effect.clone().expect("applied")).collect();
     let ends: Vec<_> = effects.iter().map(|effect| effect.status).collect();
-    assert_eq!(ends, [Status::Committed, Status::Committed, Status::Aborted(Reason::InsufficientBalance)]);
+    assert_eq!(
+        ends,
+        [TxnStatus::Committed, TxnStatus::Committed, TxnStatus::Aborted(Reason::InsufficientBalance)]
+    );
     // The second transfer starts from the balance that the first left, though they share a slot.
     let steps = effects.iter().flat_map(|effect| effect.changes.iter().map(|c| (c.before, c.after)));
     assert_eq!(steps.collect::<Vec<_>>(), [(10, 7), (10, 13), (13, 9), (10, 14), (14, 14), (9, 9)]);
 
-    let about = About {
+    let about = PageInfo {
         title: "</script>".into(),
         topology: TOPOLOGY,
         timeouts: Timeouts::default(),
@@ -172,7 +179,7 @@ fn transactions_that_share_messages_share_the_steps_and_have_their_own_effects()
     let data = page::data(
         &about,
         &record,
-        page::Set { name: "one".into(), comment: "</script>".into(), down: vec![], rows },
+        page::TracedSet { name: "one".into(), comment: "</script>".into(), down: vec![], rows },
     );
     let data: Value = serde_json::from_str(&data).expect("JSON");
     assert_eq!(data["paths"].as_array().map(Vec::len), Some(1), "the steps are there once");
@@ -208,22 +215,22 @@ fn balances_follow_reserved_money_until_its_time_is_over() {
     world.run_until(later);
     tags.extend(run(&mut world, client, &[transfer(1, 2, 1)]));
     let record = recorder.end();
-    let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
-    let story = story::tell(&TOPOLOGY, &record, &subjects, &[]);
+    let subjects: Vec<RowSubject> = tags.into_iter().map(|tag| RowSubject::Operation { tag }).collect();
+    let story = story::build(&TOPOLOGY, &record, &subjects, &[]);
     // The change that the first shard made to account 1, for each row.
     let changes_by_row = story.rows.iter().map(|row| {
         let acts = row.acts.iter().filter(|act| act.shard == ShardId(1));
         let effects = acts.map(|act| act.effect.as_ref().expect("the slot was applied"));
         effects.map(|effect| (effect.status, effect.changes[0].before, effect.changes[0].after)).collect()
     });
-    let done = Status::Committed;
-    let expected: [Vec<(Status, u64, u64)>; 10] = [
+    let done = TxnStatus::Committed;
+    let expected: [Vec<(TxnStatus, u64, u64)>; 10] = [
         vec![(done, 10, 5)],
-        vec![(Status::Aborted(Reason::InsufficientBalance), 5, 5)],
-        vec![(Status::Keyed(KeyAnswer::Done), 5, 5)],
+        vec![(TxnStatus::Aborted(Reason::InsufficientBalance), 5, 5)],
+        vec![(TxnStatus::Keyed(KeyAnswer::Done), 5, 5)],
         vec![(done, 5, 7)],
         vec![(done, 7, 1)],
-        vec![(Status::Yes, 1, 1), (Status::Done, 1, 3)],
+        vec![(TxnStatus::Yes, 1, 1), (TxnStatus::Done, 1, 3)],
         vec![(done, 3, 1)],
         vec![(done, 1, 3)],
         vec![(done, 3, 2)],
@@ -278,10 +285,11 @@ fn an_election_shows_phase_1_in_the_rows_that_waited_for_it() {
     world.fail(old);
     let tags = run(&mut world, client, &[transfer(1, 2, 1), transfer(5, 6, 1)]);
     let record = recorder.end();
-    let [waited, other] = [0, 1].map(|i| Subject::Operation { tag: tags[i] });
-    let story = story::tell(&TOPOLOGY, &record, &[Subject::Between(begun, world.now), waited, other], &[]);
+    let [waited, other] = [0, 1].map(|i| RowSubject::Operation { tag: tags[i] });
+    let story =
+        story::build(&TOPOLOGY, &record, &[RowSubject::Between(begun, world.now), waited, other], &[]);
     assert_eq!(story.outages.iter().map(|o| (o.server, o.until)).collect::<Vec<_>>(), [(old, None)]);
-    assert_eq!(places(&story, &story.rows[0], Role::Down), [Place::Server(old)]);
+    assert_eq!(places(&story, &story.rows[0], Role::Down), [Actor::Server(old)]);
     let last = |row: &RowStory, role| {
         let part = row.parts.iter().rfind(|part| part.role == role);
         story.steps[part.unwrap_or_else(|| panic!("no {role:?}")).step]
@@ -306,13 +314,13 @@ fn an_abort_for_lack_of_a_quorum_shows_the_search_that_failed() {
     run(&mut world, client, &[Op::Read(AccountId(5), Detail::Balance)]);
     // The coordinator knows of the outage by now, and sends nothing for this transfer.
     let tags = run(&mut world, client, &[transfer(1, 5, 1)]);
-    let story = story::tell(&TOPOLOGY, &recorder.end(), &[Subject::Operation { tag: tags[0] }], &[]);
+    let story = story::build(&TOPOLOGY, &recorder.end(), &[RowSubject::Operation { tag: tags[0] }], &[]);
     let row = &story.rows[0];
     assert_eq!(places(&story, row, Role::Request), []);
-    assert_eq!(places(&story, row, Role::Probe), [Place::Coordinator(client)]);
+    assert_eq!(places(&story, row, Role::Probe), [Actor::Coordinator(client)]);
     assert_eq!(places(&story, row, Role::NoQuorum), servers([4]));
     let steps = || row.parts.iter().map(|part| story.steps[part.step]);
-    let lost = steps().filter(|step| step.until.is_none() && step.from == Place::Server(NodeId(4)));
+    let lost = steps().filter(|step| step.until.is_none() && step.from == Actor::Server(NodeId(4)));
     assert_eq!(lost.map(|step| step.to).collect::<Vec<_>>(), servers([5, 6]));
     assert!(steps().all(|step| !servers(1..=3).contains(&step.to)), "D1 has a leader");
 }
@@ -323,7 +331,7 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
     let recorder = record(&mut world);
     // The votes never arrive, so the coordinator sends no outcome.
     for server in TOPOLOGY.roster().servers() {
-        world.hold(sim::Place::Server(server), sim::Place::Client(dying));
+        world.hold(sim::Endpoint::Server(server), sim::Endpoint::Client(dying));
     }
     let mut tags = vec![world.submit(dying, transfer(1, 5, 3))];
     world.run_until(world.now + Duration::from_millis(20));
@@ -335,12 +343,12 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
         &[Op::Read(AccountId(5), Detail::Balance), Op::Read(AccountId(6), Detail::Balance)],
     ));
     world.run_until(world.now + Duration::from_secs(5));
-    let subjects: Vec<Subject> = tags.into_iter().map(|tag| Subject::Operation { tag }).collect();
-    let story = story::tell(&TOPOLOGY, &recorder.end(), &subjects, &[]);
+    let subjects: Vec<RowSubject> = tags.into_iter().map(|tag| RowSubject::Operation { tag }).collect();
+    let story = story::build(&TOPOLOGY, &recorder.end(), &subjects, &[]);
     let counts = |role| story.rows.iter().map(|row| places(&story, row, role).len()).collect::<Vec<_>>();
     assert_eq!((counts(Role::Down), counts(Role::ReadWaits)), (vec![1, 0, 0], vec![0, 1, 0]));
     let row = &story.rows[0];
-    assert_eq!(places(&story, row, Role::Down), [Place::Coordinator(dying)]);
+    assert_eq!(places(&story, row, Role::Down), [Actor::Coordinator(dying)]);
     assert_ne!(places(&story, row, Role::Recovering), []);
     let committed = row.acts.iter().filter(|act| act.purpose == Commit).map(|act| act.shard.0);
     assert_eq!(committed.collect::<BTreeSet<_>>(), [1, 2].into());
@@ -350,8 +358,8 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
 fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
     let recorder = Recorder::default();
     let add = |at| {
-        let what = What::Answered { tag: at, outcome: Outcome::Committed };
-        recorder.add_one(Time(at), Place::Coordinator(1), what);
+        let what = TraceEventKind::Answered { tag: at, outcome: Outcome::Committed };
+        recorder.add_one(Time(at), Actor::Coordinator(1), what);
     };
     add(1);
     recorder.begin(2);
@@ -360,7 +368,7 @@ fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
     }
     let record = recorder.end();
     assert_eq!(
-        (record.events.iter().map(|e| e.at.0).collect::<Vec<_>>(), record.is_cut),
+        (record.events.iter().map(|e| e.at.0).collect::<Vec<_>>(), record.is_truncated),
         (vec![3, 4], false)
     );
     recorder.begin(2);
@@ -369,7 +377,7 @@ fn a_recording_holds_so_many_events_and_says_if_there_were_more() {
     }
     assert!(!recorder.is_on(), "a full recording costs nothing more");
     let record = recorder.end();
-    assert_eq!((record.events.len(), record.is_cut), (2, true));
+    assert_eq!((record.events.len(), record.is_truncated), (2, true));
 }
 
 #[test]
@@ -394,7 +402,7 @@ fn transactions_of_named_accounts_are_replayed_beside_the_rows() {
         entries.collect::<Vec<_>>(),
         [(1, Prepare), (1, Commit), (1, Execute), (2, Prepare), (2, Commit)]
     );
-    let story = story::tell(&TOPOLOGY, &record, &[Subject::Operation { tag }], &[]);
+    let story = story::build(&TOPOLOGY, &record, &[RowSubject::Operation { tag }], &[]);
     let effect = story.rows[0].acts[0].effect.as_ref().expect("the slot was applied");
     assert_eq!(effect.changes.iter().map(|change| change.after).collect::<Vec<_>>(), [7, 13]);
 }

@@ -9,9 +9,9 @@ const RULES = {
   B3: ["Exactly once", "Every transfer has an id, and its outcome is remembered under it. A repeated message changes nothing."],
   T1: ["One vote per shard", "A shard votes once on each transfer. The vote is an entry of its log and never changes."],
   T2: ["All or nothing", "A transfer is committed if and only if every shard that takes part voted YES. There is no other record of the decision, so none can be lost or disagree."],
-  T3: ["An answer at once", "The client hears the outcome as soon as every vote is known. Its next request travels behind the outcome, so it never meets its own locks."],
+  T3: ["An answer at once", "The client hears the outcome as soon as every vote is known. Its next request travels after the outcome, so it never meets its own locks."],
   T4: ["Anyone may finish", "If a transfer stays undecided, the leader of any shard that takes part collects the votes and finishes it. No coordinator is needed for that."],
-  T5: ["Locks end with the outcome", "Only the outcome ends a lock, never a time-out. Otherwise one server could free money that another one still counts on."],
+  T5: ["Locks end with the outcome", "Only the outcome ends a lock, never a timeout. Otherwise one server could free money that another one still counts on."],
   T6: ["Reads wait for locks", "A read waits for the outcome of every transfer that may have committed before it, so nobody sees half a transfer."],
   T7: ["Forget last", "A shard forgets a transfer only after every shard has carried out its outcome."],
   T8: ["Definite answers", "“Aborted” means that the transfer has not happened and never will. Whatever is not certain is reported as “unknown”."],
@@ -26,7 +26,7 @@ const REASONS = {
   "same-account": "sender and receiver are the same account",
   "invalid-amount": "the amount is not positive",
   "id-reused": "its id already belongs to another transfer",
-  "no-session": "the bank had no room for another client",
+  "no-session": "the bank had no capacity for another client",
   "not-reserved": "nothing is reserved under its key",
   "done-before": "the same was done before under this key",
   "in-doubt": "an earlier attempt with this key was undecided",
@@ -306,7 +306,7 @@ function executedText(tx) {
 function partsText(tx) {
   const { row } = tx;
   const who = [];
-  if (row.kind === "balance" && tx.shards.length > 0) who.push(["Coordinator", "passed the question on to the leader."]);
+  if (row.kind === "balance" && tx.shards.length > 0) who.push(["Coordinator", "passed the request on to the leader."]);
   else if (tx.death && tx.isCross) who.push(["Coordinator", "is a part of the client’s program. It asked the shards to vote, and died. It stores nothing itself, so nothing was lost with it."]);
   else if (tx.shards.length > 0) {
     who.push(["Coordinator", tx.isCross
@@ -462,7 +462,7 @@ function explain(tx, item) {
       ? ["The coordinator has heard from every shard, and all said YES. It does not write the decision down anywhere: the votes are the decision, and everybody who reads them comes to the same conclusion.", "T2"]
       : ["One NO is enough: no shard may move money that another one cannot give or take. A shard that said YES will release what it has locked.", "T2"];
     case "GivesUp": return [`No server of a shard that this ${row.kind === "balance" ? "read" : noun(row)} needs can reach a majority, so the coordinator does not wait for it. It keeps asking in the background, and uses the shard again once it has a leader.`, "T8"];
-    case "Probe": return ["The coordinator knows no leader of this shard, so it asks every server that it can reach. It repeats the question; the diagram shows the last time.", "T8"];
+    case "Probe": return ["The coordinator knows no leader of this shard, so it asks every server that it can reach. It repeats the request; the diagram shows the last one.", "T8"];
     case "NoQuorum": return [`${from} does not reach ${majority} servers, so it can neither lead nor name a leader.`, "T8"];
     case "ReadWaits": return [`The ${tx.blockers.length ? `read waits, because ${blockedText(tx)}` : "account is locked, so the read waits"}. That transfer may be committed already, so the balance might be an old one.`, "T6"];
     case "CatchUp": return [`${to} lacks slots that a majority has chosen. It stores and applies them in order, and so comes to the same balances.`, "P4"];
@@ -510,7 +510,7 @@ function explain(tx, item) {
     case "Refuse": return [`${from} has promised a higher ballot, so it ignores this one.`, "P1"];
     case "Resign": return [`${from} steps down in favour of ${to}, which can take over without waiting.`, null];
     case "Leads": return [`A majority has promised to follow ${from}. It first completes what earlier leaders left unfinished.`, "P2"];
-    case "Down": if (item.members[0].from < 0) return ["The coordinator stops for good. A shard that voted YES and lacks the outcome may neither commit nor abort on its own, so it keeps its locks until it learns the other votes.", "T4"];
+    case "Down": if (item.members[0].from < 0) return ["The coordinator stops permanently. A shard that voted YES and lacks the outcome may neither commit nor abort on its own, so it keeps its locks until it learns the other votes.", "T4"];
       return [`${from} reaches nobody any more. Its shard works as long as ${majority} servers are up.`, null];
     case "Up": return [`${from} is connected again, and fetches what it has missed.`, null];
     default: return ["", null];

@@ -59,13 +59,13 @@ use crate::base::types::{NodeId, Slot, Time};
 use crate::shard::{Event, Output, PeerMessage};
 
 /// The number of views that a server keeps for agreed slots that it has applied.
-const KEPT: usize = 8;
+const MAX_APPLIED_VIEWS: usize = 8;
 /// The number of views that a server keeps for agreed slots that it has not applied yet. A lagging
 /// server compares its digests with these reports once it reaches their slots.
-const AHEAD: usize = 1024;
+const MAX_FUTURE_VIEWS: usize = 1024;
 /// The maximum duration of a dispute, in election timeouts. A live server answers within one
 /// election timeout, but it may have to catch up first.
-const VERDICT_WAIT_ELECTIONS: u32 = 3;
+const DISPUTE_ELECTION_TIMEOUTS: u32 = 3;
 
 /// The reported digests, by server.
 type Reports = BTreeMap<NodeId, u64>;
@@ -81,21 +81,21 @@ pub struct Digests {
 
 /// The reports that this server has for one agreed slot, and the state of their exchange.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-struct View {
+struct DigestView {
     reports: Reports,
     /// The last view that each of the other servers has sent.
-    shown: BTreeMap<NodeId, Reports>,
+    peer_views: BTreeMap<NodeId, Reports>,
     /// Whether this view has been sent to all servers since it last gained this server's own
     /// report, or a report that reveals a difference.
     sent: bool,
     /// The time at which the dispute about this slot began, if one is open.
-    disputed: Option<Time>,
+    disputed_since: Option<Time>,
     /// Whether [`Event::DigestsDiffer`] has been emitted for this slot.
-    noted: bool,
+    difference_reported: bool,
 }
 
 /// The conclusion that a server draws from a view. See the module documentation.
-enum Finding {
+enum Conclusion {
     /// There are too few reports for a conclusion, and none of them differ.
     Open,
     Agreed(u64),
@@ -104,9 +104,9 @@ enum Finding {
     Disputed,
 }
 
-impl View {
-    fn judge(&self, me: NodeId, servers: usize) -> Finding {
-        let Some(mine) = self.reports.get(&me) else { return Finding::Open };
+impl DigestView {
+    fn conclude(&self, me: NodeId, servers: usize) -> Conclusion {
+        let Some(mine) = self.reports.get(&me) else { return Conclusion::Open };
         let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
         for digest in self.reports.values() {
             *counts.entry(*digest).or_default() += 1;
@@ -114,15 +114,15 @@ impl View {
         let most = counts.values().copied().max().unwrap_or(0);
         let majority = servers / 2 + 1;
         if counts[mine] >= majority {
-            Finding::Agreed(*mine)
+            Conclusion::Agreed(*mine)
         } else if most >= majority {
-            Finding::Outvoted
+            Conclusion::Outvoted
         } else if most + (servers - self.reports.len()) < majority {
-            Finding::Hopeless
+            Conclusion::Hopeless
         } else if counts.len() > 1 {
-            Finding::Disputed
+            Conclusion::Disputed
         } else {
-            Finding::Open
+            Conclusion::Open
         }
     }
 
@@ -136,7 +136,7 @@ impl View {
     fn backing(&self) -> usize {
         let backs =
             |(id, shown): &(&NodeId, &Reports)| self.reports.contains_key(id) && **shown == self.reports;
-        1 + self.shown.iter().filter(backs).count()
+        1 + self.peer_views.iter().filter(backs).count()
     }
 }
 
@@ -172,7 +172,7 @@ impl fmt::Display for Divergence {
                  it stops again, replace its disk, or its program if that is not the one of the others"
             }
             false => {
-                ", and no majority can be heard that tells which is right, so that all of these stop; start all servers \
+                ", and no reachable majority shows which is right, so that all of these stop; start all servers \
                  of the cluster, so that they compute their states anew from their logs; if some stop again, compare \
                  their disks and programs"
             }
@@ -184,57 +184,62 @@ impl std::error::Error for Divergence {}
 
 /// One server's part in comparing digests. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Comparison {
+pub(crate) struct DigestComparison {
     me: NodeId,
     /// The servers of the cluster, this one included.
     servers: Vec<NodeId>,
     /// Every multiple of this number is an agreed slot.
-    every: u64,
+    slot_interval: u64,
     /// The time between two transmissions of the latest view.
-    pace: Duration,
-    patience: Duration,
-    views: BTreeMap<Slot, View>,
+    resend_interval: Duration,
+    dispute_timeout: Duration,
+    views: BTreeMap<Slot, DigestView>,
     /// The last slot that this server applied.
     reached: Slot,
     /// Whether a report was added or received since the end of the last turn.
-    news: bool,
+    has_new_reports: bool,
     confirmed: Option<(Slot, u64)>,
     /// The time at which to resend the latest view to the servers that have not sent the same view.
-    repeat_due: Option<Time>,
+    resend_due: Option<Time>,
     /// The time at which the first open dispute ends.
     dispute_ends: Option<Time>,
     /// The slot of the last [`DigestComparison::report_early`], and the time at which that attempt
     /// expires.
-    hurried: (Slot, Time),
+    early_report: (Slot, Time),
 }
 
-impl Comparison {
-    pub(crate) fn new(me: NodeId, servers: Vec<NodeId>, timeouts: &Timeouts, every: u64) -> Comparison {
-        assert!(every > 0, "P4: some slot is an agreed one");
-        Comparison {
+impl DigestComparison {
+    pub(crate) fn new(
+        me: NodeId,
+        servers: Vec<NodeId>,
+        timeouts: &Timeouts,
+        slot_interval: u64,
+    ) -> DigestComparison {
+        assert!(slot_interval > 0, "P4: some slot is an agreed one");
+        DigestComparison {
             me,
             servers,
-            every,
-            pace: timeouts.heartbeat(),
-            patience: timeouts.election() * VERDICT_WAIT_ELECTIONS,
+            slot_interval,
+            resend_interval: timeouts.heartbeat(),
+            dispute_timeout: timeouts.election() * DISPUTE_ELECTION_TIMEOUTS,
             views: BTreeMap::new(),
             reached: Slot::ZERO,
-            news: false,
+            has_new_reports: false,
             confirmed: None,
-            repeat_due: None,
+            resend_due: None,
             dispute_ends: None,
-            hurried: Default::default(),
+            early_report: Default::default(),
         }
     }
 
     /// Sets the distance between regular agreed slots. Must be called before the first report.
-    pub(crate) fn with_every(self, every: u64) -> Comparison {
-        Comparison { every, ..self }
+    pub(crate) fn with_slot_interval(self, slot_interval: u64) -> DigestComparison {
+        DigestComparison { slot_interval, ..self }
     }
 
     /// Sets the time between two transmissions of the latest view.
-    pub(crate) fn set_pace(&mut self, pace: Duration) {
-        self.pace = pace;
+    pub(crate) fn set_resend_interval(&mut self, resend_interval: Duration) {
+        self.resend_interval = resend_interval;
     }
 
     /// The last agreed slot at which a majority had this server's digest, and the digest.
@@ -250,14 +255,14 @@ impl Comparison {
 
     /// The time at which [`DigestComparison::turn_end`] should be called next.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
-        self.repeat_due.into_iter().chain(self.dispute_ends).min()
+        self.resend_due.into_iter().chain(self.dispute_ends).min()
     }
 
     /// Handles a slot that this server has applied. `digest` is the digest of the state after the
     /// slot.
     pub(crate) fn applied(&mut self, slot: Slot, digest: u64) {
         self.reached = slot;
-        if slot.0.is_multiple_of(self.every) || self.views.contains_key(&slot) {
+        if slot.0.is_multiple_of(self.slot_interval) || self.views.contains_key(&slot) {
             self.report(slot, digest);
         }
     }
@@ -268,7 +273,7 @@ impl Comparison {
         if slot > Slot::ZERO {
             self.reached = slot;
             self.views.entry(slot).or_default().reports.insert(self.me, digest);
-            self.news = true;
+            self.has_new_reports = true;
             self.trim();
         }
     }
@@ -277,10 +282,10 @@ impl Comparison {
     /// early report is open at a time, because several would evict each other's views before the
     /// peers answer. The peers may already have passed `slot`, so an early report stays open for at
     /// most one election timeout.
-    pub(crate) fn hurry(&mut self, now: Time, slot: Slot, digest: u64) {
-        let (open, until) = self.hurried;
+    pub(crate) fn report_early(&mut self, now: Time, slot: Slot, digest: u64) {
+        let (open, until) = self.early_report;
         if until <= now || self.confirmed.is_some_and(|(confirmed, _)| open <= confirmed) {
-            self.hurried = (slot, now + self.patience / VERDICT_WAIT_ELECTIONS);
+            self.early_report = (slot, now + self.dispute_timeout / DISPUTE_ELECTION_TIMEOUTS);
             self.report(slot, digest);
             // A peer may have restarted since it sent this view.
             self.views.entry(slot).and_modify(|view| view.sent = false);
@@ -297,14 +302,14 @@ impl Comparison {
     }
 
     /// Handles a report from another server.
-    pub(crate) fn hear(&mut self, from: NodeId, m: &Digests, out: &mut Output) {
-        if m.slot == Slot::ZERO || from == self.me || !self.servers.contains(&from) {
+    pub(crate) fn on_report(&mut self, from: NodeId, message: &Digests, out: &mut Output) {
+        if message.slot == Slot::ZERO || from == self.me || !self.servers.contains(&from) {
             return;
         }
-        self.news = true;
-        let view = self.views.entry(m.slot).or_default();
+        self.has_new_reports = true;
+        let view = self.views.entry(message.slot).or_default();
         let known = view.reports.len();
-        for (server, digest) in &m.reports {
+        for (server, digest) in &message.reports {
             if *server == from {
                 // The sender may have restarted and corrected its state.
                 view.reports.insert(from, *digest);
@@ -312,23 +317,23 @@ impl Comparison {
                 view.reports.entry(*server).or_insert(*digest);
             }
         }
-        view.shown.insert(from, m.reports.clone());
+        view.peer_views.insert(from, message.reports.clone());
         if view.reports.len() != known && view.differs() {
             view.sent = false;
         }
-        if m.asks {
-            tell(m.slot, view, [from], false, out);
+        if message.asks {
+            send_view(message.slot, view, [from], false, out);
         }
         self.trim();
     }
 
     fn trim(&mut self) {
         let ahead = self.views.range(self.reached.next()..).count();
-        for _ in KEPT..self.views.len() - ahead {
+        for _ in MAX_APPLIED_VIEWS..self.views.len() - ahead {
             self.views.pop_first();
         }
         // The highest slots are dropped, so that the next ones can be compared without a gap.
-        for _ in AHEAD..ahead {
+        for _ in MAX_FUTURE_VIEWS..ahead {
             self.views.pop_last();
         }
     }
@@ -337,22 +342,22 @@ impl Comparison {
     /// arrive.
     pub(crate) fn resume(&mut self) {
         for view in self.views.values_mut() {
-            view.disputed = None;
+            view.disputed_since = None;
         }
-        self.news = true;
+        self.has_new_reports = true;
     }
 
     /// Ends a turn: draws a conclusion from each view, and sends reports.
     pub(crate) fn turn_end(&mut self, now: Time, out: &mut Output) {
         let due = self.next_deadline().is_some_and(|due| due <= now);
-        if !std::mem::take(&mut self.news) && !due {
+        if !std::mem::take(&mut self.has_new_reports) && !due {
             return;
         }
         self.dispute_ends = None;
         let majority = self.servers.len() / 2 + 1;
         let mut stop = None;
         for (slot, view) in &self.views {
-            if let Finding::Agreed(digest) = view.judge(self.me, self.servers.len())
+            if let Conclusion::Agreed(digest) = view.conclude(self.me, self.servers.len())
                 && self.confirmed.is_none_or(|(confirmed, _)| confirmed < *slot)
             {
                 self.confirmed = Some((*slot, digest));
@@ -364,21 +369,21 @@ impl Comparison {
         for (slot, view) in &mut self.views {
             // The servers of the majority emit the event too, because an outvoted server stops at
             // once.
-            if view.reports.contains_key(&self.me) && view.differs() && !view.noted {
-                view.noted = true;
+            if view.reports.contains_key(&self.me) && view.differs() && !view.difference_reported {
+                view.difference_reported = true;
                 out.events.push(Event::DigestsDiffer { slot: *slot });
             }
-            let finding =
-                if *slot <= settled { Finding::Open } else { view.judge(self.me, self.servers.len()) };
-            if !matches!(finding, Finding::Disputed) {
-                view.disputed = None;
+            let conclusion =
+                if *slot <= settled { Conclusion::Open } else { view.conclude(self.me, self.servers.len()) };
+            if !matches!(conclusion, Conclusion::Disputed) {
+                view.disputed_since = None;
             }
-            match finding {
-                Finding::Open | Finding::Agreed(_) => {}
-                Finding::Outvoted => stop = stop.or(Some((*slot, true))),
-                Finding::Hopeless => stop = stop.or(Some((*slot, false))),
-                Finding::Disputed => {
-                    let ends = *view.disputed.get_or_insert(now) + self.patience;
+            match conclusion {
+                Conclusion::Open | Conclusion::Agreed(_) => {}
+                Conclusion::Outvoted => stop = stop.or(Some((*slot, true))),
+                Conclusion::Hopeless => stop = stop.or(Some((*slot, false))),
+                Conclusion::Disputed => {
+                    let ends = *view.disputed_since.get_or_insert(now) + self.dispute_timeout;
                     if now < ends {
                         self.dispute_ends = Some(self.dispute_ends.map_or(ends, |e| e.min(ends)));
                     } else if view.backing() >= majority {
@@ -396,27 +401,27 @@ impl Comparison {
     fn send(&mut self, now: Time, out: &mut Output) {
         let me = self.me;
         let peers = self.peers();
-        let reported = |view: &View| view.reports.contains_key(&me);
+        let reported = |view: &DigestView| view.reports.contains_key(&me);
         for (slot, view) in self.views.iter_mut().filter(|(_, view)| reported(view) && !view.sent) {
             view.sent = true;
-            self.repeat_due = Some(now + self.pace);
-            tell(*slot, view, peers.iter().copied(), false, out);
+            self.resend_due = Some(now + self.resend_interval);
+            send_view(*slot, view, peers.iter().copied(), false, out);
         }
         let latest = self.views.iter().rfind(|(_, view)| reported(view));
         let Some((slot, view)) = latest else {
-            self.repeat_due = None;
+            self.resend_due = None;
             return;
         };
-        let behind: Vec<NodeId> =
-            peers.into_iter().filter(|peer| view.shown.get(peer) != Some(&view.reports)).collect();
-        self.repeat_due = match self.repeat_due {
-            _ if behind.is_empty() => None,
+        let unsynced_peers: Vec<NodeId> =
+            peers.into_iter().filter(|peer| view.peer_views.get(peer) != Some(&view.reports)).collect();
+        self.resend_due = match self.resend_due {
+            _ if unsynced_peers.is_empty() => None,
             Some(due) if due > now => Some(due),
             due => {
                 if due.is_some() {
-                    tell(*slot, view, behind, true, out);
+                    send_view(*slot, view, unsynced_peers, true, out);
                 }
-                Some(now + self.pace)
+                Some(now + self.resend_interval)
             }
         };
     }
@@ -425,7 +430,7 @@ impl Comparison {
     /// keep running.
     fn stop(&self, slot: Slot, outvoted: bool, out: &mut Output) {
         let view = &self.views[&slot];
-        tell(slot, view, self.peers(), false, out);
+        send_view(slot, view, self.peers(), false, out);
         let mine = view.reports[&self.me];
         let others =
             view.reports.iter().filter(|(_, digest)| **digest != mine).map(|(id, digest)| (*id, *digest));
@@ -443,7 +448,13 @@ impl Comparison {
     }
 }
 
-fn tell(slot: Slot, view: &View, to: impl IntoIterator<Item = NodeId>, asks: bool, out: &mut Output) {
+fn send_view(
+    slot: Slot,
+    view: &DigestView,
+    to: impl IntoIterator<Item = NodeId>,
+    asks: bool,
+    out: &mut Output,
+) {
     let message = PeerMessage::Digests(Digests { slot, reports: view.reports.clone(), asks });
     out.peers.extend(to.into_iter().map(|peer| (peer, message.clone())));
 }

@@ -11,14 +11,14 @@ fn timeouts() -> Timeouts {
     Timeouts::default()
 }
 
-fn patience() -> Duration {
-    timeouts().election() * VERDICT_WAIT_ELECTIONS
+fn dispute_timeout() -> Duration {
+    timeouts().election() * DISPUTE_ELECTION_TIMEOUTS
 }
 
 /// The servers of one cluster, and the messages in flight.
 struct World {
     now: Time,
-    servers: BTreeMap<NodeId, Comparison>,
+    servers: BTreeMap<NodeId, DigestComparison>,
     stopped: BTreeMap<NodeId, Divergence>,
     /// Sender, receiver, message, and whether it answers another one.
     wire: Vec<(NodeId, NodeId, PeerMessage, bool)>,
@@ -29,7 +29,7 @@ struct World {
 impl World {
     fn new(n: u16) -> World {
         let ids: Vec<NodeId> = (1..=n).map(NodeId).collect();
-        let server = |id: &NodeId| (*id, Comparison::new(*id, ids.clone(), &timeouts(), 4));
+        let server = |id: &NodeId| (*id, DigestComparison::new(*id, ids.clone(), &timeouts(), 4));
         let servers = ids.iter().map(server).collect();
         World {
             now: Time(1_000_000),
@@ -40,7 +40,7 @@ impl World {
         }
     }
 
-    fn turn(&mut self, id: u16, act: impl FnOnce(&mut Comparison, &mut Output)) {
+    fn turn(&mut self, id: u16, act: impl FnOnce(&mut DigestComparison, &mut Output)) {
         let id = NodeId(id);
         let Some(server) = self.servers.get_mut(&id) else { return };
         let mut out = Output::default();
@@ -64,7 +64,7 @@ impl World {
         let (from, to, message, _) = self.wire.remove(n);
         let PeerMessage::Digests(m) = message else { panic!("only digests are sent here") };
         let left = self.wire.len();
-        self.turn(to.0, |server, out| server.hear(from, &m, out));
+        self.turn(to.0, |server, out| server.on_report(from, &m, out));
         for sent in &mut self.wire[left..] {
             sent.3 = true;
         }
@@ -87,7 +87,7 @@ impl World {
             self.now = at;
             self.turn(id, |_, _| {});
             assert!(
-                self.servers.get(&NodeId(id)).and_then(Comparison::next_deadline) != Some(at),
+                self.servers.get(&NodeId(id)).and_then(DigestComparison::next_deadline) != Some(at),
                 "S{id} spins"
             );
             self.deliver_all();
@@ -165,9 +165,9 @@ fn of_three_the_odd_one_out_stops_and_nobody_else_in_every_order() {
             stop.outvoted && stop.others.iter().map(|(id, _)| id.0).eq([1, 3]) && stop.slot == SLOT,
             "{stop:?}"
         );
-        world.pass(patience() * 2);
+        world.pass(dispute_timeout() * 2);
         assert_eq!((world.stopped(), world.silent()), (vec![2], vec![]));
-        let confirmed: Vec<_> = world.servers.values().map(Comparison::confirmed).collect();
+        let confirmed: Vec<_> = world.servers.values().map(DigestComparison::confirmed).collect();
         assert_eq!(confirmed, [Some((SLOT, RIGHT)); 2]);
     });
     assert!(runs > 1000, "only {runs} orders");
@@ -214,7 +214,7 @@ fn of_five_a_minority_stops_whatever_it_agrees_on() {
         let wrong: Vec<u16> = (1..=5).filter(|id| digests[usize::from(*id) - 1] != RIGHT).collect();
         assert_eq!(world.stopped(), wrong, "{digests:?}");
         assert!(world.stopped.values().all(|stop| stop.outvoted));
-        world.pass(patience() * 2);
+        world.pass(dispute_timeout() * 2);
         assert_eq!((world.stopped(), world.silent()), (wrong, vec![]));
     }
 }
@@ -226,14 +226,14 @@ fn of_five_without_a_majority_all_stop() {
         let mut digests = [RIGHT, RIGHT, WRONG, WRONG, 5];
         digests.rotate_left(next(&mut seed) % 5);
         let mut world = run(&digests, false, |options| next(&mut seed) % options);
-        world.pass(patience() + timeouts().heartbeat());
+        world.pass(dispute_timeout() + timeouts().heartbeat());
         assert_eq!(world.stopped(), [1, 2, 3, 4, 5]);
     }
 }
 
 /// All reports are lost at first. The resent ones arrive.
 #[test]
-fn what_is_lost_is_said_again() {
+fn lost_reports_are_resent() {
     for digests in [[RIGHT, RIGHT, RIGHT], [RIGHT, RIGHT, WRONG]] {
         let mut world = World::new(3);
         for (id, digest) in (1..).zip(digests) {
@@ -252,7 +252,7 @@ fn two_that_differ_while_the_third_is_down_wait_in_silence_and_stop() {
     let mut world = World::new(3);
     world.apply(1, SLOT, RIGHT);
     world.apply(2, SLOT, WRONG);
-    world.pass(patience() - timeouts().heartbeat());
+    world.pass(dispute_timeout() - timeouts().heartbeat());
     assert_eq!((world.stopped(), world.silent()), (vec![], vec![1, 2]));
     world.pass(timeouts().heartbeat() * 2);
     assert_eq!(world.stopped(), [1, 2]);
@@ -266,22 +266,22 @@ fn a_third_that_catches_up_in_time_settles_it() {
         let mut world = World::new(3);
         world.apply(1, SLOT, RIGHT);
         world.apply(2, SLOT, WRONG);
-        world.pass(patience() - timeouts().heartbeat());
+        world.pass(dispute_timeout() - timeouts().heartbeat());
         world.apply(3, SLOT, digest);
-        world.pass(patience());
+        world.pass(dispute_timeout());
         assert_eq!((world.stopped(), world.silent()), (vec![wrong], vec![]));
     }
 }
 
 /// S1 and S3 agree, but the link between them is broken. S2 is wrong and reaches both.
 #[test]
-fn what_two_cannot_tell_each_other_the_third_tells_them() {
+fn a_third_server_relays_reports_around_a_broken_link() {
     let mut world = World::new(3);
     world.broken = vec![(1, 3)];
     for (id, digest) in [(1, RIGHT), (3, RIGHT), (2, WRONG)] {
         world.apply(id, SLOT, digest);
     }
-    world.pass(patience() * 2);
+    world.pass(dispute_timeout() * 2);
     assert_eq!((world.stopped(), world.silent()), (vec![2], vec![]));
     assert!(world.servers.values().all(|s| s.confirmed() == Some((SLOT, RIGHT))));
 }
@@ -289,7 +289,7 @@ fn what_two_cannot_tell_each_other_the_third_tells_them() {
 /// S3 is wrong and can reach only S2. Agreed slots follow each other so fast that no report is ever
 /// resent.
 #[test]
-fn under_load_news_gets_around_a_link_that_is_cut() {
+fn under_load_reports_are_relayed_around_a_broken_link() {
     let mut world = World::new(3);
     world.broken = vec![(1, 3)];
     for (id, digest) in [(2, RIGHT), (3, WRONG), (1, RIGHT)] {
@@ -311,7 +311,7 @@ fn one_wrong_server_never_stops_both_of_two_that_agree() {
             world.apply(id, SLOT, digest);
         }
         let loss = [next(&mut seed) % 100, 85 + next(&mut seed) % 16][next(&mut seed) % 2];
-        let end = world.now + patience() * 3;
+        let end = world.now + dispute_timeout() * 3;
         while world.now < end {
             while !world.wire.is_empty() {
                 let n = next(&mut seed) % world.wire.len();
@@ -337,7 +337,7 @@ fn one_wrong_server_never_stops_both_of_two_that_agree() {
 /// A server that is disconnected right after it received a differing report does not stop, and
 /// serves clients again.
 #[test]
-fn nobody_stops_over_what_a_majority_has_not_shown() {
+fn no_server_stops_over_a_view_that_no_majority_has_sent() {
     let mut world = World::new(3);
     world.apply(2, SLOT, WRONG);
     world.apply(1, SLOT, RIGHT);
@@ -345,38 +345,38 @@ fn nobody_stops_over_what_a_majority_has_not_shown() {
     world.wire.clear();
     world.broken = vec![(1, 2), (1, 3)];
     assert_eq!(world.silent(), [1]);
-    world.pass(patience() * 2);
+    world.pass(dispute_timeout() * 2);
     assert_eq!((world.stopped(), world.silent()), (vec![], vec![]));
     world.broken.clear();
     world.apply(3, SLOT, RIGHT);
-    world.pass(patience());
+    world.pass(dispute_timeout());
     assert_eq!(world.stopped(), [2]);
 }
 
 /// S2 was wrong, restarts and is right. Its new report replaces the old one.
 #[test]
-fn who_starts_again_may_be_right() {
+fn a_restarted_server_replaces_its_wrong_report() {
     let mut world = World::new(3);
     world.apply(1, SLOT, RIGHT);
     world.apply(2, SLOT, WRONG);
     world.deliver_all();
     assert_eq!(world.silent(), [1, 2]);
     let ids = (1..=3).map(NodeId).collect();
-    world.servers.insert(NodeId(2), Comparison::new(NodeId(2), ids, &timeouts(), 4));
+    world.servers.insert(NodeId(2), DigestComparison::new(NodeId(2), ids, &timeouts(), 4));
     world.apply(2, SLOT, RIGHT);
-    world.pass(patience() * 2);
+    world.pass(dispute_timeout() * 2);
     assert_eq!((world.stopped(), world.silent()), (vec![], vec![]));
     assert_eq!(world.servers[&NodeId(1)].confirmed(), Some((SLOT, RIGHT)));
 }
 
 #[test]
-fn a_server_that_stood_still_gives_the_others_their_time_anew() {
+fn a_resumed_server_restarts_the_dispute_timeout() {
     let mut world = World::new(3);
     world.apply(1, SLOT, RIGHT);
     world.apply(2, SLOT, WRONG);
     world.deliver_all();
     world.servers.remove(&NodeId(2));
-    world.now = world.now + patience() * 3;
+    world.now = world.now + dispute_timeout() * 3;
     world.turn(1, |server, _| server.resume());
     assert_eq!((world.stopped(), world.silent()), (vec![], vec![1]));
 }
@@ -416,65 +416,65 @@ fn a_server_that_lags_compares_with_what_others_reported_before() {
     world.deliver_all();
     let reports = Reports::from([(NodeId(2), 0)]);
     let before_the_log = Digests { slot: Slot::ZERO, reports: reports.clone(), asks: true };
-    world.turn(3, |server, out| server.hear(NodeId(2), &before_the_log, out));
+    world.turn(3, |server, out| server.on_report(NodeId(2), &before_the_log, out));
     let stranger = Digests { slot: Slot(404), reports, asks: true };
-    world.turn(3, |server, out| server.hear(NodeId(9), &stranger, out));
+    world.turn(3, |server, out| server.on_report(NodeId(9), &stranger, out));
     let kept: Vec<usize> = world.servers.values().map(|s| s.views.len()).collect();
-    assert_eq!(kept, [KEPT, KEPT, 100]);
+    assert_eq!(kept, [MAX_APPLIED_VIEWS, MAX_APPLIED_VIEWS, 100]);
     for n in 1..=100 {
         world.apply(3, Slot(4 * n), if n < 97 { n } else { WRONG });
         let Some(server) = world.servers.get(&NodeId(3)) else { break };
         assert_eq!(server.confirmed(), Some((Slot(4 * n), n)));
-        assert!(server.views.len() <= 100 - n as usize + KEPT);
+        assert!(server.views.len() <= 100 - n as usize + MAX_APPLIED_VIEWS);
     }
     assert_eq!(world.stopped(), [3]);
     assert_eq!(world.stopped[&NodeId(3)].agreed, Some(Slot(4 * 96)));
     assert_eq!(world.stopped[&NodeId(3)].slot, Slot(4 * 97));
     for n in 1000..5000 {
         let m = Digests { slot: Slot(4 * n), reports: Reports::from([(NodeId(2), n)]), asks: false };
-        world.turn(1, |server, out| server.hear(NodeId(2), &m, out));
+        world.turn(1, |server, out| server.on_report(NodeId(2), &m, out));
     }
-    assert_eq!(world.servers[&NodeId(1)].views.len(), KEPT + AHEAD);
+    assert_eq!(world.servers[&NodeId(1)].views.len(), MAX_APPLIED_VIEWS + MAX_FUTURE_VIEWS);
 }
 
 /// S3 agrees with S1 at a later slot, and S1 never receives S3's report for the earlier one, for
 /// example because S3 has restarted since. S2 is wrong, and S3 has already stopped because of that.
 /// S1 must not stop too, or no server would be left.
 #[test]
-fn what_a_majority_agrees_on_later_settles_what_differed_before() {
+fn a_later_agreement_settles_an_earlier_difference() {
     let mut world = World::new(3);
     world.apply(1, Slot(4), RIGHT);
     let wrong = Digests { slot: Slot(4), reports: Reports::from([(NodeId(2), WRONG)]), asks: false };
-    world.turn(1, |server, out| server.hear(NodeId(2), &wrong, out));
+    world.turn(1, |server, out| server.on_report(NodeId(2), &wrong, out));
     assert!(world.servers[&NodeId(1)].is_silent());
     world.apply(1, Slot(8), RIGHT);
     let right = Digests { slot: Slot(8), reports: Reports::from([(NodeId(3), RIGHT)]), asks: false };
-    world.turn(1, |server, out| server.hear(NodeId(3), &right, out));
+    world.turn(1, |server, out| server.on_report(NodeId(3), &right, out));
     assert!(!world.servers[&NodeId(1)].is_silent());
     // S2 sends exactly S1's view of the first slot, for as long as S1 waits.
     let shown = Reports::from([(NodeId(1), RIGHT), (NodeId(2), WRONG)]);
     let shown = Digests { slot: Slot(4), reports: shown, asks: false };
     for _ in 0..2 {
-        world.turn(1, |server, out| server.hear(NodeId(2), &shown, out));
-        world.now = world.now + patience();
+        world.turn(1, |server, out| server.on_report(NodeId(2), &shown, out));
+        world.now = world.now + dispute_timeout();
     }
     world.turn(1, |_, _| ());
     assert!(world.stopped.is_empty());
 }
 
 #[test]
-fn a_hurried_report_is_repeated_for_a_peer_that_has_restarted() {
+fn an_early_report_is_resent_to_a_peer_that_has_restarted() {
     let mut world = World { broken: vec![(1, 3), (2, 3)], ..World::new(3) };
     let hurry = |world: &mut World| {
         let now = world.now;
-        world.turn(1, |server, _| server.hurry(now, Slot(7), RIGHT));
-        world.pass(patience());
+        world.turn(1, |server, _| server.report_early(now, Slot(7), RIGHT));
+        world.pass(dispute_timeout());
     };
     // S2 lags. It sends the same view as S1, and then loses it in a restart.
     hurry(&mut world);
     world.servers.insert(NodeId(2), World::new(3).servers[&NodeId(2)].clone());
     hurry(&mut world);
     world.apply(2, Slot(7), RIGHT);
-    world.pass(patience());
+    world.pass(dispute_timeout());
     assert_eq!(world.servers[&NodeId(1)].confirmed(), Some((Slot(7), RIGHT)));
 }

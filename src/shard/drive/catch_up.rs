@@ -3,7 +3,7 @@
 
 use std::io::ErrorKind;
 
-use crate::bank::{Image, Verifier};
+use crate::bank::{ImageVerifier, StateImage};
 use crate::base::config::Topology;
 use crate::base::types::{ShardId, SnapshotInfo, Time, Value};
 use crate::paxos::ReadLog;
@@ -76,18 +76,18 @@ fn read_log(wal: &impl StableLog, read: ReadLog, out: &mut Output) -> Input {
 /// An image of the bank whose digest is verified while it is written as a snapshot. The check is
 /// needed because the log before a snapshot is deleted once the snapshot is durable.
 #[derive(Debug)]
-pub(crate) struct Checked {
-    image: Image,
-    verifier: Verifier,
+pub(crate) struct VerifiedImage {
+    image: StateImage,
+    verifier: ImageVerifier,
 }
 
-impl Checked {
-    pub(crate) fn new(image: Image, topology: &Topology, shard: ShardId) -> Checked {
-        Checked { verifier: Verifier::new(image.info(), topology, shard), image }
+impl VerifiedImage {
+    pub(crate) fn new(image: StateImage, topology: &Topology, shard: ShardId) -> VerifiedImage {
+        VerifiedImage { verifier: ImageVerifier::new(image.info(), topology, shard), image }
     }
 }
 
-impl Pieces for Checked {
+impl Pieces for VerifiedImage {
     fn info(&self) -> SnapshotInfo {
         self.image.info()
     }

@@ -21,12 +21,12 @@ use crate::base::config::limits;
 use crate::base::types::{ClientId, NodeId, Origin, Record, Time};
 use crate::paxos::disk_space::record_bytes;
 use crate::paxos::{self, Message};
-use crate::shard::witness::{DiskMark, Memory, Start, Testimony};
+use crate::shard::witness::{DiskMark, Memory, Testimony, WitnessStart};
 use crate::shard::{self, Divergence, Input, Output, PeerMessage, Shard};
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::{CommitStats, Disk, StableLog, Wal};
 
-pub(crate) use catch_up::Checked;
+pub(crate) use catch_up::VerifiedImage;
 use catch_up::{read_entries, read_pieces, report_snapshot};
 pub(crate) use restart::load;
 pub use restart::{ServerConfig, restore};
@@ -36,9 +36,9 @@ pub use restart::{ServerConfig, restore};
 pub trait Ports {
     /// Sends a message to another server of the cluster.
     fn peer(&mut self, to: NodeId, message: &PeerMessage);
-    fn client(&mut self, to: ClientId, response: Response);
+    fn client(&mut self, to: ClientId, response: ShardResponse);
     /// Sends a request to a server of another cluster, in the role of a client.
-    fn remote(&mut self, to: NodeId, request: Request);
+    fn remote(&mut self, to: NodeId, request: ShardRequest);
     /// Sends a testimony to any server of the bank. Only a [witness](make_witness) produces
     /// testimonies.
     fn testimony(&mut self, _to: NodeId, _testimony: Testimony) {}
@@ -67,7 +67,7 @@ pub fn turn(
 ) -> std::io::Result<()> {
     let mut out = Output::default();
     let inputs: Vec<Input> = inputs.into_iter().collect();
-    let demand = inputs.iter().map(|input| input.demand(shard.limits())).sum();
+    let demand = inputs.iter().map(|input| input.space_demand(shard.limits())).sum();
     reserve_space(now, shard, wal, demand, &mut out)?;
     report_snapshot(now, shard, wal, &mut out);
     shard.step_all(now, inputs, &mut out);
@@ -91,7 +91,10 @@ pub fn turn(
         reserve_for_own_messages(now, shard, wal, &round.paxos, &mut out)?;
         if let Some((image, foreign)) = round.snapshot {
             // This comes after the sync, because the log must hold the slots after the snapshot.
-            wal.begin_snapshot(Box::new(Checked::new(image, shard.topology(), shard.shard())), foreign)?;
+            wal.begin_snapshot(
+                Box::new(VerifiedImage::new(image, shard.topology(), shard.shard())),
+                foreign,
+            )?;
         }
         let mut stepped = release(now, shard, round.paxos.after, ports, &mut out);
         stepped |= read_entries(now, shard, wal, round.paxos.reads, &mut out);
@@ -216,19 +219,24 @@ fn reserve_space(
     demand: u64,
     out: &mut Output,
 ) -> std::io::Result<()> {
-    let again = shard.replica().asks_for_space(now);
-    let room = wal.secure(shard.demand() + demand, again)?;
-    shard.step(now, Input::FreeSpace(room), out);
+    let retry_full_disk = shard.replica().asks_for_space(now);
+    let free_space = wal.reserve(shard.space_demand() + demand, retry_full_disk)?;
+    shard.step(now, Input::FreeSpace(free_space), out);
     Ok(())
 }
 
 /// Makes a restored server a witness for its own cluster, and for the `reach` nearest clusters on
 /// either side (W4). The driver must call [`store_witness_memory`] after each turn.
-pub(crate) fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
-    let (incarnation, origin) = wal.counts_as();
+pub(crate) fn make_witness<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
+    let (incarnation, origin) = wal.current_incarnation();
     let (reincarnation, bytes) = wal.memory();
     let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
-    shard.with_witness(Start { memory: Memory::decode(reincarnation, bytes), disk, process: random, reach })
+    shard.with_witness(WitnessStart {
+        memory: Memory::decode(reincarnation, bytes),
+        disk,
+        process: random,
+        reach,
+    })
 }
 
 /// Reports to the server's witness how far the log is synced, and stores the witness's memory if
@@ -237,9 +245,10 @@ pub(crate) fn watch<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16
 /// # Errors
 ///
 /// Fails if the disk failed. The server must then stop.
-pub(crate) fn remember<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io::Result<()> {
+pub(crate) fn store_witness_memory<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io::Result<()> {
     let Some(witness) = shard.witness_mut() else { return Ok(()) };
-    witness.remember(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
+    witness
+        .store_if_due(wal.synced_bytes(), |memory| wal.store_memory(memory.reincarnation(), &memory.encode()))
 }
 
 /// Records the decided slot when a server shuts down cleanly, unless its disk is full. A running
@@ -251,7 +260,7 @@ pub(crate) fn remember<D: Disk>(shard: &mut Shard, wal: &mut Wal<D>) -> std::io:
 /// Fails if the disk failed.
 pub(crate) fn save_decided(shard: &Shard, wal: &mut impl StableLog) -> std::io::Result<()> {
     if let Some(slot) = shard.replica().unsaved_decided()
-        && wal.secure(limits::RECORD_BYTES, false)?.is_none()
+        && wal.reserve(limits::RECORD_BYTES, false)?.is_none()
     {
         wal.append(&Record::Decided(slot));
         wal.commit()?;

@@ -1,11 +1,11 @@
 //! Restores a server from its disk.
 
-use crate::bank::{Bank, Effects, ImageError, Incoming, command};
+use crate::bank::{Bank, ImageError, IncomingImage, SlotEffects, command};
 use crate::base::config::{Limits, Timeouts, Topology, limits};
 use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
 use crate::paxos::{DurableState, Membership, RejoinCodec, Replica};
-use crate::shard::{CommitList, Replayed, Shard, SnapshotSchedule, Tail};
-use crate::wal::{Recovered, StableLog, StorageError};
+use crate::shard::{CommitList, JournalTail, ReplayedParts, Shard, SnapshotSchedule};
+use crate::wal::{RecoveredLog, StableLog, StorageError};
 
 fn io_error(source: std::io::Error) -> StorageError {
     StorageError::Io { file: "the write-ahead log".into(), doing: "reading it back", source }
@@ -20,7 +20,7 @@ pub(crate) fn load(
 ) -> Result<Bank, StorageError> {
     let Some(info) = snapshot else { return Ok(Bank::new(topology, id)) };
     let refused = |error| refused_snapshot(info.slot, error);
-    let mut incoming = Incoming::new(info, &topology, id).map_err(refused)?;
+    let mut incoming = IncomingImage::new(info, &topology, id).map_err(refused)?;
     while let Some(n) = incoming.wanted() {
         let piece = read_piece(info.slot, n).map_err(io_error)?;
         if !incoming.push(&piece.unwrap_or_default()) {
@@ -44,14 +44,14 @@ fn refused_snapshot(slot: Slot, error: ImageError) -> StorageError {
 /// agreed slot (at which servers compare digests) and its digest.
 fn replay(
     bank: &mut Bank,
-    replayed: &mut Replayed,
+    replayed: &mut ReplayedParts,
     decided: Slot,
     config: ServerConfig,
     wal: &impl StableLog,
 ) -> Result<Option<(Slot, u64)>, StorageError> {
-    let Replayed { snapshot_schedule, commit_list, tail } = replayed;
+    let ReplayedParts { snapshot_schedule, commit_list, tail } = replayed;
     let digest_slots = config.limits.digest_slots;
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     let agreed = |bank: &Bank| {
         let slot = bank.applied();
         (slot > Slot::ZERO && slot.0.is_multiple_of(digest_slots)).then(|| (slot, bank.digest()))
@@ -113,19 +113,19 @@ pub fn restore(
     now: Time,
     random: u64,
     wal: &mut impl StableLog,
-    recovered: Recovered,
+    recovered: RecoveredLog,
 ) -> Result<Shard, StorageError> {
     let ServerConfig { server: me, topology, timeouts, limits, .. } = config;
     let id = topology.roster().shard_of(me);
     let mut bank =
         load(topology, id, recovered.snapshot, |slot, n| wal.read_piece(slot, n))?.with_limits(&limits);
     bank.check_rules().map_err(|newer_rules| StorageError::Unusable(newer_rules.to_string()))?;
-    let mut replayed = Replayed {
+    let mut replayed = ReplayedParts {
         snapshot_schedule: SnapshotSchedule::new(&limits, &bank),
-        commit_list: CommitList::new(recovered.noted.max(bank.applied()), limits.digest_slots),
-        tail: Tail::default(),
+        commit_list: CommitList::new(recovered.commits_listed_to.max(bank.applied()), limits.digest_slots),
+        tail: JournalTail::default(),
     };
-    replayed.tail.jump(Slot::ZERO, bank.ledger().head());
+    replayed.tail.skip_to_snapshot(Slot::ZERO, bank.ledger().head());
     let agreed = replay(&mut bank, &mut replayed, recovered.decided, config, wal)?;
     // P2: the votes of a server follow its decided slot without a gap.
     let expected = (recovered.decided.0 + 1..).map(Slot);
@@ -140,7 +140,7 @@ pub fn restore(
     let votes = recovered.votes.into_iter().map(|(_, ballot, value)| (ballot, value)).collect();
     let servers = topology.roster().servers_of(id).collect();
     let restored = DurableState { promised: recovered.promised, decided: recovered.decided, votes };
-    let codec = RejoinCodec { read: command::rejoined, write: command::let_in };
+    let codec = RejoinCodec { read: command::rejoined, write: command::rejoin_value };
     let disk = Membership::new(me, recovered.incarnation, recovered.origin, codec);
     let members = bank.members().iter().map(|(server, member)| (*server, *member));
     let replica = Replica::new(me, servers, timeouts, now, random, restored).with_loss(recovered.loss);

@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::bank::command::{self, Command, Intent};
 use crate::bank::numbered::commit_list;
-use crate::bank::{Committed, ImageError, Verifier};
+use crate::bank::{Committed, ImageError, ImageVerifier};
 use crate::base::types::{Ballot, Slot, SnapshotInfo, Transfer, TxnId, Value};
 use crate::ledger::NamedTransfer;
 use crate::shard::Shard;
-use crate::wal::{Ballots, DecidedReader, Disk, Entry, Identity, StorageError, Wal, snapshot_pieces};
+use crate::wal::{
+    AuditEntry, Ballots, DecidedReader, DirectoryIdentity, Disk, StorageError, Wal, snapshot_pieces,
+};
 
 /// A part of the list of committed transactions.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -77,11 +79,11 @@ impl Listing {
     /// # Errors
     ///
     /// Fails if the recorded transactions of some slots do not match the values of these slots.
-    pub fn extend(&mut self, entries: Vec<Entry>) -> Result<(), StorageError> {
+    pub fn extend(&mut self, entries: Vec<AuditEntry>) -> Result<(), StorageError> {
         for entry in entries {
             match entry {
-                Entry::Gap { from, to } => self.gap(from, to),
-                Entry::History { from, values, bytes } => {
+                AuditEntry::Gap { from, to } => self.add_gap(from, to),
+                AuditEntry::History { from, values, bytes } => {
                     let decoded = commit_list::decode(from, &values, &bytes);
                     self.committed.extend(decoded.map_err(|e| damaged(from, e.to_string()))?);
                     self.keys.extend(values.iter().flat_map(keys_in));
@@ -97,7 +99,7 @@ impl Listing {
         self.keys.append(&mut part.keys);
         self.phases.append(&mut part.phases);
         for (from, to) in part.gaps {
-            self.gap(from, to);
+            self.add_gap(from, to);
         }
     }
 
@@ -108,7 +110,7 @@ impl Listing {
         self.committed.iter().filter_map(|committed| keys.remove_entry(&committed.id)).collect()
     }
 
-    fn gap(&mut self, from: Slot, to: Slot) {
+    fn add_gap(&mut self, from: Slot, to: Slot) {
         match self.gaps.last_mut() {
             Some((_, last)) if last.next() == from => *last = to,
             _ => self.gaps.push((from, to)),
@@ -119,7 +121,9 @@ impl Listing {
 /// Returns the idempotency keys of the transactions that begin in a slot's value.
 fn keys_in(value: &Value) -> impl Iterator<Item = (TxnId, Vec<u8>)> + '_ {
     command::blocks(&value.0).filter_map(|block| match block {
-        Ok(Command::Transaction { id, transaction, .. }) => Some((id, transaction.key?.text.to_vec())),
+        Ok(Command::NumberedTransaction { id, transaction, .. }) => {
+            Some((id, transaction.key?.text.to_vec()))
+        }
         _ => None,
     })
 }
@@ -134,7 +138,7 @@ fn phases_in(slot: Slot, value: &Value, phases: &mut Vec<PhaseEntry>) {
                     add(range.id(seq), Phase::Prepare(vec![transfer]));
                 }
             }
-            Command::Transaction { id, transaction, .. }
+            Command::NumberedTransaction { id, transaction, .. }
                 if !transaction.is_local()
                     && transaction.key.is_none_or(|key| matches!(key.intent, Intent::Pay | Intent::Post)) =>
             {
@@ -171,12 +175,12 @@ fn damaged(from: Slot, what: String) -> StorageError {
 /// Fails if the snapshot cannot be read, or if its content does not match its digest (P4).
 pub(crate) fn check_snapshot<D: Disk>(
     disk: &D,
-    identity: &Identity,
+    identity: &DirectoryIdentity,
     info: SnapshotInfo,
 ) -> Result<(), StorageError> {
     let file = || format!("the snapshot of slot {}", info.slot);
     let shard = identity.topology.roster().shard_of(identity.server);
-    let mut verifier = Verifier::new(info, &identity.topology, shard);
+    let mut verifier = ImageVerifier::new(info, &identity.topology, shard);
     for piece in snapshot_pieces(disk, identity, info.slot)? {
         let io = |source| StorageError::Io { file: file(), doing: "read it", source };
         verifier.push(&piece.map_err(io)?).map_err(|e| match e {
@@ -189,20 +193,20 @@ pub(crate) fn check_snapshot<D: Disk>(
 
 /// Lists the committed transactions of a running server up to the slot `to`, one segment of its log
 /// at a time.
-pub struct Replay {
+pub struct CommitLister {
     log_cursor: DecidedReader,
     to: Slot,
     with_phases: bool,
 }
 
-impl Replay {
-    pub fn new<D: Disk>(wal: &Wal<D>, to: Slot) -> Replay {
-        Replay { log_cursor: wal.audit(), to, with_phases: false }
+impl CommitLister {
+    pub fn new<D: Disk>(wal: &Wal<D>, to: Slot) -> CommitLister {
+        CommitLister { log_cursor: wal.audit(), to, with_phases: false }
     }
 
     /// Sets whether the list also contains the log entries of two-phase commits.
-    pub(crate) fn with_phases(self, with_phases: bool) -> Replay {
-        Replay { with_phases, ..self }
+    pub(crate) fn with_phases(self, with_phases: bool) -> CommitLister {
+        CommitLister { with_phases, ..self }
     }
 
     /// A description of the first damage found in the log so far. The damage may have caused a gap.
@@ -223,21 +227,21 @@ impl Replay {
     pub fn advance<D: Disk>(&mut self, wal: &Wal<D>, shard: &Shard) -> Result<(Listing, bool), StorageError> {
         let mut listing = Listing::default();
         let on_disk =
-            if self.log_cursor.covered() < self.to { wal.audit_on(&mut self.log_cursor)? } else { None };
+            if self.log_cursor.covered() < self.to { wal.advance_audit(&mut self.log_cursor)? } else { None };
         let is_last = on_disk.is_none();
         match on_disk {
             Some(entries) => self.extend(&mut listing, entries)?,
             // The remaining transactions are not in the log yet.
-            None => self.unwritten(shard, &mut listing)?,
+            None => self.add_unwritten(shard, &mut listing)?,
         }
         listing.committed.retain(|committed| committed.slot <= self.to);
         Ok((listing, is_last))
     }
 
-    fn extend(&self, listing: &mut Listing, entries: Vec<Entry>) -> Result<(), StorageError> {
+    fn extend(&self, listing: &mut Listing, entries: Vec<AuditEntry>) -> Result<(), StorageError> {
         if self.with_phases {
             for entry in &entries {
-                if let Entry::History { from, values, .. } = entry {
+                if let AuditEntry::History { from, values, .. } = entry {
                     for (slot, value) in (from.0..=self.to.0).map(Slot).zip(values) {
                         phases_in(slot, value, &mut listing.phases);
                     }
@@ -247,26 +251,29 @@ impl Replay {
         listing.extend(entries)
     }
 
-    fn unwritten(&mut self, shard: &Shard, listing: &mut Listing) -> Result<(), StorageError> {
-        for run in shard.unwritten_commits() {
+    fn add_unwritten(&mut self, shard: &Shard, listing: &mut Listing) -> Result<(), StorageError> {
+        for batch in shard.unwritten_commits() {
             let covered = self.log_cursor.covered();
             // Above the requested slot, values in memory may be newer than those read from the log.
-            if run.from <= covered || covered >= self.to {
+            if batch.from <= covered || covered >= self.to {
                 continue;
             }
-            if covered.next() < run.from {
-                listing.gap(covered.next(), Slot(run.from.0 - 1));
+            if covered.next() < batch.from {
+                listing.add_gap(covered.next(), Slot(batch.from.0 - 1));
             }
-            match self.log_cursor.take_values(run.from, run.to) {
+            match self.log_cursor.take_values(batch.from, batch.to) {
                 Some(values) => {
-                    self.extend(listing, vec![Entry::History { from: run.from, values, bytes: run.bytes }])?;
+                    self.extend(
+                        listing,
+                        vec![AuditEntry::History { from: batch.from, values, bytes: batch.bytes }],
+                    )?;
                 }
                 // The values were lost when another server's snapshot replaced the log.
-                None => listing.gap(run.from, run.to),
+                None => listing.add_gap(batch.from, batch.to),
             }
         }
         if self.log_cursor.covered() < self.to {
-            listing.gap(self.log_cursor.covered().next(), self.to);
+            listing.add_gap(self.log_cursor.covered().next(), self.to);
         }
         Ok(())
     }

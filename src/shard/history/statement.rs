@@ -15,20 +15,20 @@ use crate::bank::command::{self, Command};
 use crate::bank::numbered::commit_list;
 use crate::bank::numbered::statement::{End, Movement, Statement};
 use crate::base::types::{AccountId, Slot, TxnId, Value};
-use crate::shard::Run;
-use crate::wal::{Disk, Entry, LogReader, StorageError};
+use crate::shard::CommitBatch;
+use crate::wal::{AuditEntry, Disk, LogReader, StorageError};
 
 /// The maximum number of segments that are read together. The list of committed transactions is
 /// written soon after the values that it refers to.
-const TOGETHER: u32 = 20;
+const MAX_SEGMENTS_READ_TOGETHER: u32 = 20;
 /// The maximum number of segments for which a reader keeps a [`SegmentFilter`].
-const SUMMARIES: usize = 512;
+const MAX_FILTERS: usize = 512;
 /// The maximum size of a [`SegmentFilter`], in bits.
-const SUMMARY_BITS: usize = 1 << 19;
+const MAX_FILTER_BITS: usize = 1 << 19;
 
 /// A request for a statement, and the state from which the statement is computed backwards.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct StatementQuery {
     pub account: AccountId,
     /// The maximum number of transfers to list.
     pub count: usize,
@@ -36,16 +36,16 @@ pub(crate) struct Wanted {
     pub money: u64,
     pub slot: Slot,
     /// The committed transactions that are not listed in the log yet.
-    pub unwritten: Vec<Run>,
+    pub unwritten: Vec<CommitBatch>,
 }
 
 /// Reads statements, and caches which segments concern which accounts.
 #[derive(Default)]
-pub(crate) struct Reader {
-    summaries: BTreeMap<u32, Summary>,
+pub(crate) struct StatementReader {
+    filters: BTreeMap<u32, SegmentFilter>,
 }
 
-impl Reader {
+impl StatementReader {
     /// Reads a statement. `may_continue` is called between segments; once it returns `false`, the
     /// statement ends with [`End::TimeUp`].
     ///
@@ -55,91 +55,91 @@ impl Reader {
     pub(crate) fn read<D: Disk>(
         &mut self,
         log: &LogReader<D>,
-        wanted: &Wanted,
-        goes_on: impl Fn() -> bool,
+        query: &StatementQuery,
+        may_continue: impl Fn() -> bool,
     ) -> Result<Statement, StorageError> {
         let (oldest, mut segment) = log.segments();
-        let mut lines = Lines::new(wanted);
-        let mut last = wanted.slot;
-        let mut together = 0;
+        let mut builder = StatementBuilder::new(query);
+        let mut last = query.slot;
+        let mut segments_without_progress = 0;
         let mut end = End::LogEnds;
-        while last > Slot::ZERO && !lines.is_complete() {
-            let is_full = lines.is_full();
-            if let Some(summary) = self.summaries.get(&segment)
-                && summary.to == last
+        while last > Slot::ZERO && !builder.is_complete() {
+            let is_full = builder.is_full();
+            if let Some(filter) = self.filters.get(&segment)
+                && filter.to == last
                 && !is_full
-                && !summary.may_have(wanted.account)
+                && !filter.may_have(query.account)
             {
-                last = Slot(summary.from.0 - 1);
-                together = 0;
+                last = Slot(filter.from.0 - 1);
+                segments_without_progress = 0;
             } else {
                 let before = last;
                 let mut accounts = BTreeSet::new();
-                let goes_back = match lines.add(log, segment, &mut last, &mut accounts) {
+                let has_earlier_slots = match builder.add(log, segment, &mut last, &mut accounts) {
                     // The transfers are complete, and only their idempotency keys were missing.
                     Err(_) if is_full => break,
                     result => result?,
                 };
-                together = if last < before { 0 } else { together + 1 };
-                if !goes_back || together > TOGETHER {
+                segments_without_progress = if last < before { 0 } else { segments_without_progress + 1 };
+                if !has_earlier_slots || segments_without_progress > MAX_SEGMENTS_READ_TOGETHER {
                     break;
                 }
-                if last < before && !lines.is_full() {
-                    self.remember(segment, Summary::new(last.next(), before, &accounts));
+                if last < before && !builder.is_full() {
+                    self.remember(segment, SegmentFilter::new(last.next(), before, &accounts));
                 }
             }
             // A transaction rarely begins more than a segment before it ends.
             if segment == oldest || is_full {
                 break;
             }
-            if !goes_on() {
+            if !may_continue() {
                 end = End::TimeUp;
                 break;
             }
             segment -= 1;
         }
-        if last == Slot::ZERO || lines.is_full() {
+        if last == Slot::ZERO || builder.is_full() {
             end = End::Complete;
         }
-        Ok(Statement { movements: lines.finish(), end })
+        Ok(Statement { movements: builder.finish(), end })
     }
 
-    fn remember(&mut self, segment: u32, summary: Summary) {
-        self.summaries.insert(segment, summary);
-        while self.summaries.len() > SUMMARIES {
-            self.summaries.pop_first();
+    fn remember(&mut self, segment: u32, filter: SegmentFilter) {
+        self.filters.insert(segment, filter);
+        while self.filters.len() > MAX_FILTERS {
+            self.filters.pop_first();
         }
     }
 }
 
 /// A statement under construction.
-struct Lines<'a> {
-    wanted: &'a Wanted,
+struct StatementBuilder<'a> {
+    query: &'a StatementQuery,
     /// The money of the account before the oldest transaction that has been undone.
     money: i128,
     movements: Vec<Movement>,
     /// The listed transactions whose first log entry, which would have their idempotency key, has
     /// not been found yet.
-    unnamed: BTreeSet<TxnId>,
+    missing_keys: BTreeSet<TxnId>,
     /// The idempotency keys that have been found.
     keys: BTreeMap<TxnId, Vec<u8>>,
 }
 
-impl Lines<'_> {
-    fn new(wanted: &Wanted) -> Lines<'_> {
+impl StatementBuilder<'_> {
+    fn new(query: &StatementQuery) -> StatementBuilder<'_> {
         let movements = Vec::new();
-        let unnamed = BTreeSet::new();
+        let missing_keys = BTreeSet::new();
         let keys = BTreeMap::new();
-        Lines { wanted, money: wanted.money.into(), movements, unnamed, keys }
+        StatementBuilder { query, money: query.money.into(), movements, missing_keys, keys }
     }
 
     fn is_full(&self) -> bool {
-        self.movements.len() >= self.wanted.count
+        self.movements.len() >= self.query.count
     }
 
     /// Whether the statement is full, and no idempotency key is missing.
     fn is_complete(&self) -> bool {
-        self.is_full() && self.unnamed.is_empty()
+        self.is_full() && self.missing_keys.is_empty()
     }
 
     /// Adds the transactions up to the slot `last` whose values begin in `segment`, and sets `last`
@@ -154,9 +154,9 @@ impl Lines<'_> {
     ) -> Result<bool, StorageError> {
         let Some(mut entries) = self.entries(log, segment, *last)? else { return Ok(true) };
         while let Some(entry) = entries.pop() {
-            let Entry::History { from, values, bytes } = entry else {
+            let AuditEntry::History { from, values, bytes } = entry else {
                 // The slots before the first complete batch belong to an earlier segment.
-                return Ok(entries.iter().all(|entry| matches!(entry, Entry::Gap { .. })));
+                return Ok(entries.iter().all(|entry| matches!(entry, AuditEntry::Gap { .. })));
             };
             if from > *last {
                 continue;
@@ -185,18 +185,18 @@ impl Lines<'_> {
         log: &LogReader<D>,
         segment: u32,
         last: Slot,
-    ) -> Result<Option<Vec<Entry>>, StorageError> {
+    ) -> Result<Option<Vec<AuditEntry>>, StorageError> {
         let (mut entries, mut log_cursor) = log.read_from(segment, last)?;
-        for run in &self.wanted.unwritten {
+        for batch in &self.query.unwritten {
             let covered = log_cursor.covered();
-            if run.from <= covered || covered >= last {
+            if batch.from <= covered || covered >= last {
                 continue;
             }
-            if covered.next() < run.from {
-                entries.push(Entry::Gap { from: covered.next(), to: Slot(run.from.0 - 1) });
+            if covered.next() < batch.from {
+                entries.push(AuditEntry::Gap { from: covered.next(), to: Slot(batch.from.0 - 1) });
             }
-            let Some(values) = log_cursor.take_values(run.from, run.to) else { return Ok(None) };
-            entries.push(Entry::History { from: run.from, values, bytes: run.bytes.clone() });
+            let Some(values) = log_cursor.take_values(batch.from, batch.to) else { return Ok(None) };
+            entries.push(AuditEntry::History { from: batch.from, values, bytes: batch.bytes.clone() });
         }
         Ok(Some(entries))
     }
@@ -204,13 +204,13 @@ impl Lines<'_> {
     /// Undoes the account's transactions in `committed`, newest first, and adds their transfers to
     /// the statement.
     fn undo(&mut self, committed: &[Committed]) -> Result<(), String> {
-        let account = self.wanted.account;
+        let account = self.query.account;
         let transactions = committed.chunk_by(|one, next| (one.slot, one.id) == (next.slot, next.id));
         for transaction in transactions.rev() {
-            let own = transaction.iter().map(|committed| committed.transfer);
-            let own = own.filter(|transfer| [transfer.from, transfer.to].contains(&account));
+            let transfers = transaction.iter().map(|committed| committed.transfer);
+            let transfers = transfers.filter(|transfer| [transfer.from, transfer.to].contains(&account));
             let balance = u64::try_from(self.money).map_err(|_| "it does not lead to the balance")?;
-            for transfer in own {
+            for transfer in transfers {
                 let pays = transfer.from == account;
                 let (amount, other) =
                     if pays { (-transfer.amount, transfer.to) } else { (transfer.amount, transfer.from) };
@@ -218,7 +218,7 @@ impl Lines<'_> {
                 if !self.is_full() {
                     let id = transaction[0].id;
                     self.movements.push(Movement { amount, other, balance, id, key: None });
-                    self.unnamed.insert(id);
+                    self.missing_keys.insert(id);
                 }
             }
         }
@@ -231,11 +231,11 @@ impl Lines<'_> {
     fn find_keys(&mut self, values: &[Value], accounts: &mut BTreeSet<AccountId>) {
         for block in values.iter().flat_map(|value| command::blocks(&value.0)).flatten() {
             match block {
-                Command::Transaction { id, transaction, .. } => {
+                Command::NumberedTransaction { id, transaction, .. } => {
                     if transaction.key.is_some() {
                         accounts.extend(transaction.transfers().flat_map(|t| [t.from, t.to]));
                     }
-                    if self.unnamed.remove(&id)
+                    if self.missing_keys.remove(&id)
                         && let Some(key) = transaction.key
                     {
                         self.keys.insert(id, key.text.to_vec());
@@ -244,8 +244,8 @@ impl Lines<'_> {
                 Command::Transfers { range, .. } | Command::Prepare { range, .. } => {
                     let id = |seq| TxnId { session: range.session, seq };
                     let ids = id(range.first)..id(range.first + u64::from(range.count));
-                    while let Some(id) = self.unnamed.range(ids.clone()).next().copied() {
-                        self.unnamed.remove(&id);
+                    while let Some(id) = self.missing_keys.range(ids.clone()).next().copied() {
+                        self.missing_keys.remove(&id);
                     }
                 }
                 _ => {}
@@ -267,32 +267,32 @@ fn damaged(from: Slot, what: String) -> StorageError {
 }
 
 /// A Bloom filter of the accounts that the slots `from..=to` concern.
-struct Summary {
+struct SegmentFilter {
     from: Slot,
     to: Slot,
     bits: Vec<u64>,
 }
 
-impl Summary {
-    fn new(from: Slot, to: Slot, accounts: &BTreeSet<AccountId>) -> Summary {
-        let bits = (accounts.len() * 8).next_power_of_two().clamp(64, SUMMARY_BITS);
-        let mut summary = Summary { from, to, bits: vec![0; bits / 64] };
+impl SegmentFilter {
+    fn new(from: Slot, to: Slot, accounts: &BTreeSet<AccountId>) -> SegmentFilter {
+        let bits = (accounts.len() * 8).next_power_of_two().clamp(64, MAX_FILTER_BITS);
+        let mut filter = SegmentFilter { from, to, bits: vec![0; bits / 64] };
         for account in accounts {
-            for place in summary.places(*account) {
-                summary.bits[place / 64] |= 1 << (place % 64);
+            for index in filter.bit_indexes(*account) {
+                filter.bits[index / 64] |= 1 << (index % 64);
             }
         }
-        summary
+        filter
     }
 
-    fn places(&self, account: AccountId) -> [usize; 2] {
+    fn bit_indexes(&self, account: AccountId) -> [usize; 2] {
         let hash = account.0.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         [hash >> 40, (hash ^ (hash >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 40]
             .map(|number| number as usize % (self.bits.len() * 64))
     }
 
     fn may_have(&self, account: AccountId) -> bool {
-        self.places(account).into_iter().all(|place| self.bits[place / 64] & (1 << (place % 64)) != 0)
+        self.bit_indexes(account).into_iter().all(|index| self.bits[index / 64] & (1 << (index % 64)) != 0)
     }
 }
 
@@ -303,11 +303,11 @@ mod tests {
     #[test]
     fn a_summary_forgets_no_account() {
         let accounts: BTreeSet<AccountId> = (1..=30_000).map(|n| AccountId(n * 7)).collect();
-        let summary = Summary::new(Slot(1), Slot(2), &accounts);
-        assert!(accounts.iter().all(|account| summary.may_have(*account)));
-        let others = (1..=30_000).map(|n| AccountId(n * 7 + 1)).filter(|account| summary.may_have(*account));
+        let filter = SegmentFilter::new(Slot(1), Slot(2), &accounts);
+        assert!(accounts.iter().all(|account| filter.may_have(*account)));
+        let others = (1..=30_000).map(|n| AccountId(n * 7 + 1)).filter(|account| filter.may_have(*account));
         let wrong = others.count();
         assert!(wrong < 3_000, "{wrong} of 30000 others");
-        assert!(!Summary::new(Slot(1), Slot(2), &BTreeSet::new()).may_have(AccountId(1)));
+        assert!(!SegmentFilter::new(Slot(1), Slot(2), &BTreeSet::new()).may_have(AccountId(1)));
     }
 }

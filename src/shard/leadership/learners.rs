@@ -8,7 +8,7 @@ use crate::base::types::{NodeId, Time};
 use crate::paxos::Replica;
 use crate::paxos::message::Learner;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 
 /// The readmissions that a leader has proposed.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -28,18 +28,25 @@ impl Readmissions {
         from: NodeId,
         learner: &Learner,
         replica: &Replica,
-        settings: &Settings,
+        settings: &CoreSettings,
         queue: &mut ProposalQueue,
     ) {
         let leads = replica.is_leader() && replica.promised() == learner.ballot;
-        let near = learner.decided.0 + settings.limits.window_slots >= replica.decided().0;
-        let outside = replica.membership().is_outside(from, learner.incarnation);
-        let known = settings.topology.roster().servers_of(settings.shard).any(|server| server == from);
-        let early =
+        let is_nearly_caught_up = learner.decided.0 + settings.limits.window_slots >= replica.decided().0;
+        let is_excluded = replica.membership().is_outside(from, learner.incarnation);
+        let is_in_cluster =
+            settings.topology.roster().servers_of(settings.shard).any(|server| server == from);
+        let was_proposed_recently =
             self.proposed_at.get(&from).is_some_and(|at| now.since(*at) < settings.timeouts.election());
         // A late message from an older disk must not replace the disk that was readmitted since.
-        let heard = replica.hears(now, from);
-        if !leads || !near || !outside || !known || early || heard {
+        let is_admitted_disk_alive = replica.hears(now, from);
+        if !leads
+            || !is_nearly_caught_up
+            || !is_excluded
+            || !is_in_cluster
+            || was_proposed_recently
+            || is_admitted_disk_alive
+        {
             return;
         }
         self.proposed_at.insert(from, now);

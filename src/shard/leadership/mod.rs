@@ -6,7 +6,7 @@ pub(crate) mod peer_timeouts;
 pub(crate) mod rule_upgrade;
 pub(crate) mod slow_leader;
 
-use crate::bank::command::Range;
+use crate::bank::command::TxnRange;
 use crate::base::types::{NodeId, Time};
 use crate::paxos::Standing;
 use crate::paxos::leadership_transfer::{
@@ -18,12 +18,12 @@ use crate::shard::numbered::key_clock::KeyClock;
 use crate::shard::recovery::session_expiry::SessionExpiry;
 use crate::shard::{Event, Output, Shard};
 use crate::two_phase;
-use crate::two_phase::message::{Refusal, Response};
+use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 /// A server's current leadership status, for the parts of the core that propose blocks of their
 /// own.
 #[derive(Clone, Copy)]
-pub(crate) struct Role {
+pub(crate) struct LeaderStatus {
     pub leads: bool,
     /// Whether the server leads, and the slots that its election found are decided.
     pub is_established: bool,
@@ -33,7 +33,7 @@ pub(crate) struct Role {
 
 /// A transfer of leadership that an operator has requested.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Handover {
+pub(super) struct LeadershipHandover {
     to: NodeId,
     /// If the peer is not able to lead by this time, the leader keeps its leadership and accepts
     /// requests again.
@@ -45,8 +45,9 @@ impl Shard {
     pub(super) fn begin_handover(&mut self, now: Time, to: NodeId) {
         let is_peer = self.settings.roster.peers_of(self.settings.me).any(|peer| peer == to);
         if self.leading.is_some() && is_peer {
-            self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
-            self.handover = Some(Handover { to, until: now + self.settings.timeouts.election() * 2 });
+            self.key_clock.log_current_time(now, &self.bank, &self.settings.limits);
+            self.handover =
+                Some(LeadershipHandover { to, until: now + self.settings.timeouts.election() * 2 });
         }
     }
 
@@ -56,8 +57,8 @@ impl Shard {
         self.handover.is_some()
     }
 
-    pub(super) fn role(&self, now: Time) -> Role {
-        Role {
+    pub(super) fn role(&self, now: Time) -> LeaderStatus {
+        LeaderStatus {
             leads: self.leading.is_some(),
             is_established: self.is_established_leader(),
             is_stepping_down: self.step_down_reason(now).is_some(),
@@ -71,11 +72,11 @@ impl Shard {
 
     /// Whether a server that is shutting down may stop now. As far as the server knows, its cluster
     /// then still has a leader.
-    pub(crate) fn has_left(&self, now: Time) -> bool {
+    pub(crate) fn may_stop(&self, now: Time) -> bool {
         let alone = self.settings.topology.roster().cluster_size() == 1;
-        let followed = matches!(self.replica.standing(now), Standing::Following(_));
+        let follows_leader = matches!(self.replica.standing(now), Standing::Following(_));
         let is_idle = self.requests.is_empty() && !self.requests.has_open_slots();
-        self.leaving && (followed || (alone && is_idle) || self.rollback.stands_aside())
+        self.leaving && (follows_leader || (alone && is_idle) || self.rollback.is_suspended())
     }
 
     /// Starts to transfer leadership if this leader is too slow and another server could take over.
@@ -83,8 +84,8 @@ impl Shard {
         if self.slow_leader.is_too_slow(now, &self.settings.timeouts)
             && self.replica.successor(now, |_| true).is_some()
         {
-            self.slow_leader.leave(now, &self.settings.timeouts);
-            self.key_clock.log_present_time(now, &self.bank, &self.settings.limits);
+            self.slow_leader.begin_step_down(now, &self.settings.timeouts);
+            self.key_clock.log_current_time(now, &self.bank, &self.settings.limits);
             out.events.push(Event::TooSlow);
         }
     }
@@ -99,7 +100,7 @@ impl Shard {
         } else if let Some(why) = self.reason_to_step_down(now) {
             Some(why)
         } else {
-            self.slow_leader.leaves(now).then_some(STEP_DOWN_FOR_SLOWNESS)
+            self.slow_leader.is_stepping_down(now).then_some(STEP_DOWN_FOR_SLOWNESS)
         }
     }
 
@@ -125,63 +126,64 @@ impl Shard {
 
     /// Handles a change of leadership, if there was one: answers all requests that waited for this
     /// server as the old leader, and sets up its state if it is the new leader.
-    pub(super) fn follow_leadership(&mut self, now: Time, out: &mut Output) {
+    pub(super) fn handle_leadership_change(&mut self, now: Time, out: &mut Output) {
         let leading = self.replica.is_leader().then(|| self.replica.promised());
         if leading == self.leading {
             return;
         }
-        let led = std::mem::replace(&mut self.leading, leading).is_some();
-        if led {
+        let was_leading = std::mem::replace(&mut self.leading, leading).is_some();
+        if was_leading {
             let why = match self.replica.standing(now) {
-                Standing::NoQuorum => Refusal::NoQuorum,
-                Standing::Following(leader) => Refusal::NotLeader(Some(leader)),
-                _ => Refusal::NotLeader(None),
+                Standing::NoQuorum => ServerRefusal::NoQuorum,
+                Standing::Following(leader) => ServerRefusal::NotLeader(Some(leader)),
+                _ => ServerRefusal::NotLeader(None),
             };
             self.answer_waiting(now, &why, out);
         }
-        self.slow_leader.begin(now, &self.settings.timeouts);
+        self.slow_leader.reset(now, &self.settings.timeouts);
         self.readmissions = Readmissions::default();
         self.recovery_timers.clear();
         self.key_clock = KeyClock::default();
-        let kept = self.reads.reset_drain();
-        self.send_kept(now, kept, out);
+        let withheld = self.reads.reset_drain();
+        self.send_withheld_votes(now, withheld, out);
         self.session_expiry = SessionExpiry::default();
         self.recovery_step(now, two_phase::Input::Abandon, out);
         if leading.is_some() {
-            self.session_expiry = SessionExpiry::begin(now, self.settings.pace.session_idle, &self.bank);
+            self.session_expiry =
+                SessionExpiry::begin(now, self.settings.shared_timeouts.session_idle, &self.bank);
             for (id, _) in self.bank.locks().iter() {
-                self.recovery_timers.watch(now, Range::one(id), &self.settings, &mut self.jitter);
+                self.recovery_timers.watch(now, TxnRange::one(id), &self.settings, &mut self.jitter);
             }
         }
     }
 
     /// Suspends this server's part in its cluster, and ends any leadership, if the answers of its
     /// witnesses require that (W4).
-    pub(super) fn step_aside(&mut self, now: Time, out: &mut Output) {
-        if self.rollback.step_aside(now, &mut self.replica, out) {
-            self.follow_leadership(now, out);
+    pub(super) fn suspend_if_required(&mut self, now: Time, out: &mut Output) {
+        if self.rollback.suspend_if_required(now, &mut self.replica, out) {
+            self.handle_leadership_change(now, out);
         }
     }
 
     /// Keeps a leader from proposing or answering anything if its log ends before the slot that
     /// witnesses remember as decided in its shard (W4).
     pub(super) fn refuse_if_rolled_back(&mut self, now: Time, out: &mut Output) {
-        if self.rollback.leads_behind(&self.replica) {
-            self.answer_waiting(now, &Refusal::NoQuorum, out);
+        if self.rollback.leads_with_stale_log(&self.replica) {
+            self.answer_waiting(now, &ServerRefusal::NoQuorum, out);
             self.rollback.verify_leadership(&mut self.replica, out);
         }
     }
 
     /// Answers all requests that wait at this server, because it cannot serve them as a leader.
-    fn answer_waiting(&mut self, now: Time, why: &Refusal, out: &mut Output) {
+    fn answer_waiting(&mut self, now: Time, why: &ServerRefusal, out: &mut Output) {
         let (queued, proposed) = std::mem::take(&mut self.requests).abandon();
         let queued = queued.map(|queued| (queued.requester, queued.request));
         for (requester, request) in queued.chain(self.reads.abandon()) {
-            self.reply(now, requester, Response::Refused { request, why: why.clone() }, out);
+            self.reply(now, requester, ShardResponse::Refused { request, why: why.clone() }, out);
         }
         // T8: these requests were proposed, so the next leader may still decide them.
         for request in proposed {
-            self.reply(now, request.requester, Response::Unsure { request: request.request }, out);
+            self.reply(now, request.requester, ShardResponse::Unsure { request: request.request }, out);
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::base::config::Timeouts;
 /// The timeouts that suit a server and all servers that are connected to it. Each is the shortest
 /// among these servers, except for `session_idle`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct SharedTimeouts {
     pub heartbeat: Duration,
     pub election: Duration,
     pub in_doubt: Duration,
@@ -24,12 +24,12 @@ pub(crate) struct Pace {
     pub session_idle: Option<Duration>,
 }
 
-impl Pace {
-    pub(crate) fn new(own: &Timeouts, others: &[Timeouts]) -> Pace {
+impl SharedTimeouts {
+    pub(crate) fn new(own: &Timeouts, others: &[Timeouts]) -> SharedTimeouts {
         let shortest = |of: fn(&Timeouts) -> Duration| others.iter().map(of).fold(of(own), Duration::min);
         let never = Duration::from_millis(Timeouts::MAX_SESSION_IDLE_MS);
         let idle = others.iter().map(|other| other.session_idle().unwrap_or(never));
-        Pace {
+        SharedTimeouts {
             heartbeat: shortest(Timeouts::heartbeat),
             election: shortest(Timeouts::election),
             in_doubt: shortest(Timeouts::in_doubt),

@@ -14,7 +14,7 @@ use crate::base::config::rules::{Feature, Rules};
 use crate::base::types::{NodeId, Time};
 use crate::paxos::Replica;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Output};
 use crate::two_phase::{self, Coordinator, Op};
 
@@ -26,7 +26,7 @@ pub(crate) struct RuleChanges {
     supported: BTreeMap<NodeId, u32>,
     /// The level that is assumed for a server until it reports one: the level of the release that
     /// formatted all directories, or else 0.
-    founding: u32,
+    founding_level: u32,
     /// The time at which this server last proposed rules.
     rules_proposed_at: Option<Time>,
     /// The time at which this server last queried the leaders of other shards for their levels.
@@ -41,21 +41,21 @@ impl RuleChanges {
     }
 
     fn supported_by(&self, server: NodeId) -> u32 {
-        self.supported.get(&server).copied().unwrap_or(self.founding)
+        self.supported.get(&server).copied().unwrap_or(self.founding_level)
     }
 
     pub(crate) fn set_founding_level(&mut self, level: u32) {
-        self.founding = level;
+        self.founding_level = level;
     }
 
     /// Returns the rules that this server would propose as a leader, or `None` if there is no
     /// change to propose.
-    fn wanted_rules(&self, present: Rules, settings: &Settings) -> Option<Rules> {
+    fn wanted_rules(&self, current: Rules, settings: &CoreSettings) -> Option<Rules> {
         let others = settings.topology.roster().peers_of(settings.me).map(|peer| self.supported_by(peer));
         // The kind of locks may change even if a server is unreachable or runs an older release.
-        let level = others.fold(settings.limits.highest_level, u32::min).max(present.level);
+        let level = others.fold(settings.limits.highest_level, u32::min).max(current.level);
         let wanted = Rules { level, locks: settings.limits.locks };
-        (Feature::Transactions.is_in(level) && wanted != present).then_some(wanted)
+        (Feature::Transactions.is_in(level) && wanted != current).then_some(wanted)
     }
 
     /// Queues a proposal to change the rules, if a change is possible and was not proposed
@@ -65,7 +65,7 @@ impl RuleChanges {
         now: Time,
         bank: &Bank,
         replica: &Replica,
-        settings: &Settings,
+        settings: &CoreSettings,
         queue: &mut ProposalQueue,
         out: &mut Output,
     ) {
@@ -74,8 +74,8 @@ impl RuleChanges {
         }
         let Some(rules) = self.wanted_rules(bank.rules(), settings) else { return };
         // The last proposal may have been lost to a full disk or a change of leadership.
-        let early = |at: Time| now.since(at) < settings.timeouts.election();
-        if self.rules_proposed_at.is_some_and(early) {
+        let is_recent = |at: Time| now.since(at) < settings.timeouts.election();
+        if self.rules_proposed_at.is_some_and(is_recent) {
             return;
         }
         self.rules_proposed_at = Some(now);
@@ -96,7 +96,7 @@ impl RuleChanges {
         bank: &Bank,
         replica: &Replica,
         recoverer: &Coordinator,
-        settings: &Settings,
+        settings: &CoreSettings,
         queue: &mut ProposalQueue,
     ) -> Option<two_phase::Input> {
         if !bank.rules().has(Feature::Transactions)
@@ -105,12 +105,12 @@ impl RuleChanges {
         {
             return None;
         }
-        let is_ready = recoverer.others_have(settings.shard, Feature::Transactions);
-        let (last, pause) = match is_ready {
+        let is_ready = recoverer.other_founders_have(settings.shard, Feature::Transactions);
+        let (last, interval) = match is_ready {
             true => (&mut self.sessions_proposed_at, settings.timeouts.election()),
             false => (&mut self.levels_asked_at, settings.timeouts.unreachable() * 8),
         };
-        if last.is_some_and(|at| now.since(at) < pause) {
+        if last.is_some_and(|at| now.since(at) < interval) {
             return None;
         }
         *last = Some(now);

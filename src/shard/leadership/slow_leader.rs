@@ -17,15 +17,15 @@ use crate::base::types::Time;
 
 /// The length of a measurement, in election timeouts. A leader is too slow if its delays in one
 /// measurement add up to one election timeout.
-const STRETCH: u32 = 3;
+const MEASUREMENT_ELECTIONS: u32 = 3;
 /// The backoff after a failed attempt to transfer leadership, in election timeouts. The leader
 /// accepts requests during the backoff.
-const RETRY: u32 = 10;
+const FAILURE_BACKOFF_ELECTIONS: u32 = 10;
 /// The backoff after a successful transfer of leadership, in election timeouts.
-const PAUSE: u32 = 100;
+const SUCCESS_BACKOFF_ELECTIONS: u32 = 100;
 
 /// The number of deadlines in a heartbeat interval.
-const PART: u32 = 10;
+const DEADLINES_PER_HEARTBEAT: u32 = 10;
 
 /// Measures how late a leader meets its own deadlines.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
@@ -36,22 +36,26 @@ pub(crate) struct SlowLeaderDetector {
     late: Duration,
     due: Option<Time>,
     /// The time at which the current attempt to transfer leadership ends.
-    leaves_until: Option<Time>,
+    steps_down_until: Option<Time>,
     /// The end of the backoff. The detector reports no slowness before this time.
     not_before: Time,
 }
 
 impl SlowLeaderDetector {
     /// Restarts the detector when this server becomes leader or stops being one.
-    pub(crate) fn begin(&mut self, now: Time, timeouts: &Timeouts) {
-        let pause = if self.leaves(now) { now + timeouts.election() * PAUSE } else { self.not_before };
-        *self = SlowLeaderDetector { since: now, not_before: pause, ..SlowLeaderDetector::default() };
+    pub(crate) fn reset(&mut self, now: Time, timeouts: &Timeouts) {
+        let backoff_end = if self.is_stepping_down(now) {
+            now + timeouts.election() * SUCCESS_BACKOFF_ELECTIONS
+        } else {
+            self.not_before
+        };
+        *self = SlowLeaderDetector { since: now, not_before: backoff_end, ..SlowLeaderDetector::default() };
     }
 
     /// Sets the next deadline at the end of a turn, or clears it if the leader is not `busy` with a
     /// proposal.
-    pub(crate) fn watch(&mut self, now: Time, busy: bool, timeouts: &Timeouts) {
-        let next = now + timeouts.heartbeat() / PART;
+    pub(crate) fn set_deadline(&mut self, now: Time, busy: bool, timeouts: &Timeouts) {
+        let next = now + timeouts.heartbeat() / DEADLINES_PER_HEARTBEAT;
         self.due = busy.then(|| self.due.unwrap_or(next));
     }
 
@@ -67,7 +71,7 @@ impl SlowLeaderDetector {
     /// server slow, and after a very long stall another server leads anyway.
     pub(crate) fn is_too_slow(&mut self, now: Time, timeouts: &Timeouts) -> bool {
         let Some(due) = self.due.take_if(|due| *due <= now) else { return false };
-        if due.since(self.since) >= timeouts.election() * STRETCH {
+        if due.since(self.since) >= timeouts.election() * MEASUREMENT_ELECTIONS {
             self.since = due;
             self.late = Duration::ZERO;
         }
@@ -83,14 +87,14 @@ impl SlowLeaderDetector {
 
     /// Starts a transfer of leadership. For two election timeouts the leader accepts no new
     /// requests, so that its open proposals can be decided.
-    pub(crate) fn leave(&mut self, now: Time, timeouts: &Timeouts) {
-        self.leaves_until = Some(now + timeouts.election() * 2);
-        self.not_before = now + timeouts.election() * RETRY;
+    pub(crate) fn begin_step_down(&mut self, now: Time, timeouts: &Timeouts) {
+        self.steps_down_until = Some(now + timeouts.election() * 2);
+        self.not_before = now + timeouts.election() * FAILURE_BACKOFF_ELECTIONS;
     }
 
     /// Whether this leader is about to transfer its leadership.
-    pub(crate) fn leaves(&self, now: Time) -> bool {
-        self.leaves_until.is_some_and(|until| now < until)
+    pub(crate) fn is_stepping_down(&self, now: Time) -> bool {
+        self.steps_down_until.is_some_and(|until| now < until)
     }
 }
 
@@ -107,18 +111,21 @@ mod tests {
     fn found(length: impl Fn(u64) -> u64) -> Vec<u64> {
         let timeouts = Timeouts::default();
         let mut slow_leader = SlowLeaderDetector::default();
-        slow_leader.begin(Time(0), &timeouts);
+        slow_leader.reset(Time(0), &timeouts);
         let mut now = Time(0);
         let mut found = Vec::new();
         let mut n = 0;
         while now < Time(5_000_000) {
             if slow_leader.is_too_slow(now, &timeouts) {
-                slow_leader.leave(now, &timeouts);
-                assert!(slow_leader.leaves(now + ms(599)) && !slow_leader.leaves(now + ms(600)));
-                slow_leader.begin(now, &timeouts);
+                slow_leader.begin_step_down(now, &timeouts);
+                assert!(
+                    slow_leader.is_stepping_down(now + ms(599))
+                        && !slow_leader.is_stepping_down(now + ms(600))
+                );
+                slow_leader.reset(now, &timeouts);
                 found.push(now.0 / 1000);
             }
-            slow_leader.watch(now, true, &timeouts);
+            slow_leader.set_deadline(now, true, &timeouts);
             now = now + ms(length(n));
             n += 1;
         }
@@ -126,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn who_runs_a_twentieth_of_the_time_is_too_slow_and_told_so_once() {
+    fn a_leader_that_runs_a_twentieth_of_the_time_is_reported_once() {
         assert_eq!(found(|n| if n % 4 == 0 { 57 } else { 1 }), [657]);
         assert_eq!(found(|n| if n % 6 == 0 { 95 } else { 1 }), [495]);
     }
@@ -139,22 +146,22 @@ mod tests {
         // Stalls that are far apart do not add up, even if few deadlines were met between them.
         let timeouts = Timeouts::default();
         let mut slow_leader = SlowLeaderDetector::default();
-        for pause in 1..5 {
-            let begins = Time(pause * 60_000_000);
-            slow_leader.watch(begins, true, &timeouts);
+        for backoff_end in 1..5 {
+            let begins = Time(backoff_end * 60_000_000);
+            slow_leader.set_deadline(begins, true, &timeouts);
             assert!(!slow_leader.is_too_slow(begins + ms(290), &timeouts));
         }
     }
 
     #[test]
-    fn who_has_nothing_to_do_has_no_deadline() {
+    fn an_idle_leader_has_no_deadline() {
         let timeouts = Timeouts::default();
         let mut slow_leader = SlowLeaderDetector::default();
-        slow_leader.watch(Time(0), true, &timeouts);
+        slow_leader.set_deadline(Time(0), true, &timeouts);
         assert_eq!(slow_leader.next_deadline(), Some(Time(5_000)));
-        slow_leader.watch(Time(1_000), true, &timeouts);
+        slow_leader.set_deadline(Time(1_000), true, &timeouts);
         assert_eq!(slow_leader.next_deadline(), Some(Time(5_000)));
-        slow_leader.watch(Time(2_000), false, &timeouts);
+        slow_leader.set_deadline(Time(2_000), false, &timeouts);
         assert_eq!(
             (slow_leader.next_deadline(), slow_leader.is_too_slow(Time(9_000_000), &timeouts)),
             (None, false)
@@ -162,26 +169,26 @@ mod tests {
     }
 
     #[test]
-    fn what_was_in_an_earlier_lead_does_not_count() {
+    fn delays_from_an_earlier_leadership_are_ignored() {
         let timeouts = Timeouts::default();
         let mut slow_leader = SlowLeaderDetector::default();
         let comes = |slow_leader: &mut SlowLeaderDetector, from: u64, to: u64| {
-            slow_leader.watch(Time(from), true, &timeouts);
+            slow_leader.set_deadline(Time(from), true, &timeouts);
             slow_leader.is_too_slow(Time(to), &timeouts)
         };
         let pauses = |slow_leader: &mut SlowLeaderDetector, from: u64| {
             [from, from + 200_000].map(|from| comes(slow_leader, from, from + 190_000))
         };
         assert!(!comes(&mut slow_leader, 0, 190_000));
-        slow_leader.begin(Time(200_000), &timeouts);
+        slow_leader.reset(Time(200_000), &timeouts);
         assert_eq!(pauses(&mut slow_leader, 200_000), [false, true]);
-        slow_leader.leave(Time(590_000), &timeouts);
+        slow_leader.begin_step_down(Time(590_000), &timeouts);
         // The transfer failed because a proposal stayed undecided, so this server still leads.
         assert_eq!(pauses(&mut slow_leader, 1_600_000), [false, false], "meanwhile it takes requests");
         assert_eq!(pauses(&mut slow_leader, 3_600_000), [false, true]);
-        slow_leader.leave(Time(3_990_000), &timeouts);
-        slow_leader.begin(Time(4_000_000), &timeouts);
-        assert!(!slow_leader.leaves(Time(4_000_000)));
+        slow_leader.begin_step_down(Time(3_990_000), &timeouts);
+        slow_leader.reset(Time(4_000_000), &timeouts);
+        assert!(!slow_leader.is_stepping_down(Time(4_000_000)));
         assert_eq!(pauses(&mut slow_leader, 33_500_000), [false, false], "not again so soon");
         assert_eq!(pauses(&mut slow_leader, 34_500_000), [false, true]);
     }

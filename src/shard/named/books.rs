@@ -9,47 +9,47 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bank::command;
-use crate::bank::named::{Ledger, OpenHolds, Rows};
+use crate::bank::named::{AccountRows, Ledger, OpenHolds};
 use crate::base::config::BucketMap;
 use crate::base::types::{ClientId, Time};
 use crate::ledger::{Account, Query, Stamp, Subject, Unread};
-use crate::shard::Piece;
+use crate::shard::EventChunk;
 use crate::shard::named::journal::JournalState;
 use crate::shard::proposing::requests::ProposalQueue;
 use crate::shard::reads::ReadView;
-use crate::two_phase::message::{Ask, Told};
+use crate::two_phase::message::{QueryRound, QueryRoundAnswer};
 
 /// The maximum number of times per read timeout that a shard with full disks raises its time.
 const RAISES_PER_READ_TIMEOUT: u32 = 5;
 
 /// A query for the journal's reader thread. Its answer is final, and is in the journal.
 #[derive(Clone, Debug)]
-pub(crate) struct Task {
+pub(crate) struct JournalReadTask {
     pub client: ClientId,
     pub request: u64,
     pub query: Arc<Query>,
     /// The accounts of the query are settled up to this stamp.
     pub at: Stamp,
-    /// See [`Ask::Resume`].
+    /// See [`QueryRound::Resume`].
     pub checks_cursor: bool,
     /// The position of each account of the query in the ledger, or `None` if this shard does not
     /// have the account.
     pub positions: Vec<Option<u32>>,
     /// All accounts, if the query scans them or their reservations. Otherwise empty.
-    pub rows: Rows,
+    pub rows: AccountRows,
     pub holds: OpenHolds,
     /// The cuts in the journal, at each of which a split moved buckets to another shard.
     pub map: BucketMap,
     /// The position of the end of the journal.
     pub head: u64,
     /// The newest events, which may not be in a file yet.
-    pub tail: Vec<Piece>,
+    pub tail: Vec<EventChunk>,
 }
 
 /// A query about the history of named accounts that waits at a leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct BooksQuery {
-    ask: Ask,
+pub(crate) struct HistoryQuery {
+    ask: QueryRound,
     arrived: Time,
     /// The time up to which the query's accounts have to be settled, and whether a second wait
     /// follows that one.
@@ -60,21 +60,21 @@ pub(crate) struct BooksQuery {
 }
 
 /// The next thing to do for a query.
-pub(crate) enum Step {
+pub(crate) enum HistoryQueryStep {
     Wait,
     /// Wait, but at most until this time.
     WaitUntil(Time),
     /// Wait, and propose to raise the shard's time to this value.
     RaiseTime(u64),
     /// Send this response.
-    Tell(Result<Told, Unread>),
+    Respond(Result<QueryRoundAnswer, Unread>),
     /// The query was passed to the journal's reader thread, which sends the response.
     Reading,
 }
 
-impl BooksQuery {
-    pub(crate) fn new(now: Time, ask: Ask) -> BooksQuery {
-        BooksQuery { ask, arrived: now, goal: None, positions: None }
+impl HistoryQuery {
+    pub(crate) fn new(now: Time, ask: QueryRound) -> HistoryQuery {
+        HistoryQuery { ask, arrived: now, goal: None, positions: None }
     }
 
     /// Advances the query as far as the state allows. The heartbeat round of the query must be
@@ -86,60 +86,62 @@ impl BooksQuery {
         request: u64,
         view: &ReadView<'_>,
         journal: &mut JournalState,
-    ) -> Step {
+    ) -> HistoryQueryStep {
         let ledger = view.bank.ledger();
         let time = ledger.time();
         let wall = view.wall_time.unwrap_or_default();
         let (query, first_goal) = match &self.ask {
-            Ask::Watch { from, wait_ms } => {
+            QueryRound::Watch { from, wait_ms } => {
                 // A client treats a longer silence as a failure.
-                let until =
-                    self.arrived + Duration::from_millis(*wait_ms).min(view.settings.pace.unreachable / 2);
+                let until = self.arrived
+                    + Duration::from_millis(*wait_ms).min(view.settings.shared_timeouts.unreachable / 2);
                 let is_over = Stamp::last_of(time) >= *from || until <= now;
                 return if is_over {
-                    Step::Tell(Ok(Told::Time { time, wall }))
+                    HistoryQueryStep::Respond(Ok(QueryRoundAnswer::Time { time, wall }))
                 } else {
-                    Step::WaitUntil(until)
+                    HistoryQueryStep::WaitUntil(until)
                 };
             }
             // Every acknowledged transaction of these accounts already has this shard's vote. Once
             // its outcome is applied, the shard's time has reached its stamp.
-            Ask::Time(query) => (query, (time.min(query.end().nanos()), false)),
-            Ask::Read { query, at: Some(at) } | Ask::Resume { query, at } => (query, (at.nanos(), false)),
-            Ask::Read { query, .. } if query.end().nanos() <= time.max(wall) => {
+            QueryRound::Time(query) => (query, (time.min(query.end().nanos()), false)),
+            QueryRound::Read { query, at: Some(at) } | QueryRound::Resume { query, at } => {
+                (query, (at.nanos(), false))
+            }
+            QueryRound::Read { query, .. } if query.end().nanos() <= time.max(wall) => {
                 (query, (query.end().nanos(), false))
             }
-            // The first wait raises the shard's time as for `Ask::Time`, and the second wait lasts
-            // until that time is settled.
-            Ask::Read { query, .. } => (query, (time, true)),
+            // The first wait raises the shard's time as for `QueryRound::Time`, and the second wait
+            // lasts until that time is settled.
+            QueryRound::Read { query, .. } => (query, (time, true)),
         };
         let query = query.clone();
         let (goal, waits_again) = *self.goal.get_or_insert(first_goal);
         // No clock reaches such a time, and the stamps after it would soon run out.
         if goal > time.max(Stamp::MAX_WALL_NANOS) {
-            return Step::Tell(Err(Unread::Future));
+            return HistoryQueryStep::Respond(Err(Unread::Future));
         }
         if time < goal {
-            return Step::RaiseTime(goal);
+            return HistoryQueryStep::RaiseTime(goal);
         }
         let positions = match &mut self.positions {
             Some(positions) => positions,
             None => match positions_of(&query, ledger) {
                 Ok(positions) => self.positions.insert(positions),
-                Err(unknown) => return Step::Tell(Err(unknown)),
+                Err(unknown) => return HistoryQueryStep::Respond(Err(unknown)),
             },
         };
         if settled(ledger, query.accounts().and(Some(positions))) < goal {
-            return Step::Wait;
+            return HistoryQueryStep::Wait;
         }
         let (at, checks_cursor) = match self.ask {
-            Ask::Read { .. } if waits_again => {
+            QueryRound::Read { .. } if waits_again => {
                 self.goal = Some((time, false));
                 return self.advance(now, client, request, view, journal);
             }
-            Ask::Read { at, .. } => (at.unwrap_or(Stamp::last_of(goal)), false),
-            Ask::Resume { at, .. } => (at, true),
-            _ => return Step::Tell(Ok(Told::Time { time, wall })),
+            QueryRound::Read { at, .. } => (at.unwrap_or(Stamp::last_of(goal)), false),
+            QueryRound::Resume { at, .. } => (at, true),
+            _ => return HistoryQueryStep::Respond(Ok(QueryRoundAnswer::Time { time, wall })),
         };
         let positions = std::mem::take(positions);
         let (rows, holds) = match *query {
@@ -154,7 +156,7 @@ impl BooksQuery {
         let map = ledger.map().clone();
         let head = ledger.head().position;
         let tail = journal.unwritten_events().cloned().collect();
-        journal.read(Task {
+        journal.read(JournalReadTask {
             client,
             request,
             query,
@@ -167,7 +169,7 @@ impl BooksQuery {
             head,
             tail,
         });
-        Step::Reading
+        HistoryQueryStep::Reading
     }
 }
 
@@ -210,13 +212,13 @@ impl TimeRaises {
         let is_full = view.replica.lacks_space_for_work(now);
         let is_due = (time > self.proposed && !is_full) || self.retry_at <= now;
         if is_due && !view.is_stepping_down {
-            let pause = if is_full {
+            let retry_interval = if is_full {
                 view.settings.timeouts.read() / RAISES_PER_READ_TIMEOUT
             } else {
                 view.settings.timeouts.election()
             };
             self.proposed = time;
-            self.retry_at = now + pause;
+            self.retry_at = now + retry_interval;
             let mut block = Vec::new();
             command::put_raise(&mut block, time);
             queue.push_upkeep(block);

@@ -14,13 +14,13 @@ use crate::base::config::Limits;
 use crate::base::types::{NodeId, Time, Value};
 use crate::shard::Output;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 use crate::two_phase::Input;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// The request number of all of the copier's requests. The recoverer shares the connections, and
 /// its request numbers begin at 1.
-const REQUEST: u64 = 0;
+const REQUEST_NUMBER: u64 = 0;
 
 /// The leader requests more bytes only while at most this number of bytes is proposed but not
 /// applied.
@@ -40,9 +40,9 @@ pub(crate) fn chunk_bytes(limits: &Limits) -> usize {
 pub(crate) struct Copier {
     connected: BTreeSet<NodeId>,
     /// The number of times that the copier has switched to the next server.
-    changes: usize,
+    server_switches: usize,
     /// The server whose response the copier is waiting for.
-    asked: Option<NodeId>,
+    awaited_server: Option<NodeId>,
     /// The bytes of the last response, with their position in the journal, until the end of the
     /// turn.
     received: Option<(u64, Value)>,
@@ -64,25 +64,25 @@ impl Copier {
     }
 
     /// Consumes an input from another cluster, or returns the input if the recoverer needs it.
-    pub(crate) fn receive(&mut self, now: Time, input: Input, settings: &Settings) -> Option<Input> {
+    pub(crate) fn receive(&mut self, now: Time, input: Input, settings: &CoreSettings) -> Option<Input> {
         let soon = now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT;
         match input {
             Input::Connected(server) => _ = self.connected.insert(server),
             Input::Disconnected(server) => {
                 self.connected.remove(&server);
-                self.leave(server, soon);
+                self.give_up_on(server, soon);
             }
-            Input::Unsent { request: REQUEST, .. } => return None,
-            Input::Response { from, response: Response::Journal { position, bytes, boundary, .. } } => {
+            Input::Unsent { request: REQUEST_NUMBER, .. } => return None,
+            Input::Response { from, response: ShardResponse::Journal { position, bytes, boundary, .. } } => {
                 self.boundary = boundary;
-                if self.asked.take_if(|asked| *asked == from).is_some() {
+                if self.awaited_server.take_if(|awaited_server| *awaited_server == from).is_some() {
                     self.due = Some(if bytes.len() < MAX_COPY_BYTES / 2 { soon } else { now });
                 }
                 self.received = Some((position, bytes));
                 return None;
             }
-            Input::Response { from, response: Response::Refused { request: REQUEST, .. } } => {
-                self.leave(from, soon);
+            Input::Response { from, response: ShardResponse::Refused { request: REQUEST_NUMBER, .. } } => {
+                self.give_up_on(from, soon);
                 return None;
             }
             _ => {}
@@ -91,8 +91,8 @@ impl Copier {
     }
 
     /// If the outstanding request went to `server`, moves its timeout to `due`.
-    fn leave(&mut self, server: NodeId, due: Time) {
-        if self.asked == Some(server) {
+    fn give_up_on(&mut self, server: NodeId, due: Time) {
+        if self.awaited_server == Some(server) {
             self.due = Some(due);
         }
     }
@@ -104,13 +104,13 @@ impl Copier {
         now: Time,
         copy: Option<CopyStatus>,
         index_keeps_up: bool,
-        settings: &Settings,
+        settings: &CoreSettings,
         queue: &mut ProposalQueue,
         out: &mut Output,
     ) {
         let received = self.received.take();
         let Some(copy) = copy.filter(|copy| copy.fault.is_none()) else {
-            self.asked = None;
+            self.awaited_server = None;
             self.due = None;
             self.proposed = 0;
             return;
@@ -136,8 +136,8 @@ impl Copier {
             return;
         }
         self.due = Some(now + settings.timeouts.heartbeat() / POLLS_PER_HEARTBEAT);
-        if self.asked.take().is_some() {
-            self.changes += 1;
+        if self.awaited_server.take().is_some() {
+            self.server_switches += 1;
         }
         if self.proposed - copy.next > WINDOW_BYTES || !index_keeps_up {
             return;
@@ -145,14 +145,14 @@ impl Copier {
         let (connected, others): (Vec<NodeId>, Vec<NodeId>) =
             settings.roster.servers_of(copy.parent.shard).partition(|server| self.connected.contains(server));
         out.connect.extend(others);
-        if let Some(place) = self.changes.checked_rem(connected.len()) {
+        if let Some(index) = self.server_switches.checked_rem(connected.len()) {
             let event =
                 if self.boundary <= self.proposed { self.boundary.max(copy.copied) } else { copy.copied };
             out.remote.push((
-                connected[place],
-                Request::Journal { request: REQUEST, event, position: self.proposed },
+                connected[index],
+                ShardRequest::Journal { request: REQUEST_NUMBER, event, position: self.proposed },
             ));
-            self.asked = Some(connected[place]);
+            self.awaited_server = Some(connected[index]);
             self.due = Some(now + settings.timeouts.election());
         }
     }
@@ -165,19 +165,19 @@ mod tests {
     use crate::base::config::{Timeouts, Topology};
     use crate::base::types::ShardId;
     use crate::paxos::disk_space::record_bytes;
-    use crate::shard::leadership::peer_timeouts::Pace;
+    use crate::shard::leadership::peer_timeouts::SharedTimeouts;
 
-    fn child() -> (Settings, CopyStatus) {
+    fn child() -> (CoreSettings, CopyStatus) {
         let topology = Topology { clusters: 1, ..Topology::default() };
         let timeouts = Timeouts::default();
-        let settings = Settings {
+        let settings = CoreSettings {
             me: NodeId(4),
             shard: ShardId(2),
             topology,
             roster: topology.roster().with_clusters(2),
             limits: Limits::default(),
             timeouts,
-            pace: Pace::new(&timeouts, &[]),
+            shared_timeouts: SharedTimeouts::new(&timeouts, &[]),
         };
         let parent =
             Parent { shard: ShardId(1), first_bucket: 0, token: 0, position: 0, checksum: 0, restoration: 0 };
@@ -189,9 +189,9 @@ mod tests {
         let (mut settings, copy) = child();
         settings.limits.batch_bytes = 1500;
         let bytes = Value::from_slice(&[1; 18_020]);
-        let response = Response::Journal { request: REQUEST, position: 0, bytes, boundary: 0 };
+        let response = ShardResponse::Journal { request: REQUEST_NUMBER, position: 0, bytes, boundary: 0 };
         let input = Input::Response { from: NodeId(1), response };
-        let demand = crate::shard::Input::Remote(input.clone()).demand(&settings.limits);
+        let demand = crate::shard::Input::Remote(input.clone()).space_demand(&settings.limits);
         let mut copier = Copier::default();
         let mut queue = ProposalQueue::default();
         copier.receive(Time(0), input, &settings);
@@ -210,12 +210,12 @@ mod tests {
             let mut out = Output::default();
             copier.receive(now, input, &settings);
             copier.end_turn(now, Some(copy), true, &settings, &mut queue, &mut out);
-            let (to, Request::Journal { position, .. }) = out.remote.pop()? else { return None };
+            let (to, ShardRequest::Journal { position, .. }) = out.remote.pop()? else { return None };
             Some((to.0, position))
         };
         assert_eq!(turn(Input::Connected(NodeId(1))), Some((1, 0)));
-        let response = Response::Journal {
-            request: REQUEST,
+        let response = ShardResponse::Journal {
+            request: REQUEST_NUMBER,
             position: 0,
             bytes: Value::from_slice(&[1; 9]),
             boundary: 9,

@@ -1,19 +1,19 @@
 //! Connects the journal, the wall clocks and the copier of a split to the core of a server.
 
-use super::journal::{Excerpt, IndexReport, Orders, Progress};
-use crate::bank::command::{self, MAX_COPY_BYTES, Size, SplitStep};
+use super::journal::{ExcerptRequest, IndexReport, JournalProgress, JournalWork};
+use crate::bank::command::{self, MAX_COPY_BYTES, SplitStep, ValueStats};
 use crate::bank::named::Anchor;
-use crate::bank::{Bank, Effects};
+use crate::bank::{Bank, SlotEffects};
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Roster};
 use crate::base::types::{ClientId, NodeId, Slot, Time};
 use crate::shard::hooks::Hooks;
-use crate::shard::leadership::Role;
-use crate::shard::proposing::requests::{KeySearch, ProposalQueue, Requester};
-use crate::shard::proposing::space::own_blocks;
+use crate::shard::leadership::LeaderStatus;
+use crate::shard::proposing::requests::{KeySearch, ProposalQueue, ResponseTarget};
+use crate::shard::proposing::space::space_for_own_blocks;
 use crate::shard::{NamedMessage, Output, Shard};
 use crate::two_phase;
-use crate::two_phase::message::{Refusal, Request, Response};
+use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 /// The reason for stepping down when a leader cannot look up old idempotency keys or statements.
 pub(crate) const STEP_DOWN_FOR_INDEX: &str =
@@ -32,18 +32,18 @@ impl Hooks for Shard {
         BeforeSlot { head: self.bank.ledger().head(), cuts: self.bank.ledger().map().cuts().len() }
     }
 
-    fn after_slot(&mut self, before: BeforeSlot, effects: &Effects) {
+    fn after_slot(&mut self, before: BeforeSlot, effects: &SlotEffects) {
         let BeforeSlot { head, cuts } = before;
         let slot = self.bank.applied();
         // G4: the child receives the cut only after a majority has confirmed it.
         if self.bank.ledger().map().cuts().len() > cuts {
-            self.comparison.report(slot, self.bank.digest());
+            self.digest_comparison.report(slot, self.bank.digest());
         }
         self.services.journal.0.applied(slot, head, self.bank.ledger().head(), effects.events.bytes());
     }
 
     fn after_install(&mut self, confirmed: Slot) {
-        self.services.journal.0.jump(confirmed, self.bank.ledger().head());
+        self.services.journal.0.skip_to_snapshot(confirmed, self.bank.ledger().head());
     }
 
     fn synced_events(&self) -> u64 {
@@ -53,10 +53,11 @@ impl Hooks for Shard {
     fn serve_without_leader(
         &mut self,
         now: Time,
-        from: Requester,
-        request: &Request,
-    ) -> Option<Result<(), Refusal>> {
-        let (&Request::Journal { request, event, position }, Requester::Client(client)) = (request, from)
+        from: ResponseTarget,
+        request: &ShardRequest,
+    ) -> Option<Result<(), ServerRefusal>> {
+        let (&ShardRequest::Journal { request, event, position }, ResponseTarget::Client(client)) =
+            (request, from)
         else {
             return None;
         };
@@ -67,14 +68,14 @@ impl Hooks for Shard {
         self.services.copier.0.receive(now, input, &self.settings)
     }
 
-    fn remote_demand(input: &two_phase::Input, limits: &Limits) -> u64 {
-        let two_phase::Input::Response { response: Response::Journal { bytes, .. }, .. } = input else {
+    fn remote_space_demand(input: &two_phase::Input, limits: &Limits) -> u64 {
+        let two_phase::Input::Response { response: ShardResponse::Journal { bytes, .. }, .. } = input else {
             return 0;
         };
-        own_blocks(bytes.len(), bytes.len().div_ceil(super::copying::chunk_bytes(limits)))
+        space_for_own_blocks(bytes.len(), bytes.len().div_ceil(super::copying::chunk_bytes(limits)))
     }
 
-    fn key_search(&self, size: &Size) -> Option<KeySearch> {
+    fn key_search(&self, size: &ValueStats) -> Option<KeySearch> {
         (size.entries > 0 && self.services.journal.0.progress().indexed > 0).then(KeySearch::default)
     }
 
@@ -96,10 +97,10 @@ impl Hooks for Shard {
         self.services.journal.0.has_reported_index(now, peer, self.bank.ledger(), &self.settings.timeouts)
     }
 
-    fn before_proposing(&mut self, now: Time, role: Role, out: &mut Output) {
+    fn before_proposing(&mut self, now: Time, role: LeaderStatus, out: &mut Output) {
         self.report_to_peers(now, out);
         self.services.wall_clocks.end_turn(now, role, &self.bank, &self.settings, &mut self.requests);
-        self.services.journal.0.follow_index(
+        self.services.journal.0.forget_indexed_keys(
             now,
             role,
             self.bank.ledger(),
@@ -121,14 +122,14 @@ impl Hooks for Shard {
 impl Shard {
     /// Records the progress of the journal's keeper, which writes the files. Returns the pending
     /// work for the keeper and for the journal's reader.
-    pub(crate) fn journal_orders(&mut self, progress: Progress) -> Orders {
-        self.services.journal.0.take_orders(progress, self.confirmed_slot(), &self.snapshot_schedule)
+    pub(crate) fn take_journal_work(&mut self, progress: JournalProgress) -> JournalWork {
+        self.services.journal.0.take_work(progress, self.confirmed_slot(), &self.snapshot_schedule)
     }
 
     pub(in crate::shard) fn on_named_message(&mut self, now: Time, from: NodeId, message: NamedMessage) {
         match message {
             NamedMessage::WallTime(wall) => {
-                self.services.wall_clocks.read_peer(now, from, wall, &self.settings)
+                self.services.wall_clocks.record_peer_reading(now, from, wall, &self.settings)
             }
             NamedMessage::Indexed { position, has_cold_files } => {
                 self.services
@@ -157,8 +158,8 @@ impl Shard {
     /// reaches the next agreed slot.
     fn confirm_for_journal(&mut self, now: Time) {
         let applied = self.bank.applied();
-        if self.confirmed_slot() < applied && !self.has_whole_journal() && self.may_report_digest() {
-            self.comparison.hurry(now, applied, self.bank.digest());
+        if self.confirmed_slot() < applied && !self.has_complete_journal() && self.may_report_digest() {
+            self.digest_comparison.report_early(now, applied, self.bank.digest());
         }
     }
 
@@ -172,17 +173,17 @@ impl Shard {
         request: u64,
         event: u64,
         position: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServerRefusal> {
         let end = self.services.journal.0.confirmed_end(self.bank.ledger());
-        if self.rollback.stands_aside() || (end <= position && self.leading.is_none()) {
-            return Err(Refusal::NotLeader(None));
+        if self.rollback.is_suspended() || (end <= position && self.leading.is_none()) {
+            return Err(ServerRefusal::NotLeader(None));
         }
         let is_near = end.saturating_sub(position) <= MAX_COPY_BYTES as u64;
         if is_near && end < self.bank.ledger().head().position && self.leading.is_some() {
-            self.comparison.hurry(now, self.bank.applied(), self.bank.digest());
+            self.digest_comparison.report_early(now, self.bank.applied(), self.bank.digest());
         }
         let tail = self.services.journal.0.unwritten_events().cloned().collect();
-        self.services.journal.0.read_excerpt(Excerpt { client, request, event, position, end, tail });
+        self.services.journal.0.read_excerpt(ExcerptRequest { client, request, event, position, end, tail });
         Ok(())
     }
 }

@@ -11,16 +11,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bank::named::{Anchor, Event, Ledger};
+use crate::bank::named::{Anchor, JournalEvent, Ledger};
 use crate::bank::{Bank, command};
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::paxos::Replica;
-use crate::shard::leadership::Role;
-use crate::shard::named::books::Task;
+use crate::shard::leadership::LeaderStatus;
+use crate::shard::named::books::JournalReadTask;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 use crate::shard::{NamedMessage, SnapshotSchedule};
 
 /// The number of election timeouts for which a report about a peer's index stays valid.
@@ -33,28 +33,28 @@ const UNINDEXED_FILES: u64 = 3;
 /// Consecutive events of the journal. An empty chunk only marks the position at which the journal
 /// continues.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Piece {
+pub struct EventChunk {
     pub start: Anchor,
     pub end: Anchor,
     pub bytes: Value,
 }
 
-impl Piece {
-    pub fn empty(at: Anchor) -> Piece {
-        Piece { start: at, end: at, bytes: Value::noop() }
+impl EventChunk {
+    pub fn empty(at: Anchor) -> EventChunk {
+        EventChunk { start: at, end: at, bytes: Value::noop() }
     }
 }
 
 /// The positions of the journal that its files and its index have reached.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Progress {
+pub struct JournalProgress {
     pub written: u64,
     /// A majority of the cluster, including this server, has synced its files up to this position.
     pub synced: u64,
     /// The index has every idempotency key before this position.
     pub indexed: u64,
     /// The number of bytes before `written` that are missing or damaged.
-    pub lacking: u64,
+    pub missing_bytes: u64,
     /// The names and sizes of some files have not been compared yet (J10).
     pub is_uncompared: bool,
     /// Old files are in a cold directory that cannot be read. They do not count as missing (J9).
@@ -76,52 +76,52 @@ pub enum Notice {
 
 /// The core's requests to the keeper and to the reader of its journal.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Orders {
-    pub pieces: Vec<Piece>,
+pub(crate) struct JournalWork {
+    pub chunks: Vec<EventChunk>,
     /// Whether everything up to the last piece has to be synced.
     pub syncs: bool,
     pub messages: Vec<(NodeId, Value)>,
-    pub tasks: Vec<Task>,
-    pub excerpts: Vec<Excerpt>,
+    pub tasks: Vec<JournalReadTask>,
+    pub excerpts: Vec<ExcerptRequest>,
 }
 
 /// A request from the child of a split for bytes of the journal, which is confirmed up to `end`
 /// (G1).
 #[derive(Clone, Debug)]
-pub(crate) struct Excerpt {
+pub(crate) struct ExcerptRequest {
     pub client: ClientId,
     pub request: u64,
     /// The start of an event, at or before the first byte that the child needs.
     pub event: u64,
     pub position: u64,
     pub end: u64,
-    pub tail: Vec<Piece>,
+    pub tail: Vec<EventChunk>,
 }
 
 /// The newest events of the journal, which are not known to be in a file yet.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Tail {
+pub(crate) struct JournalTail {
     /// The chunks of events, each with its slot.
-    pieces: VecDeque<(Slot, Piece)>,
+    chunks: VecDeque<(Slot, EventChunk)>,
     /// The number of chunks, from the front, that have been handed to the keeper.
     handed: usize,
     /// The total size of the chunks that have been handed to the keeper.
     handed_bytes: u64,
 }
 
-impl Tail {
+impl JournalTail {
     /// Continues at `head`, the end of the journal in a snapshot that a majority has confirmed. The
     /// snapshot's digest confirms nothing that this server computed before, so the events after the
     /// slot `confirmed` are dropped.
-    pub(crate) fn jump(&mut self, confirmed: Slot, head: Anchor) {
-        self.pieces.retain(|(slot, _)| *slot <= confirmed);
-        self.pieces.push_back((Slot::ZERO, Piece::empty(head)));
+    pub(crate) fn skip_to_snapshot(&mut self, confirmed: Slot, head: Anchor) {
+        self.chunks.retain(|(slot, _)| *slot <= confirmed);
+        self.chunks.push_back((Slot::ZERO, EventChunk::empty(head)));
     }
 
     /// Adds the events of a slot.
     pub(crate) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8]) {
         if !bytes.is_empty() {
-            self.pieces.push_back((slot, Piece { start, end, bytes: Value::from_slice(bytes) }));
+            self.chunks.push_back((slot, EventChunk { start, end, bytes: Value::from_slice(bytes) }));
         }
     }
 
@@ -133,24 +133,24 @@ impl Tail {
         }
         let first = if end.position <= held { end } else { start.follow(bytes, held) };
         let bytes = Value::from_slice(&bytes[(first.position - start.position) as usize..]);
-        self.pieces = [(slot, Piece { start: first, end, bytes })].into();
+        self.chunks = [(slot, EventChunk { start: first, end, bytes })].into();
     }
 
-    fn hand_over(&mut self, confirmed: Slot) -> Vec<Piece> {
-        let waiting = self.pieces.range(self.handed..).take_while(|(slot, _)| *slot <= confirmed);
-        let pieces: Vec<Piece> = waiting.map(|(_, piece)| piece.clone()).collect();
-        self.handed += pieces.len();
-        self.handed_bytes += pieces.iter().map(|piece| piece.bytes.len() as u64).sum::<u64>();
-        pieces
+    fn hand_over(&mut self, confirmed: Slot) -> Vec<EventChunk> {
+        let waiting = self.chunks.range(self.handed..).take_while(|(slot, _)| *slot <= confirmed);
+        let chunks: Vec<EventChunk> = waiting.map(|(_, chunk)| chunk.clone()).collect();
+        self.handed += chunks.len();
+        self.handed_bytes += chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum::<u64>();
+        chunks
     }
 
     /// Drops the chunks that the keeper has written.
     fn release(&mut self, written: u64) {
-        while let Some((_, piece)) =
-            self.pieces.pop_front_if(|(_, piece)| self.handed > 0 && piece.end.position <= written)
+        while let Some((_, chunk)) =
+            self.chunks.pop_front_if(|(_, chunk)| self.handed > 0 && chunk.end.position <= written)
         {
             self.handed -= 1;
-            self.handed_bytes -= piece.bytes.len() as u64;
+            self.handed_bytes -= chunk.bytes.len() as u64;
         }
     }
 }
@@ -167,9 +167,9 @@ pub(crate) struct IndexReport {
 /// The state of a server's own journal, and the reports about the journals of its peers.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct JournalState {
-    tail: Tail,
-    progress: Progress,
-    orders: Orders,
+    tail: JournalTail,
+    progress: JournalProgress,
+    work: JournalWork,
     /// The position up to which the keeper was asked to sync.
     sync_asked: u64,
     /// The last report of each peer whose journal is complete.
@@ -178,11 +178,11 @@ pub(crate) struct JournalState {
     behind_since: Option<Time>,
     /// The last position up to which this leader proposed to forget idempotency keys, and the time
     /// at which it may retry that proposal.
-    forgetting: (u64, Time),
+    last_forget_proposal: (u64, Time),
 }
 
 impl JournalState {
-    pub(crate) fn new(tail: Tail) -> JournalState {
+    pub(crate) fn new(tail: JournalTail) -> JournalState {
         JournalState { tail, ..JournalState::default() }
     }
 
@@ -193,28 +193,28 @@ impl JournalState {
 
     /// Passes a peer's message on to the keeper.
     pub(crate) fn forward(&mut self, from: NodeId, message: Value) {
-        self.orders.messages.push((from, message));
+        self.work.messages.push((from, message));
     }
 
     /// Passes a query on to the reader.
-    pub(crate) fn read(&mut self, task: Task) {
-        self.orders.tasks.push(task);
+    pub(crate) fn read(&mut self, task: JournalReadTask) {
+        self.work.tasks.push(task);
     }
 
     /// Passes a child's request for bytes of the journal on to the reader.
-    pub(crate) fn read_excerpt(&mut self, excerpt: Excerpt) {
-        self.orders.excerpts.push(excerpt);
+    pub(crate) fn read_excerpt(&mut self, excerpt: ExcerptRequest) {
+        self.work.excerpts.push(excerpt);
     }
 
     /// The position up to which a majority has confirmed the events (P4).
     pub(crate) fn confirmed_end(&self, ledger: &Ledger) -> u64 {
-        self.tail.pieces.get(self.tail.handed).map_or(ledger.head(), |(_, piece)| piece.start).position
+        self.tail.chunks.get(self.tail.handed).map_or(ledger.head(), |(_, chunk)| chunk.start).position
     }
 
     /// Whether a child may copy more of the journal. The copied idempotency keys stay in memory
     /// until the index has them (J3).
     pub(crate) fn index_keeps_up(&self, ledger: &Ledger, limits: &Limits) -> bool {
-        let most = UNINDEXED_FILES * limits.journal_file_bytes + Event::MAX_BYTES as u64;
+        let most = UNINDEXED_FILES * limits.journal_file_bytes + JournalEvent::MAX_BYTES as u64;
         self.confirmed_end(ledger).saturating_sub(self.progress.indexed) <= most
     }
 
@@ -224,52 +224,52 @@ impl JournalState {
     }
 
     /// See [`JournalTail::skip_to_snapshot`].
-    pub(crate) fn jump(&mut self, confirmed: Slot, head: Anchor) {
-        self.tail.jump(confirmed, head);
+    pub(crate) fn skip_to_snapshot(&mut self, confirmed: Slot, head: Anchor) {
+        self.tail.skip_to_snapshot(confirmed, head);
     }
 
     /// The newest events, in order. All earlier events are in the files, unless the files have
     /// gaps.
-    pub(crate) fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
-        self.tail.pieces.iter().map(|(_, piece)| piece)
+    pub(crate) fn unwritten_events(&self) -> impl Iterator<Item = &EventChunk> {
+        self.tail.chunks.iter().map(|(_, chunk)| chunk)
     }
 
     /// The positions up to which the journal is written and indexed.
-    pub(crate) fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> JournalProgress {
         self.progress
     }
 
     /// Whether this server has its complete journal, and its index has every idempotency key that
     /// the bank's state has forgotten.
-    pub(crate) fn is_whole(&self, ledger: &Ledger) -> bool {
+    pub(crate) fn is_complete(&self, ledger: &Ledger) -> bool {
         let JournalState { tail, progress, .. } = self;
         // Installing a snapshot leaves a gap, which the keeper may not have reported yet.
-        let follows = |end: u64, (_, piece): &(Slot, Piece)| {
-            (piece.start.position <= end).then_some(piece.end.position)
+        let follows = |end: u64, (_, chunk): &(Slot, EventChunk)| {
+            (chunk.start.position <= end).then_some(chunk.end.position)
         };
-        tail.pieces.iter().try_fold(progress.written, follows).is_some()
-            && progress.lacking == 0
+        tail.chunks.iter().try_fold(progress.written, follows).is_some()
+            && progress.missing_bytes == 0
             && progress.indexed >= ledger.forgotten()
     }
 
     /// Whether this server can look up all idempotency keys and all of the history, as a leader has
     /// to.
     fn can_serve_history(&self, ledger: &Ledger) -> bool {
-        self.is_whole(ledger) && !self.progress.lacks_cold_files
+        self.is_complete(ledger) && !self.progress.lacks_cold_files
     }
 
     /// Records the progress of the keeper, and returns the pending work for the keeper and the
     /// reader.
-    pub(crate) fn take_orders(
+    pub(crate) fn take_work(
         &mut self,
-        progress: Progress,
+        progress: JournalProgress,
         confirmed: Slot,
         schedule: &SnapshotSchedule,
-    ) -> Orders {
+    ) -> JournalWork {
         self.progress = progress;
         self.tail.release(progress.written);
-        let mut orders =
-            Orders { pieces: self.tail.hand_over(confirmed), ..std::mem::take(&mut self.orders) };
+        let mut work =
+            JournalWork { chunks: self.tail.hand_over(confirmed), ..std::mem::take(&mut self.work) };
         // J2: a restart does not recompute the events before its snapshot, so they must be synced
         // first.
         if let Some(needed) = schedule.needs_events(confirmed)
@@ -277,9 +277,9 @@ impl JournalState {
             && needed <= progress.written
         {
             self.sync_asked = needed;
-            orders.syncs = true;
+            work.syncs = true;
         }
-        orders
+        work
     }
 
     /// Limits the free space that the log reports while too many events wait to be written to
@@ -298,8 +298,8 @@ impl JournalState {
 
     /// Returns the report about this server's index, if its peers may rely on the index.
     pub(crate) fn index_report(&self, bank: &Bank) -> Option<NamedMessage> {
-        let Progress { indexed, is_uncompared, lacks_cold_files, .. } = self.progress;
-        if bank.ledger().head().position == 0 || !self.is_whole(bank.ledger()) {
+        let JournalProgress { indexed, is_uncompared, lacks_cold_files, .. } = self.progress;
+        if bank.ledger().head().position == 0 || !self.is_complete(bank.ledger()) {
             None
         } else if lacks_cold_files {
             (bank.rules().has(Feature::ColdFileReports))
@@ -322,7 +322,7 @@ impl JournalState {
         self.reports.get(&peer).is_some_and(|report| {
             now.since(report.at) <= timeouts.election() * REPORT_LIFETIME_IN_ELECTIONS
                 && report.indexed >= ledger.forgotten()
-                && (report.has_cold_files || !self.progress.lacks_cold_files || !self.is_whole(ledger))
+                && (report.has_cold_files || !self.progress.lacks_cold_files || !self.is_complete(ledger))
         })
     }
 
@@ -342,12 +342,12 @@ impl JournalState {
 
     /// Lets a leader propose that the bank's state forget the idempotency keys that the leader's
     /// own index has (J3).
-    pub(crate) fn follow_index(
+    pub(crate) fn forget_indexed_keys(
         &mut self,
         now: Time,
-        role: Role,
+        role: LeaderStatus,
         ledger: &Ledger,
-        settings: &Settings,
+        settings: &CoreSettings,
         queue: &mut ProposalQueue,
     ) {
         let is_behind = role.leads && !self.can_serve_history(ledger);
@@ -358,9 +358,9 @@ impl JournalState {
         // file is full, and it never fills up while they cannot execute requests with keys.
         let indexed = self.progress.indexed.min(ledger.head().position);
         let position = indexed - indexed % settings.limits.journal_file_bytes;
-        let (proposed, due) = self.forgetting;
+        let (proposed, due) = self.last_forget_proposal;
         if is_leading && position > ledger.forgotten() && (position > proposed || due <= now) {
-            self.forgetting = (position, now + settings.timeouts.election());
+            self.last_forget_proposal = (position, now + settings.timeouts.election());
             let mut block = Vec::new();
             command::put_forget(&mut block, position);
             queue.push_upkeep(block);
@@ -375,11 +375,11 @@ mod tests {
     #[test]
     fn a_snapshot_confirms_no_event_that_was_computed_before_it() {
         let at = |position| Anchor { position, ..Anchor::default() };
-        let mut tail = Tail::default();
+        let mut tail = JournalTail::default();
         for n in 1..=2 {
             tail.applied(Slot(n), at(n - 1), at(n), &[0]);
         }
-        tail.jump(Slot(1), at(9));
-        assert!(tail.hand_over(Slot(9)).iter().map(|piece| piece.end.position).eq([1, 9]));
+        tail.skip_to_snapshot(Slot(1), at(9));
+        assert!(tail.hand_over(Slot(9)).iter().map(|chunk| chunk.end.position).eq([1, 9]));
     }
 }

@@ -12,21 +12,21 @@ pub(crate) mod wall_clock;
 
 use crate::base::types::Incidental;
 use copying::Copier;
-use journal::{JournalState, Tail};
+use journal::{JournalState, JournalTail};
 use wall_clock::WallClocks;
 
 /// The state of the parts that only named accounts need.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Services {
+pub(super) struct NamedServices {
     pub journal: Incidental<JournalState>,
     pub wall_clocks: WallClocks,
     /// Not part of the state that the model checker compares, because it splits no shard.
     pub copier: Incidental<Copier>,
 }
 
-impl Services {
+impl NamedServices {
     /// Creates the state with `tail`, the events that a restart has recomputed from the log.
-    pub(super) fn new(tail: Tail) -> Services {
-        Services { journal: Incidental(JournalState::new(tail)), ..Services::default() }
+    pub(super) fn new(tail: JournalTail) -> NamedServices {
+        NamedServices { journal: Incidental(JournalState::new(tail)), ..NamedServices::default() }
     }
 }

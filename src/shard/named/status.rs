@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::types::{NodeId, Time};
-use crate::shard::{Piece, Progress, Shard};
+use crate::shard::{EventChunk, JournalProgress, Shard};
 
 impl Shard {
     /// Estimates the current wall time of each server of the cluster from recent readings, in
@@ -25,18 +25,18 @@ impl Shard {
 
     /// The newest events of the journal, in order. All earlier events are in the files, unless the
     /// files have gaps.
-    pub fn unwritten_events(&self) -> impl Iterator<Item = &Piece> {
+    pub fn unwritten_events(&self) -> impl Iterator<Item = &EventChunk> {
         self.services.journal.0.unwritten_events()
     }
 
     /// The positions up to which the journal is written and indexed.
-    pub fn journal_progress(&self) -> Progress {
+    pub fn journal_progress(&self) -> JournalProgress {
         self.services.journal.0.progress()
     }
 
     /// Whether this server has its complete journal, and its index has every idempotency key that
     /// the bank's state has forgotten.
-    pub fn has_whole_journal(&self) -> bool {
-        self.services.journal.0.is_whole(self.bank.ledger())
+    pub fn has_complete_journal(&self) -> bool {
+        self.services.journal.0.is_complete(self.bank.ledger())
     }
 }

@@ -23,9 +23,9 @@ use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
 use crate::ledger::Stamp;
 use crate::shard::NamedMessage;
-use crate::shard::leadership::Role;
+use crate::shard::leadership::LeaderStatus;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 
 /// The number of the receiver's election timeouts for which a reading stays valid. Servers send a
 /// reading once per shortest election timeout.
@@ -37,14 +37,14 @@ const MIN_TOLERANCE: Duration = Duration::from_millis(100);
 /// The time that a clock showed, in nanoseconds since 1970, and the monotonic time at which this
 /// server received it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Reading {
+struct ClockReading {
     wall: u64,
     at: Time,
 }
 
-impl Reading {
+impl ClockReading {
     /// Estimates the time that the clock shows at `now`.
-    fn advanced(self, now: Time) -> u64 {
+    fn estimate_at(self, now: Time) -> u64 {
         let passed = u64::try_from(now.since(self.at).as_nanos()).unwrap_or(u64::MAX);
         self.wall.saturating_add(passed).min(Stamp::MAX_WALL_NANOS)
     }
@@ -54,9 +54,9 @@ impl Reading {
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct WallClocks {
     /// The last reading of each clock, including this server's own.
-    readings: BTreeMap<NodeId, Reading>,
+    readings: BTreeMap<NodeId, ClockReading>,
     /// Readings that may be stale, and wait for a confirmation.
-    unconfirmed: BTreeMap<NodeId, Reading>,
+    unconfirmed: BTreeMap<NodeId, ClockReading>,
     /// The time at which this server next sends its reading to its peers.
     report_due: Time,
     /// The earliest time at which this leader may next propose to end expired reservations.
@@ -80,10 +80,10 @@ impl WallClocks {
     /// Records a reading of this server's clock. If the clock has jumped forward, the machine may
     /// have been suspended with its timers stopped. The other readings are then older than they
     /// seem, and are dropped.
-    pub(crate) fn read_own(&mut self, now: Time, wall: u64, settings: &Settings) {
-        let before = self.readings.insert(settings.me, Reading { wall, at: now });
-        let leap =
-            before.map_or(0, |before| wall.min(Stamp::MAX_WALL_NANOS).saturating_sub(before.advanced(now)));
+    pub(crate) fn record_own_reading(&mut self, now: Time, wall: u64, settings: &CoreSettings) {
+        let before = self.readings.insert(settings.me, ClockReading { wall, at: now });
+        let leap = before
+            .map_or(0, |before| wall.min(Stamp::MAX_WALL_NANOS).saturating_sub(before.estimate_at(now)));
         if Duration::from_nanos(leap) > settings.timeouts.election() {
             self.readings.retain(|server, _| *server == settings.me);
             self.unconfirmed.clear();
@@ -91,26 +91,32 @@ impl WallClocks {
     }
 
     /// Records a reading of a peer's clock. A reading that may be stale needs a confirmation.
-    pub(crate) fn read_peer(&mut self, now: Time, peer: NodeId, wall: u64, settings: &Settings) {
+    pub(crate) fn record_peer_reading(
+        &mut self,
+        now: Time,
+        peer: NodeId,
+        wall: u64,
+        settings: &CoreSettings,
+    ) {
         let tolerance = MIN_TOLERANCE.max(2 * settings.timeouts.heartbeat()).as_nanos() as u64;
         let WallClocks { readings, unconfirmed, .. } = self;
-        let expected = readings.get(&peer).or(readings.get(&settings.me)).map(|last| last.advanced(now));
-        let reading = Reading { wall, at: now };
+        let expected = readings.get(&peer).or(readings.get(&settings.me)).map(|last| last.estimate_at(now));
+        let reading = ClockReading { wall, at: now };
         if expected.is_some_and(|expected| wall.saturating_add(tolerance) < expected) {
-            let is_recent = |first: &&Reading| {
+            let is_recent = |first: &&ClockReading| {
                 now.since(first.at) <= settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS
             };
             let first = unconfirmed
                 .get(&peer)
                 .filter(is_recent)
-                .filter(|first| first.advanced(now).abs_diff(wall) <= tolerance);
+                .filter(|first| first.estimate_at(now).abs_diff(wall) <= tolerance);
             match first {
                 None => {
                     unconfirmed.insert(peer, reading);
                     return;
                 }
                 // Both readings may have waited in the socket together.
-                Some(first) if now.since(first.at) < settings.pace.election / 2 => return,
+                Some(first) if now.since(first.at) < settings.shared_timeouts.election / 2 => return,
                 Some(_) => {}
             }
         }
@@ -119,15 +125,15 @@ impl WallClocks {
     }
 
     /// Estimates the current wall time of each server of the cluster from recent readings.
-    pub(crate) fn times(&self, now: Time, settings: &Settings) -> impl Iterator<Item = (NodeId, u64)> {
+    pub(crate) fn times(&self, now: Time, settings: &CoreSettings) -> impl Iterator<Item = (NodeId, u64)> {
         let lifetime = settings.timeouts.election() * READING_LIFETIME_IN_ELECTIONS;
         let is_recent = move |server: NodeId, at: Time| server == settings.me || now.since(at) <= lifetime;
         let recent = self.readings.iter().filter(move |(server, last)| is_recent(**server, last.at));
-        recent.map(move |(server, last)| (*server, last.advanced(now)))
+        recent.map(move |(server, last)| (*server, last.estimate_at(now)))
     }
 
     /// The latest time that a majority of the clocks has reached.
-    pub(crate) fn majority_time(&self, now: Time, settings: &Settings) -> Option<u64> {
+    pub(crate) fn majority_time(&self, now: Time, settings: &CoreSettings) -> Option<u64> {
         let mut times: SmallVec<[u64; 8]> = self.times(now, settings).map(|(_, wall)| wall).collect();
         times.sort_unstable_by(|one, other| other.cmp(one));
         times.get(settings.topology.roster().majority() - 1).copied()
@@ -136,7 +142,7 @@ impl WallClocks {
     /// Returns the time at which this server next sends its reading to its peers, if it sends any.
     /// It does so only at a level with named accounts: servers of earlier releases would not
     /// understand the message, and a shard at that level has no such servers.
-    pub(crate) fn next_report(&self, bank: &Bank, settings: &Settings) -> Option<Time> {
+    pub(crate) fn next_report(&self, bank: &Bank, settings: &CoreSettings) -> Option<Time> {
         let is_needed =
             bank.rules().has(Feature::NamedAccounts) && settings.topology.roster().cluster_size() > 1;
         (is_needed && self.readings.contains_key(&settings.me)).then_some(self.report_due)
@@ -147,13 +153,13 @@ impl WallClocks {
         &mut self,
         now: Time,
         bank: &Bank,
-        settings: &Settings,
+        settings: &CoreSettings,
     ) -> Option<NamedMessage> {
         if self.next_report(bank, settings)? > now {
             return None;
         }
-        self.report_due = now + settings.pace.election;
-        Some(NamedMessage::WallTime(self.readings[&settings.me].advanced(now)))
+        self.report_due = now + settings.shared_timeouts.election;
+        Some(NamedMessage::WallTime(self.readings[&settings.me].estimate_at(now)))
     }
 
     /// Determines a leader's wall time for this turn, and proposes to end the reservations that
@@ -161,9 +167,9 @@ impl WallClocks {
     pub(crate) fn end_turn(
         &mut self,
         now: Time,
-        role: Role,
+        role: LeaderStatus,
         bank: &Bank,
-        settings: &Settings,
+        settings: &CoreSettings,
         queue: &mut ProposalQueue,
     ) {
         self.agreed = if role.leads { self.majority_time(now, settings) } else { None };

@@ -12,10 +12,10 @@ const MAX_NEW_ACCOUNTS_PER_SLOT: u64 = 1 << 20;
 /// Queues a leader's proposal to grow the bank towards `total` accounts. It does not matter if the
 /// proposal is lost, because operators resend their request until the bank has grown.
 pub(crate) fn propose_growth(total: u64, bank: &Bank, queue: &mut ProposalQueue) {
-    let known = bank.total_accounts();
-    if total > known && bank.rules().has(Feature::Growth) {
+    let current_total = bank.total_accounts();
+    if total > current_total && bank.rules().has(Feature::Growth) {
         let mut bytes = Vec::new();
-        command::put_grow(&mut bytes, total.min(known + MAX_NEW_ACCOUNTS_PER_SLOT));
+        command::put_grow(&mut bytes, total.min(current_total + MAX_NEW_ACCOUNTS_PER_SLOT));
         queue.push_own(bytes);
     }
 }

@@ -26,11 +26,11 @@ use crate::bank::numbered::keys::hash_key;
 use crate::bank::{Bank, command};
 use crate::base::config::Limits;
 use crate::base::types::{Time, Value};
-use crate::shard::leadership::Role;
+use crate::shard::leadership::LeaderStatus;
 use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::settings::Settings;
-use crate::two_phase::message::Response;
+use crate::shard::settings::CoreSettings;
+use crate::two_phase::message::ShardResponse;
 
 /// The longest time between two ticks is the time limit of an attempt divided by this number.
 const TICKS_PER_ATTEMPT: u64 = 10;
@@ -56,10 +56,10 @@ pub(crate) struct KeyClock {
 
 impl KeyClock {
     /// Handles the response to the tick in flight.
-    pub(crate) fn answered(&mut self, now: Time, response: &Response) {
+    pub(crate) fn on_tick_response(&mut self, now: Time, response: &ShardResponse) {
         let proposed_at = self.proposed_at.take();
         self.last_tick = now;
-        self.is_stalled = !matches!(response, Response::Done { .. });
+        self.is_stalled = !matches!(response, ShardResponse::Done { .. });
         if !self.is_stalled {
             // The next tick also includes the time for which this one was in flight.
             self.logged_at = proposed_at;
@@ -77,7 +77,7 @@ impl KeyClock {
     }
 
     /// Requests an immediate tick with the current time.
-    pub(crate) fn log_present_time(&mut self, now: Time, bank: &Bank, limits: &Limits) {
+    pub(crate) fn log_current_time(&mut self, now: Time, bank: &Bank, limits: &Limits) {
         self.wanted = self.wanted.max(self.shard_time(now, bank, limits));
     }
 
@@ -93,7 +93,7 @@ impl KeyClock {
 
     /// Whether a query for the time may be answered: the log has reached the time `logged`, or will
     /// not reach it soon.
-    pub(crate) fn may_tell_time(&self, logged: ShardTime, bank: &Bank) -> bool {
+    pub(crate) fn may_report_time(&self, logged: ShardTime, bank: &Bank) -> bool {
         logged_time(bank) >= logged || self.is_stalled || self.logged_at.is_none()
     }
 
@@ -117,7 +117,7 @@ impl KeyClock {
     }
 
     /// The time at which the next regular tick is due.
-    pub(crate) fn next_deadline(&self, bank: &Bank, settings: &Settings) -> Option<Time> {
+    pub(crate) fn next_deadline(&self, bank: &Bank, settings: &CoreSettings) -> Option<Time> {
         if self.logged_at.is_none() || self.proposed_at.is_some() {
             return None;
         }
@@ -137,9 +137,9 @@ impl KeyClock {
     pub(crate) fn propose_tick(
         &mut self,
         now: Time,
-        role: Role,
+        role: LeaderStatus,
         bank: &Bank,
-        settings: &Settings,
+        settings: &CoreSettings,
         queue: &mut ProposalQueue,
     ) {
         if self.proposed_at.is_some() {
@@ -162,14 +162,14 @@ impl KeyClock {
         }
         let limits = &settings.limits;
         // The log stores whole milliseconds, and the remainder is carried over to the next tick.
-        let rest = self.unlogged(now, limits).subsec_micros() % 1000;
-        self.proposed_at = Some(Time(now.0 - u64::from(rest)));
+        let remainder_micros = self.unlogged(now, limits).subsec_micros() % 1000;
+        self.proposed_at = Some(Time(now.0 - u64::from(remainder_micros)));
         let later = self.shard_time(now, bank, limits).max(self.wanted);
         // A client that starts an attempt just before its key may be forgotten has one attempt's
         // time limit to query the shard's time, and another one to reach the shard.
-        let kept = limits.key_ms + 2 * limits.attempt_ms;
+        let retention_ms = limits.key_ms + 2 * limits.attempt_ms;
         let mut bytes = Vec::new();
-        command::put_clock(&mut bytes, later, later.saturating_sub(kept));
+        command::put_clock(&mut bytes, later, later.saturating_sub(retention_ms));
         queue.push_tick(bytes);
     }
 }
@@ -191,5 +191,6 @@ fn logged_time(bank: &Bank) -> ShardTime {
 /// time.
 pub(crate) fn have_reservations_ended(bank: &Bank, time: ShardTime) -> bool {
     let reservations = bank.reservations();
-    reservations.table().is_empty() || (logged_time(bank) >= time && reservations.ended(time).is_none())
+    reservations.table().is_empty()
+        || (logged_time(bank) >= time && reservations.first_overdue(time).is_none())
 }

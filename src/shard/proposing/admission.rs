@@ -5,21 +5,21 @@
 use std::fmt::Display;
 
 use crate::base::config::rules::Feature;
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 
 use crate::bank::Bank;
-use crate::bank::command::{self, Command, Transaction, TransferRecords};
+use crate::bank::command::{self, Command, NumberedTransaction, TransferRecords};
 use crate::bank::numbered::transaction::validate;
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{ShardId, Transfer, Value};
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::shard::recovery::session_expiry::kept_for_coordinators;
-use crate::two_phase::message::Refusal;
+use crate::shard::recovery::session_expiry::reserved_for_coordinators;
+use crate::two_phase::message::ServerRefusal;
 
 /// Returns the refusal of a request that no correct coordinator sends.
-pub(crate) fn malformed<T>(what: impl Display) -> Result<T, Refusal> {
-    Err(Refusal::Malformed(what.to_string()))
+pub(crate) fn malformed<T>(what: impl Display) -> Result<T, ServerRefusal> {
+    Err(ServerRefusal::Malformed(what.to_string()))
 }
 
 /// Describes the effect of `block` if only a leader may propose it. Returns `None` if clients may
@@ -42,9 +42,9 @@ fn leader_only_action(block: &Command<'_>) -> Option<&'static str> {
 /// open. The rest of the capacity is reserved for coordinators, because no client can be served
 /// without a coordinator.
 pub(crate) fn free_client_sessions(bank: &Bank, queue: &ProposalQueue) -> usize {
-    let places = bank.sessions().places();
-    let most = places - kept_for_coordinators(places);
-    most.saturating_sub(bank.sessions().taken_places() + queue.opens())
+    let capacity = bank.sessions().capacity();
+    let for_clients = capacity - reserved_for_coordinators(capacity);
+    for_clients.saturating_sub(bank.sessions().used_capacity() + queue.opens())
 }
 
 /// Validates the blocks of a request for one shard.
@@ -57,12 +57,12 @@ pub(crate) struct Admission<'a> {
 }
 
 impl<'a> Admission<'a> {
-    pub(crate) fn new(settings: &'a Settings, level: u32) -> Admission<'a> {
+    pub(crate) fn new(settings: &'a CoreSettings, level: u32) -> Admission<'a> {
         Admission { shard: settings.shard, topology: &settings.topology, roster: settings.roster, level }
     }
 
     /// Returns the size of `blocks` if they are well formed and belong to this shard.
-    pub(crate) fn check(&self, blocks: &Value) -> Result<command::Size, Refusal> {
+    pub(crate) fn check(&self, blocks: &Value) -> Result<command::ValueStats, ServerRefusal> {
         if blocks.len() > VALUE_BYTES {
             return malformed(format!("{} bytes of blocks, a slot holds {VALUE_BYTES}", blocks.len()));
         }
@@ -89,15 +89,17 @@ impl<'a> Admission<'a> {
                 }
                 // The lock of a `POST` stores no fingerprint, so a snapshot that is taken while
                 // such a lock exists could not be read.
-                Command::Transaction { transaction, name: Some(_), .. } if transaction.key.is_some() => {
+                Command::NumberedTransaction { transaction, fingerprint: Some(_), .. }
+                    if transaction.key.is_some() =>
+                {
                     return malformed("a transaction has an id of its client or a key, but not both");
                 }
-                Command::Transaction { transaction, .. } => {
+                Command::NumberedTransaction { transaction, .. } => {
                     self.check_transaction(&transaction)?;
                     continue;
                 }
                 _ if block.has_findings() => return malformed("only leaders search for keys"),
-                _ if let Some(what) = block.lacks_at(self.level) => {
+                _ if let Some(what) = block.missing_feature_at(self.level) => {
                     return malformed(format!("{} has rules without {what}", self.shard));
                 }
                 // `apply` checks the shard of each named account.
@@ -120,7 +122,7 @@ impl<'a> Admission<'a> {
 
     /// Checks that this shard can accept `records`, as intra-shard transfers or, if `is_prepare`,
     /// as prepares.
-    fn check_transfers(&self, records: TransferRecords<'_>, is_prepare: bool) -> Result<(), Refusal> {
+    fn check_transfers(&self, records: TransferRecords<'_>, is_prepare: bool) -> Result<(), ServerRefusal> {
         // A server of an older release could not decode this block.
         if records.is_narrow() && !Feature::NarrowBlocks.is_in(self.level) {
             return malformed(format!("{} has rules without narrow blocks", self.shard));
@@ -153,7 +155,7 @@ impl<'a> Admission<'a> {
         &self,
         feature: Feature,
         shards: impl Iterator<Item = ShardId>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServerRefusal> {
         if !feature.is_in(self.level) {
             return malformed(format!("{} has rules of level {}", self.shard, self.level));
         }
@@ -171,7 +173,7 @@ impl<'a> Admission<'a> {
 
     /// Checks that the transfers of one transaction belong to its participants, and that each has
     /// at least one account in this shard.
-    fn check_transaction(&self, transaction: &Transaction<'_>) -> Result<(), Refusal> {
+    fn check_transaction(&self, transaction: &NumberedTransaction<'_>) -> Result<(), ServerRefusal> {
         self.check_participants(transaction.feature(), transaction.participants())?;
         if transaction
             .key

@@ -8,25 +8,25 @@ pub(crate) mod users;
 use crate::base::types::{Time, Value};
 use crate::shard::hooks::Hooks;
 use crate::shard::proposing::admission::{Admission, free_client_sessions};
-use crate::shard::proposing::requests::{Batch, BatchBuilder, Queued, Requester};
+use crate::shard::proposing::requests::{BatchBuilder, ProposedBatch, QueuedRequest, ResponseTarget};
 use crate::shard::{Output, Shard};
-use crate::two_phase::message::{Refusal, Response};
+use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 impl Shard {
     /// Queues blocks for a slot, unless they are malformed or the queue is full.
     pub(super) fn enqueue(
         &mut self,
         now: Time,
-        requester: Requester,
+        requester: ResponseTarget,
         request: u64,
         blocks: Value,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ServerRefusal> {
         let admission = Admission::new(&self.settings, self.bank.rules().level);
         let size = admission.check(&blocks)?;
         // T3: the size of this request does not matter. A small one would otherwise overtake the
         // outcomes in a large one that was refused just before.
         if self.requests.bytes() >= self.settings.limits.queue_bytes {
-            return Err(Refusal::Busy);
+            return Err(ServerRefusal::Busy);
         }
         let overdue = if size.posts > 0 {
             self.key_clock.end_overdue(now, &blocks, &self.bank, &self.settings.limits)
@@ -34,12 +34,12 @@ impl Shard {
             None
         };
         let search = self.key_search(&size);
-        self.requests.push(Queued { requester, request, blocks, size, overdue, search });
+        self.requests.push(QueuedRequest { requester, request, blocks, size, overdue, search });
         Ok(())
     }
 
     /// The first queued request, if it may be in the next slot.
-    pub(super) fn next_request(&self) -> Option<&Queued> {
+    pub(super) fn next_request(&self) -> Option<&QueuedRequest> {
         self.requests.next_ready(&self.bank, &self.replica, self.wall_time())
     }
 
@@ -62,7 +62,7 @@ impl Shard {
         now: Time,
         free_sessions: &mut Option<usize>,
         out: &mut Output,
-    ) -> Option<(Batch, Value)> {
+    ) -> Option<(ProposedBatch, Value)> {
         let mut batch = BatchBuilder::new(now);
         while self.next_request().is_some_and(|next| batch.reserve(next, &self.settings.limits)) {
             let next = self.requests.pop().expect("the front was just read");
@@ -73,8 +73,8 @@ impl Shard {
                 // Only a request that does nothing but open sessions is refused here. If it has
                 // other blocks too, `apply` decides whether the sessions open.
                 if opens == next.size.blocks && opens > *free {
-                    self.session_expiry.crowded(now, self.settings.pace.session_idle);
-                    let refused = Response::Refused { request: next.request, why: Refusal::Busy };
+                    self.session_expiry.on_capacity_shortage(now, self.settings.shared_timeouts.session_idle);
+                    let refused = ShardResponse::Refused { request: next.request, why: ServerRefusal::Busy };
                     self.reply(now, next.requester, refused, out);
                     continue;
                 }

@@ -4,17 +4,17 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::bank::Bank;
-use crate::bank::command::{self, Finding, ShardTime};
+use crate::bank::command::{self, KeyFinding, ShardTime};
 use crate::base::config::Limits;
 use crate::base::types::{ClientId, Slot, Time, Value};
 use crate::paxos::Replica;
 use crate::shard::numbered::key_clock::have_reservations_ended;
 use crate::shard::numbered::key_limit::{admit_keys, keys_in_use};
-use crate::two_phase::message::{Refusal, Response};
+use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
 /// The recipient of the response to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Requester {
+pub(crate) enum ResponseTarget {
     Client(ClientId),
     /// The recoverer of this server, when it sends a request to its own shard.
     Recoverer,
@@ -28,11 +28,11 @@ pub(crate) enum Requester {
 
 /// A request that waits to be proposed in a slot.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Queued {
-    pub requester: Requester,
+pub(crate) struct QueuedRequest {
+    pub requester: ResponseTarget,
     pub request: u64,
     pub blocks: Value,
-    pub size: command::Size,
+    pub size: command::ValueStats,
     /// If set, the request waits until all reservations that expire by this time have ended.
     pub overdue: Option<ShardTime>,
     /// If the journal has an index, the request waits until this search for its idempotency keys is
@@ -47,16 +47,23 @@ pub(crate) struct KeySearch {
     /// The number of the request's entries whose keys have been looked up.
     pub done: usize,
     /// The journal position up to which the index was complete for all of these lookups.
-    pub reach: Option<u64>,
+    pub indexed_to: Option<u64>,
     /// The findings, each with the index of its entry in the request.
-    pub findings: Vec<(usize, Finding)>,
+    pub findings: Vec<(usize, KeyFinding)>,
 }
 
-impl Queued {
+impl QueuedRequest {
     /// Wraps a block that the leader itself has created.
-    fn own(requester: Requester, block: Vec<u8>) -> Queued {
+    fn own(requester: ResponseTarget, block: Vec<u8>) -> QueuedRequest {
         let size = command::check(&block).expect("it was just encoded");
-        Queued { requester, request: 0, blocks: Value(block.into()), size, overdue: None, search: None }
+        QueuedRequest {
+            requester,
+            request: 0,
+            blocks: Value(block.into()),
+            size,
+            overdue: None,
+            search: None,
+        }
     }
 
     /// Whether this request may be proposed in the next slot. A request without a recipient waits
@@ -75,7 +82,7 @@ impl Queued {
         {
             return false;
         }
-        self.requester != Requester::Nobody || replica.entry(bank.applied().next()).is_none()
+        self.requester != ResponseTarget::Nobody || replica.entry(bank.applied().next()).is_none()
     }
 
     fn awaits_search(&self) -> bool {
@@ -85,8 +92,8 @@ impl Queued {
 
 /// A request in a slot that is not applied yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Proposed {
-    pub requester: Requester,
+pub(crate) struct ProposedRequest {
+    pub requester: ResponseTarget,
     pub request: u64,
     /// The number of the request's blocks, which is also the number of its results.
     pub blocks: usize,
@@ -94,10 +101,10 @@ pub(crate) struct Proposed {
 
 /// The requests of a slot that this leader has proposed and that is not applied yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Batch {
-    pub proposed: Time,
+pub(crate) struct ProposedBatch {
+    pub proposed_at: Time,
     /// The requests, in the order of their blocks.
-    pub requests: Vec<Proposed>,
+    pub requests: Vec<ProposedRequest>,
     /// The number of sessions that the slot opens for clients.
     opens: usize,
     /// The maximum number of idempotency keys that the slot adds to the shard.
@@ -108,10 +115,10 @@ pub(crate) struct Batch {
 /// lead.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ProposalQueue {
-    queue: VecDeque<Queued>,
+    queue: VecDeque<QueuedRequest>,
     /// The total size of the blocks in `queue`, in bytes.
     bytes: usize,
-    batches: BTreeMap<Slot, Batch>,
+    batches: BTreeMap<Slot, ProposedBatch>,
 }
 
 impl ProposalQueue {
@@ -153,7 +160,7 @@ impl ProposalQueue {
         waiting.filter_map(|queued| Some((&queued.blocks, queued.search.as_mut()?)))
     }
 
-    pub(crate) fn push(&mut self, queued: Queued) {
+    pub(crate) fn push(&mut self, queued: QueuedRequest) {
         self.bytes += queued.blocks.len();
         self.queue.push_back(queued);
     }
@@ -162,7 +169,7 @@ impl ProposalQueue {
     /// already waiting. That is common: leaders queue these blocks repeatedly until they take
     /// effect, and all of them wait while a slot is open.
     pub(crate) fn push_own(&mut self, block: Vec<u8>) -> bool {
-        let own = Queued::own(Requester::Nobody, block);
+        let own = QueuedRequest::own(ResponseTarget::Nobody, block);
         if self.blocks().any(|waiting| *waiting == own.blocks) {
             return false;
         }
@@ -174,7 +181,7 @@ impl ProposalQueue {
     /// forgets keys. Unlike the blocks of [`ProposalQueue::push_own`], it may be proposed while a
     /// slot is open, so it delays no other request.
     pub(crate) fn push_upkeep(&mut self, block: Vec<u8>) {
-        let own = Queued::own(Requester::Upkeep, block);
+        let own = QueuedRequest::own(ResponseTarget::Upkeep, block);
         if self.blocks().all(|waiting| *waiting != own.blocks) {
             self.push(own);
         }
@@ -184,10 +191,10 @@ impl ProposalQueue {
     /// may be waiting for it.
     pub(crate) fn push_tick(&mut self, block: Vec<u8>) {
         self.bytes += block.len();
-        self.queue.push_front(Queued::own(Requester::Clock, block));
+        self.queue.push_front(QueuedRequest::own(ResponseTarget::Clock, block));
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Queued> {
+    pub(crate) fn pop(&mut self) -> Option<QueuedRequest> {
         let queued = self.queue.pop_front()?;
         self.bytes -= queued.blocks.len();
         Some(queued)
@@ -197,14 +204,14 @@ impl ProposalQueue {
     /// responses to these requests.
     pub(crate) fn refuse(
         &mut self,
-        mut refusal_for: impl FnMut(&Queued) -> Option<Refusal>,
-    ) -> Vec<(Requester, Response)> {
+        mut refusal_for: impl FnMut(&QueuedRequest) -> Option<ServerRefusal>,
+    ) -> Vec<(ResponseTarget, ShardResponse)> {
         let mut refused = Vec::new();
         let mut bytes = 0;
         self.queue.retain(|queued| {
             let Some(why) = refusal_for(queued) else { return true };
             bytes += queued.blocks.len();
-            refused.push((queued.requester, Response::Refused { request: queued.request, why }));
+            refused.push((queued.requester, ShardResponse::Refused { request: queued.request, why }));
             false
         });
         self.bytes -= bytes;
@@ -212,18 +219,18 @@ impl ProposalQueue {
     }
 
     /// Removes the batch of a slot that has been applied.
-    pub(crate) fn take_batch(&mut self, slot: Slot) -> Option<Batch> {
+    pub(crate) fn take_batch(&mut self, slot: Slot) -> Option<ProposedBatch> {
         self.batches.remove(&slot)
     }
 
     /// Forgets a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
-        let gone = Requester::Client(client);
+        let gone = ResponseTarget::Client(client);
         for batch in self.batches.values_mut() {
             // The client's blocks remain in the slot, so their results still need an entry here.
             let requests = batch.requests.iter_mut().filter(|request| request.requester == gone);
             for request in requests {
-                request.requester = Requester::Nobody;
+                request.requester = ResponseTarget::Nobody;
             }
         }
         let before = self.len();
@@ -239,25 +246,27 @@ impl ProposalQueue {
         bank: &Bank,
         replica: &Replica,
         wall_time: Option<u64>,
-    ) -> Option<&Queued> {
+    ) -> Option<&QueuedRequest> {
         self.queue.front().filter(|queued| queued.is_ready(bank, replica, wall_time))
     }
 
     /// Remembers the requests of a proposed slot until it is applied.
-    pub(crate) fn proposed(&mut self, slot: Slot, batch: Batch) {
+    pub(crate) fn proposed(&mut self, slot: Slot, batch: ProposedBatch) {
         self.batches.insert(slot, batch);
     }
 
     /// Gives up all requests. Returns the requests that were still queued, and the requests that
     /// were proposed.
-    pub(crate) fn abandon(self) -> (impl Iterator<Item = Queued>, impl Iterator<Item = Proposed>) {
+    pub(crate) fn abandon(
+        self,
+    ) -> (impl Iterator<Item = QueuedRequest>, impl Iterator<Item = ProposedRequest>) {
         (self.queue.into_iter(), self.batches.into_values().flat_map(|batch| batch.requests))
     }
 }
 
 /// Joins requests into the value of one slot.
 pub(crate) struct BatchBuilder {
-    batch: Batch,
+    batch: ProposedBatch,
     bytes: Vec<u8>,
     /// The blocks of the request that was added last.
     last: Option<Value>,
@@ -268,13 +277,13 @@ pub(crate) struct BatchBuilder {
 
 impl BatchBuilder {
     pub(crate) fn new(now: Time) -> BatchBuilder {
-        let batch = Batch { proposed: now, requests: Vec::new(), opens: 0, new_keys: 0 };
+        let batch = ProposedBatch { proposed_at: now, requests: Vec::new(), opens: 0, new_keys: 0 };
         BatchBuilder { batch, bytes: Vec::new(), last: None, sequences: 0, wall_time: None }
     }
 
     /// Counts `next` towards the slot's limits, and returns whether it fits. The first request
     /// always fits.
-    pub(crate) fn reserve(&mut self, next: &Queued, limits: &Limits) -> bool {
+    pub(crate) fn reserve(&mut self, next: &QueuedRequest, limits: &Limits) -> bool {
         self.sequences += next.size.sequences;
         let is_full = self.sequences > command::MAX_SEQUENCES
             || self.bytes.len() + next.blocks.len() > limits.batch_bytes;
@@ -285,34 +294,34 @@ impl BatchBuilder {
     /// limit on idempotency keys.
     pub(crate) fn add(
         &mut self,
-        next: Queued,
+        next: QueuedRequest,
         wall_time: Option<u64>,
         queue: &ProposalQueue,
         bank: &Bank,
         limits: &Limits,
     ) {
-        let Queued { requester, request, mut blocks, size, search, .. } = next;
+        let QueuedRequest { requester, request, mut blocks, size, search, .. } = next;
         let batch = &mut self.batch;
         batch.opens += size.opens;
         if size.new_keys > 0 {
             let promised = queue.new_keys() + batch.new_keys;
-            let room = limits.keys.saturating_sub(keys_in_use(bank) + promised);
-            batch.new_keys += admit_keys(&mut blocks, size.new_keys, room);
+            let capacity = limits.keys.saturating_sub(keys_in_use(bank) + promised);
+            batch.new_keys += admit_keys(&mut blocks, size.new_keys, capacity);
         }
         if size.needs_wall_time {
             self.wall_time = self.wall_time.or(wall_time);
         }
-        batch.requests.push(Proposed { requester, request, blocks: size.blocks });
+        batch.requests.push(ProposedRequest { requester, request, blocks: size.blocks });
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&blocks.0);
-        if let Some(KeySearch { reach: Some(reach), findings, .. }) = search {
-            command::set_findings(&mut self.bytes[start..], reach, &findings);
+        if let Some(KeySearch { indexed_to: Some(indexed_to), findings, .. }) = search {
+            command::set_findings(&mut self.bytes[start..], indexed_to, &findings);
         }
         self.last = Some(blocks);
     }
 
     /// Returns the batch and the value to propose, or `None` if no request was added.
-    pub(crate) fn finish(mut self, needs_outcomes: bool) -> Option<(Batch, Value)> {
+    pub(crate) fn finish(mut self, needs_outcomes: bool) -> Option<(ProposedBatch, Value)> {
         if needs_outcomes {
             command::require_outcomes(&mut self.bytes);
         }

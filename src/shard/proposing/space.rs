@@ -7,19 +7,19 @@ use crate::base::types::{Time, Value};
 use crate::paxos::Replica;
 use crate::paxos::disk_space::record_bytes;
 use crate::shard::hooks::Hooks;
-use crate::shard::proposing::requests::{ProposalQueue, Requester};
+use crate::shard::proposing::requests::{ProposalQueue, ResponseTarget};
 use crate::shard::{Input, Output, PeerMessage, Shard};
-use crate::two_phase::message::{Refusal, Request, Response};
+use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 impl Input {
     /// Returns the maximum number of bytes that this input can make a server write.
-    pub(crate) fn demand(&self, limits: &Limits) -> u64 {
+    pub(crate) fn space_demand(&self, limits: &Limits) -> u64 {
         let all = |values: &mut dyn Iterator<Item = &Value>| values.map(record_bytes).sum();
         match self {
             Input::Peer { message: PeerMessage::Paxos(message), .. } => all(&mut message.values()),
-            Input::Request { request: Request::Submit { blocks, .. }, .. } => record_bytes(blocks),
-            Input::Remote(input) => Shard::remote_demand(input, limits),
-            Input::Users(records) => own_blocks(size_of::<u64>() + records.bytes(), 1),
+            Input::Request { request: ShardRequest::Submit { blocks, .. }, .. } => record_bytes(blocks),
+            Input::Remote(input) => Shard::remote_space_demand(input, limits),
+            Input::Users(records) => space_for_own_blocks(size_of::<u64>() + records.bytes(), 1),
             _ => 0,
         }
     }
@@ -27,7 +27,7 @@ impl Input {
 
 /// Returns the maximum log space that the leader needs for blocks of its own. `blocks` is their
 /// number, and `bytes` is the total size of their bodies.
-pub(in crate::shard) fn own_blocks(bytes: usize, blocks: usize) -> u64 {
+pub(in crate::shard) fn space_for_own_blocks(bytes: usize, blocks: usize) -> u64 {
     (bytes + blocks * command::HEADER) as u64 + blocks as u64 * RECORD_BYTES
 }
 
@@ -75,25 +75,25 @@ pub(crate) fn refuse_for_space(
     replica: &Replica,
     reserve: u64,
     out: &Output,
-) -> Vec<(Requester, Response)> {
+) -> Vec<(ResponseTarget, ShardResponse)> {
     let Some(space) = replica.space_to_propose(now, &out.paxos) else { return Vec::new() };
     let mut spent = 0;
     queue.refuse(|queued| {
         let cost = record_bytes(&queued.blocks);
         // The last request that finds space may use part of the reserve.
-        let may = spent < space.new_work
+        let is_allowed = spent < space.new_work
             || match urgency(&queued.blocks) {
                 Urgency::NewWork => false,
                 Urgency::Reading => spent + cost + reserve / 4 <= space.shared,
                 Urgency::Restriction => spent + cost + reserve / 6 <= space.shared,
                 Urgency::Release => true,
             };
-        if may && spent + cost <= space.total {
+        if is_allowed && spent + cost <= space.total {
             spent += cost;
             return None;
         }
         // A server with space will lead soon.
         let busy = space.transfers_leadership && spent >= space.new_work;
-        Some(if busy { Refusal::Busy } else { Refusal::StorageFull })
+        Some(if busy { ServerRefusal::Busy } else { ServerRefusal::StorageFull })
     })
 }

@@ -19,7 +19,7 @@ pub(crate) fn propose_users(records: &Records, bank: &Bank, queue: &mut Proposal
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bank::Effects;
+    use crate::bank::SlotEffects;
     use crate::base::config::rules::LEVEL_OF_0_3;
     use crate::base::config::{Limits, Locks, Rules, Topology};
     use crate::base::types::records::tests::records;
@@ -32,11 +32,11 @@ mod tests {
         let mut bank = Bank::new(Topology::default(), ShardId(1));
         let mut level = Vec::new();
         command::put_level(&mut level, Rules { level: LEVEL_OF_0_3, locks: Locks::Shared }, "");
-        bank.apply(bank.applied().next(), &Value::from_slice(&level), &mut Effects::default());
+        bank.apply(bank.applied().next(), &Value::from_slice(&level), &mut SlotEffects::default());
         let records = records(&[("alice", 1, 9000), ("bob", 2, 0)]);
         let mut queue = ProposalQueue::default();
         propose_users(&records, &bank, &mut queue);
         let written: u64 = queue.blocks().map(record_bytes).sum();
-        assert_eq!(Input::Users(records.into()).demand(&Limits::default()), written, "W1");
+        assert_eq!(Input::Users(records.into()).space_demand(&Limits::default()), written, "W1");
     }
 }

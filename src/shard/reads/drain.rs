@@ -29,14 +29,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::bank::command::{self, Command};
-use crate::bank::{AccountRef, Bank, Effects};
+use crate::bank::{AccountRef, Bank, SlotEffects};
 use crate::base::types::{ClientId, Time, TxnId, Value};
 use crate::shard::jitter::Jitter;
-use crate::shard::leadership::peer_timeouts::Pace;
-use crate::shard::proposing::requests::Requester;
+use crate::shard::leadership::peer_timeouts::SharedTimeouts;
+use crate::shard::proposing::requests::ResponseTarget;
 use crate::shard::reads::lock_barrier::LaterLocks;
 use crate::shard::{Event, Output};
-use crate::two_phase::message::Response;
+use crate::two_phase::message::ShardResponse;
 
 /// The lower bound for the time limit of a drain, before doubling. It matters for shards that have
 /// not seen a transaction end yet.
@@ -57,7 +57,7 @@ pub(crate) struct DrainConditions {
     pub is_stepping_down: bool,
     /// The longest time for which a recent transaction was in doubt.
     pub longest_in_doubt: Duration,
-    pub pace: Pace,
+    pub shared_timeouts: SharedTimeouts,
 }
 
 impl DrainConditions {
@@ -65,7 +65,7 @@ impl DrainConditions {
     /// short for other servers to suspect that a transaction or this leader has failed. `too_short`
     /// is the limit of an earlier drain that timed out.
     fn longest_drain(&self, too_short: Option<Duration>) -> Duration {
-        let most = (self.pace.in_doubt / 2).min(self.pace.unreachable / 4);
+        let most = (self.shared_timeouts.in_doubt / 2).min(self.shared_timeouts.unreachable / 4);
         (self.longest_in_doubt.max(too_short.unwrap_or(MIN_DRAIN_LIMIT)) * 2).min(most)
     }
 }
@@ -80,16 +80,16 @@ pub(crate) struct Drain {
     /// transaction that outlived their drain.
     later: LaterLocks,
     /// The withheld responses, which have votes on later transactions.
-    kept: Vec<(Requester, Response)>,
+    withheld: Vec<(ResponseTarget, ShardResponse)>,
     /// Responses that were withheld and may be sent, because the drain has started over.
-    released: Vec<(Requester, Response)>,
+    released: Vec<(ResponseTarget, ShardResponse)>,
     has_started_over: bool,
     /// The maximum duration of the drain.
     limit: Duration,
     /// The time at which the drain times out.
     ends: Time,
     /// No drain begins before this time.
-    pauses_until: Time,
+    backoff_until: Time,
     /// The last time at which a drain was active.
     last_active: Time,
     /// The accounts whose last drain timed out, with the limit of that drain.
@@ -112,35 +112,37 @@ impl Drain {
 
     /// Whether the drain withholds this shard's vote on the transaction `id`, which then locks a
     /// drained account.
-    pub(crate) fn conceals(&self, id: TxnId) -> bool {
+    pub(crate) fn withholds_vote(&self, id: TxnId) -> bool {
         self.later.accounts_of(id).any(|account| self.awaited.contains(&account))
     }
 
     /// Whether the results of `blocks` contain a vote that the drain withholds.
-    pub(crate) fn conceals_any<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
-        let conceals = |block: Command<'a>| match block {
+    pub(crate) fn withholds_any_vote<'a>(&self, blocks: impl Iterator<Item = Command<'a>>) -> bool {
+        let withholds_vote = |block: Command<'a>| match block {
             Command::Transfers { .. } | Command::Outcome { .. } => false,
-            _ => block.range().is_some_and(|range| range.seqs().any(|seq| self.conceals(range.id(seq)))),
+            _ => {
+                block.range().is_some_and(|range| range.seqs().any(|seq| self.withholds_vote(range.id(seq))))
+            }
         };
         // The caller continues with the same iterator after these blocks, so all of them must be
         // consumed.
-        blocks.fold(false, |found, block| found | conceals(block))
+        blocks.fold(false, |found, block| found | withholds_vote(block))
     }
 
     /// Withholds a response until the drain ends.
-    pub(crate) fn keep(&mut self, requester: Requester, response: Response) {
-        self.kept.push((requester, response));
+    pub(crate) fn withhold(&mut self, requester: ResponseTarget, response: ShardResponse) {
+        self.withheld.push((requester, response));
     }
 
     /// Removes and returns all withheld responses.
-    pub(crate) fn take_kept(&mut self) -> Vec<(Requester, Response)> {
-        self.released.drain(..).chain(self.kept.drain(..)).collect()
+    pub(crate) fn take_withheld(&mut self) -> Vec<(ResponseTarget, ShardResponse)> {
+        self.released.drain(..).chain(self.withheld.drain(..)).collect()
     }
 
     /// Forgets a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
-        self.kept.retain(|(requester, _)| *requester != Requester::Client(client));
-        self.released.retain(|(requester, _)| *requester != Requester::Client(client));
+        self.withheld.retain(|(requester, _)| *requester != ResponseTarget::Client(client));
+        self.released.retain(|(requester, _)| *requester != ResponseTarget::Client(client));
     }
 
     /// Whether `account` is being drained, and its balance includes every transaction that a client
@@ -150,7 +152,7 @@ impl Drain {
     }
 
     /// Updates the drain for the slot that the bank has just applied.
-    pub(crate) fn applied(&mut self, bank: &Bank, value: &Value, effects: &Effects) {
+    pub(crate) fn applied(&mut self, bank: &Bank, value: &Value, effects: &SlotEffects) {
         self.later.applied(bank, effects);
         if !self.is_active() {
             self.later.unwatch_ended(bank);
@@ -158,7 +160,7 @@ impl Drain {
             for account in &self.awaited {
                 self.later.watch(*account, bank);
             }
-            self.released.append(&mut self.kept);
+            self.released.append(&mut self.withheld);
             self.has_started_over = true;
         }
     }
@@ -211,7 +213,7 @@ impl Drain {
         conditions: &DrainConditions,
         jitter: &mut Jitter,
         out: &mut Output,
-    ) -> Vec<(Requester, Response)> {
+    ) -> Vec<(ResponseTarget, ShardResponse)> {
         let ReadAccounts { waiting, served } = accounts;
         if self.is_active() {
             let is_over = |account: &AccountRef| !waiting.contains(account) || served.contains(account);
@@ -223,19 +225,19 @@ impl Drain {
                 self.give_up(waiting, bank);
                 // Two leaders that each withhold the vote that the other one waits for must not
                 // begin again at the same time.
-                self.pauses_until = now + self.limit.mul_f64(jitter.fraction());
+                self.backoff_until = now + self.limit.mul_f64(jitter.fraction());
             }
         }
-        let mut kept = std::mem::take(&mut self.released);
+        let mut withheld = std::mem::take(&mut self.released);
         if !self.is_active() {
             // The next drain waits for the transactions whose votes are sent now.
-            kept.append(&mut self.kept);
+            withheld.append(&mut self.withheld);
             self.has_started_over = false;
-            if self.pauses_until <= now && conditions.is_phase1_decided && !conditions.is_stepping_down {
+            if self.backoff_until <= now && conditions.is_phase1_decided && !conditions.is_stepping_down {
                 self.begin(now, waiting, bank, conditions, out);
             }
         }
-        kept
+        withheld
     }
 
     /// Begins a drain of the accounts for which reads wait.

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::bank::{AccountRef, Bank, Effects};
+use crate::bank::{AccountRef, Bank, SlotEffects};
 use crate::base::types::{Slot, TxnId};
 
 /// The undecided transactions that locked some accounts after the watch on these accounts began.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct LaterLocks {
     accounts: BTreeMap<AccountRef, Watched>,
-    transactions: BTreeMap<TxnId, Prepared>,
+    transactions: BTreeMap<TxnId, LaterTransaction>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -26,7 +26,7 @@ struct Watched {
 
 /// An undecided transaction that was prepared in `slot`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Prepared {
+struct LaterTransaction {
     slot: Slot,
     /// The transaction's accounts that were being watched when it was prepared.
     accounts: Vec<AccountRef>,
@@ -64,20 +64,20 @@ impl LaterLocks {
     /// Returns the watched accounts that the undecided transaction `id` locked after their watch
     /// began.
     pub(crate) fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountRef> + '_ {
-        self.transactions.get(&id).into_iter().flat_map(|Prepared { slot, accounts }| {
+        self.transactions.get(&id).into_iter().flat_map(|LaterTransaction { slot, accounts }| {
             let is_later = |account: &AccountRef| self.accounts.get(account).is_some_and(|w| w.since < *slot);
             accounts.iter().copied().filter(is_later)
         })
     }
 
     /// Updates the counts for the slot that the bank has just applied.
-    pub(crate) fn applied(&mut self, bank: &Bank, effects: &Effects) {
+    pub(crate) fn applied(&mut self, bank: &Bank, effects: &SlotEffects) {
         if self.accounts.is_empty() {
             return;
         }
-        for range in &effects.tally.settled {
+        for range in &effects.tally.resolved {
             let ids = range.id(range.first)..range.id(range.seqs().end);
-            for (_, Prepared { slot, accounts }) in self.transactions.extract_if(ids, |_, _| true) {
+            for (_, LaterTransaction { slot, accounts }) in self.transactions.extract_if(ids, |_, _| true) {
                 for account in accounts {
                     if let Some(watched) = self.accounts.get_mut(&account).filter(|w| w.since < slot) {
                         watched.later -= 1;
@@ -97,7 +97,7 @@ impl LaterLocks {
                 self.accounts.entry(*account).and_modify(|watched| watched.later += 1);
             }
             if !accounts.is_empty() {
-                self.transactions.insert(id, Prepared { slot: bank.applied(), accounts });
+                self.transactions.insert(id, LaterTransaction { slot: bank.applied(), accounts });
             }
         }
     }

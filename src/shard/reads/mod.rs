@@ -11,27 +11,27 @@ pub(crate) mod lock_barrier;
 use std::collections::BTreeSet;
 
 use crate::bank::command::{Command, ShardTime};
-use crate::bank::{AccountRef, Bank, Effects, Status};
+use crate::bank::{AccountRef, Bank, SlotEffects, TxnStatus};
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ClientId, Reason, ShardId, Slot, Time, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Stamp, Unread};
 use crate::paxos::Replica;
 use crate::shard::jitter::Jitter;
-use crate::shard::named::books::{BooksQuery, Step, TimeRaises};
+use crate::shard::named::books::{HistoryQuery, HistoryQueryStep, TimeRaises};
 use crate::shard::named::journal::JournalState;
 use crate::shard::numbered::key_clock::KeyClock;
 use crate::shard::numbered::key_limit::keys_in_use;
 use crate::shard::proposing::admission::malformed;
-use crate::shard::proposing::requests::{ProposalQueue, Requester};
+use crate::shard::proposing::requests::{ProposalQueue, ResponseTarget};
 use crate::shard::reads::drain::{Drain, DrainConditions, ReadAccounts};
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Input, Output, Shard};
 use crate::two_phase::Detail;
-use crate::two_phase::message::{Refusal, Request, Response};
+use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 /// A query that a leader answers from its state.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Question {
+pub(super) enum LeaderQuery {
     /// Whether this server leads, for a probe.
     Leading,
     /// The time of the shard. The query waits until the time in the log has reached `logged`.
@@ -54,7 +54,7 @@ pub(super) enum Question {
     Status(TxnId),
     /// A query about the history of named accounts.
     Books {
-        query: BooksQuery,
+        query: HistoryQuery,
         range_code: u16,
     },
     /// See [`Request::Key`].
@@ -66,10 +66,10 @@ pub(super) enum Question {
 
 /// A query that waits for its heartbeat round (P5), or for the outcomes of transactions (T6).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Pending {
-    requester: Requester,
+struct PendingLeaderQuery {
+    requester: ResponseTarget,
     request: u64,
-    question: Question,
+    query: LeaderQuery,
     /// The heartbeat round that must be confirmed. `None` until the end of the turn in which the
     /// query arrived.
     round: Option<u64>,
@@ -77,15 +77,15 @@ struct Pending {
     slot: Slot,
     deadline: Time,
     /// Whether [`Event::ReadWaits`] has been emitted for this query.
-    waits: bool,
+    is_wait_reported: bool,
 }
 
-impl Question {
+impl LeaderQuery {
     /// Whether this query is about named accounts, and assumes a range of buckets that this shard
     /// does not have (G7).
     fn is_misrouted(&self, bank: &Bank) -> bool {
         match self {
-            Question::Account { range_code, .. } | Question::Books { range_code, .. } => {
+            LeaderQuery::Account { range_code, .. } | LeaderQuery::Books { range_code, .. } => {
                 !bank.ledger().has_range(*range_code)
             }
             _ => false,
@@ -95,8 +95,8 @@ impl Question {
     /// The account whose balance this query reads, if any.
     fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
         match self {
-            Question::Balance { account, .. } => Some((*account).into()),
-            Question::Account { account, settled: None, .. } => {
+            LeaderQuery::Balance { account, .. } => Some((*account).into()),
+            LeaderQuery::Account { account, settled: None, .. } => {
                 bank.ledger().position(account).map(AccountRef::Named)
             }
             _ => None,
@@ -109,8 +109,10 @@ impl Input {
     fn account_to_read(&self, bank: &Bank) -> Option<AccountRef> {
         let Input::Request { request, .. } = self else { return None };
         match request {
-            Request::Read { account, .. } | Request::Statement { account, .. } => Some((*account).into()),
-            Request::Account { account, settled: None, .. } => {
+            ShardRequest::Read { account, .. } | ShardRequest::Statement { account, .. } => {
+                Some((*account).into())
+            }
+            ShardRequest::Account { account, settled: None, .. } => {
                 bank.ledger().position(account).map(AccountRef::Named)
             }
             _ => None,
@@ -123,7 +125,7 @@ pub(crate) struct ReadView<'a> {
     pub bank: &'a Bank,
     pub replica: &'a Replica,
     pub key_clock: &'a KeyClock,
-    pub settings: &'a Settings,
+    pub settings: &'a CoreSettings,
     /// The wall time of this turn, if the leader knows it.
     pub wall_time: Option<u64>,
     pub is_stepping_down: bool,
@@ -132,7 +134,7 @@ pub(crate) struct ReadView<'a> {
 /// One pass over the pending queries. It yields one response at a time, because a response to the
 /// server's own recoverer can cause new queries.
 pub(super) struct ReadPass {
-    remaining: std::vec::IntoIter<Pending>,
+    remaining: std::vec::IntoIter<PendingLeaderQuery>,
     accounts: ReadAccounts,
     may_drain: bool,
     confirmed_round: u64,
@@ -150,34 +152,34 @@ impl ReadPass {
 
     /// Whether `read` may be answered: the state includes everything that was decided when the
     /// query arrived (P5).
-    fn may_answer(&self, read: &Pending) -> bool {
+    fn may_answer(&self, read: &PendingLeaderQuery) -> bool {
         let is_confirmed = read.round.is_some_and(|round| round <= self.confirmed_round);
         let is_current = self.is_phase1_decided && is_confirmed && read.slot <= self.applied;
-        is_current && (read.question == Question::Leading || !self.is_silent)
+        is_current && (read.query == LeaderQuery::Leading || !self.is_silent)
     }
 }
 
 /// The queries that wait at a leader, and the drains and time raises that end their wait.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Reads {
-    pending: Vec<Pending>,
+pub(super) struct WaitingReads {
+    pending: Vec<PendingLeaderQuery>,
     drain: Drain,
     time_raises: TimeRaises,
 }
 
-impl Reads {
+impl WaitingReads {
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.pending.iter().map(|read| read.deadline).chain(self.drain.next_deadline()).min()
     }
 
     /// Forgets a client that has disconnected.
     pub(super) fn forget(&mut self, client: ClientId) {
-        self.pending.retain(|read| read.requester != Requester::Client(client));
+        self.pending.retain(|read| read.requester != ResponseTarget::Client(client));
         self.drain.forget(client);
     }
 
     /// Removes all pending queries, and returns the requester and request number of each.
-    pub(super) fn abandon(&mut self) -> impl Iterator<Item = (Requester, u64)> + use<> {
+    pub(super) fn abandon(&mut self) -> impl Iterator<Item = (ResponseTarget, u64)> + use<> {
         std::mem::take(&mut self.pending).into_iter().map(|read| (read.requester, read.request))
     }
 
@@ -186,21 +188,21 @@ impl Reads {
     }
 
     /// Updates the drain for the slot that the bank has just applied.
-    pub(super) fn applied(&mut self, bank: &Bank, value: &Value, effects: &Effects) {
+    pub(super) fn applied(&mut self, bank: &Bank, value: &Value, effects: &SlotEffects) {
         self.drain.applied(bank, value, effects);
     }
 
     /// Returns `response`, the response to `blocks`, if it may be sent. If it has a vote that the
     /// drain withholds (T6), stores it and returns `None`.
-    pub(super) fn pass_or_keep<'a>(
+    pub(super) fn pass_or_withhold<'a>(
         &mut self,
-        requester: Requester,
-        response: Response,
+        requester: ResponseTarget,
+        response: ShardResponse,
         blocks: impl Iterator<Item = Command<'a>>,
-    ) -> Option<Response> {
-        let secret = self.drain.is_active() && self.drain.conceals_any(blocks);
-        if secret {
-            self.drain.keep(requester, response);
+    ) -> Option<ShardResponse> {
+        let has_withheld_vote = self.drain.is_active() && self.drain.withholds_any_vote(blocks);
+        if has_withheld_vote {
+            self.drain.withhold(requester, response);
             return None;
         }
         Some(response)
@@ -215,13 +217,13 @@ impl Reads {
         conditions: &DrainConditions,
         jitter: &mut Jitter,
         out: &mut Output,
-    ) -> Vec<(Requester, Response)> {
+    ) -> Vec<(ResponseTarget, ShardResponse)> {
         self.drain.advance(now, accounts, bank, conditions, jitter, out)
     }
 
     /// Forgets all drains when the leadership changes. Returns the responses that were withheld.
-    pub(super) fn reset_drain(&mut self) -> Vec<(Requester, Response)> {
-        std::mem::take(&mut self.drain).take_kept()
+    pub(super) fn reset_drain(&mut self) -> Vec<(ResponseTarget, ShardResponse)> {
+        std::mem::take(&mut self.drain).take_withheld()
     }
 
     /// Returns the accounts to drain for the reads among `inputs`. The drain begins before any
@@ -231,13 +233,14 @@ impl Reads {
         if self.drain.is_active() || bank.locks().is_empty() {
             return None;
         }
-        let asked = inputs.iter().filter_map(|input| input.account_to_read(bank));
-        let mut accounts: BTreeSet<AccountRef> = asked.filter(|account| bank.is_locked(*account)).collect();
+        let requested = inputs.iter().filter_map(|input| input.account_to_read(bank));
+        let mut accounts: BTreeSet<AccountRef> =
+            requested.filter(|account| bank.is_locked(*account)).collect();
         if accounts.is_empty() {
             return None;
         }
         // Earlier reads join the drain, so that the new reads cannot starve them.
-        accounts.extend(self.pending.iter().filter_map(|read| read.question.account_to_read(bank)));
+        accounts.extend(self.pending.iter().filter_map(|read| read.query.account_to_read(bank)));
         Some(ReadAccounts { waiting: accounts, served: BTreeSet::new() })
     }
 
@@ -245,50 +248,50 @@ impl Reads {
     pub(super) fn accept(
         &mut self,
         now: Time,
-        requester: Requester,
+        requester: ResponseTarget,
         request: u64,
-        question: Question,
+        query: LeaderQuery,
         decided: Slot,
-        settings: &Settings,
-    ) -> Result<(), Refusal> {
-        match question {
+        settings: &CoreSettings,
+    ) -> Result<(), ServerRefusal> {
+        match query {
             // An account that does not exist yet also has a home shard, and only that shard may
             // report it as unknown (B5).
-            Question::Balance { account, .. }
+            LeaderQuery::Balance { account, .. }
                 if settings.topology.placement().home_of(account) != Some(settings.shard) =>
             {
                 return malformed(format!("account {account} is not in {}", settings.shard));
             }
-            Question::Account { ref account, range_code: 0, .. }
+            LeaderQuery::Account { ref account, range_code: 0, .. }
                 if account
                     .home_in(&settings.topology.placement().founding_map())
                     .is_some_and(|home| home != settings.shard) =>
             {
                 return malformed(format!("account {account} is not in {}", settings.shard));
             }
-            Question::Status(id) if id.session.shard().0 > settings.topology.clusters => {
+            LeaderQuery::Status(id) if id.session.shard().0 > settings.topology.clusters => {
                 return malformed(format!("session {} belongs to no shard of this bank", id.session));
             }
             _ => {}
         }
         // Reads may wait a long time for a lock. Meanwhile the coordinator that can free the lock
         // must be able to find this leader (T6).
-        let max_pending = match question {
-            Question::Leading | Question::Time { .. } => 2 * settings.limits.waiting_reads,
+        let max_pending = match query {
+            LeaderQuery::Leading | LeaderQuery::Time { .. } => 2 * settings.limits.waiting_reads,
             _ => settings.limits.waiting_reads,
         };
         if self.pending.len() >= max_pending {
-            return Err(Refusal::Busy);
+            return Err(ServerRefusal::Busy);
         }
         let deadline = now + settings.timeouts.read();
-        self.pending.push(Pending {
+        self.pending.push(PendingLeaderQuery {
             requester,
             request,
-            question,
+            query,
             round: None,
             slot: decided,
             deadline,
-            waits: false,
+            is_wait_reported: false,
         });
         Ok(())
     }
@@ -305,10 +308,10 @@ impl Reads {
 
     /// Times out the oldest reads that wait for a transaction in doubt, so that they take at most
     /// half of the capacity for waiting reads (Q3).
-    fn limit_stuck_reads(&mut self, now: Time, replica: &Replica, settings: &Settings) {
+    fn limit_stuck_reads(&mut self, now: Time, replica: &Replica, settings: &CoreSettings) {
         let excess = self.pending.len().saturating_sub(settings.limits.waiting_reads / 2);
         let confirmed = replica.confirmed_round();
-        let is_stuck = |read: &&mut Pending| {
+        let is_stuck = |read: &&mut PendingLeaderQuery| {
             read.round.is_some_and(|round| round <= confirmed)
                 && read.deadline + settings.timeouts.in_doubt() <= now + settings.timeouts.read()
         };
@@ -324,7 +327,7 @@ impl Reads {
         now: Time,
         bank: &Bank,
         replica: &Replica,
-        settings: &Settings,
+        settings: &CoreSettings,
         is_silent: bool,
     ) -> Option<ReadPass> {
         if self.pending.is_empty() && !self.drain.is_active() {
@@ -352,42 +355,44 @@ impl Reads {
         journal: &mut JournalState,
         queue: &mut ProposalQueue,
         out: &mut Output,
-    ) -> Option<(Requester, Response)> {
+    ) -> Option<(ResponseTarget, ShardResponse)> {
         while let Some(mut read) = pass.remaining.next() {
             let response = if !pass.may_answer(&read) {
-                let why = Refusal::NotLeader(None);
-                (read.deadline <= now).then_some(Response::Refused { request: read.request, why })
-            } else if read.question.is_misrouted(view.bank) {
+                let why = ServerRefusal::NotLeader(None);
+                (read.deadline <= now).then_some(ShardResponse::Refused { request: read.request, why })
+            } else if read.query.is_misrouted(view.bank) {
                 // In a split, coordinators find out about the cut from the parent, just before the
                 // child has applied it.
                 let ledger = view.bank.ledger();
-                (ledger.has_buckets() || read.deadline <= now)
-                    .then(|| Response::Moved { request: read.request, cuts: ledger.map().cuts().to_vec() })
-            } else if let (Question::Books { query, .. }, Requester::Client(client)) =
-                (&mut read.question, read.requester)
+                (ledger.has_buckets() || read.deadline <= now).then(|| ShardResponse::Moved {
+                    request: read.request,
+                    cuts: ledger.map().cuts().to_vec(),
+                })
+            } else if let (LeaderQuery::Books { query, .. }, ResponseTarget::Client(client)) =
+                (&mut read.query, read.requester)
             {
                 let timed_out = (read.deadline <= now).then_some(Err(Unread::Unsettled(view.settings.shard)));
                 let told = match query.advance(now, client, read.request, view, journal) {
-                    Step::Reading => continue,
-                    Step::Tell(told) => Some(told),
-                    Step::Wait => timed_out,
-                    Step::RaiseTime(time) => {
+                    HistoryQueryStep::Reading => continue,
+                    HistoryQueryStep::Respond(told) => Some(told),
+                    HistoryQueryStep::Wait => timed_out,
+                    HistoryQueryStep::RaiseTime(time) => {
                         self.time_raises.propose(now, time, view, queue);
                         timed_out
                     }
-                    Step::WaitUntil(until) => {
+                    HistoryQueryStep::WaitUntil(until) => {
                         read.deadline = until;
                         None
                     }
                 };
-                told.map(|told| Response::Books { request: read.request, told: Box::new(told) })
+                told.map(|told| ShardResponse::Books { request: read.request, told: Box::new(told) })
             } else {
                 self.answer_to(now, &mut read, view, out)
             };
-            let account = if pass.may_drain { read.question.account_to_read(view.bank) } else { None };
-            match (response, &read.question) {
-                (Some(response), Question::Status(id)) if self.drain.conceals(*id) => {
-                    self.drain.keep(read.requester, response);
+            let account = if pass.may_drain { read.query.account_to_read(view.bank) } else { None };
+            match (response, &read.query) {
+                (Some(response), LeaderQuery::Status(id)) if self.drain.withholds_vote(*id) => {
+                    self.drain.withhold(read.requester, response);
                 }
                 (Some(response), _) => {
                     if !has_failed(&response) {
@@ -406,7 +411,7 @@ impl Reads {
 
     /// Whether the balance of `account` may be missing a transaction that some client already knows
     /// to be committed (T6).
-    fn may_lack_outcomes(&self, account: AccountRef, bank: &Bank) -> bool {
+    fn may_miss_outcomes(&self, account: AccountRef, bank: &Bank) -> bool {
         bank.is_locked(account) && !self.drain.is_drained(account, bank)
     }
 
@@ -421,7 +426,7 @@ impl Reads {
         let Some(position) = ledger.position(account) else { return Some(Err(Reason::UnknownAccount)) };
         let must_wait = match settled {
             Some(stamp) => ledger.settled(position) < stamp.nanos(),
-            None => self.may_lack_outcomes(AccountRef::Named(position), bank),
+            None => self.may_miss_outcomes(AccountRef::Named(position), bank),
         };
         (!must_wait).then(|| Ok(ledger.info(position)))
     }
@@ -431,20 +436,20 @@ impl Reads {
     fn answer_to(
         &self,
         now: Time,
-        read: &mut Pending,
+        read: &mut PendingLeaderQuery,
         view: &ReadView<'_>,
         out: &mut Output,
-    ) -> Option<Response> {
+    ) -> Option<ShardResponse> {
         let ReadView { bank, replica, key_clock, settings, .. } = *view;
         let request = read.request;
-        match read.question {
-            Question::Leading => {
+        match read.query {
+            LeaderQuery::Leading => {
                 let ballot = replica.promised();
                 let decided = replica.decided();
                 // Other servers may dispute this state (P4), but hiding the level would be worse: a
                 // coordinator would treat new accounts as unknown.
                 let level = bank.rules().level;
-                Some(Response::Leading {
+                Some(ShardResponse::Leading {
                     request,
                     ballot,
                     decided,
@@ -452,43 +457,51 @@ impl Reads {
                     cuts: bank.ledger().map().cuts().to_vec(),
                 })
             }
-            Question::Time { logged } if read.deadline <= now && !key_clock.may_tell_time(logged, bank) => {
-                Some(Response::Refused { request, why: Refusal::Busy })
+            LeaderQuery::Time { logged }
+                if read.deadline <= now && !key_clock.may_report_time(logged, bank) =>
+            {
+                Some(ShardResponse::Refused { request, why: ServerRefusal::Busy })
             }
-            Question::Time { logged } => key_clock.may_tell_time(logged, bank).then(|| {
+            LeaderQuery::Time { logged } => key_clock.may_report_time(logged, bank).then(|| {
                 let is_full = keys_in_use(bank) >= settings.limits.keys;
-                Response::Clock { request, now: key_clock.shard_time(now, bank, &settings.limits), is_full }
+                ShardResponse::Clock {
+                    request,
+                    now: key_clock.shard_time(now, bank, &settings.limits),
+                    is_full,
+                }
             }),
-            Question::Status(id) => Some(transaction_status(request, id, bank)),
-            Question::Key { key, ends_reservation } => {
+            LeaderQuery::Status(id) => Some(transaction_status(request, id, bank)),
+            LeaderQuery::Key { key, ends_reservation } => {
                 let is_reserved =
                     bank.reservations().get(key).is_some_and(|held| held.is_posting || !ends_reservation);
-                Some(Response::Key { request, is_used: is_reserved || bank.keys().get(key).is_some() })
+                Some(ShardResponse::Key { request, is_used: is_reserved || bank.keys().get(key).is_some() })
             }
-            Question::Books { .. } => unreachable!("only clients ask about the past"),
-            Question::Account { ref account, settled, .. } => {
+            LeaderQuery::Books { .. } => unreachable!("only clients ask about the past"),
+            LeaderQuery::Account { ref account, settled, .. } => {
                 let info = match self.account_info(account, settled, bank) {
                     Some(info) => info,
                     None if read.deadline <= now => Err(Reason::LockContention),
                     None => return None,
                 };
-                Some(Response::Account { request, info: info.map(Box::new) })
+                Some(ShardResponse::Account { request, info: info.map(Box::new) })
             }
-            Question::Balance { account, detail } => match self.may_lack_outcomes(account.into(), bank) {
+            LeaderQuery::Balance { account, detail } => match self.may_miss_outcomes(account.into(), bank) {
                 false => {
                     let balance = bank.balance(account).ok_or(Reason::UnknownAccount);
                     let has_reserved = balance.is_ok() && detail == Detail::WithReserved;
                     let reserved = has_reserved.then(|| bank.reservations().of(account));
-                    Some(Response::Balance { request, balance, reserved })
+                    Some(ShardResponse::Balance { request, balance, reserved })
                 }
                 // T6: the read fails, because otherwise two readers could see two undecided
                 // transactions in different orders.
-                true if read.deadline <= now => {
-                    Some(Response::Balance { request, balance: Err(Reason::LockContention), reserved: None })
-                }
+                true if read.deadline <= now => Some(ShardResponse::Balance {
+                    request,
+                    balance: Err(Reason::LockContention),
+                    reserved: None,
+                }),
                 true => {
-                    if !read.waits {
-                        read.waits = true;
+                    if !read.is_wait_reported {
+                        read.is_wait_reported = true;
                         out.events.push(Event::ReadWaits { account });
                     }
                     None
@@ -499,55 +512,59 @@ impl Reads {
 }
 
 /// Returns the response to a [`LeaderQuery::Status`].
-fn transaction_status(request: u64, id: TxnId, bank: &Bank) -> Response {
-    let status = bank.sessions().lookup(id).map(Status::code);
-    let name = bank.sessions().name(id);
+fn transaction_status(request: u64, id: TxnId, bank: &Bank) -> ShardResponse {
+    let status = bank.sessions().lookup(id).map(TxnStatus::code);
+    let fingerprint = bank.sessions().fingerprint(id);
     let participants = bank.locks().get(&id).map(|lock| lock.participants());
-    Response::Status { request, status, name, participants: participants.map(<[ShardId]>::to_vec) }
+    ShardResponse::Status {
+        request,
+        status,
+        name: fingerprint,
+        participants: participants.map(<[ShardId]>::to_vec),
+    }
 }
 
 /// Whether the response to a read has no balance.
-fn has_failed(response: &Response) -> bool {
+fn has_failed(response: &ShardResponse) -> bool {
     matches!(
         response,
-        Response::Balance { balance: Err(_), .. }
-            | Response::Account { info: Err(_), .. }
-            | Response::Moved { .. }
-            | Response::Refused { .. }
+        ShardResponse::Balance { balance: Err(_), .. }
+            | ShardResponse::Account { info: Err(_), .. }
+            | ShardResponse::Moved { .. }
+            | ShardResponse::Refused { .. }
     )
 }
 
 impl Shard {
     /// Converts a read request into a query for this leader.
-    pub(in crate::shard) fn question_for(
+    pub(in crate::shard) fn query_for(
         &mut self,
         now: Time,
-        request: Request,
-    ) -> Result<Question, Refusal> {
+        request: ShardRequest,
+    ) -> Result<LeaderQuery, ServerRefusal> {
         Ok(match request {
-            Request::Read { account, detail, .. } => Question::Balance { account, detail },
-            Request::Statement { account, .. } => Question::Balance { account, detail: Detail::WithReserved },
-            Request::Account { account, settled, range_code, .. } => {
-                Question::Account { account, settled, range_code }
+            ShardRequest::Read { account, detail, .. } => LeaderQuery::Balance { account, detail },
+            ShardRequest::Statement { account, .. } => {
+                LeaderQuery::Balance { account, detail: Detail::WithReserved }
             }
-            Request::Books { ask, .. }
+            ShardRequest::Account { account, settled, range_code, .. } => {
+                LeaderQuery::Account { account, settled, range_code }
+            }
+            ShardRequest::Books { ask, .. }
                 if !self.bank.rules().has(Feature::NamedAccounts) || !ask.is_valid() =>
             {
-                return malformed(format!(
-                    "{} takes no such question about its journal",
-                    self.settings.shard
-                ));
+                return malformed(format!("{} accepts no such query about its journal", self.settings.shard));
             }
-            Request::Books { ask, range_code, .. } => {
-                Question::Books { query: BooksQuery::new(now, ask), range_code }
+            ShardRequest::Books { ask, range_code, .. } => {
+                LeaderQuery::Books { query: HistoryQuery::new(now, ask), range_code }
             }
-            Request::Key { key, ends_reservation, .. } => Question::Key { key, ends_reservation },
-            Request::Status { id, .. } => Question::Status(id),
-            Request::Clock { .. } => Question::Time {
+            ShardRequest::Key { key, ends_reservation, .. } => LeaderQuery::Key { key, ends_reservation },
+            ShardRequest::Status { id, .. } => LeaderQuery::Status(id),
+            ShardRequest::Clock { .. } => LeaderQuery::Time {
                 logged: self.key_clock.log_recent_time(now, &self.bank, &self.settings.limits),
             },
-            Request::Probe { .. } => Question::Leading,
-            Request::Submit { .. } | Request::LocalRead { .. } | Request::Journal { .. } => {
+            ShardRequest::Probe { .. } => LeaderQuery::Leading,
+            ShardRequest::Submit { .. } | ShardRequest::LocalRead { .. } | ShardRequest::Journal { .. } => {
                 unreachable!("these are no questions for a leader")
             }
         })

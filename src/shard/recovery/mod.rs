@@ -9,7 +9,7 @@ pub(crate) mod timers;
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, Time};
 use crate::shard::hooks::Hooks;
-use crate::shard::proposing::requests::Requester;
+use crate::shard::proposing::requests::ResponseTarget;
 use crate::shard::recovery::session_expiry::blocks_to_forget;
 use crate::shard::{Event, Output, Shard};
 use crate::two_phase;
@@ -41,15 +41,15 @@ impl Shard {
 
     /// Starts the expiry of idle sessions (T7).
     pub(super) fn retire_sessions(&mut self, now: Time, out: &mut Output) {
-        let after = self.settings.pace.session_idle;
-        let due = self.session_expiry.poll(now, after, &self.bank, &self.replica, &self.requests);
+        let session_idle = self.settings.shared_timeouts.session_idle;
+        let due = self.session_expiry.poll(now, session_idle, &self.bank, &self.replica, &self.requests);
         for (session, live) in due.retire {
             // A span is used instead of a list of live sessions if the bank has added shards. A
             // listed session may later expire without involving an added shard, which would then
             // keep the session.
             let uses_spans = self.bank.sessions().issues_more() || self.bank.added_clusters() > 0;
             let expired = uses_spans.then(|| self.bank.sessions().expired_around(session));
-            let clusters = self.bank.counted_clusters();
+            let clusters = self.bank.joined_clusters();
             self.recovery_step(now, two_phase::Input::Retire { session, live, expired, clusters }, out);
         }
         // No other cluster knows these sessions, so the close is also valid for a cluster that is
@@ -58,7 +58,7 @@ impl Shard {
         let added = if self.bank.rules().has(Feature::Splits) { listed } else { 0 };
         for blocks in blocks_to_forget(&due.forget, added, self.settings.limits.batch_bytes) {
             // If the queue is full, the next check tries again.
-            let _ = self.enqueue(now, Requester::Nobody, 0, blocks);
+            let _ = self.enqueue(now, ResponseTarget::Nobody, 0, blocks);
         }
     }
 
@@ -71,24 +71,24 @@ impl Shard {
 
     /// Steps the recoverer, and directly serves the requests that it sends to this server.
     pub(super) fn recovery_step(&mut self, now: Time, input: two_phase::Input, out: &mut Output) {
-        let mut asked = two_phase::Output::default();
-        self.recoverer.step(now, input, &mut asked);
-        out.events.extend(asked.events.into_iter().map(Event::Recovery));
+        let mut recoverer_output = two_phase::Output::default();
+        self.recoverer.step(now, input, &mut recoverer_output);
+        out.events.extend(recoverer_output.events.into_iter().map(Event::Recovery));
         // The recoverer reaches its own shard only through this server. Peers do not expect a
         // client on their connections.
         let is_peer =
             |server: &NodeId| self.settings.topology.roster().shard_of(*server) == self.settings.shard;
-        out.connect.extend(asked.connect.into_iter().filter(|server| !is_peer(server)));
+        out.connect.extend(recoverer_output.connect.into_iter().filter(|server| !is_peer(server)));
         let mut answers = Vec::new();
-        for (to, request) in asked.send {
+        for (to, request) in recoverer_output.send {
             if to == self.settings.me {
-                answers.extend(self.request(now, Requester::Recoverer, request, out));
+                answers.extend(self.request(now, ResponseTarget::Recoverer, request, out));
             } else {
                 out.remote.push((to, request));
             }
         }
         for response in answers {
-            self.reply(now, Requester::Recoverer, response, out);
+            self.reply(now, ResponseTarget::Recoverer, response, out);
         }
     }
 }

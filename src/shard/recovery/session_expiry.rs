@@ -30,7 +30,7 @@ use crate::base::config::limits::RECOVERIES;
 use crate::base::types::{Session, Slot, Time, Value};
 use crate::paxos::Replica;
 use crate::shard::proposing::requests::ProposalQueue;
-use crate::two_phase::SIGNS_OF_LIFE;
+use crate::two_phase::TOUCHES_PER_IDLE_TIMEOUT;
 
 /// If capacity is needed, an unused session expires after the idle timeout divided by this number:
 /// 9 s instead of ten minutes.
@@ -69,7 +69,7 @@ pub(crate) struct SessionExpiry {
     queue: BTreeSet<(Time, Session)>,
     /// The sessions that no other shard knows: they were opened for clients in slots that this
     /// leader proposed, and were never used. Newer sessions have higher numbers.
-    unheard: BTreeSet<Session>,
+    unshared: BTreeSet<Session>,
     /// The unshared sessions that this leader recently proposed to forget.
     forgetting: BTreeSet<Session>,
     /// The sessions whose expiry is in progress, whether this leader or an earlier one began it.
@@ -89,36 +89,36 @@ pub(crate) struct Expiring {
 }
 
 /// Returns the part of the `capacity` for sessions that is reserved for coordinators: a sixteenth.
-pub(crate) fn kept_for_coordinators(places: usize) -> usize {
-    places.saturating_sub(1).div_ceil(16)
+pub(crate) fn reserved_for_coordinators(capacity: usize) -> usize {
+    capacity.saturating_sub(1).div_ceil(16)
 }
 
 /// Returns the capacity that must be freed so that clients can open as many new sessions as are
 /// reserved for coordinators.
-fn wanted(taken: usize, places: usize) -> usize {
-    let kept = kept_for_coordinators(places);
-    (taken + kept + kept.max(1)).saturating_sub(places)
+fn capacity_to_free(taken: usize, capacity: usize) -> usize {
+    let kept = reserved_for_coordinators(capacity);
+    (taken + kept + kept.max(1)).saturating_sub(capacity)
 }
 
 /// The state of one check for idle sessions.
-struct Check {
+struct ExpiryCheck {
     now: Time,
-    after: Duration,
+    idle_timeout: Duration,
     /// The capacity for sessions that still has to be freed.
-    wanted: usize,
+    capacity_to_free: usize,
     /// The time at which the next session will have been idle for long enough.
     next: Time,
     /// Whether more sessions should expire now than one check handles.
     more: bool,
 }
 
-impl Check {
+impl ExpiryCheck {
     /// Whether a session that was last used at `used` should expire. It does after an idle time of
     /// `most` in any case, and after `least` if its capacity is needed.
     fn should_expire(&mut self, used: Time, least: Duration, most: Duration) -> bool {
         let idle = self.now.since(used);
-        let expires = idle >= most || (self.wanted > 0 && idle >= least);
-        if !expires && self.wanted > 0 {
+        let expires = idle >= most || (self.capacity_to_free > 0 && idle >= least);
+        if !expires && self.capacity_to_free > 0 {
             self.next = self.next.min(used + least);
         }
         expires
@@ -128,8 +128,8 @@ impl Check {
 impl SessionExpiry {
     /// Starts a new leader's observations. The leader knows neither how long a session has been
     /// idle nor which shards know it.
-    pub(crate) fn begin(now: Time, after: Option<Duration>, bank: &Bank) -> SessionExpiry {
-        let Some(after) = after else { return SessionExpiry::default() };
+    pub(crate) fn begin(now: Time, idle_timeout: Option<Duration>, bank: &Bank) -> SessionExpiry {
+        let Some(idle_timeout) = idle_timeout else { return SessionExpiry::default() };
         // An expiry that has begun is completed, whatever the session's client does. The sessions
         // of a restored bank are closed from the start, but are remembered for as long as other
         // sessions.
@@ -140,7 +140,7 @@ impl SessionExpiry {
             used: issued.into_iter().map(|(session, _)| (session, now)).collect(),
             queue: open.into_iter().map(|(session, _)| (now, session)).collect(),
             retiring: closed.into_iter().map(|(session, _)| session).collect(),
-            check_at: Some(now + after / USED_TIMEOUT_DIVISOR),
+            check_at: Some(now + idle_timeout / USED_TIMEOUT_DIVISOR),
             ..SessionExpiry::default()
         }
     }
@@ -156,41 +156,43 @@ impl SessionExpiry {
     pub(crate) fn poll(
         &mut self,
         now: Time,
-        after: Option<Duration>,
+        idle_timeout: Option<Duration>,
         bank: &Bank,
         replica: &Replica,
         queue: &ProposalQueue,
     ) -> Expiring {
-        if self.next_deadline(replica).is_none_or(|at| at > now) || self.discount_pause(now, after) {
+        if self.next_deadline(replica).is_none_or(|at| at > now)
+            || self.reset_after_suspension(now, idle_timeout)
+        {
             return Expiring::default();
         }
-        self.due(now, after, bank, |sessions| mentioned(sessions, bank, replica, queue))
+        self.due(now, idle_timeout, bank, |sessions| mentioned(sessions, bank, replica, queue))
     }
 
     /// If the check is so overdue that this machine must have been suspended, marks all sessions as
     /// used now, because clients could not use them in the meantime. Returns whether it did.
-    fn discount_pause(&mut self, now: Time, after: Option<Duration>) -> bool {
-        let Some((at, after)) = self.check_at.zip(after) else { return false };
-        let has_slept = now.since(at) >= after / USED_TIMEOUT_DIVISOR;
+    fn reset_after_suspension(&mut self, now: Time, idle_timeout: Option<Duration>) -> bool {
+        let Some((at, idle_timeout)) = self.check_at.zip(idle_timeout) else { return false };
+        let has_slept = now.since(at) >= idle_timeout / USED_TIMEOUT_DIVISOR;
         if has_slept {
-            self.count_all_as_used(now, after);
+            self.mark_all_as_used(now, idle_timeout);
         }
         has_slept
     }
 
     /// Restarts the idle time of every session.
-    pub(crate) fn count_all_as_used(&mut self, now: Time, after: Duration) {
+    pub(crate) fn mark_all_as_used(&mut self, now: Time, idle_timeout: Duration) {
         for used in self.used.values_mut() {
             *used = now;
         }
         if self.check_at.is_some() {
-            self.check_at = Some(now + after / USED_TIMEOUT_DIVISOR);
+            self.check_at = Some(now + idle_timeout / USED_TIMEOUT_DIVISOR);
         }
     }
 
     /// The maximum number of log bytes that forgetting sessions may need at any time.
-    pub(crate) fn demand(&self) -> u64 {
-        (self.unheard.len().min(MAX_FORGOTTEN_PER_CHECK) * BYTES_PER_FORGOTTEN_SESSION) as u64
+    pub(crate) fn space_demand(&self) -> u64 {
+        (self.unshared.len().min(MAX_FORGOTTEN_PER_CHECK) * BYTES_PER_FORGOTTEN_SESSION) as u64
     }
 
     /// Records that `sessions` were opened or used in a slot. `is_own` says whether this leader
@@ -199,7 +201,7 @@ impl SessionExpiry {
     pub(crate) fn used(
         &mut self,
         now: Time,
-        after: Option<Duration>,
+        idle_timeout: Option<Duration>,
         sessions: &[Session],
         is_own: bool,
         bank: &Bank,
@@ -209,7 +211,7 @@ impl SessionExpiry {
         }
         for session in sessions {
             if self.used.insert(*session, now).is_some() {
-                if self.unheard.remove(session) {
+                if self.unshared.remove(session) {
                     self.queue.insert((now, *session));
                 }
                 continue;
@@ -218,11 +220,11 @@ impl SessionExpiry {
                 self.used.remove(session);
                 continue;
             }
-            if wanted(bank.sessions().taken_places(), bank.sessions().places()) > 0 {
-                self.crowded(now, after);
+            if capacity_to_free(bank.sessions().used_capacity(), bank.sessions().capacity()) > 0 {
+                self.on_capacity_shortage(now, idle_timeout);
             }
-            if is_own && bank.sessions().is_naming(*session) {
-                self.unheard.insert(*session);
+            if is_own && bank.sessions().has_client_ids(*session) {
+                self.unshared.insert(*session);
             } else {
                 self.queue.insert((now, *session));
             }
@@ -230,8 +232,9 @@ impl SessionExpiry {
     }
 
     /// Brings the next check forward, because capacity is needed for more sessions.
-    pub(crate) fn crowded(&mut self, now: Time, after: Option<Duration>) {
-        self.check_at = self.check_at.min(after.map(|after| now + after / CHECK_INTERVAL_DIVISOR));
+    pub(crate) fn on_capacity_shortage(&mut self, now: Time, idle_timeout: Option<Duration>) {
+        self.check_at =
+            self.check_at.min(idle_timeout.map(|idle_timeout| now + idle_timeout / CHECK_INTERVAL_DIVISOR));
     }
 
     /// If a check is due, returns the sessions that should expire now. `mentioned` returns those of
@@ -239,32 +242,39 @@ impl SessionExpiry {
     fn due(
         &mut self,
         now: Time,
-        after: Option<Duration>,
+        idle_timeout: Option<Duration>,
         bank: &Bank,
         mentioned: impl FnOnce(&BTreeSet<Session>) -> BTreeSet<Session>,
     ) -> Expiring {
-        let Some(after) = after else { return Expiring::default() };
+        let Some(idle_timeout) = idle_timeout else { return Expiring::default() };
         if self.check_at.is_none_or(|at| at > now) {
             return Expiring::default();
         }
-        self.follow_retirements(bank);
-        let leaving: usize = self.retiring.iter().map(|session| bank.sessions().places_of(*session)).sum();
-        let taken = bank.sessions().taken_places().saturating_sub(leaving);
-        let wanted = wanted(taken, bank.sessions().places());
-        let mut check = Check { now, after, wanted, next: now + after / USED_TIMEOUT_DIVISOR, more: false };
+        self.update_retirements(bank);
+        let leaving: usize =
+            self.retiring.iter().map(|session| bank.sessions().capacity_used_by(*session)).sum();
+        let taken = bank.sessions().used_capacity().saturating_sub(leaving);
+        let capacity_to_free = capacity_to_free(taken, bank.sessions().capacity());
+        let mut check = ExpiryCheck {
+            now,
+            idle_timeout,
+            capacity_to_free,
+            next: now + idle_timeout / USED_TIMEOUT_DIVISOR,
+            more: false,
+        };
 
-        let mut forget = self.idle_and_unheard(&mut check, bank);
-        let has_no_candidates = self.unheard.is_empty() || (forget.is_empty() && self.forgetting.is_empty());
-        let mentioned = if has_no_candidates { BTreeSet::new() } else { mentioned(&self.unheard) };
+        let mut forget = self.idle_and_unshared(&mut check, bank);
+        let has_no_candidates = self.unshared.is_empty() || (forget.is_empty() && self.forgetting.is_empty());
+        let mentioned = if has_no_candidates { BTreeSet::new() } else { mentioned(&self.unshared) };
         if self.leave_out_mentioned(&mentioned, &mut forget) {
             check.next = now;
         }
         // An expiry without a span of expired sessions sends other shards a list of the older live
         // sessions. Some of these may be about to be forgotten, and the other shards would remember
         // them forever.
-        let names_others = !bank.sessions().issues_more();
+        let lists_live_sessions = !bank.sessions().issues_more();
         let mut retire = Vec::new();
-        if !names_others || self.forgetting.is_empty() {
+        if !lists_live_sessions || self.forgetting.is_empty() {
             self.retire_idle(&mut check, bank);
             retire = self
                 .retiring
@@ -273,26 +283,26 @@ impl SessionExpiry {
                 .map(|session| (*session, Vec::new()))
                 .collect();
         }
-        if names_others && !retire.is_empty() {
+        if lists_live_sessions && !retire.is_empty() {
             let issued: Vec<Session> = bank.sessions().issued().map(|(session, _)| session).collect();
             for (session, live) in &mut retire {
                 live.extend(issued.iter().take_while(|older| *older < session));
                 for session in live.iter() {
-                    self.is_heard_of(*session);
+                    self.mark_shared(*session);
                 }
             }
         }
         self.check_at = Some(if check.more {
-            now + after / BACKLOG_INTERVAL_DIVISOR
+            now + idle_timeout / BACKLOG_INTERVAL_DIVISOR
         } else {
-            check.next.max(now + after / CHECK_INTERVAL_DIVISOR)
+            check.next.max(now + idle_timeout / CHECK_INTERVAL_DIVISOR)
         });
         Expiring { forget, retire }
     }
 
     /// Checks the progress of the expiries that were begun. An attempt that ended before it closed
     /// its session has no effect.
-    fn follow_retirements(&mut self, bank: &Bank) {
+    fn update_retirements(&mut self, bank: &Bank) {
         for session in std::mem::take(&mut self.retiring) {
             if bank.sessions().is_expired(session) {
                 self.used.remove(&session);
@@ -306,49 +316,50 @@ impl SessionExpiry {
 
     /// Returns the sessions that no other shard knows and that should be forgotten, the longest
     /// idle first.
-    fn idle_and_unheard(&mut self, check: &mut Check, bank: &Bank) -> Vec<Session> {
+    fn idle_and_unshared(&mut self, check: &mut ExpiryCheck, bank: &Bank) -> Vec<Session> {
         let mut forget = Vec::new();
         let mut gone = Vec::new();
-        for session in &self.unheard {
+        for session in &self.unshared {
             if bank.sessions().is_expired(*session) {
                 gone.push(*session);
                 continue;
             }
             let used = self.used.get(session).copied().unwrap_or(check.now);
-            if !check.should_expire(used, check.after / UNUSED_TIMEOUT_DIVISOR, check.after) {
+            if !check.should_expire(used, check.idle_timeout / UNUSED_TIMEOUT_DIVISOR, check.idle_timeout) {
                 break;
             }
             if forget.len() == MAX_FORGOTTEN_PER_CHECK {
                 check.more = true;
                 break;
             }
-            check.wanted = check.wanted.saturating_sub(1);
+            check.capacity_to_free = check.capacity_to_free.saturating_sub(1);
             forget.push(*session);
         }
         for session in gone {
-            self.unheard.remove(&session);
+            self.unshared.remove(&session);
             self.used.remove(&session);
         }
         forget
     }
 
     /// Begins the expiry of idle sessions that other shards may know.
-    fn retire_idle(&mut self, check: &mut Check, bank: &Bank) {
+    fn retire_idle(&mut self, check: &mut ExpiryCheck, bank: &Bank) {
         // The sessions of a restored bank receive no more transactions, so their capacity is freed
         // first.
         for session in bank.sessions().restored() {
-            if check.wanted == 0 || self.retiring.len() >= MAX_RETIRED_PER_CHECK {
+            if check.capacity_to_free == 0 || self.retiring.len() >= MAX_RETIRED_PER_CHECK {
                 break;
             }
             if self.retiring.insert(session) {
-                check.wanted = check.wanted.saturating_sub(bank.sessions().places_of(session));
+                check.capacity_to_free =
+                    check.capacity_to_free.saturating_sub(bank.sessions().capacity_used_by(session));
             }
         }
         // Between two keep-alives, this shard does not see what a client does in other shards.
-        let most = check.after + check.after / SIGNS_OF_LIFE;
+        let most = check.idle_timeout + check.idle_timeout / TOUCHES_PER_IDLE_TIMEOUT;
         let mut looked_up = 0;
         while let Some((noted, session)) = self.queue.first().copied()
-            && check.should_expire(noted, check.after / USED_TIMEOUT_DIVISOR, most)
+            && check.should_expire(noted, check.idle_timeout / USED_TIMEOUT_DIVISOR, most)
         {
             if self.retiring.len() >= MAX_RETIRED_PER_CHECK || looked_up == MAX_LOOKUPS_PER_CHECK {
                 check.more = true;
@@ -362,14 +373,15 @@ impl SessionExpiry {
             } else if used > noted {
                 self.queue.insert((used, session));
             } else if self.retiring.insert(session) {
-                check.wanted = check.wanted.saturating_sub(bank.sessions().places_of(session));
+                check.capacity_to_free =
+                    check.capacity_to_free.saturating_sub(bank.sessions().capacity_used_by(session));
             }
         }
     }
 
     /// Records that other shards may know `session` from now on.
-    fn is_heard_of(&mut self, session: Session) {
-        if self.unheard.remove(&session) {
+    fn mark_shared(&mut self, session: Session) {
+        if self.unshared.remove(&session) {
             self.queue.extend(self.used.get(&session).map(|used| (*used, session)));
         }
     }
@@ -396,8 +408,9 @@ fn mentioned(
     let slots = (bank.applied().next().0..).map(Slot);
     let proposed = slots.map_while(|slot| replica.entry(slot)).map(|(_, value)| value);
     let values = proposed.chain(queue.blocks());
-    let named = values.flat_map(|value| command::blocks(&value.0)).filter_map(|block| block.ok()?.session());
-    named.filter(|session| sessions.contains(session)).collect()
+    let in_blocks =
+        values.flat_map(|value| command::blocks(&value.0)).filter_map(|block| block.ok()?.session());
+    in_blocks.filter(|session| sessions.contains(session)).collect()
 }
 
 /// Encodes the requests that close and expire `sessions`. Each request is small enough for one
@@ -420,26 +433,26 @@ pub(crate) fn blocks_to_forget(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bank::command::{self, Range};
-    use crate::bank::{Effects, begin_anew};
+    use crate::bank::command::{self, TxnRange};
+    use crate::bank::{SlotEffects, begin_restored};
     use crate::base::config::{Limits, Topology};
     use crate::base::types::{AccountId, ShardId, Transfer, Value};
 
-    const AFTER: Duration = Duration::from_secs(600);
+    const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
     /// Creates a bank with capacity for 33 sessions. 31 were opened at the beginning, and session
     /// `n` was last used at second `used(n)`.
     fn crowd(used: impl Fn(u64) -> u64) -> (SessionExpiry, Bank) {
         let limits = Limits { sessions: 33, ..Limits::default() };
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_limits(&limits);
-        let mut idle = SessionExpiry::begin(Time(0), Some(AFTER), &bank);
+        let mut idle = SessionExpiry::begin(Time(0), Some(IDLE_TIMEOUT), &bank);
         let mut open = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         command::put_open(&mut open);
         for number in 1..=31 {
             bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
-            idle.used(Time(0), Some(AFTER), &effects.used, true, &bank);
-            idle.used(at(used(number)), Some(AFTER), &effects.used, true, &bank);
+            idle.used(Time(0), Some(IDLE_TIMEOUT), &effects.used_sessions, true, &bank);
+            idle.used(at(used(number)), Some(IDLE_TIMEOUT), &effects.used_sessions, true, &bank);
         }
         (idle, bank)
     }
@@ -454,7 +467,7 @@ mod tests {
         let (mut idle, bank) = crowd(|number| 60 - number);
         let mut due = |seconds| {
             let Expiring { forget, retire } =
-                idle.due(at(seconds), Some(AFTER), &bank, |_| panic!("others know all of these"));
+                idle.due(at(seconds), Some(IDLE_TIMEOUT), &bank, |_| panic!("others know all of these"));
             assert_eq!(forget, []);
             retire.into_iter().map(|(session, live)| (session.number(), live.len())).collect::<Vec<_>>()
         };
@@ -474,12 +487,12 @@ mod tests {
     /// The machine of a bank with a single server is suspended for an hour, during which its
     /// clients cannot use their sessions.
     #[test]
-    fn sleep_is_no_idleness() {
+    fn a_suspension_is_not_idle_time() {
         let (mut idle, bank) = crowd(|_| 0);
         let check = idle.check_at.expect("a check").since(Time(0)).as_secs();
-        let mut has_slept = |seconds| idle.discount_pause(at(seconds), Some(AFTER));
+        let mut has_slept = |seconds| idle.reset_after_suspension(at(seconds), Some(IDLE_TIMEOUT));
         assert_eq!([check, check + 60, check + 3600].map(&mut has_slept), [false, false, true]);
-        let nothing = idle.due(at(check + 3670), Some(AFTER), &bank, |_| BTreeSet::new());
+        let nothing = idle.due(at(check + 3670), Some(IDLE_TIMEOUT), &bank, |_| BTreeSet::new());
         assert_eq!(nothing, Expiring::default());
     }
 
@@ -489,17 +502,17 @@ mod tests {
     fn the_first_use_of_a_session_holds_up_no_expiry() {
         let (mut idle, mut bank) = crowd(|number| 60 - number);
         let mut open = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         command::with_client_id::put_open(&mut open);
         bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
-        idle.used(at(60), Some(AFTER), &effects.used, true, &bank);
-        let fresh = effects.used[0];
+        idle.used(at(60), Some(IDLE_TIMEOUT), &effects.used_sessions, true, &bank);
+        let fresh = effects.used_sessions[0];
         let mut due = |seconds, in_the_log: bool| {
-            let mentioned = |unheard: &BTreeSet<Session>| {
-                assert_eq!(unheard.iter().collect::<Vec<_>>(), [&fresh]);
-                if in_the_log { unheard.clone() } else { BTreeSet::new() }
+            let mentioned = |unshared: &BTreeSet<Session>| {
+                assert_eq!(unshared.iter().collect::<Vec<_>>(), [&fresh]);
+                if in_the_log { unshared.clone() } else { BTreeSet::new() }
             };
-            idle.due(at(seconds), Some(AFTER), &bank, mentioned)
+            idle.due(at(seconds), Some(IDLE_TIMEOUT), &bank, mentioned)
         };
         let Expiring { forget, retire } = due(106, true);
         assert_eq!((forget.len(), retire.len()), (0, 2));
@@ -513,21 +526,21 @@ mod tests {
     /// While a session is being forgotten, other expiries wait, even if enough capacity was free in
     /// between.
     #[test]
-    fn what_is_being_forgotten_holds_up_expiries_until_it_is_gone() {
+    fn a_session_that_is_being_forgotten_delays_other_expiries() {
         let (mut idle, mut bank) = crowd(|number| 60 - number);
         let apply = |idle: &mut SessionExpiry, bank: &mut Bank, seconds, put: &dyn Fn(&mut Vec<u8>)| {
             let mut blocks = Vec::new();
-            let mut effects = Effects::default();
+            let mut effects = SlotEffects::default();
             put(&mut blocks);
             bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
-            idle.used(at(seconds), Some(AFTER), &effects.used, true, bank);
+            idle.used(at(seconds), Some(IDLE_TIMEOUT), &effects.used_sessions, true, bank);
         };
         apply(&mut idle, &mut bank, 60, &command::with_client_id::put_open);
         let fresh = Session::new(ShardId(1), 32);
         let due = |idle: &mut SessionExpiry, bank: &Bank, seconds, in_the_log: bool| {
             let mentioned =
-                |unheard: &BTreeSet<Session>| unheard.iter().copied().filter(|_| in_the_log).collect();
-            idle.due(at(seconds), Some(AFTER), bank, mentioned)
+                |unshared: &BTreeSet<Session>| unshared.iter().copied().filter(|_| in_the_log).collect();
+            idle.due(at(seconds), Some(IDLE_TIMEOUT), bank, mentioned)
         };
         assert_eq!(due(&mut idle, &bank, 110, false), Expiring { forget: vec![fresh], retire: vec![] });
         for session in (1..=3).map(|number| Session::new(ShardId(1), number)) {
@@ -551,12 +564,12 @@ mod tests {
     fn sessions_that_are_about_to_expire_free_all_their_places() {
         let limits = Limits { more_sessions: 64, ..Limits::default() };
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_limits(&limits).with_shipped_rules();
-        let mut idle = SessionExpiry::begin(Time(0), Some(AFTER), &bank);
+        let mut idle = SessionExpiry::begin(Time(0), Some(IDLE_TIMEOUT), &bank);
         let apply = |idle: &mut SessionExpiry, bank: &mut Bank, blocks: &[u8], seconds| {
-            let mut effects = Effects::default();
+            let mut effects = SlotEffects::default();
             bank.apply(bank.applied().next(), &Value::from_slice(blocks), &mut effects);
-            idle.used(at(seconds), Some(AFTER), &effects.used, true, bank);
-            effects.used
+            idle.used(at(seconds), Some(IDLE_TIMEOUT), &effects.used_sessions, true, bank);
+            effects.used_sessions
         };
         let mut blocks = Vec::new();
         for _ in 0..40 {
@@ -565,17 +578,18 @@ mod tests {
         let sessions = apply(&mut idle, &mut bank, &blocks, 0);
         let transfers = vec![Transfer { from: AccountId(1), to: AccountId(2), amount: 0 }; 4_096];
         for (n, session) in sessions.into_iter().take(10).enumerate() {
-            let range = Range { session, first: 1, count: transfers.len() as u32 };
+            let range = TxnRange { session, first: 1, count: transfers.len() as u32 };
             let mut blocks = Vec::new();
             command::put_transfers(&mut blocks, range, &transfers);
             apply(&mut idle, &mut bank, &blocks, n as u64);
         }
         assert_eq!(
-            (bank.sessions().taken_places(), bank.sessions().places_of(Session::new(ShardId(1), 1))),
+            (bank.sessions().used_capacity(), bank.sessions().capacity_used_by(Session::new(ShardId(1), 1))),
             (60, 3)
         );
         let retired = |idle: &mut SessionExpiry, bank: &Bank, seconds| {
-            let Expiring { retire, .. } = idle.due(at(seconds), Some(AFTER), bank, |_| BTreeSet::new());
+            let Expiring { retire, .. } =
+                idle.due(at(seconds), Some(IDLE_TIMEOUT), bank, |_| BTreeSet::new());
             retire.into_iter().map(|(session, _)| session.number()).collect::<Vec<_>>()
         };
         // Eight units of capacity should be free, and four are.
@@ -592,7 +606,7 @@ mod tests {
     #[test]
     fn one_check_handles_a_part_of_many_sessions_and_the_next_one_follows_soon() {
         let mut bank = Bank::new(Topology::default(), ShardId(1)).with_shipped_rules();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         let mut blocks = Vec::new();
         for _ in 0..5_000 {
             command::put_open(&mut blocks);
@@ -602,15 +616,15 @@ mod tests {
         }
         bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
         let mut idle =
-            SessionExpiry::begin(Time(0), Some(AFTER), &Bank::new(Topology::default(), ShardId(1)));
-        idle.used(at(0), Some(AFTER), &effects.used, true, &bank);
-        assert_eq!(idle.demand(), MAX_FORGOTTEN_PER_CHECK as u64 * 128);
-        let mut due = |seconds| idle.due(at(seconds), Some(AFTER), &bank, |_| BTreeSet::new());
+            SessionExpiry::begin(Time(0), Some(IDLE_TIMEOUT), &Bank::new(Topology::default(), ShardId(1)));
+        idle.used(at(0), Some(IDLE_TIMEOUT), &effects.used_sessions, true, &bank);
+        assert_eq!(idle.space_demand(), MAX_FORGOTTEN_PER_CHECK as u64 * 128);
+        let mut due = |seconds| idle.due(at(seconds), Some(IDLE_TIMEOUT), &bank, |_| BTreeSet::new());
         assert_eq!(due(80), Expiring::default(), "nobody needs a place");
         let Expiring { forget, retire } = due(700);
         assert_eq!((forget.len(), retire.len()), (MAX_FORGOTTEN_PER_CHECK, MAX_RETIRED_PER_CHECK));
         assert!(retire.iter().all(|(_, live)| live.is_empty()), "a span tells of them");
-        assert_eq!(idle.check_at, Some(at(700) + AFTER / BACKLOG_INTERVAL_DIVISOR));
+        assert_eq!(idle.check_at, Some(at(700) + IDLE_TIMEOUT / BACKLOG_INTERVAL_DIVISOR));
     }
 
     /// The sessions of a restored bank are closed, but their expiry has not begun. Without that
@@ -622,27 +636,27 @@ mod tests {
         let others =
             Topology::default().roster().shards().skip(1).map(|shard| Bank::new(Topology::default(), shard));
         let mut banks: Vec<Bank> = std::iter::once(bank).chain(others).collect();
-        begin_anew(&mut banks, 1_800_000_000).expect("numbers are left");
+        begin_restored(&mut banks, 1_800_000_000).expect("numbers are left");
         let mut bank = banks.remove(0);
         let retired = |idle: &mut SessionExpiry, bank: &Bank, seconds| {
-            idle.due(at(seconds), Some(AFTER), bank, |_| BTreeSet::new()).retire.len()
+            idle.due(at(seconds), Some(IDLE_TIMEOUT), bank, |_| BTreeSet::new()).retire.len()
         };
-        let mut idle = SessionExpiry::begin(at(0), Some(AFTER), &bank);
+        let mut idle = SessionExpiry::begin(at(0), Some(IDLE_TIMEOUT), &bank);
         let roomy = bank.clone().with_limits(&Limits::default());
         assert_eq!([100, 600, 700].map(|seconds| retired(&mut idle, &roomy, seconds)), [0, 0, 31]);
 
         // These sessions receive no more transactions, so they expire before any other.
-        let mut idle = SessionExpiry::begin(at(0), Some(AFTER), &bank);
+        let mut idle = SessionExpiry::begin(at(0), Some(IDLE_TIMEOUT), &bank);
         let mut open = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         command::put_open(&mut open);
         bank.apply(bank.applied().next(), &Value::from_slice(&open), &mut effects);
-        idle.used(at(1), Some(AFTER), &effects.used, true, &bank);
+        idle.used(at(1), Some(IDLE_TIMEOUT), &effects.used_sessions, true, &bank);
         assert_eq!(retired(&mut idle, &bank, 4), 3);
     }
 
     #[test]
     fn a_sixteenth_is_kept_for_coordinators_where_there_is_more_than_one() {
-        assert_eq!([0, 1, 2, 17, 18, 1024, 65_536].map(kept_for_coordinators), [0, 0, 1, 1, 2, 64, 4096]);
+        assert_eq!([0, 1, 2, 17, 18, 1024, 65_536].map(reserved_for_coordinators), [0, 0, 1, 1, 2, 64, 4096]);
     }
 }

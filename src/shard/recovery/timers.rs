@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
-use crate::bank::command::Range;
-use crate::bank::{Bank, Effects};
+use crate::bank::command::TxnRange;
+use crate::bank::{Bank, SlotEffects};
 use crate::base::types::Time;
 use crate::shard::jitter::Jitter;
-use crate::shard::recovery::in_doubt::InDoubt;
-use crate::shard::settings::Settings;
+use crate::shard::recovery::in_doubt::InDoubtTracker;
+use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Output};
 use crate::two_phase;
 
 /// A timer for each undecided YES vote of a leader.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RecoveryTimers {
-    in_doubt: InDoubt,
+    in_doubt: InDoubtTracker,
     /// While this is set, an expired timer is only restarted. Set files use that to show the locks
     /// of a dead coordinator.
     is_paused: bool,
@@ -44,30 +44,30 @@ impl RecoveryTimers {
     pub(crate) fn applied(
         &mut self,
         now: Time,
-        effects: &Effects,
+        effects: &SlotEffects,
         undisturbed: Time,
-        settings: &Settings,
+        settings: &CoreSettings,
         jitter: &mut Jitter,
     ) {
         for range in &effects.tally.prepared {
             self.watch(now, *range, settings, jitter);
         }
         // This comes second, because one slot may hold both a prepare and its outcome.
-        for range in &effects.tally.settled {
+        for range in &effects.tally.resolved {
             self.in_doubt.settle(now, *range, undisturbed);
         }
     }
 
     /// Removes and returns the expired timers. The caller passes each to
     /// [`RecoveryTimers::on_timeout`].
-    pub(crate) fn take_due(&mut self, now: Time) -> Vec<Range> {
+    pub(crate) fn take_due(&mut self, now: Time) -> Vec<TxnRange> {
         self.in_doubt.due(now)
     }
 
     /// Starts timers for transactions that were prepared together. A single transaction gets a
     /// randomized deadline. A group gets one deadline, and its transactions that are still
     /// undecided then get randomized deadlines of their own.
-    pub(crate) fn watch(&mut self, now: Time, range: Range, settings: &Settings, jitter: &mut Jitter) {
+    pub(crate) fn watch(&mut self, now: Time, range: TxnRange, settings: &CoreSettings, jitter: &mut Jitter) {
         let timeout = settings.timeouts.in_doubt();
         match range.count {
             1 => self.arm(now, now + timeout, range, settings, jitter),
@@ -75,12 +75,12 @@ impl RecoveryTimers {
         }
     }
 
-    fn arm(&mut self, now: Time, from: Time, range: Range, settings: &Settings, jitter: &mut Jitter) {
+    fn arm(&mut self, now: Time, from: Time, range: TxnRange, settings: &CoreSettings, jitter: &mut Jitter) {
         // Jitter keeps the leaders of the participants from starting at the same time. Two
         // concurrent recoverers are safe, but wasteful.
         jitter.mix(range.first);
-        let share = jitter.fraction();
-        self.in_doubt.add(now, range, from + settings.timeouts.in_doubt().mul_f64(share));
+        let fraction = jitter.fraction();
+        self.in_doubt.add(now, range, from + settings.timeouts.in_doubt().mul_f64(fraction));
     }
 
     /// Restarts an expired timer. For a single transaction, returns the input that makes the
@@ -88,9 +88,9 @@ impl RecoveryTimers {
     pub(crate) fn on_timeout(
         &mut self,
         now: Time,
-        range: Range,
+        range: TxnRange,
         bank: &Bank,
-        settings: &Settings,
+        settings: &CoreSettings,
         jitter: &mut Jitter,
         out: &mut Output,
     ) -> Option<two_phase::Input> {
@@ -98,7 +98,7 @@ impl RecoveryTimers {
             self.watch(now, range, settings, jitter);
             return None;
         }
-        let one = |seq| Range { first: seq, count: 1, ..range };
+        let one = |seq| TxnRange { first: seq, count: 1, ..range };
         if range.count > 1 {
             let is_locked = |seq: &u64| bank.locks().get(&range.id(*seq)).is_some();
             let locked: Vec<u64> = range.seqs().filter(is_locked).collect();
@@ -110,7 +110,7 @@ impl RecoveryTimers {
         let id = range.id(range.first);
         let lock = bank.locks().get(&id).expect("T5: only undecided transactions are in doubt");
         let participants = lock.participants().to_vec();
-        let fingerprint = lock.name();
+        let fingerprint = lock.fingerprint();
         out.events.push(Event::Recovering { id });
         self.watch(now, range, settings, jitter);
         Some(two_phase::Input::Recover { id, fingerprint, participants, home: settings.shard })

@@ -11,7 +11,7 @@ use crate::shard::{Event, Output, Shard};
 impl Shard {
     /// Passes the snapshot of this server's own state to the driver, once it may be written.
     pub(in crate::shard) fn begin_snapshot(&mut self, out: &mut Output) {
-        let Some((confirmed, _)) = self.comparison.confirmed() else { return };
+        let Some((confirmed, _)) = self.digest_comparison.confirmed() else { return };
         let synced = self.synced_events();
         if out.snapshot.is_none()
             && let Some(image) =
@@ -40,12 +40,12 @@ impl Shard {
     pub(in crate::shard) fn install(&mut self, now: Time, bank: Bank, out: &mut Output) {
         let slot = bank.applied();
         let confirmed = self.confirmed_slot();
-        self.commit_list.jump(confirmed, slot);
-        self.comparison.applied(slot, bank.digest());
+        self.commit_list.skip_to_snapshot(confirmed, slot);
+        self.digest_comparison.applied(slot, bank.digest());
         let replaced = std::mem::replace(&mut self.bank, bank);
         self.after_install(confirmed);
         self.snapshots.free_later(replaced.image(self.settings.limits.piece_bytes));
-        self.snapshot_schedule.jumped(&self.bank);
+        self.snapshot_schedule.skip_to_snapshot(&self.bank);
         let members: Vec<_> = self.bank.members().iter().map(|(server, member)| (*server, *member)).collect();
         for (server, member) in members {
             self.replica.readmit(now, server, member, &mut out.paxos);

@@ -7,7 +7,7 @@
 //! see [`LOG_BYTES_PER_SNAPSHOT_BYTE`]. Transfers in the compact *narrow* encoding count at their
 //! full size, because a restart takes just as long to apply them.
 
-use crate::bank::{Bank, Image, command};
+use crate::bank::{Bank, StateImage, command};
 use crate::base::config::Limits;
 use crate::base::types::{Slot, Value};
 use crate::paxos::disk_space::record_bytes;
@@ -24,43 +24,49 @@ const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 4;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SnapshotSchedule {
     /// The configured number of bytes between two snapshots. `u64::MAX` disables snapshots.
-    every: u64,
+    configured_bytes: u64,
     /// The value of `bytes` at which the next snapshot is due.
-    due: u64,
+    due_at_bytes: u64,
     digest_slots: u64,
     piece_bytes: u32,
     /// The number of bytes of decided values since the last snapshot.
     bytes: u64,
     /// A snapshot that no majority has confirmed yet, and the journal position at which its events
     /// end.
-    waiting: Option<(Image, u64)>,
+    waiting: Option<(StateImage, u64)>,
 }
 
 impl SnapshotSchedule {
     /// Creates the schedule for a new bank, or for one that was loaded from a snapshot.
     pub(crate) fn new(limits: &Limits, bank: &Bank) -> SnapshotSchedule {
-        let Limits { snapshot_bytes: every, digest_slots, piece_bytes, .. } = *limits;
-        let mut snapshot_schedule =
-            SnapshotSchedule { every, due: every, digest_slots, piece_bytes, bytes: 0, waiting: None };
+        let Limits { snapshot_bytes: configured_bytes, digest_slots, piece_bytes, .. } = *limits;
+        let mut snapshot_schedule = SnapshotSchedule {
+            configured_bytes,
+            due_at_bytes: configured_bytes,
+            digest_slots,
+            piece_bytes,
+            bytes: 0,
+            waiting: None,
+        };
         snapshot_schedule.begin(bank.image_bytes());
         snapshot_schedule
     }
 
     /// Restarts the count after a snapshot of `last_bytes` bytes.
     fn begin(&mut self, last_bytes: u64) {
-        self.due = self.every.max(LOG_BYTES_PER_SNAPSHOT_BYTE * last_bytes);
+        self.due_at_bytes = self.configured_bytes.max(LOG_BYTES_PER_SNAPSHOT_BYTE * last_bytes);
         self.bytes = 0;
     }
 
     /// Counts a slot that the bank has just applied, and takes a snapshot if one is due. The new
     /// snapshot replaces one that still waits for its confirmation.
     pub(crate) fn applied(&mut self, bank: &Bank, value: &Value) {
-        if self.every == u64::MAX {
+        if self.configured_bytes == u64::MAX {
             return;
         }
         // A restart needs the same time for each transfer, however few bytes its encoding has.
         self.bytes += record_bytes(value) + command::saved_bytes(&value.0) as u64;
-        if self.bytes >= self.due && bank.applied().0.is_multiple_of(self.digest_slots) {
+        if self.bytes >= self.due_at_bytes && bank.applied().0.is_multiple_of(self.digest_slots) {
             let image = bank.image(self.piece_bytes);
             self.begin(image.info().bytes);
             self.waiting = Some((image, bank.events_end()));
@@ -69,13 +75,13 @@ impl SnapshotSchedule {
 
     /// Continues with the bank from another server's snapshot. That server restarted its count at
     /// the same slot.
-    pub(crate) fn jumped(&mut self, bank: &Bank) {
+    pub(crate) fn skip_to_snapshot(&mut self, bank: &Bank) {
         self.begin(bank.image_bytes());
         self.waiting = None;
     }
 
     /// Whether a snapshot waits to be written.
-    pub(crate) fn waits(&self) -> bool {
+    pub(crate) fn has_waiting(&self) -> bool {
         self.waiting.is_some()
     }
 
@@ -85,7 +91,7 @@ impl SnapshotSchedule {
     ///
     /// A majority must also have `synced` the journal up to the snapshot, because a server that
     /// starts from the snapshot cannot recompute earlier events (J2).
-    pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<Image> {
+    pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<StateImage> {
         self.needs_events(confirmed).filter(|needed| *needed <= synced)?;
         self.waiting.take().map(|(image, _)| image)
     }
@@ -100,8 +106,8 @@ impl SnapshotSchedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bank::command::{self, Range};
-    use crate::bank::{Bank, Effects};
+    use crate::bank::command::{self, TxnRange};
+    use crate::bank::{Bank, SlotEffects};
     use crate::base::config::Topology;
     use crate::base::types::{AccountId, Session, ShardId, Transfer};
 
@@ -113,7 +119,7 @@ mod tests {
         mut blocks: impl FnMut(&mut Vec<u8>),
     ) -> (u64, u64) {
         let mut decided = 0;
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         loop {
             let mut bytes = Vec::new();
             blocks(&mut bytes);
@@ -137,13 +143,16 @@ mod tests {
 
     #[test]
     fn balances_are_not_written_more_often_than_transfers() {
-        for (accounts, snapshot_bytes, due) in
+        for (accounts, snapshot_bytes, due_at_bytes) in
             [(10, 5_000, 5_000), (1_000, 5_000, 32_000), (1_000, 40_000, 40_000)]
         {
             let (mut bank, mut snapshot_schedule, _) = shard(accounts, snapshot_bytes);
             for _ in 0..2 {
                 let (decided, _) = until_a_snapshot(&mut bank, &mut snapshot_schedule, |_| ());
-                assert!((due..due + 500).contains(&decided), "{decided} bytes with {accounts} accounts");
+                assert!(
+                    (due_at_bytes..due_at_bytes + 500).contains(&decided),
+                    "{decided} bytes with {accounts} accounts"
+                );
             }
         }
     }
@@ -153,7 +162,7 @@ mod tests {
     /// log between two snapshots. If the transfers that no snapshot holds yet counted as well, no
     /// snapshot would be taken while their number grows.
     #[test]
-    fn what_is_remembered_counts_like_balances() {
+    fn remembered_transfers_count_towards_the_size_of_a_snapshot() {
         let (mut bank, mut snapshot_schedule, limits) = shard(10, 5_000);
         let session = Session::new(ShardId(1), 1);
         until_a_snapshot(&mut bank, &mut snapshot_schedule, command::with_client_id::put_open);
@@ -162,13 +171,13 @@ mod tests {
         for _ in 0..5 {
             let (decided, bytes) = until_a_snapshot(&mut bank, &mut snapshot_schedule, |out| {
                 let transfers = [Transfer { from: AccountId(1), to: AccountId(2), amount: 0 }; 10];
-                let range = Range { session, first: next, count: 10 };
+                let range = TxnRange { session, first: next, count: 10 };
                 command::with_client_id::put_transfers(out, range, &transfers);
                 next += 10;
             });
-            let due = 5_000.max(4 * last);
+            let due_at_bytes = 5_000.max(4 * last);
             assert!(
-                (due..due + 500).contains(&decided) || last == 0,
+                (due_at_bytes..due_at_bytes + 500).contains(&decided) || last == 0,
                 "{decided} bytes after a snapshot of {last}"
             );
             // A server that starts from the snapshot continues to count from there.

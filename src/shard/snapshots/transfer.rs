@@ -17,10 +17,10 @@
 
 use std::time::Duration;
 
-use crate::bank::{Bank, Image, ImageError, Incoming};
+use crate::bank::{Bank, ImageError, IncomingImage, StateImage};
 use crate::base::types::{NodeId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::{Message, Replica};
-use crate::shard::settings::Settings;
+use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Output};
 
 /// The snapshots that a server has saved, is receiving, or is installing.
@@ -34,17 +34,17 @@ pub(crate) struct SnapshotTransfer {
     /// The bank of a snapshot that has arrived completely and is not durable yet.
     installing: Option<Bank>,
     /// The state that a snapshot has replaced, until all of its memory is freed.
-    replaced: Option<Image>,
+    replaced: Option<StateImage>,
 }
 
 /// A snapshot that another server is sending.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Receiving {
-    incoming: Incoming,
+    incoming: IncomingImage,
     /// The server from which the last piece was requested.
     from: NodeId,
     /// The time at which this server last requested or received a piece.
-    active: Time,
+    last_activity: Time,
 }
 
 /// Piece number `n` of the snapshot of `slot`, as another server has sent it.
@@ -81,7 +81,7 @@ impl SnapshotTransfer {
     }
 
     /// Keeps the state that a snapshot has replaced, to free it over several turns.
-    pub(crate) fn free_later(&mut self, replaced: Image) {
+    pub(crate) fn free_later(&mut self, replaced: StateImage) {
         self.replaced = Some(replaced);
     }
 
@@ -126,7 +126,7 @@ impl SnapshotTransfer {
         from: NodeId,
         message: Message,
         replica: &mut Replica,
-        settings: &Settings,
+        settings: &CoreSettings,
         out: &mut Output,
     ) -> Option<Message> {
         match message {
@@ -160,17 +160,17 @@ impl SnapshotTransfer {
         from: NodeId,
         info: SnapshotInfo,
         replica: &Replica,
-        settings: &Settings,
+        settings: &CoreSettings,
         out: &mut Output,
     ) {
-        let early = now < self.not_before;
-        if info.slot <= replica.decided() || self.installing.is_some() || early {
+        let is_backing_off = now < self.not_before;
+        if info.slot <= replica.decided() || self.installing.is_some() || is_backing_off {
             return;
         }
         let retry = settings.timeouts.heartbeat() * RETRY_AFTER_HEARTBEATS;
         let give_up = settings.timeouts.election() * GIVE_UP_AFTER_ELECTIONS;
         if let Some(transfer) = &self.receiving {
-            let idle = now.since(transfer.active);
+            let idle = now.since(transfer.last_activity);
             let same = transfer.incoming.info() == info;
             // The last request or its answer may be lost, or no server may have the snapshot any
             // more.
@@ -180,8 +180,8 @@ impl SnapshotTransfer {
             }
         }
         if self.receiving.as_ref().is_none_or(|transfer| transfer.incoming.info() != info) {
-            match Incoming::new(info, &settings.topology, settings.shard) {
-                Ok(incoming) => self.receiving = Some(Receiving { incoming, from, active: now }),
+            match IncomingImage::new(info, &settings.topology, settings.shard) {
+                Ok(incoming) => self.receiving = Some(Receiving { incoming, from, last_activity: now }),
                 Err(why) => return out.events.push(Event::SnapshotRefused { from, slot: info.slot, why }),
             }
             out.events.push(Event::SnapshotBegun { from, slot: info.slot });
@@ -192,7 +192,7 @@ impl SnapshotTransfer {
     fn request_piece(&mut self, now: Time, from: NodeId, out: &mut Output) {
         let Some(transfer) = &mut self.receiving else { return };
         let Some(n) = transfer.incoming.wanted() else { return };
-        transfer.active = now;
+        transfer.last_activity = now;
         if std::mem::replace(&mut transfer.from, from) != from {
             out.events.push(Event::SnapshotMoved { from, slot: transfer.incoming.info().slot });
         }
@@ -205,7 +205,7 @@ impl SnapshotTransfer {
         from: NodeId,
         piece: ReceivedPiece<'_>,
         replica: &mut Replica,
-        settings: &Settings,
+        settings: &CoreSettings,
         out: &mut Output,
     ) {
         let ReceivedPiece { slot, n, bytes } = piece;

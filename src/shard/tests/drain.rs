@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::bank::Status;
+use crate::bank::TxnStatus;
 use crate::base::config::Locks;
 use crate::two_phase::Detail;
 
@@ -14,32 +14,34 @@ const SESSION: Session = Session(2 << 48 | 1);
 fn prepare(seq: u64, to: u64) -> Value {
     let mut blocks = Vec::new();
     let transfer = Transfer { from: AccountId(3), to: AccountId(to), amount: 1 };
-    let range = Range { session: SESSION, first: seq, count: 1 };
+    let range = TxnRange { session: SESSION, first: seq, count: 1 };
     command::put_prepare(&mut blocks, range, [ShardId(1), ShardId(2)], &[transfer]);
     Value(blocks.into())
 }
 
 fn commit(seq: u64) -> Value {
     let mut blocks = Vec::new();
-    command::put_outcome(&mut blocks, Range { session: SESSION, first: seq, count: 1 }, &[1]);
+    command::put_outcome(&mut blocks, TxnRange { session: SESSION, first: seq, count: 1 }, &[1]);
     Value(blocks.into())
 }
 
 fn submit(request: u64, blocks: Value) -> Input {
-    Input::Request { client: ClientId(1), request: Request::Submit { request, blocks } }
+    Input::Request { client: ClientId(1), request: ShardRequest::Submit { request, blocks } }
 }
 
 fn read(request: u64, account: u64) -> Input {
-    let request = Request::Read { request, account: AccountId(account), detail: Detail::Balance };
+    let request = ShardRequest::Read { request, account: AccountId(account), detail: Detail::Balance };
     Input::Request { client: ClientId(2), request }
 }
 
 /// Returns the replies by request number: a balance as `Ok`, and the status of a vote or an outcome
 /// as `Err`.
-fn answers(out: &Output) -> Vec<(u64, Result<u64, Status>)> {
-    let answer = |(_, response): &(ClientId, Response)| match response {
-        Response::Balance { request, balance, reserved: None } => (*request, Ok(balance.expect("a balance"))),
-        Response::Done { request, results } => {
+fn answers(out: &Output) -> Vec<(u64, Result<u64, TxnStatus>)> {
+    let answer = |(_, response): &(ClientId, ShardResponse)| match response {
+        ShardResponse::Balance { request, balance, reserved: None } => {
+            (*request, Ok(balance.expect("a balance")))
+        }
+        ShardResponse::Done { request, results } => {
             (*request, Err(results[0].unpack().expect("a status for each transaction")[0]))
         }
         other => panic!("{other:?}"),
@@ -59,68 +61,68 @@ fn shared() -> (Shard, Time) {
 #[test]
 fn votes_wait_until_a_read_is_answered() {
     let (mut shard, now) = shared();
-    assert_eq!(answers(&turn(&mut shard, now, submit(1, prepare(1, 1)))), [(1, Err(Status::Yes))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(1, prepare(1, 1)))), [(1, Err(TxnStatus::Yes))]);
     let out = turn(&mut shard, now, read(2, 1));
     assert!(out.replies.is_empty() && out.events.contains(&Event::Draining { accounts: 1 }));
     assert_eq!(answers(&turn(&mut shard, now, submit(3, prepare(2, 1)))), []);
     assert_eq!(shard.bank().locks().len(), 2, "only the answer is kept back");
-    assert_eq!(answers(&turn(&mut shard, now, submit(4, prepare(3, 2)))), [(4, Err(Status::Yes))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, prepare(3, 2)))), [(4, Err(TxnStatus::Yes))]);
     let out = turn(&mut shard, now, submit(5, commit(1)));
     // The balance includes the first payment but not the second one, which cannot have committed.
-    assert_eq!(answers(&out), [(5, Err(Status::Done)), (2, Ok(11)), (3, Err(Status::Yes))]);
+    assert_eq!(answers(&out), [(5, Err(TxnStatus::Done)), (2, Ok(11)), (3, Err(TxnStatus::Yes))]);
 }
 
 /// A coordinator sends an outcome together with the next prepare.
 #[test]
-fn what_a_read_waits_for_takes_effect_although_its_response_is_kept_back() {
+fn an_awaited_outcome_takes_effect_although_its_response_is_withheld() {
     let (mut shard, now) = shared();
     turn(&mut shard, now, submit(1, prepare(1, 1)));
     turn(&mut shard, now, read(2, 1));
     let both = Value([&commit(1).0[..], &prepare(2, 1).0[..]].concat().into());
     let out = turn(&mut shard, now, submit(3, both));
-    assert_eq!(answers(&out), [(2, Ok(11)), (3, Err(Status::Done))]);
+    assert_eq!(answers(&out), [(2, Ok(11)), (3, Err(TxnStatus::Done))]);
 }
 
 /// The recoverers of other shards query a vote with fences and status requests. If one received the
 /// vote, it could commit a transaction that is missing from the next balance.
 #[test]
-fn nobody_hears_of_a_vote_that_is_kept_back() {
+fn no_request_reveals_a_withheld_vote() {
     let (mut shard, now) = shared();
     turn(&mut shard, now, submit(1, prepare(1, 1)));
     turn(&mut shard, now, read(2, 1));
     turn(&mut shard, now, submit(3, prepare(2, 1)));
     let mut fence = Vec::new();
-    command::put_fence(&mut fence, Range { session: SESSION, first: 2, count: 1 });
+    command::put_fence(&mut fence, TxnRange { session: SESSION, first: 2, count: 1 });
     assert_eq!(answers(&turn(&mut shard, now, submit(4, Value(fence.into())))), []);
     let id = TxnId { session: SESSION, seq: 2 };
-    let question = Request::Status { request: 5, id };
+    let question = ShardRequest::Status { request: 5, id };
     assert_eq!(turn(&mut shard, now, Input::Request { client: ClientId(3), request: question }).replies, []);
     // The first vote was already sent, so a retry of its prepare need not wait.
-    assert_eq!(answers(&turn(&mut shard, now, submit(6, prepare(1, 1)))), [(6, Err(Status::Yes))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(6, prepare(1, 1)))), [(6, Err(TxnStatus::Yes))]);
     let replies = turn(&mut shard, now, submit(7, commit(1))).replies;
     assert_eq!(replies.iter().map(|(_, response)| response.number()).collect::<Vec<_>>(), [7, 2, 3, 4, 5]);
 }
 
 /// The other participant may have no majority. Payments to a merchant must not wait for it.
 #[test]
-fn a_drain_ends_in_vain_once() {
+fn a_drain_times_out_only_once_for_the_same_transaction() {
     let (mut shard, now) = shared();
     turn(&mut shard, now, submit(1, prepare(1, 1)));
     turn(&mut shard, now, read(2, 1));
     turn(&mut shard, now, submit(3, prepare(2, 1)));
     let later = now + Duration::from_millis(100);
     assert!(shard.next_deadline() <= later);
-    assert_eq!(answers(&turn(&mut shard, later, Input::Timer { random: 1 })), [(3, Err(Status::Yes))]);
+    assert_eq!(answers(&turn(&mut shard, later, Input::Timer { random: 1 })), [(3, Err(TxnStatus::Yes))]);
     // After the backoff, the same transaction still locks the account.
     let later = later + Duration::from_millis(100);
-    assert_eq!(answers(&turn(&mut shard, later, submit(4, prepare(3, 1)))), [(4, Err(Status::Yes))]);
+    assert_eq!(answers(&turn(&mut shard, later, submit(4, prepare(3, 1)))), [(4, Err(TxnStatus::Yes))]);
     // The other transactions do not prevent a new drain, because the last one did not wait for
     // them.
     let out = turn(&mut shard, later, submit(5, commit(1)));
     assert!(out.events.contains(&Event::Draining { accounts: 1 }), "{out:?}");
-    assert_eq!(answers(&turn(&mut shard, later, submit(6, commit(2)))), [(6, Err(Status::Done))]);
+    assert_eq!(answers(&turn(&mut shard, later, submit(6, commit(2)))), [(6, Err(TxnStatus::Done))]);
     let out = turn(&mut shard, later, submit(7, commit(3)));
-    assert_eq!(answers(&out), [(7, Err(Status::Done)), (2, Ok(13))]);
+    assert_eq!(answers(&out), [(7, Err(TxnStatus::Done)), (2, Ok(13))]);
 }
 
 /// T8: all waiting requests are answered when the server stops leading.
@@ -134,7 +136,7 @@ fn a_server_that_leaves_keeps_nothing_back() {
     out.replies.extend(turn(&mut shard, now, Input::Timer { random: 1 }).replies);
     let numbers: Vec<u64> = out.replies.iter().map(|(_, response)| response.number()).collect();
     assert_eq!(numbers, [2, 3], "{out:?}");
-    assert!(shard.has_left(now));
+    assert!(shard.may_stop(now));
 }
 
 /// If several drains could withhold the same vote, reads of two busy accounts could alternate, and
@@ -150,10 +152,13 @@ fn a_vote_is_kept_back_by_one_drain() {
     // A vote on account 2 is withheld too, so this read must not prolong the drain.
     assert!(turn(&mut shard, now, read(5, 2)).replies.is_empty());
     let out = turn(&mut shard, now, submit(6, commit(1)));
-    assert_eq!(answers(&out), [(6, Err(Status::Done)), (3, Ok(11)), (4, Err(Status::Yes))]);
+    assert_eq!(answers(&out), [(6, Err(TxnStatus::Done)), (3, Ok(11)), (4, Err(TxnStatus::Yes))]);
     assert!(out.events.contains(&Event::Draining { accounts: 1 }), "the next one begins");
-    assert_eq!(answers(&turn(&mut shard, now, submit(7, commit(2)))), [(7, Err(Status::Done))]);
-    assert_eq!(answers(&turn(&mut shard, now, submit(8, commit(4)))), [(8, Err(Status::Done)), (5, Ok(12))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(7, commit(2)))), [(7, Err(TxnStatus::Done))]);
+    assert_eq!(
+        answers(&turn(&mut shard, now, submit(8, commit(4)))),
+        [(8, Err(TxnStatus::Done)), (5, Ok(12))]
+    );
 }
 
 /// The slots of an election may hold a prepare on which an earlier leader has sent its vote, so the
@@ -170,11 +175,11 @@ fn a_new_leader_drains_nothing_before_the_slots_of_its_election_are_decided() {
     assert!(out.events.contains(&Event::Draining { accounts: 1 }));
     assert_eq!(confirm(&mut shard, now, 100, 2).replies, [], "the second transaction may have committed");
     turn(&mut shard, now, submit(2, commit(2)));
-    assert_eq!(answers(&decide(&mut shard, now, 3)), [(2, Err(Status::Done)), (1, Ok(12))]);
+    assert_eq!(answers(&decide(&mut shard, now, 3)), [(2, Err(TxnStatus::Done)), (1, Ok(12))]);
 }
 
 /// A leader of three servers, whose first slot holds a payment to account 1.
-fn leader_with_a_hold() -> (Shard, Time) {
+fn leader_with_a_lock() -> (Shard, Time) {
     let (mut shard, now) = leader_with(vec![(Ballot::new(0, S2), prepare(1, 1))]);
     decide(&mut shard, now, 1);
     (shard, now)
@@ -185,24 +190,24 @@ fn leader_with_a_hold() -> (Shard, Time) {
 #[test]
 fn a_drain_keeps_back_the_votes_of_the_turn_in_which_its_read_arrives() {
     for inputs in [vec![read(2, 1), accepted_by_s2(2)], vec![accepted_by_s2(2), read(2, 1)]] {
-        let (mut shard, now) = leader_with_a_hold();
+        let (mut shard, now) = leader_with_a_lock();
         turn(&mut shard, now, submit(1, prepare(2, 1)));
         assert_eq!(answers(&turn_of_many(&mut shard, now, inputs)), []);
         confirm(&mut shard, now, 100, 2);
         turn(&mut shard, now, submit(3, commit(1)));
         let out = decide(&mut shard, now, 3);
-        assert_eq!(answers(&out), [(3, Err(Status::Done)), (2, Ok(11)), (1, Err(Status::Yes))]);
+        assert_eq!(answers(&out), [(3, Err(TxnStatus::Done)), (2, Ok(11)), (1, Err(TxnStatus::Yes))]);
     }
 }
 
 #[test]
 fn a_read_whose_client_is_gone_keeps_no_vote_back() {
-    let (mut shard, now) = leader_with_a_hold();
+    let (mut shard, now) = leader_with_a_lock();
     turn(&mut shard, now, submit(1, prepare(2, 1)));
     let inputs = vec![read(2, 1), accepted_by_s2(2), Input::ClientGone(ClientId(2))];
     let out = turn_of_many(&mut shard, now, inputs);
     assert!(out.events.contains(&Event::Draining { accounts: 1 }));
-    assert_eq!(answers(&out), [(1, Err(Status::Yes))]);
+    assert_eq!(answers(&out), [(1, Err(TxnStatus::Yes))]);
 }
 
 /// The read of account 2 arrives during the backoff after a drain that timed out.
@@ -235,8 +240,8 @@ fn drains_grow_until_slow_payments_fit_into_one() {
             for (seq, answer) in answers(&turn(&mut shard, start + Duration::from_millis(ms), input)) {
                 match answer {
                     Ok(balance) => return assert_eq!(Some(balance), shard.bank().balance(AccountId(1))),
-                    Err(Status::Yes) => outcomes.entry(ms + 20).or_default().push(seq),
-                    Err(status) => assert_eq!(status, Status::Done),
+                    Err(TxnStatus::Yes) => outcomes.entry(ms + 20).or_default().push(seq),
+                    Err(status) => assert_eq!(status, TxnStatus::Done),
                 }
             }
         }
@@ -245,7 +250,7 @@ fn drains_grow_until_slow_payments_fit_into_one() {
 }
 
 #[test]
-fn a_leader_forgets_drains_in_vain_that_matter_no_more() {
+fn a_leader_forgets_timed_out_drains_whose_transactions_have_ended() {
     let (mut shard, mut now) = shared();
     for account in [1, 2] {
         turn(&mut shard, now, submit(1, prepare(account, account)));
@@ -277,11 +282,11 @@ fn later_transactions_do_not_hide_an_earlier_one() {
     turn(&mut shard, now, read(2, 1));
     assert_eq!(answers(&turn(&mut shard, now, submit(3, two_payments(2)))), []);
     let mut abort = Vec::new();
-    command::put_outcome(&mut abort, Range { session: SESSION, first: 2, count: 1 }, &[0]);
-    assert_eq!(answers(&turn(&mut shard, now, submit(4, Value(abort.into())))), [(4, Err(Status::Done))]);
+    command::put_outcome(&mut abort, TxnRange { session: SESSION, first: 2, count: 1 }, &[0]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, Value(abort.into())))), [(4, Err(TxnStatus::Done))]);
     assert_eq!(answers(&turn(&mut shard, now, submit(5, two_payments(3)))), []);
     let out = turn(&mut shard, now, submit(6, commit(1)));
-    assert_eq!(answers(&out)[..2], [(6, Err(Status::Done)), (2, Ok(12))]);
+    assert_eq!(answers(&out)[..2], [(6, Err(TxnStatus::Done)), (2, Ok(12))]);
     assert!(shard.reads.drain().watches_nothing());
 }
 
@@ -290,7 +295,7 @@ fn later_transactions_do_not_hide_an_earlier_one() {
 fn a_read_sees_no_transfer_without_its_predecessor() {
     let in_and_out = |seq: u64| {
         let mut blocks = prepare(seq, 1).0.to_vec();
-        let range = Range { session: SESSION, first: seq + 1, count: 1 };
+        let range = TxnRange { session: SESSION, first: seq + 1, count: 1 };
         let guards = &[command::Guard::new(0, 1)];
         command::GuardBlock { range, needs_success: false, needs_outcome: false, not_before: 0, guards }
             .put(&mut blocks);
@@ -304,12 +309,12 @@ fn a_read_sees_no_transfer_without_its_predecessor() {
     let (mut shard, now) = shared();
     turn(&mut shard, now, submit(1, in_and_out(1)));
     turn(&mut shard, now, read(2, 1));
-    assert_eq!(answers(&turn(&mut shard, now, submit(3, in_and_out(3)))), [(3, Err(Status::Yes))]);
-    assert_eq!(answers(&turn(&mut shard, now, submit(4, commit(1)))), [(4, Err(Status::Done))], "O2");
+    assert_eq!(answers(&turn(&mut shard, now, submit(3, in_and_out(3)))), [(3, Err(TxnStatus::Yes))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, commit(1)))), [(4, Err(TxnStatus::Done))], "O2");
     // The pipeline cannot keep the read waiting forever.
     assert_eq!(answers(&turn(&mut shard, now, submit(5, in_and_out(5)))), []);
     let out = turn(&mut shard, now, submit(6, commit(3)));
-    assert_eq!(answers(&out), [(6, Err(Status::Done)), (2, Ok(10)), (5, Err(Status::Yes))]);
+    assert_eq!(answers(&out), [(6, Err(TxnStatus::Done)), (2, Ok(10)), (5, Err(TxnStatus::Yes))]);
 }
 
 /// As above, but with a refused transfer between the two.
@@ -319,13 +324,16 @@ fn a_refusal_hides_no_predecessor_from_a_read() {
     turn(&mut shard, now, submit(1, prepare(1, 1)));
     turn(&mut shard, now, read(2, 1));
     let mut blocks = prepare(2, 1).0.to_vec();
-    let range = Range { session: SESSION, first: 3, count: 2 };
+    let range = TxnRange { session: SESSION, first: 3, count: 2 };
     let guards = &[0, 1].map(|index| command::Guard::new(index, 1));
     command::GuardBlock { range, needs_success: false, needs_outcome: false, not_before: 0, guards }
         .put(&mut blocks);
     let transfers = [999, 1].map(|amount| Transfer { from: AccountId(1), to: AccountId(2), amount });
     command::put_transfers(&mut blocks, range, &transfers);
     turn(&mut shard, now, submit(3, Value(blocks.into())));
-    assert_eq!(answers(&turn(&mut shard, now, submit(4, commit(1)))), [(4, Err(Status::Done))], "O2");
-    assert_eq!(answers(&turn(&mut shard, now, submit(5, commit(2)))), [(5, Err(Status::Done)), (2, Ok(11))]);
+    assert_eq!(answers(&turn(&mut shard, now, submit(4, commit(1)))), [(4, Err(TxnStatus::Done))], "O2");
+    assert_eq!(
+        answers(&turn(&mut shard, now, submit(5, commit(2)))),
+        [(5, Err(TxnStatus::Done)), (2, Ok(11))]
+    );
 }

@@ -1,7 +1,7 @@
 //! Tests a server whose journal is incomplete (J2, J3).
 
 use super::rollback_detection::watched;
-use super::slow::echo;
+use super::slow::heartbeat_reply;
 use super::wall_clock::{TODAY, clock, open};
 use super::*;
 use crate::shard::Digests;
@@ -19,7 +19,11 @@ fn agree(shard: &mut Shard, now: Time) -> Slot {
     let slot = shard.bank().applied();
     let digest = shard.bank().digest();
     let mut out = Output::default();
-    shard.comparison.hear(S2, &Digests { slot, reports: [(S2, digest)].into(), asks: false }, &mut out);
+    shard.digest_comparison.on_report(
+        S2,
+        &Digests { slot, reports: [(S2, digest)].into(), asks: false },
+        &mut out,
+    );
     turn(shard, now, Input::TurnEnd);
     shard.confirmed_slot()
 }
@@ -32,15 +36,18 @@ fn a_server_asks_for_the_confirmation_of_events_whose_keys_it_has_forgotten() {
     assert_eq!(agree(&mut shard, now), Slot::ZERO, "nothing waits for this event");
     let head = shard.bank().ledger().head();
     forget(&mut shard, now, head.position);
-    assert!(!shard.has_whole_journal());
+    assert!(!shard.has_complete_journal());
     assert_eq!(agree(&mut shard, now), Slot(2), "J2");
-    assert_eq!(shard.journal_orders(Progress::default()).pieces.last().map(|piece| piece.end), Some(head));
+    assert_eq!(
+        shard.take_journal_work(JournalProgress::default()).chunks.last().map(|piece| piece.end),
+        Some(head)
+    );
 }
 
 #[test]
 fn a_server_that_lacks_events_tries_a_later_slot_if_its_peers_have_passed_the_first() {
     let (mut shard, now) = watched(leader_of_three());
-    shard.journal_orders(Progress { lacking: 1, ..Progress::default() });
+    shard.take_journal_work(JournalProgress { missing_bytes: 1, ..JournalProgress::default() });
     for _ in 0..2 {
         forget(&mut shard, now, 0);
     }
@@ -50,8 +57,8 @@ fn a_server_that_lacks_events_tries_a_later_slot_if_its_peers_have_passed_the_fi
 
 #[test]
 fn it_hands_over_only_to_a_server_that_has_reported_a_whole_journal() {
-    let with_gap = Progress { lacking: 1, ..Progress::default() };
-    let without_volume = Progress { lacks_cold_files: true, ..Progress::default() };
+    let with_gap = JournalProgress { missing_bytes: 1, ..JournalProgress::default() };
+    let without_volume = JournalProgress { lacks_cold_files: true, ..JournalProgress::default() };
     let whole = NamedMessage::Indexed { position: 0, has_cold_files: true };
     let whole_without_volume = NamedMessage::Indexed { position: 0, has_cold_files: false };
     for (progress, report, resigns) in [
@@ -62,12 +69,16 @@ fn it_hands_over_only_to_a_server_that_has_reported_a_whole_journal() {
         (without_volume, Some(&whole_without_volume), false),
     ] {
         let (mut shard, mut now) = leader_of_three();
-        shard.journal_orders(progress);
+        shard.take_journal_work(progress);
         let mut out = Output::default();
         for _ in 0..10 {
             now = now + Timeouts::default().heartbeat();
             let report = report.cloned().map(from_s2);
-            shard.step_all(now, report.into_iter().chain([echo(None), Input::TurnEnd]).collect(), &mut out);
+            shard.step_all(
+                now,
+                report.into_iter().chain([heartbeat_reply(None), Input::TurnEnd]).collect(),
+                &mut out,
+            );
         }
         let has_resigned = out.paxos.now.contains(&(S2, Message::Resign { ballot: Ballot::new(1, S1) }));
         assert_eq!((has_resigned, shard.replica().is_leader()), (resigns, !resigns));

@@ -1,13 +1,13 @@
 //! Tests the time of a shard, the expiry of its reservations, and its limit on idempotency keys.
 
 use super::*;
-use crate::bank::command::{Deadline, Intent, Keyed, ShardTime, hash_contents};
-use crate::bank::{KeyAnswer, Status};
+use crate::bank::command::{AttemptKey, Deadline, Intent, ShardTime, hash_contents};
+use crate::bank::{KeyAnswer, TxnStatus};
 use crate::shard::Digests;
 
 const SESSION: Session = Session(2 << 48 | 1);
-const DONE: Status = Status::Keyed(KeyAnswer::Done);
-const GONE: Status = Status::Keyed(KeyAnswer::Gone);
+const DONE: TxnStatus = TxnStatus::Keyed(KeyAnswer::Done);
+const GONE: TxnStatus = TxnStatus::Keyed(KeyAnswer::Gone);
 
 /// The leader of a shard of one server, whose disk takes `latency` for each turn that writes.
 struct Leader {
@@ -31,7 +31,7 @@ impl Leader {
         leader
     }
 
-    fn turn(&mut self, mut inputs: Vec<Input>) -> Vec<Response> {
+    fn turn(&mut self, mut inputs: Vec<Input>) -> Vec<ShardResponse> {
         let mut replies = Vec::new();
         while !inputs.is_empty() {
             let mut out = Output::default();
@@ -69,7 +69,7 @@ impl Leader {
         let contents = hash_contents(&transfers);
         let mut blocks = Vec::new();
         for text in keys.into_iter().map(u32::to_le_bytes) {
-            let key = Keyed { account: AccountId(1), text: &text, contents, until: u64::MAX, intent };
+            let key = AttemptKey { account: AccountId(1), text: &text, contents, until: u64::MAX, intent };
             let id = TxnId { session: SESSION, seq: self.next_seq };
             self.next_seq += 1;
             command::put_transaction(&mut blocks, id, shards, &transfers, None, Some(key));
@@ -77,15 +77,15 @@ impl Leader {
         submit(blocks)
     }
 
-    fn statuses(&mut self, inputs: Vec<Input>) -> Vec<Status> {
+    fn statuses(&mut self, inputs: Vec<Input>) -> Vec<TxnStatus> {
         let results = self.turn(inputs).into_iter().flat_map(|response| match response {
-            Response::Done { results, .. } => results,
+            ShardResponse::Done { results, .. } => results,
             other => panic!("{other:?}"),
         });
         results.flat_map(|result| result.unpack().expect("statuses")).collect()
     }
 
-    fn attempt(&mut self, key: u32, intent: Intent<Deadline>) -> Status {
+    fn attempt(&mut self, key: u32, intent: Intent<Deadline>) -> TxnStatus {
         let request = self.request([key], 2, intent);
         self.statuses(vec![request])[0]
     }
@@ -111,12 +111,12 @@ impl Leader {
 fn submit(blocks: Vec<u8>) -> Input {
     Input::Request {
         client: ClientId(1),
-        request: Request::Submit { request: 1, blocks: Value(blocks.into()) },
+        request: ShardRequest::Submit { request: 1, blocks: Value(blocks.into()) },
     }
 }
 
 fn ask_time() -> Input {
-    Input::Request { client: ClientId(1), request: Request::Clock { request: 1 } }
+    Input::Request { client: ClientId(1), request: ShardRequest::Clock { request: 1 } }
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_reservation_can_be_posted_until_its_end_and_no_longer() {
     leader.reserve_many(2_100);
     assert_eq!([1, 2].map(|key| leader.attempt(key, Intent::Hold(Deadline(2_200)))), [DONE; 2]);
     leader.wait(2_199);
-    assert_eq!(leader.attempt(1, Intent::Post), Status::Committed);
+    assert_eq!(leader.attempt(1, Intent::Post), TxnStatus::Committed);
     leader.wait(1);
     assert_eq!(leader.attempt(2, Intent::Post), GONE);
 }
@@ -146,16 +146,16 @@ fn a_reservation_can_be_posted_until_its_end_and_no_longer() {
 fn an_aborted_post_does_not_prolong_its_reservation() {
     let mut leader = Leader::new(usize::MAX);
     let requests = [Intent::Hold(Deadline(200)), Intent::Post].map(|intent| leader.request([1], 3, intent));
-    assert_eq!(leader.statuses(requests.into()), [DONE, Status::Yes]);
+    assert_eq!(leader.statuses(requests.into()), [DONE, TxnStatus::Yes]);
     leader.wait(200);
     let mut abort = Vec::new();
-    command::put_outcome(&mut abort, Range { session: SESSION, first: 2, count: 1 }, &[0]);
+    command::put_outcome(&mut abort, TxnRange { session: SESSION, first: 2, count: 1 }, &[0]);
     let again = leader.request([1], 3, Intent::Post);
-    assert_eq!(leader.statuses(vec![submit(abort), again]), [Status::Done, GONE]);
+    assert_eq!(leader.statuses(vec![submit(abort), again]), [TxnStatus::Done, GONE]);
 }
 
 #[test]
-fn a_leader_that_fails_takes_little_time_with_it() {
+fn a_leader_that_fails_loses_little_of_the_shard_time() {
     let mut leader = Leader::new(usize::MAX);
     leader.attempt(1, Intent::Hold(Deadline(60_000)));
     for tenths in 1..100 {
@@ -165,12 +165,12 @@ fn a_leader_that_fails_takes_little_time_with_it() {
 }
 
 #[test]
-fn a_leader_that_stops_in_good_order_takes_no_time_with_it() {
+fn a_leader_that_stops_cleanly_loses_none_of_the_shard_time() {
     let mut leader = Leader::new(usize::MAX);
     leader.attempt(1, Intent::Hold(Deadline(6_000)));
     leader.wait(2_345);
     leader.turn(vec![Input::Leave]);
-    assert_eq!((leader.logged(), leader.shard.has_left(leader.now)), (2_345, true));
+    assert_eq!((leader.logged(), leader.shard.may_stop(leader.now)), (2_345, true));
 }
 
 /// If a reservation's lifetime starts at a time that is ahead of the log, a new leader prolongs it
@@ -186,7 +186,10 @@ fn a_leader_tells_no_time_that_is_far_ahead_of_its_log() {
     assert_eq!(out.replies, [], "the tick is not decided yet");
     let own =
         out.paxos.after.into_iter().map(|(from, message)| Input::Peer { from, message: message.into() });
-    assert_eq!(leader.turn(own.collect()), [Response::Clock { request: 1, now: 45_000, is_full: false }]);
+    assert_eq!(
+        leader.turn(own.collect()),
+        [ShardResponse::Clock { request: 1, now: 45_000, is_full: false }]
+    );
     assert_eq!(leader.logged(), 45_000);
 }
 
@@ -197,7 +200,7 @@ fn a_leader_without_disk_space_tells_the_time_all_the_same() {
     leader.attempt(1, Intent::Pay);
     leader.wait(45_000);
     let replies = leader.turn(vec![Input::FreeSpace(Some(0)), ask_time()]);
-    assert_eq!(replies, [Response::Clock { request: 1, now: 45_000, is_full: false }]);
+    assert_eq!(replies, [ShardResponse::Clock { request: 1, now: 45_000, is_full: false }]);
     leader.turn(vec![Input::FreeSpace(None)]);
     leader.wait(500);
     assert_eq!(leader.logged(), 45_500);
@@ -219,7 +222,7 @@ fn the_time_keeps_pace_with_the_clock_of_its_leader() {
 #[test]
 fn a_leader_admits_no_more_keys_than_its_limit() {
     let mut leader = Leader::new(5);
-    let late = Status::Keyed(KeyAnswer::Late);
+    let late = TxnStatus::Keyed(KeyAnswer::Late);
     assert_eq!(leader.attempt(1, Intent::Hold(Deadline(60_000))), DONE);
     // The first request is in an open slot when the others arrive.
     let first = leader.request(2..4, 2, Intent::Pay);
@@ -227,18 +230,21 @@ fn a_leader_admits_no_more_keys_than_its_limit() {
     leader.shard.step_all(leader.now, vec![first, Input::TurnEnd], &mut out);
     let others = vec![leader.request([4], 2, Intent::Pay), leader.request(5..8, 2, Intent::Pay)];
     let statuses = leader.statuses(others);
-    assert_eq!(statuses, [&[Status::Committed; 4][..], &[late; 2]].concat());
+    assert_eq!(statuses, [&[TxnStatus::Committed; 4][..], &[late; 2]].concat());
     assert_eq!(leader.attempt(8, Intent::Hold(Deadline(60_000))), late);
     // Attempts that need no new key still succeed.
-    assert_eq!((leader.attempt(2, Intent::Pay), leader.attempt(1, Intent::Post)), (DONE, Status::Committed));
+    assert_eq!(
+        (leader.attempt(2, Intent::Pay), leader.attempt(1, Intent::Post)),
+        (DONE, TxnStatus::Committed)
+    );
     assert_eq!(leader.shard.keys_in_use(), 5);
-    assert_eq!(leader.turn(vec![ask_time()]), [Response::Clock { request: 1, now: 0, is_full: true }]);
+    assert_eq!(leader.turn(vec![ask_time()]), [ShardResponse::Clock { request: 1, now: 0, is_full: true }]);
 }
 
 #[test]
 fn a_new_leader_counts_the_keys_in_the_slots_of_its_election() {
     let mut requests = Leader::new(1);
-    let Input::Request { request: Request::Submit { blocks, .. }, .. } =
+    let Input::Request { request: ShardRequest::Submit { blocks, .. }, .. } =
         requests.request([1], 2, Intent::Pay)
     else {
         unreachable!("a request with blocks")
@@ -258,11 +264,11 @@ fn a_new_leader_counts_the_keys_in_the_slots_of_its_election() {
 fn a_dispute_about_digests_does_not_speed_up_the_time() {
     let mut leader = Leader::new(10);
     assert_eq!(leader.attempt(1, Intent::Hold(Deadline(100_000))), DONE);
-    let mut disputed = Comparison::new(S1, vec![S1, S2, NodeId(3)], &Timeouts::default(), 64);
+    let mut disputed = DigestComparison::new(S1, vec![S1, S2, NodeId(3)], &Timeouts::default(), 64);
     disputed.report(Slot(1), 11);
     let digests = Digests { slot: Slot(1), reports: [(S2, 22)].into(), asks: false };
-    disputed.hear(S2, &digests, &mut Output::default());
-    leader.shard.comparison = disputed;
+    disputed.on_report(S2, &digests, &mut Output::default());
+    leader.shard.digest_comparison = disputed;
     leader.turn(vec![Input::Timer { random: 1 }]);
     assert!(leader.shard.is_silent());
     leader.wait(2_000);
@@ -270,18 +276,19 @@ fn a_dispute_about_digests_does_not_speed_up_the_time() {
 }
 
 #[test]
-fn a_transaction_with_both_a_name_and_a_key_is_refused() {
+fn a_transaction_with_both_a_fingerprint_and_a_key_is_refused() {
     let transfers = [Transfer { from: AccountId(1), to: AccountId(3), amount: 1 }];
     let contents = hash_contents(&transfers);
-    let key = Keyed { account: AccountId(1), text: b"a", contents, until: 60_000, intent: Intent::Post };
+    let key = AttemptKey { account: AccountId(1), text: b"a", contents, until: 60_000, intent: Intent::Post };
     let id = TxnId { session: SESSION, seq: 1 };
     let shards = [ShardId(1), ShardId(2)];
     for name in [None, Some(transfers[0].into())] {
         let mut blocks = Vec::new();
         command::put_transaction(&mut blocks, id, &shards, &transfers, name, Some(key));
-        let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+        let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
         let replies = Leader::new(10).turn(vec![Input::Request { client: ClientId(1), request }]);
-        let is_refused = matches!(replies[..], [Response::Refused { why: Refusal::Malformed(_), .. }]);
+        let is_refused =
+            matches!(replies[..], [ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. }]);
         assert_eq!(is_refused, name.is_some(), "{replies:?}");
     }
 }

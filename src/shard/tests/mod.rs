@@ -17,13 +17,13 @@ mod wall_clock;
 use std::time::Duration;
 
 use super::*;
-use crate::bank::command::{self, Range};
+use crate::bank::command::{self, TxnRange};
 use crate::paxos::message::{Accepted, Heartbeat, HeartbeatReply, PreVoteReply, Promise};
 use crate::paxos::{DurableState, Message};
 use crate::two_phase::Detail;
 
 use crate::base::types::{AccountId, ClientId, Incarnation, Reason, Session, ShardId, Transfer, TxnId};
-use crate::two_phase::message::{Refusal, Request, Response};
+use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 const DISK: Incarnation = Incarnation(0);
 const S1: NodeId = NodeId(1);
@@ -75,20 +75,20 @@ fn turn_of_many(shard: &mut Shard, now: Time, inputs: Vec<Input>) -> Output {
 fn a_prepare_and_its_outcome_in_one_slot_leave_nothing_in_doubt() {
     let (mut shard, now) = alone();
     let mut blocks = Vec::new();
-    let range = Range { session: Session::new(ShardId(2), 1), first: 1, count: 1 };
+    let range = TxnRange { session: Session::new(ShardId(2), 1), first: 1, count: 1 };
     let transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
     command::put_prepare(&mut blocks, range, [ShardId(1), ShardId(2)], &[transfer]);
     command::put_outcome(&mut blocks, range, &[0]);
-    let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+    let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request });
-    assert!(matches!(&out.replies[..], [(_, Response::Done { results, .. })] if results.len() == 2));
+    assert!(matches!(&out.replies[..], [(_, ShardResponse::Done { results, .. })] if results.len() == 2));
     let later = now + Duration::from_secs(10);
     let out = turn(&mut shard, later, Input::Timer { random: 1 });
     assert!(!out.events.iter().any(|e| matches!(e, Event::Recovering { .. })));
 }
 
 #[test]
-fn a_server_whose_file_lacks_a_counted_cluster_stops() {
+fn a_server_whose_configuration_omits_a_joined_cluster_stops() {
     for listed in [2, 3] {
         let (shard, now) = leader_of_three();
         let mut shard = shard.with_roster(THREES.roster().with_clusters(listed), now);
@@ -177,7 +177,7 @@ fn from_s2(message: impl Into<PeerMessage>) -> Input {
 }
 
 fn read(request: u64) -> Input {
-    let request = Request::Read { request, account: AccountId(1), detail: Detail::Balance };
+    let request = ShardRequest::Read { request, account: AccountId(1), detail: Detail::Balance };
     Input::Request { client: ClientId(1), request }
 }
 
@@ -195,14 +195,15 @@ fn reads_beyond_the_limit_are_answered_busy() {
     shard.step(now, read(most), &mut out);
     // Probes have the same capacity again, and no more.
     for request in most + 1..most * 2 + 2 {
-        let request = Request::Probe { request, campaign: false };
+        let request = ShardRequest::Probe { request, campaign: false };
         shard.step(now, Input::Request { client: ClientId(1), request }, &mut out);
     }
-    let busy = |request| (ClientId(1), Response::Refused { request, why: Refusal::Busy });
+    let busy = |request| (ClientId(1), ShardResponse::Refused { request, why: ServerRefusal::Busy });
     assert_eq!(out.replies, [busy(most), busy(most * 2 + 1)]);
     let answers = turn(&mut shard, now, read(0)).replies;
     assert_eq!(answers[0], busy(0));
-    let balance = |request| (ClientId(1), Response::Balance { request, balance: Ok(10), reserved: None });
+    let balance =
+        |request| (ClientId(1), ShardResponse::Balance { request, balance: Ok(10), reserved: None });
     assert!(answers[1..].iter().take(most as usize).cloned().eq((0..most).map(balance)));
     assert_eq!(answers.len() as u64, 1 + most * 2);
     // The capacity is free again.
@@ -235,7 +236,8 @@ fn reads_are_answered_once_when_the_turn_ends() {
     shard.step(now, from_s2(Message::HeartbeatReply(reply)), &mut out);
     assert_eq!(out.replies, [], "the turn goes on");
     shard.step(now, Input::TurnEnd, &mut out);
-    let balance = |request| (ClientId(1), Response::Balance { request, balance: Ok(10), reserved: None });
+    let balance =
+        |request| (ClientId(1), ShardResponse::Balance { request, balance: Ok(10), reserved: None });
     assert_eq!(out.replies, [balance(1), balance(2)]);
 }
 
@@ -269,14 +271,14 @@ fn a_cluster_is_led_as_long_as_its_leader_is_heard() {
 }
 
 #[test]
-fn what_was_applied_is_said_once_and_for_all_slots_together() {
+fn one_event_reports_all_applied_slots_without_duplicates() {
     let (mut shard, now) = alone();
     let session = Session::new(ShardId(2), 1);
     let transfer = |seq, from, to, amount| {
         let mut blocks = Vec::new();
         let transfer = Transfer { from: AccountId(from), to: AccountId(to), amount };
-        command::put_transfers(&mut blocks, Range { session, first: seq, count: 1 }, &[transfer]);
-        let request = Request::Submit { request: seq, blocks: Value::from_slice(&blocks) };
+        command::put_transfers(&mut blocks, TxnRange { session, first: seq, count: 1 }, &[transfer]);
+        let request = ShardRequest::Submit { request: seq, blocks: Value::from_slice(&blocks) };
         Input::Request { client: ClientId(1), request }
     };
     let mut out = Output::default();
@@ -292,13 +294,13 @@ fn what_was_applied_is_said_once_and_for_all_slots_together() {
     assert_eq!(shard.queue(), (0, 0));
     // The client retries its request.
     let out = turn(&mut shard, now, transfer(3, 2, 1, 1));
-    assert!(matches!(&out.replies[..], [(_, Response::Done { .. })]) && applied(&out).is_empty());
+    assert!(matches!(&out.replies[..], [(_, ShardResponse::Done { .. })]) && applied(&out).is_empty());
 }
 
 #[test]
 fn a_transfer_across_shards_counts_half_in_each() {
     let (mut shard, now) = alone();
-    let range = |first, count| Range { session: Session::new(ShardId(2), 1), first, count };
+    let range = |first, count| TxnRange { session: Session::new(ShardId(2), 1), first, count };
     let transfer = |from, to| Transfer { from: AccountId(from), to: AccountId(to), amount: 1 };
     let mut blocks = Vec::new();
     command::put_transfers(&mut blocks, range(1, 1), &[transfer(1, 2)]);
@@ -309,7 +311,7 @@ fn a_transfer_across_shards_counts_half_in_each() {
         &[transfer(1, 3), transfer(4, 2)],
     );
     command::put_outcome(&mut blocks, range(2, 2), &[0b10]);
-    let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+    let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request });
     assert!(out.events.contains(&Event::Applied { committed: 2, half_commits: 3, aborted: vec![None] }));
 }
@@ -317,14 +319,14 @@ fn a_transfer_across_shards_counts_half_in_each() {
 /// S1 holds a transaction in doubt and has started to recover it when S2 takes over. From then on,
 /// S2 is responsible.
 #[test]
-fn a_leader_that_is_none_any_more_abandons_its_recoveries() {
+fn a_deposed_leader_abandons_its_recoveries() {
     let (mut shard, now) = leader_of_three();
     let mut blocks = Vec::new();
     let id = TxnId { session: Session::new(ShardId(2), 1), seq: 1 };
-    let range = Range { session: id.session, first: id.seq, count: 1 };
+    let range = TxnRange { session: id.session, first: id.seq, count: 1 };
     let transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
     command::put_prepare(&mut blocks, range, [ShardId(1), ShardId(2)], &[transfer]);
-    let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+    let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     turn(&mut shard, now, Input::Request { client: ClientId(1), request });
     let accepted = Accepted { ballot: Ballot::new(1, S1), position: Slot(1), incarnation: DISK };
     turn(&mut shard, now, from_s2(Message::Accepted(accepted.clone())));
@@ -346,7 +348,7 @@ fn a_leader_that_is_none_any_more_abandons_its_recoveries() {
     let out = turn(&mut shard, now, from_s2(Message::Heartbeat(heartbeat)));
     assert!(!shard.replica().is_leader());
     assert!(
-        out.events.contains(&Event::Recovery(two_phase::Event::RecoveryDropped { id })),
+        out.events.contains(&Event::Recovery(two_phase::CoordinatorEvent::RecoveryDropped { id })),
         "{:?}",
         out.events
     );
@@ -381,22 +383,27 @@ fn a_leader_full_of_reads_can_still_be_found() {
     let limits = Limits { waiting_reads: 3, ..Limits::default() };
     let mut shard = shard.with_limits(limits);
     let mut blocks = Vec::new();
-    let range = Range { session: Session::new(ShardId(2), 1), first: 1, count: 1 };
+    let range = TxnRange { session: Session::new(ShardId(2), 1), first: 1, count: 1 };
     let transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
     command::put_prepare(&mut blocks, range, [ShardId(1), ShardId(2)], &[transfer]);
-    let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+    let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     turn(&mut shard, now, Input::Request { client: ClientId(1), request });
     let busy = |out: Output| {
-        let refused = |r: &Response| matches!(r, Response::Refused { why: Refusal::Busy, .. });
+        let refused =
+            |r: &ShardResponse| matches!(r, ShardResponse::Refused { why: ServerRefusal::Busy, .. });
         out.replies.iter().any(|(_, response)| refused(response))
     };
     for number in 2..5 {
         assert!(!busy(turn(&mut shard, now, read(number))));
     }
     assert!(busy(turn(&mut shard, now, read(5))));
-    let probe = Request::Probe { request: 6, campaign: false };
+    let probe = ShardRequest::Probe { request: 6, campaign: false };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request: probe });
-    assert!(matches!(&out.replies[..], [(_, Response::Leading { request: 6, .. })]), "{:?}", out.replies);
+    assert!(
+        matches!(&out.replies[..], [(_, ShardResponse::Leading { request: 6, .. })]),
+        "{:?}",
+        out.replies
+    );
 }
 
 /// The number of sequence numbers in a request is limited. A request of 256 KiB could otherwise
@@ -409,13 +416,16 @@ fn a_request_names_no_more_sequences_than_a_window_and_its_outcomes_have() {
         for n in 0..blocks {
             let first = 1 + n * command::MAX_SEQUENCES / 16;
             let count = (command::MAX_SEQUENCES / 16) as u32;
-            command::put_fence(&mut bytes, Range { session: Session::new(ShardId(2), 1), first, count });
+            command::put_fence(&mut bytes, TxnRange { session: Session::new(ShardId(2), 1), first, count });
         }
         let blocks = Value::from_slice(&bytes);
-        Input::Request { client: ClientId(1), request: Request::Submit { request: 1, blocks } }
+        Input::Request { client: ClientId(1), request: ShardRequest::Submit { request: 1, blocks } }
     };
     let out = turn(&mut shard, now, fences(17));
-    assert!(matches!(&out.replies[..], [(_, Response::Refused { why: Refusal::Malformed(_), .. })]));
+    assert!(matches!(
+        &out.replies[..],
+        [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]
+    ));
     // Two requests that are allowed by themselves go into separate slots.
     let before = shard.bank().applied();
     let mut out = Output::default();
@@ -428,11 +438,14 @@ fn a_request_names_no_more_sequences_than_a_window_and_its_outcomes_have() {
 /// Only a leader decides which disk of a server may vote. A client that could do so would make
 /// votes vanish.
 #[test]
-fn clients_let_nobody_in() {
+fn clients_cannot_readmit_a_server() {
     let (mut shard, now) = alone();
     let mut blocks = Vec::new();
     command::put_rejoin(&mut blocks, S1, Incarnation(7), Ballot::new(1, S1));
-    let request = Request::Submit { request: 1, blocks: Value(blocks.into()) };
+    let request = ShardRequest::Submit { request: 1, blocks: Value(blocks.into()) };
     let out = turn(&mut shard, now, Input::Request { client: ClientId(1), request });
-    assert!(matches!(&out.replies[..], [(_, Response::Refused { why: Refusal::Malformed(_), .. })]));
+    assert!(matches!(
+        &out.replies[..],
+        [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]
+    ));
 }

@@ -27,7 +27,7 @@ fn sent_within(
 }
 
 #[test]
-fn a_leader_is_heard_often_enough_for_the_most_impatient_server() {
+fn a_leader_sends_often_enough_for_the_shortest_timeouts() {
     let hasty = Timeouts { heartbeat_interval_ms: 5, election_timeout_ms: 20, ..Timeouts::default() };
     let patient = Timeouts { heartbeat_interval_ms: 500, election_timeout_ms: 2000, ..Timeouts::default() };
     let count = |others: Vec<Timeouts>, is_wanted| {
@@ -51,7 +51,7 @@ fn a_session_lives_for_the_longest_time_out_of_any_server() {
         let (mut shard, mut now) = alone();
         let mut blocks = Vec::new();
         command::with_client_id::put_open(&mut blocks);
-        let request = Request::Submit { request: 1, blocks: Value(blocks.into()) };
+        let request = ShardRequest::Submit { request: 1, blocks: Value(blocks.into()) };
         turn(&mut shard, now, Input::Request { client: ClientId(1), request });
         let mut is_open_after = |sixteenths: u32, others: Vec<Timeouts>| {
             turn(&mut shard, now, Input::Timeouts(others));
@@ -62,7 +62,7 @@ fn a_session_lives_for_the_longest_time_out_of_any_server() {
             shard.bank().sessions().issued().count() == 1
         };
         assert!(is_open_after(48, vec![Timeouts { session_idle_timeout_ms, ..Timeouts::default() }]));
-        assert!(is_open_after(15, Vec::new()), "the shorter time-out counts from the change");
+        assert!(is_open_after(15, Vec::new()), "the shorter timeout counts from the change");
         assert!(!is_open_after(4, Vec::new()));
     }
 }

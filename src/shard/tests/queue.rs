@@ -4,11 +4,11 @@ use super::*;
 use crate::paxos::message::Learner;
 
 fn transfers(request: u64, count: u32) -> Input {
-    let range = Range { session: Session::new(ShardId(2), 1), first: request * 1000, count };
+    let range = TxnRange { session: Session::new(ShardId(2), 1), first: request * 1000, count };
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
     let mut blocks = Vec::new();
     command::put_transfers(&mut blocks, range, &vec![transfer; count as usize]);
-    let request = Request::Submit { request, blocks: Value::from_slice(&blocks) };
+    let request = ShardRequest::Submit { request, blocks: Value::from_slice(&blocks) };
     Input::Request { client: ClientId(1), request }
 }
 
@@ -40,7 +40,7 @@ fn blocks_of_the_leader_wait_only_once() {
 /// next transfer from the same account. If only the small one fits, the transfer meets a lock that
 /// the outcomes would have freed.
 #[test]
-fn a_full_queue_takes_nothing_behind_what_it_has_refused() {
+fn a_full_queue_also_refuses_small_requests() {
     let (shard, now) = alone();
     let mut shard = shard.with_limits(Limits { queue_bytes: 3000, ..Limits::default() });
     let mut out = Output::default();

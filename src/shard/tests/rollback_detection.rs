@@ -3,7 +3,9 @@
 use super::*;
 use crate::paxos::{Membership, RejoinCodec};
 use crate::shard::Digests;
-use crate::shard::witness::{Condition, DiskMark, Memory, ShardMark, Start, Testimony, witnesses};
+use crate::shard::witness::{
+    DiskMark, Memory, RollbackCondition, ShardMark, Testimony, WitnessStart, witnesses,
+};
 
 use crate::base::types::Origin;
 
@@ -14,7 +16,7 @@ fn testimony(from: NodeId, decided: u64) -> Testimony {
     Testimony {
         from,
         disk: OWN,
-        condition: Condition::Sound,
+        condition: RollbackCondition::Sound,
         led: None,
         asks: None,
         answers: Some(PROCESS),
@@ -30,11 +32,11 @@ fn mark(decided: u64) -> Input {
 
 /// Makes a server a witness that all other witnesses have answered.
 pub(super) fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
-    let start = Start { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
+    let start = WitnessStart { memory: Memory::default(), disk: OWN, process: PROCESS, reach: 1 };
     let mut shard = shard.with_witness(start);
     let topology = shard.settings.topology;
     for from in witnesses(&topology, topology.roster(), S1, 1) {
-        shard.witness_mut().expect("a witness").hear(now, &testimony(from, 0));
+        shard.witness_mut().expect("a witness").on_testimony(now, &testimony(from, 0));
     }
     turn(&mut shard, now, Input::TurnEnd);
     (shard, now)
@@ -43,22 +45,22 @@ pub(super) fn watched((shard, now): (Shard, Time)) -> (Shard, Time) {
 fn open() -> Input {
     let mut blocks = Vec::new();
     command::put_open(&mut blocks);
-    let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+    let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     Input::Request { client: ClientId(1), request }
 }
 
 #[test]
-fn a_leader_behind_the_mark_serves_nobody_and_names_its_shard_once_it_is_confirmed() {
+fn a_leader_behind_the_mark_serves_nobody_and_reports_a_rollback_once_confirmed() {
     let (mut shard, now) = watched(leader_of_three());
     confirm(&mut shard, now, 1, 0);
     turn(&mut shard, now, mark(3));
-    let refused = Response::Refused { request: 1, why: Refusal::NoQuorum };
+    let refused = ShardResponse::Refused { request: 1, why: ServerRefusal::NoQuorum };
     assert_eq!(turn(&mut shard, now, open()).replies, [(ClientId(1), refused)]);
     turn(&mut shard, now, Input::Grow { total: 100 });
     assert_eq!(shard.replica().position(), Slot::ZERO, "W4: new slots would hide the loss");
     assert_eq!(shard.rollback(now), None, "W4: another leader may have decided these slots");
     confirm(&mut shard, now, 2, 0);
-    assert_eq!(shard.rollback(now), Some(Rollback::Shard { shard: ShardId(1), decided: Slot(3) }));
+    assert_eq!(shard.rollback(now), Some(DetectedRollback::Shard { shard: ShardId(1), decided: Slot(3) }));
 }
 
 #[test]
@@ -102,7 +104,7 @@ fn digests_are_compared_between_agreed_slots() {
 fn an_empty_disk_founds_no_shard_that_a_witness_remembers() {
     let topology = Topology { clusters: 2, servers_per_cluster: 1, accounts: 4, initial_balance: 10 };
     for (decided, founds) in [(0, true), (3, false)] {
-        let codec = RejoinCodec { read: command::rejoined, write: command::let_in };
+        let codec = RejoinCodec { read: command::rejoined, write: command::rejoin_value };
         let replica = Replica::new(S1, vec![S1], Timeouts::default(), Time(0), 1, DurableState::default());
         let replica = replica.with_membership(Membership::new(S1, DISK, Origin::Provisional, codec), []);
         let now = replica.next_deadline();

@@ -1,12 +1,12 @@
 //! Tests changes of the rules, and servers that do not support the new rules.
 
 use super::*;
-use crate::bank::{Effects, NewerRules};
+use crate::bank::{NewerRules, SlotEffects};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Locks, Rules};
 use crate::base::types::Origin;
 use crate::shard::drive::{self, ServerConfig};
-use crate::wal::{Expected, Identity, MemDisk, Wal};
+use crate::wal::{DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
 
 const SHARED: Rules = Rules { level: HIGHEST_LEVEL, locks: Locks::Shared };
 
@@ -26,7 +26,7 @@ fn a_leader_proposes_rules_once_every_server_supports_them() {
 
 /// The leader runs a later release than the one that formatted the bank.
 #[test]
-fn a_silent_server_counts_with_the_founding_level() {
+fn a_silent_server_is_assumed_to_support_the_founding_level() {
     let later = HIGHEST_LEVEL + 1;
     let proposal = |founding, reports: &[u32]| {
         let (shard, now) = leader_at_level_0();
@@ -51,7 +51,7 @@ fn a_snapshot_under_newer_rules_stops_the_server() {
     let mut ahead = Bank::new(shard.settings.topology, ShardId(1));
     let mut bytes = Vec::new();
     command::put_level(&mut bytes, SHARED, "0.2.0");
-    ahead.apply(Slot(1), &Value(bytes.into()), &mut Effects::default());
+    ahead.apply(Slot(1), &Value(bytes.into()), &mut SlotEffects::default());
     for highest_level in [0, HIGHEST_LEVEL] {
         let replica =
             Replica::new(S1, vec![S1, S2], shard.settings.timeouts, now, 1, DurableState::default());
@@ -84,13 +84,13 @@ fn a_shard_issues_more_sessions_once_all_shards_have_the_rules_for_it() {
         let ballot = Ballot::new(1, S2);
         let decided = Slot(1);
         for request in 1..20 {
-            let response = Response::Leading { request, ballot, decided, level, cuts: Vec::new() };
+            let response = ShardResponse::Leading { request, ballot, decided, level, cuts: Vec::new() };
             turn(&mut shard, now, Input::Remote(two_phase::Input::Response { from: S2, response }));
         }
         turn(&mut shard, now, Input::Remote(two_phase::Input::Disconnected(S2)));
         assert_eq!(shard.bank().sessions().issues_more(), level > 0);
     }
-    assert_eq!(shard.bank().sessions().places(), limits::MORE_SESSIONS);
+    assert_eq!(shard.bank().sessions().capacity(), limits::MORE_SESSIONS);
 }
 
 /// S3 was started with an older release, and has stopped because of the rules.
@@ -107,14 +107,19 @@ fn an_outdated_server_prevents_no_change_of_the_locks() {
 #[test]
 fn only_the_directory_tells_the_founding_level() {
     for recorded in [None, Some(HIGHEST_LEVEL - 1)] {
-        let identity =
-            Identity { cluster_id: 1, topology: THREES, server: S1, incarnation: 1, origin: Origin::Founder };
+        let identity = DirectoryIdentity {
+            cluster_id: 1,
+            topology: THREES,
+            server: S1,
+            incarnation: 1,
+            origin: Origin::Founder,
+        };
         let disk = MemDisk::new();
         let wal = Wal::format(disk.clone(), identity, 8192).expect("a new disk");
         if let Some(level) = recorded {
             wal.record_founding_level(level).expect("a sound disk");
         }
-        let expected = Expected { cluster_id: Some(1), topology: THREES, server: S1 };
+        let expected = ExpectedIdentity { cluster_id: Some(1), topology: THREES, server: S1 };
         let (mut wal, recovered) = Wal::open(disk, expected).expect("it was just formatted");
         let shard =
             drive::restore(ServerConfig::new(S1, THREES), Time(0), 1, &mut wal, recovered).expect("a server");

@@ -2,22 +2,24 @@
 //! shard of this bank has no leader.
 
 use super::*;
-use crate::bank::{BlockResult, Status};
+use crate::bank::{BlockResult, TxnStatus};
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Locks, Rules};
 
 fn request(number: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
     let mut blocks = Vec::new();
     put(&mut blocks);
-    let request = Request::Submit { request: number, blocks: Value(blocks.into()) };
+    let request = ShardRequest::Submit { request: number, blocks: Value(blocks.into()) };
     Input::Request { client: ClientId(1), request }
 }
 
 /// Returns the sessions that were opened, and the number of refused requests.
 fn opened(out: &Output) -> (Vec<Session>, usize) {
-    let refused = |r: &&(ClientId, Response)| matches!(r.1, Response::Refused { why: Refusal::Busy, .. });
-    let session = |(_, response): &(ClientId, Response)| match response {
-        Response::Done { results, .. } => match results[..] {
+    let refused = |r: &&(ClientId, ShardResponse)| {
+        matches!(r.1, ShardResponse::Refused { why: ServerRefusal::Busy, .. })
+    };
+    let session = |(_, response): &(ClientId, ShardResponse)| match response {
+        ShardResponse::Done { results, .. } => match results[..] {
             [BlockResult::Opened(session)] => Some(session),
             _ => None,
         },
@@ -26,17 +28,17 @@ fn opened(out: &Output) -> (Vec<Session>, usize) {
     (out.replies.iter().filter_map(session).collect(), out.replies.iter().filter(refused).count())
 }
 
-fn after(share: u32) -> Duration {
-    Timeouts::default().session_idle().expect("they expire") / share
+fn idle_timeout_divided_by(divisor: u32) -> Duration {
+    Timeouts::default().session_idle().expect("they expire") / divisor
 }
 
 /// Runs idle turns from `start` until shortly before `end`. A single long step would look like a
 /// suspended machine.
 fn pass(shard: &mut Shard, start: Time, end: Time) {
-    let mut now = start + after(8);
+    let mut now = start + idle_timeout_divided_by(8);
     while now < end {
         turn(shard, now, Input::Supports { server: NodeId(1), level: 0 });
-        now = now + after(8);
+        now = now + idle_timeout_divided_by(8);
     }
 }
 
@@ -63,11 +65,13 @@ fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
     );
 
     // One of the sessions is used just when it is due to expire.
-    let now = start + after(64);
+    let now = start + idle_timeout_divided_by(64);
     let out = turn(&mut shard, now, request(5_000, |out| command::put_touch(out, burst[0])));
-    let done = BlockResult::pack(Status::Done, &[Status::Done]);
+    let done = BlockResult::pack(TxnStatus::Done, &[TxnStatus::Done]);
     assert!(
-        out.replies.iter().any(|(_, r)| *r == Response::Done { request: 5_000, results: vec![done.clone()] })
+        out.replies
+            .iter()
+            .any(|(_, r)| *r == ShardResponse::Done { request: 5_000, results: vec![done.clone()] })
     );
     let issued =
         |shard: &Shard| shard.bank().sessions().issued().map(|(session, _)| session).collect::<Vec<_>>();
@@ -79,10 +83,10 @@ fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
         assert_eq!(opened(&out), (vec![Session::new(ShardId(1), 1_025 + number)], 0));
     }
     // Without the other shard, a used session does not expire, however long it is idle.
-    let late = now + after(1) * 2;
+    let late = now + idle_timeout_divided_by(1) * 2;
     pass(&mut shard, now, late);
     turn(&mut shard, late, Input::Timer { random: 1 });
-    turn(&mut shard, late + after(8), Input::Timer { random: 1 });
+    turn(&mut shard, late + idle_timeout_divided_by(8), Input::Timer { random: 1 });
     let left = issued(&shard);
     assert_eq!((left.len(), left[0]), (65, burst[0]));
 }
@@ -92,12 +96,12 @@ fn a_burst_of_sessions_leaves_room_for_coordinators_and_soon_for_others() {
 /// with its old vote for slot 4. If that vote were proposed again, this shard would forget what it
 /// had committed, and the other shard, asked only by its recoverer, would abort its half.
 #[test]
-fn a_session_is_forgotten_behind_decided_slots_only() {
+fn a_session_is_forgotten_only_after_decided_slots() {
     let (mut shard, start) = leader_of_three();
     turn(&mut shard, start, request(1, command::with_client_id::put_open));
     let (sessions, _) = opened(&decide(&mut shard, start, 1));
     turn(&mut shard, start, request(2, command::put_open));
-    let now = start + after(1);
+    let now = start + idle_timeout_divided_by(1);
     pass(&mut shard, start, now);
     turn(&mut shard, now, request(3, command::put_open));
     let blocks = |shard: &Shard, slot| {
@@ -111,7 +115,7 @@ fn a_session_is_forgotten_behind_decided_slots_only() {
     decide(&mut shard, now, 3);
     assert_eq!(blocks(&shard, 4), Some(2), "a close and an expiry");
     decide(&mut shard, now, 4);
-    assert!(!shard.bank().sessions().is_naming(sessions[0]));
+    assert!(!shard.bank().sessions().has_client_ids(sessions[0]));
 }
 
 /// The first use of the session is already in the log, but is not applied yet.
@@ -120,12 +124,12 @@ fn a_session_that_is_about_to_be_used_is_not_forgotten() {
     let (mut shard, start) = leader_of_three();
     turn(&mut shard, start, request(1, command::with_client_id::put_open));
     let (sessions, _) = opened(&decide(&mut shard, start, 1));
-    let now = start + after(1);
+    let now = start + idle_timeout_divided_by(1);
     // S2 is slow to accept the slot.
     turn(&mut shard, now, request(2, |out| command::put_touch(out, sessions[0])));
     assert_eq!(shard.replica().entry(Slot(3)), None, "nothing follows the touch");
     decide(&mut shard, now, 2);
-    assert!(shard.bank().sessions().is_naming(sessions[0]));
+    assert!(shard.bank().sessions().has_client_ids(sessions[0]));
 }
 
 /// S1 has just become the leader. Its election found the slot that opened a session, which other
@@ -138,7 +142,7 @@ fn a_session_that_an_election_found_expires_in_every_shard() {
     let (mut shard, start) = leader_with(vec![(Ballot::ZERO, Value(open.into()))]);
     decide(&mut shard, start, 1);
     assert_eq!(shard.bank().sessions().issued().count(), 1);
-    let later = start + after(1) + after(8);
+    let later = start + idle_timeout_divided_by(1) + idle_timeout_divided_by(8);
     pass(&mut shard, start, later);
     let out = turn(&mut shard, later, request(1, command::put_open));
     assert!(!out.connect.is_empty(), "the other shard is asked");
@@ -146,7 +150,7 @@ fn a_session_that_an_election_found_expires_in_every_shard() {
 }
 
 #[test]
-fn an_unused_session_is_forgotten_behind_a_count() {
+fn an_unused_session_is_forgotten_after_a_cluster_joins() {
     let (shard, start) = leader_of_three();
     let mut shard = shard.with_roster(THREES.roster().with_clusters(3), start);
     turn(&mut shard, start, request(1, command::with_client_id::put_open));
@@ -154,7 +158,7 @@ fn an_unused_session_is_forgotten_behind_a_count() {
     let mut count = Vec::new();
     command::put_split(&mut count, command::SplitStep::Count(3));
     propose(&mut shard, start, count);
-    let now = start + after(1);
+    let now = start + idle_timeout_divided_by(1);
     pass(&mut shard, start, now);
     turn(&mut shard, now, Input::Supports { server: S1, level: 0 });
     decide(&mut shard, now, 2);
@@ -175,7 +179,7 @@ fn a_child_gets_no_list_of_live_sessions() {
     decide(&mut shard, start, 3);
     assert!(!shard.bank().sessions().issues_more());
     for n in 1..=10 {
-        shard.retire_sessions(start + after(8) * n, &mut Output::default());
+        shard.retire_sessions(start + idle_timeout_divided_by(8) * n, &mut Output::default());
     }
     assert!(format!("{:?}", shard.recoverer).contains("expired_around: Some"));
 }

@@ -4,16 +4,16 @@ use super::*;
 use crate::paxos::message::ForgottenVotes;
 
 pub(super) fn transfer(request: u64) -> Input {
-    let range = Range { session: Session::new(ShardId(1), 1), first: request, count: 1 };
+    let range = TxnRange { session: Session::new(ShardId(1), 1), first: request, count: 1 };
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
     let mut blocks = Vec::new();
     command::put_transfers(&mut blocks, range, &[transfer]);
-    let request = Request::Submit { request, blocks: Value::from_slice(&blocks) };
+    let request = ShardRequest::Submit { request, blocks: Value::from_slice(&blocks) };
     Input::Request { client: ClientId(1), request }
 }
 
 /// A heartbeat reply in which S2 reports `space` bytes of free space.
-pub(super) fn echo(space: Option<u64>) -> Input {
+pub(super) fn heartbeat_reply(space: Option<u64>) -> Input {
     let ballot = Ballot::new(1, S1);
     let round = 1;
     let position = Slot::ZERO;
@@ -38,7 +38,7 @@ fn slow_leader() -> (Shard, Time) {
     turn(&mut shard, now, transfer(1));
     let mut slow = 0;
     for _ in 0..2 {
-        turn(&mut shard, now, echo(None));
+        turn(&mut shard, now, heartbeat_reply(None));
         now = now + Duration::from_millis(190);
         let out = turn(&mut shard, now, Input::Timer { random: 1 });
         slow += out.events.iter().filter(|event| matches!(event, Event::TooSlow)).count();
@@ -48,17 +48,17 @@ fn slow_leader() -> (Shard, Time) {
     (shard, now)
 }
 
-pub(super) fn is_sent_away(out: &Output) -> bool {
-    matches!(&out.replies[..], [(_, Response::Refused { why: Refusal::NotLeader(None), .. })])
+pub(super) fn is_refused_as_not_leader(out: &Output) -> bool {
+    matches!(&out.replies[..], [(_, ShardResponse::Refused { why: ServerRefusal::NotLeader(None), .. })])
 }
 
 #[test]
 fn a_slow_leader_takes_nothing_new_finishes_what_it_proposed_and_goes() {
     let (mut shard, now) = slow_leader();
-    assert!(is_sent_away(&turn(&mut shard, now, transfer(2))));
+    assert!(is_refused_as_not_leader(&turn(&mut shard, now, transfer(2))));
     let mut out = Output::default();
     shard.step(now, accepted(), &mut out);
-    assert!(matches!(&out.replies[..], [(_, Response::Done { request: 1, .. })]), "{:?}", out.replies);
+    assert!(matches!(&out.replies[..], [(_, ShardResponse::Done { request: 1, .. })]), "{:?}", out.replies);
     shard.step(now, Input::TurnEnd, &mut out);
     assert!(!shard.replica().is_leader());
     let left = Message::Resign { ballot: Ballot::new(1, S1) };
@@ -67,14 +67,14 @@ fn a_slow_leader_takes_nothing_new_finishes_what_it_proposed_and_goes() {
 
 /// Once the slot is decided, no other server can take over any more, so the slow leader remains.
 #[test]
-fn a_slow_leader_whom_nobody_can_follow_stays() {
+fn a_slow_leader_without_a_successor_stays() {
     let (mut shard, now) = slow_leader();
-    turn(&mut shard, now, echo(Some(0)));
+    turn(&mut shard, now, heartbeat_reply(Some(0)));
     turn(&mut shard, now, accepted());
     assert!(shard.replica().is_leader());
-    assert!(is_sent_away(&turn(&mut shard, now, transfer(2))), "somebody may be able to soon");
+    assert!(is_refused_as_not_leader(&turn(&mut shard, now, transfer(2))), "somebody may be able to soon");
     let later = now + Timeouts::default().election() * 2;
-    turn(&mut shard, later, echo(None));
+    turn(&mut shard, later, heartbeat_reply(None));
     assert!(turn(&mut shard, later, transfer(3)).replies.is_empty(), "it is proposed");
     assert!(shard.replica().is_leader());
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::ledger::{self, Account, Amount, Limit, Query, Stamp, Unread};
 use crate::paxos::message::Prepare;
-use crate::two_phase::message::Ask;
+use crate::two_phase::message::QueryRound;
 
 const S3: NodeId = NodeId(3);
 const SECOND: u64 = 1_000_000_000;
@@ -17,14 +17,17 @@ fn account_in(shard: ShardId) -> Account {
     accounts.into_iter().find(|account| account.home(&THREES.placement()) == Some(shard)).expect("some name")
 }
 
-fn one(seq: u64) -> Range {
-    Range { session: Session::new(ShardId(2), 1), first: seq, count: 1 }
+fn one(seq: u64) -> TxnRange {
+    TxnRange { session: Session::new(ShardId(2), 1), first: seq, count: 1 }
 }
 
 fn submit(request: u64, put: impl FnOnce(&mut Vec<u8>)) -> Input {
     let mut blocks = Vec::new();
     put(&mut blocks);
-    Input::Request { client: ClientId(1), request: Request::Submit { request, blocks: Value(blocks.into()) } }
+    Input::Request {
+        client: ClientId(1),
+        request: ShardRequest::Submit { request, blocks: Value(blocks.into()) },
+    }
 }
 
 fn execute(seq: u64, shards: &[ShardId], request: &ledger::Request) -> Input {
@@ -64,7 +67,11 @@ fn a_slot_has_the_latest_time_that_a_majority_has_reached() {
 fn a_request_waits_for_recent_readings_of_a_majority() {
     let (mut shard, now) = leader_of_three();
     turn(&mut shard, now, clock(S2, TODAY));
-    shard.services.wall_clocks.read_own(now + Duration::from_secs(2), TODAY + YEAR, &shard.settings);
+    shard.services.wall_clocks.record_own_reading(
+        now + Duration::from_secs(2),
+        TODAY + YEAR,
+        &shard.settings,
+    );
     let later = now + Duration::from_secs(2);
     shard.services.wall_clocks.end_turn(
         later,
@@ -124,15 +131,16 @@ fn an_account_is_settled_once_its_earlier_votes_are_decided() {
     let limit = execute(3, &BOTH[..1], &ledger::Request::limit(&from, Limit::of(Amount(5))));
     turn_of_many(&mut shard, now, vec![clock(S1, TODAY), clock(S2, TODAY), open(), pay(2), limit, pay(4)]);
     decide(&mut shard, now, 1);
-    let request = Request::Account {
+    let request = ShardRequest::Account {
         request: 9,
         account: from,
         settled: Some(Stamp::new(TODAY + 2, BOTH[0])),
         range_code: 0,
     };
     turn(&mut shard, now, Input::Request { client: ClientId(1), request });
-    let is_settled =
-        |out: Output| out.replies.iter().any(|(_, r)| matches!(r, Response::Account { info: Ok(_), .. }));
+    let is_settled = |out: Output| {
+        out.replies.iter().any(|(_, r)| matches!(r, ShardResponse::Account { info: Ok(_), .. }))
+    };
     assert!(!is_settled(confirm(&mut shard, now, 99, 1)));
     turn(&mut shard, now, submit(5, |out| command::put_stamped_outcome(out, one(2), &[None])));
     assert!(is_settled(decide(&mut shard, now, 2)), "the later vote does not matter");
@@ -157,7 +165,7 @@ fn a_leader_proposes_no_block_that_its_level_lacks() {
     for input in [open(), outcome, narrow, submit(3, command::put_wall_time)] {
         let replies = turn(&mut shard, now, input).replies;
         assert!(
-            matches!(replies[..], [(_, Response::Refused { why: Refusal::Malformed(_), .. })]),
+            matches!(replies[..], [(_, ShardResponse::Refused { why: ServerRefusal::Malformed(_), .. })]),
             "{replies:?}"
         );
     }
@@ -166,31 +174,34 @@ fn a_leader_proposes_no_block_that_its_level_lacks() {
 /// The leader resumes after a stall of nine seconds, and finds readings from the start of the
 /// stall. Its timers may have stood still in the meantime.
 #[test]
-fn readings_that_waited_during_a_pause_date_nothing() {
+fn readings_that_waited_during_a_stall_are_not_used() {
     for timer_seconds in [9, 0] {
         let (mut shard, start) = leader_of_three();
         turn_of_many(&mut shard, start, [S1, S2, S3].map(|server| clock(server, TODAY)).into());
         let now = start + Duration::from_secs(timer_seconds);
-        shard.services.wall_clocks.read_own(now, TODAY + 9 * SECOND, &shard.settings);
+        shard.services.wall_clocks.record_own_reading(now, TODAY + 9 * SECOND, &shard.settings);
         for (peer, wall) in [(S2, TODAY + 1), (S2, TODAY + 2), (S3, TODAY + SECOND)] {
-            shard.services.wall_clocks.read_peer(now, peer, wall, &shard.settings);
+            shard.services.wall_clocks.record_peer_reading(now, peer, wall, &shard.settings);
         }
         assert_eq!(shard.agreed_wall_time(now), None, "L4");
-        shard.services.wall_clocks.read_peer(now, S2, TODAY + 9 * SECOND, &shard.settings);
+        shard.services.wall_clocks.record_peer_reading(now, S2, TODAY + 9 * SECOND, &shard.settings);
         assert_eq!(shard.agreed_wall_time(now), Some(TODAY + 9 * SECOND));
     }
 }
 
 #[test]
-fn no_question_raises_the_time_to_the_last_stamp() {
+fn no_query_raises_the_time_to_the_last_stamp() {
     let (mut shard, now) = leader_of_three();
-    let ask = Ask::Read { query: Query::Books.into(), at: Some(Stamp::MAX) };
+    let ask = QueryRound::Read { query: Query::Books.into(), at: Some(Stamp::MAX) };
     turn(
         &mut shard,
         now,
-        Input::Request { client: ClientId(1), request: Request::Books { request: 1, ask, range_code: 0 } },
+        Input::Request {
+            client: ClientId(1),
+            request: ShardRequest::Books { request: 1, ask, range_code: 0 },
+        },
     );
-    let refusal = Response::Books { request: 1, told: Box::new(Err(Unread::Future)) };
+    let refusal = ShardResponse::Books { request: 1, told: Box::new(Err(Unread::Future)) };
     assert_eq!((confirm(&mut shard, now, 99, 0).replies, shard.queue().0), (vec![(ClientId(1), refusal)], 0));
 }
 
@@ -199,7 +210,7 @@ fn a_slow_clock_of_the_leader_vouches_for_no_reading() {
     let (mut shard, start) = leader_of_three();
     turn_of_many(&mut shard, start, vec![clock(S1, TODAY - 300 * SECOND), clock(S2, TODAY)]);
     let now = start + Duration::from_secs(60);
-    shard.services.wall_clocks.read_own(now, TODAY - 240 * SECOND, &shard.settings);
-    shard.services.wall_clocks.read_peer(now, S2, TODAY + 1, &shard.settings);
+    shard.services.wall_clocks.record_own_reading(now, TODAY - 240 * SECOND, &shard.settings);
+    shard.services.wall_clocks.record_peer_reading(now, S2, TODAY + 1, &shard.settings);
     assert_eq!(shard.agreed_wall_time(now), None, "L4");
 }

@@ -73,7 +73,7 @@ impl ShardMark {
 
 /// The result of a server's checks for a rollback, as it reports it to its witnesses.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Condition {
+pub enum RollbackCondition {
     /// No problem was detected.
     #[default]
     Sound,
@@ -88,7 +88,7 @@ pub enum Condition {
 pub struct Testimony {
     pub from: NodeId,
     pub disk: DiskMark,
-    pub condition: Condition,
+    pub condition: RollbackCondition,
     /// The mark of the sender's shard, if the sender leads it and may answer reads (P5).
     pub led: Option<ShardMark>,
     /// If set, this message requests an answer. The value is the number of the sender's process,
@@ -162,8 +162,8 @@ impl Memory {
     /// log.
     pub(crate) fn is_contradicted(&self, marks: impl Iterator<Item = ShardMark> + Clone) -> bool {
         let Some(own) = self.founding else { return false };
-        let named = marks.filter_map(|mark| mark.founding);
-        2 * named.clone().filter(|founding| *founding != own).count() > named.count()
+        let foundings = marks.filter_map(|mark| mark.founding);
+        2 * foundings.clone().filter(|founding| *founding != own).count() > foundings.count()
     }
 
     pub(super) fn raise_disk(&mut self, server: NodeId, mark: DiskMark) {

@@ -37,17 +37,17 @@ use std::time::Duration;
 use crate::base::config::{BucketMap, Roster, Timeouts, Topology};
 use crate::base::types::{Incarnation, NodeId, ShardId, Slot, Time};
 
-pub(crate) use marks::{Condition, DiskMark, Founding, ShardMark};
+pub(crate) use marks::{DiskMark, Founding, RollbackCondition, ShardMark};
 pub use marks::{Memory, Testimony};
 
 /// The number of heartbeat intervals between two testimonies, and between two writes of the
 /// witness's memory.
-const PACE: u32 = 10;
+const HEARTBEATS_PER_TESTIMONY: u32 = 10;
 /// The number of election timeouts for which a starting server waits for its witnesses.
 const START_WAIT_ELECTIONS: u32 = 2;
 /// The reported condition of another server is outdated after this number of its testimonies have
 /// failed to arrive.
-const MISSED: u32 = 4;
+const MAX_MISSED_TESTIMONIES: u32 = 4;
 
 /// Returns the servers that are witnesses of `me`, and whose witness `me` is: its peers, and the
 /// servers of the `reach` nearest clusters on either side. The founding clusters form a ring, in
@@ -69,7 +69,7 @@ pub(crate) fn witnesses(
 }
 
 /// The inputs of [`Witness::new`].
-pub(crate) struct Start {
+pub(crate) struct WitnessStart {
     pub memory: Memory,
     /// The mark of this server's disk as the log's recovery found it.
     pub disk: DiskMark,
@@ -81,15 +81,15 @@ pub(crate) struct Start {
 
 /// The state of the exchange with another witness.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-struct Other {
+struct OtherWitness {
     /// Whether the other witness has answered this process.
     answered: bool,
     /// The condition that the other witness last reported, and the time of that report.
-    condition: Option<(Condition, Time)>,
+    condition: Option<(RollbackCondition, Time)>,
     /// The process number in the other witness's request, until this server has answered it.
-    asks: Option<u64>,
+    pending_request: Option<u64>,
     /// The mark of this server's shard that the other witness last reported.
-    your_shard: ShardMark,
+    our_shard_mark: ShardMark,
 }
 
 /// One server's part in W4. See the module documentation.
@@ -99,12 +99,12 @@ pub(crate) struct Witness {
     topology: Topology,
     /// The number of clusters that have joined the bank. The witness remembers the progress of
     /// these only, because a later cluster may still be created again (G2).
-    counted: u16,
+    joined_clusters: u16,
     heartbeat: Duration,
     /// The time between two testimonies, once this server has stopped waiting for answers.
-    pause: Duration,
+    interval: Duration,
     process: u64,
-    others: BTreeMap<NodeId, Other>,
+    others: BTreeMap<NodeId, OtherWitness>,
     /// The mark of this server's disk at the start, with its current incarnation.
     disk: DiskMark,
     /// The current end of the synced log, in bytes.
@@ -134,20 +134,20 @@ impl Witness {
         topology: Topology,
         roster: Roster,
         timeouts: &Timeouts,
-        start: Start,
+        start: WitnessStart,
     ) -> Witness {
-        let Start { memory, disk, process, reach } = start;
+        let WitnessStart { memory, disk, process, reach } = start;
         let heartbeat = timeouts.heartbeat();
         let rounds = (timeouts.election() * START_WAIT_ELECTIONS).as_micros() / heartbeat.as_micros().max(1);
         Witness {
             me,
             topology,
-            counted: topology.clusters,
+            joined_clusters: topology.clusters,
             heartbeat,
-            pause: heartbeat * PACE,
+            interval: heartbeat * HEARTBEATS_PER_TESTIMONY,
             process,
             others: witnesses(&topology, roster, me, reach)
-                .map(|server| (server, Other::default()))
+                .map(|server| (server, OtherWitness::default()))
                 .collect(),
             disk,
             synced: disk.synced,
@@ -166,13 +166,13 @@ impl Witness {
     }
 
     /// Sets the number of clusters that have joined the bank, according to this server's shard.
-    pub(crate) fn count(&mut self, clusters: u16) {
-        self.counted = clusters;
+    pub(crate) fn set_joined_clusters(&mut self, clusters: u16) {
+        self.joined_clusters = clusters;
     }
 
-    fn is_counted(&self, server: NodeId) -> bool {
+    fn has_joined(&self, server: NodeId) -> bool {
         let shard = self.topology.roster().shard_of(server);
-        shard.0 <= self.counted || shard == self.home()
+        shard.0 <= self.joined_clusters || shard == self.home()
     }
 
     /// The mark of this server's disk at the start, with its current incarnation.
@@ -197,7 +197,7 @@ impl Witness {
     /// The last decided slot of this server's shard that any witness remembers, regardless of the
     /// [`Founding`].
     pub(crate) fn remembered(&self) -> Slot {
-        self.others.values().map(|other| other.your_shard.decided).fold(self.mark().decided, Slot::max)
+        self.others.values().map(|other| other.our_shard_mark.decided).fold(self.mark().decided, Slot::max)
     }
 
     /// Whether this server's log belongs to a different history than its shard: most of its
@@ -207,13 +207,13 @@ impl Witness {
         self.is_foreign
     }
 
-    fn weigh_foundings(&mut self) {
+    fn update_is_foreign(&mut self) {
         if self.memory.founding.is_none() {
             return;
         }
         // A cluster that has not joined may be left over from before a restore.
-        let joined = self.others.iter().filter(|(server, _)| self.is_counted(**server));
-        self.is_foreign = self.memory.is_contradicted(joined.map(|(_, other)| other.your_shard));
+        let joined = self.others.iter().filter(|(server, _)| self.has_joined(**server));
+        self.is_foreign = self.memory.is_contradicted(joined.map(|(_, other)| other.our_shard_mark));
         // G10: founding shards that were restored without this added cluster own its accounts
         // again.
         let is_added = self.home().0 > self.topology.clusters;
@@ -228,17 +228,20 @@ impl Witness {
 
     /// Whether this server must currently stay out of its cluster. A new incarnation may be used
     /// only once it is stored, so that a restart would find it.
-    pub(crate) fn stands_aside(&self) -> bool {
+    pub(crate) fn requires_suspension(&self) -> bool {
         self.rounds_left() > 0 || self.memory.reincarnation != self.stored.reincarnation || self.is_foreign()
     }
 
     /// Returns the peers that have recently reported the condition `wanted`.
-    pub(crate) fn peers_in(&self, now: Time, wanted: Condition) -> impl Iterator<Item = NodeId> {
-        let is_so = move |(condition, at): (Condition, Time)| {
-            condition == wanted && now.since(at) < self.heartbeat * PACE * MISSED
+    pub(crate) fn peers_in(&self, now: Time, wanted: RollbackCondition) -> impl Iterator<Item = NodeId> {
+        let is_recent_match = move |(condition, at): (RollbackCondition, Time)| {
+            condition == wanted
+                && now.since(at) < self.heartbeat * HEARTBEATS_PER_TESTIMONY * MAX_MISSED_TESTIMONIES
         };
         let peers = self.topology.roster().servers_of(self.home());
-        peers.filter(move |peer| self.others.get(peer).and_then(|other| other.condition).is_some_and(is_so))
+        peers.filter(move |peer| {
+            self.others.get(peer).and_then(|other| other.condition).is_some_and(is_recent_match)
+        })
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
@@ -249,41 +252,43 @@ impl Witness {
     /// [`Founding`] of its log.
     pub(crate) fn founded(&mut self, digest: u64) {
         self.memory.founding = Some(Founding(digest));
-        self.weigh_foundings();
+        self.update_is_foreign();
     }
 
     /// Handles a testimony. Returns `true` if it shows that this server's disk is stale. The disk
     /// then has a new incarnation.
-    pub(crate) fn hear(&mut self, now: Time, m: &Testimony) -> bool {
-        let Some(other) = self.others.get_mut(&m.from) else { return false };
-        other.condition = Some((m.condition, now));
-        other.asks = m.asks.or(other.asks);
-        let is_first_answer = m.answers == Some(self.process) && !other.answered;
+    pub(crate) fn on_testimony(&mut self, now: Time, testimony: &Testimony) -> bool {
+        let Some(other) = self.others.get_mut(&testimony.from) else { return false };
+        other.condition = Some((testimony.condition, now));
+        other.pending_request = testimony.asks.or(other.pending_request);
+        let is_first_answer = testimony.answers == Some(self.process) && !other.answered;
         if is_first_answer {
             other.answered = true;
         }
-        other.your_shard = m.your_shard;
-        let sender = self.topology.roster().shard_of(m.from);
-        if let Some(led) = m.led.filter(|led| sender.0 <= self.topology.clusters && led.founding.is_some()) {
+        other.our_shard_mark = testimony.your_shard;
+        let sender = self.topology.roster().shard_of(testimony.from);
+        if let Some(led) =
+            testimony.led.filter(|led| sender.0 <= self.topology.clusters && led.founding.is_some())
+        {
             match self.memory.shard(sender).contradicts(led.founding) {
                 true => self.restored_founders.insert(sender),
                 false => self.restored_founders.remove(&sender),
             };
         }
-        self.weigh_foundings();
+        self.update_is_foreign();
         // `is_foreign` decides which of two foundings is the right one, and that decision is never
         // stored. Otherwise a single stale directory could stop a correct bank permanently.
-        if m.your_shard.contradicts(self.memory.founding) {
+        if testimony.your_shard.contradicts(self.memory.founding) {
             return false;
         }
-        if m.asks.is_none() && self.is_counted(m.from) {
-            self.memory.raise_disk(m.from, m.disk);
-            if let Some(led) = m.led {
+        if testimony.asks.is_none() && self.has_joined(testimony.from) {
+            self.memory.raise_disk(testimony.from, testimony.disk);
+            if let Some(led) = testimony.led {
                 self.raise(sender, led);
             }
         }
-        self.raise(self.home(), m.your_shard);
-        let is_behind = is_first_answer && self.disk.is_behind(&m.your_disks);
+        self.raise(self.home(), testimony.your_shard);
+        let is_behind = is_first_answer && self.disk.is_behind(&testimony.your_disks);
         if is_behind {
             let incarnation = Incarnation(u128::from(self.process) << 64 | u128::from(self.disk.synced));
             self.disk = DiskMark { incarnation, is_founder: false, ..self.disk };
@@ -299,20 +304,20 @@ impl Witness {
 
     /// Whether [`Witness::testify`] has anything to do.
     pub(crate) fn has_work(&self, now: Time) -> bool {
-        self.due <= now || self.others.values().any(|other| other.asks.is_some())
+        self.due <= now || self.others.values().any(|other| other.pending_request.is_some())
     }
 
     /// Adjusts the interval between testimonies to suit a server with the heartbeat interval
     /// `heartbeat`. The duration of the wait for answers at the start does not change.
-    pub(crate) fn set_pace(&mut self, now: Time, heartbeat: Duration) {
-        self.pause = heartbeat * PACE;
+    pub(crate) fn set_heartbeat_interval(&mut self, now: Time, heartbeat: Duration) {
+        self.interval = heartbeat * HEARTBEATS_PER_TESTIMONY;
         if self.rounds == 0 {
-            self.due = self.due.min(now + self.pause);
+            self.due = self.due.min(now + self.interval);
         }
     }
 
     /// Makes this turn testify and store the memory, because the server is about to stop.
-    pub(crate) fn hurry(&mut self, now: Time) {
+    pub(crate) fn testify_now(&mut self, now: Time) {
         self.due = now;
     }
 
@@ -322,7 +327,7 @@ impl Witness {
     pub(crate) fn testify(
         &mut self,
         now: Time,
-        condition: Condition,
+        condition: RollbackCondition,
         led: Option<Slot>,
         map: &BucketMap,
         out: &mut Vec<(NodeId, Testimony)>,
@@ -332,7 +337,7 @@ impl Witness {
         let is_due = self.due <= now;
         if is_due {
             self.rounds = self.rounds_left().saturating_sub(1);
-            self.due = now + if self.rounds > 0 { self.heartbeat } else { self.pause };
+            self.due = now + if self.rounds > 0 { self.heartbeat } else { self.interval };
             self.may_store = true;
             if let Some(led) = led {
                 self.raise(self.home(), led);
@@ -341,7 +346,9 @@ impl Witness {
         let home = self.home();
         let has_buckets = !map.buckets(home).is_empty();
         let disk = DiskMark { synced: self.synced, ..self.disk };
-        for (server, other) in self.others.iter_mut().filter(|(_, other)| is_due || other.asks.is_some()) {
+        for (server, other) in
+            self.others.iter_mut().filter(|(_, other)| is_due || other.pending_request.is_some())
+        {
             let shard = self.topology.roster().shard_of(*server);
             let reports_progress = has_buckets || shard == home;
             let mut your_shard = self.memory.shard(shard);
@@ -356,7 +363,7 @@ impl Witness {
                 condition,
                 led: if reports_progress { led } else { None },
                 asks: (!other.answered).then_some(self.process),
-                answers: other.asks.take(),
+                answers: other.pending_request.take(),
                 your_disks: self.memory.disks_of(*server).to_vec(),
                 your_shard,
             };
@@ -366,7 +373,7 @@ impl Witness {
 
     /// Ends a turn after which the log is synced up to the byte `synced`. Calls `store` to write
     /// the memory if that is due; `store` returns `false` if the disk is full.
-    pub(crate) fn remember<E>(
+    pub(crate) fn store_if_due<E>(
         &mut self,
         synced: u64,
         store: impl FnOnce(&Memory) -> Result<bool, E>,

@@ -18,10 +18,10 @@ use std::fmt;
 use crate::base::config::BucketMap;
 use crate::base::types::{Ballot, NodeId, ShardId, Slot, Time};
 use crate::paxos::{Replica, Standing};
-use crate::shard::settings::Settings;
-use crate::shard::witness::{Condition, Testimony, Witness};
+use crate::shard::settings::CoreSettings;
+use crate::shard::witness::{RollbackCondition, Testimony, Witness};
 use crate::shard::{Event, Output, PeerMessage};
-use crate::two_phase::message::Refusal;
+use crate::two_phase::message::ServerRefusal;
 
 /// The maximum number of messages that are deferred while a server is suspended.
 const MAX_DEFERRED_MESSAGES: usize = 32;
@@ -42,7 +42,7 @@ pub(crate) struct RollbackDetector {
 
 /// A rollback to an earlier state that a server has detected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Rollback {
+pub(crate) enum DetectedRollback {
     /// The disk of this server is stale, and waits for its readmission.
     Disk(NodeId),
     /// The log of this server has a different founding than its shard.
@@ -51,23 +51,23 @@ pub(crate) enum Rollback {
     Shard { shard: ShardId, decided: Slot },
 }
 
-impl fmt::Display for Rollback {
+impl fmt::Display for DetectedRollback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Rollback::Disk(server) => write!(
+            DetectedRollback::Disk(server) => write!(
                 f,
                 "the directory of {server} is older than other servers remember it; {server} does not vote \
                  until a majority of its cluster has readmitted it, so start all of its peers"
             ),
-            Rollback::Founding(server) => write!(
+            DetectedRollback::Founding(server) => write!(
                 f,
                 "the directory of {server} comes from another founding or restoration of the bank than other \
                  servers remember, so {server} takes no part; give it its latest directory, or an empty one \
                  with --rejoin"
             ),
-            Rollback::Shard { shard, decided } => write!(
+            DetectedRollback::Shard { shard, decided } => write!(
                 f,
-                "{shard} had decided slot {decided}, but most of its directories are empty or from the past, \
+                "{shard} had decided slot {decided}, but most of its directories are empty or stale, \
                  so it serves nobody; start its servers on their latest directories, or else stop all servers \
                  and use `bank recover`"
             ),
@@ -90,14 +90,14 @@ impl RollbackDetector {
     }
 
     /// Whether this server neither votes nor campaigns, because its disk may be stale.
-    pub(crate) fn stands_aside(&self) -> bool {
+    pub(crate) fn is_suspended(&self) -> bool {
         self.deferred.is_some()
     }
 
     /// The time at which the witness needs the next turn.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         let witness = self.witness()?;
-        let may_enter = self.stands_aside() && !witness.stands_aside();
+        let may_enter = self.is_suspended() && !witness.requires_suspension();
         Some(if may_enter { Time::default() } else { witness.next_deadline() })
     }
 
@@ -123,15 +123,15 @@ impl RollbackDetector {
         out: &mut Output,
     ) {
         let Some(witness) = &mut self.witness else { return };
-        if witness.hear(now, testimony) {
+        if witness.on_testimony(now, testimony) {
             replica.reincarnate(now, witness.disk().incarnation, &mut out.paxos);
             out.events.push(Event::DiskFromThePast { witness: testimony.from });
         }
     }
 
     /// Withdraws the replica from its cluster if the witness requires that. Returns whether it did.
-    pub(crate) fn step_aside(&mut self, now: Time, replica: &mut Replica, out: &mut Output) -> bool {
-        let must_withdraw = !self.stands_aside() && self.witness().is_some_and(Witness::stands_aside);
+    pub(crate) fn suspend_if_required(&mut self, now: Time, replica: &mut Replica, out: &mut Output) -> bool {
+        let must_withdraw = !self.is_suspended() && self.witness().is_some_and(Witness::requires_suspension);
         if must_withdraw {
             self.deferred = Some(VecDeque::new());
             replica.withdraw(now, &mut out.paxos);
@@ -147,7 +147,7 @@ impl RollbackDetector {
     /// Ends the suspension if the witness allows that, and then returns the deferred messages.
     pub(crate) fn enter_cluster(&mut self) -> Option<VecDeque<(NodeId, PeerMessage)>> {
         let witness = self.witness.as_ref()?;
-        self.deferred.take_if(|_| !witness.stands_aside())
+        self.deferred.take_if(|_| !witness.requires_suspension())
     }
 
     /// Starts the heartbeat round that shows whether a leader whose log is behind the mark still
@@ -161,37 +161,40 @@ impl RollbackDetector {
 
     /// Whether this server leads although its log ends before a slot that witnesses remember as
     /// decided.
-    pub(crate) fn leads_behind(&self, replica: &Replica) -> bool {
+    pub(crate) fn leads_with_stale_log(&self, replica: &Replica) -> bool {
         replica.is_leader() && self.witness().is_some_and(|w| replica.position() < w.mark().decided)
     }
 
     /// Returns the refusal for all requests, if rule W4 keeps this server from accepting any.
-    pub(crate) fn refusal(&self, now: Time, replica: &Replica) -> Option<Refusal> {
+    pub(crate) fn refusal(&self, now: Time, replica: &Replica) -> Option<ServerRefusal> {
         let witness = self.witness()?;
-        if witness.is_foreign() || self.leads_behind(replica) || self.follows_behind(now, replica) {
-            return Some(Refusal::NoQuorum);
+        if witness.is_foreign()
+            || self.leads_with_stale_log(replica)
+            || self.follows_stale_leader(now, replica)
+        {
+            return Some(ServerRefusal::NoQuorum);
         }
-        self.stands_aside().then_some(Refusal::NotLeader(None))
+        self.is_suspended().then_some(ServerRefusal::NotLeader(None))
     }
 
     /// Whether this server follows a leader that has reported its log to be behind the shard's
     /// mark.
-    fn follows_behind(&self, now: Time, replica: &Replica) -> bool {
+    fn follows_stale_leader(&self, now: Time, replica: &Replica) -> bool {
         let Some(witness) = self.witness() else { return false };
-        let mut behind = witness.peers_in(now, Condition::LeadsBehind);
+        let mut behind = witness.peers_in(now, RollbackCondition::LeadsBehind);
         behind.any(|leader| replica.standing(now) == Standing::Following(leader))
     }
 
     /// The condition that this server reports about itself to its witnesses.
-    pub(crate) fn condition(&self, replica: &Replica) -> Condition {
-        let Some(witness) = &self.witness else { return Condition::Sound };
+    pub(crate) fn condition(&self, replica: &Replica) -> RollbackCondition {
+        let Some(witness) = &self.witness else { return RollbackCondition::Sound };
         let is_proved = |(ballot, round)| ballot == replica.promised() && is_confirmed(replica, round);
         if witness.is_foreign() || (witness.mark().decided > Slot::ZERO && !replica.votes()) {
-            Condition::Unfit
+            RollbackCondition::Unfit
         } else if self.suspicion.is_some_and(is_proved) {
-            Condition::LeadsBehind
+            RollbackCondition::LeadsBehind
         } else {
-            Condition::Sound
+            RollbackCondition::Sound
         }
     }
 
@@ -201,7 +204,8 @@ impl RollbackDetector {
             return;
         }
         let condition = self.condition(replica);
-        let led = (is_confirmed(replica, 1) && !self.leads_behind(replica)).then(|| replica.decided());
+        let led =
+            (is_confirmed(replica, 1) && !self.leads_with_stale_log(replica)).then(|| replica.decided());
         if let Some(witness) = self.witness_mut() {
             witness.testify(now, condition, led, map, &mut out.testimonies);
         }
@@ -209,19 +213,25 @@ impl RollbackDetector {
 
     /// Returns the rollback that this server has detected, if any. A rollback of the shard takes
     /// precedence, because its remedy replaces those for single servers.
-    pub(crate) fn detected(&self, now: Time, replica: &Replica, settings: &Settings) -> Option<Rollback> {
+    pub(crate) fn detected(
+        &self,
+        now: Time,
+        replica: &Replica,
+        settings: &CoreSettings,
+    ) -> Option<DetectedRollback> {
         let witness = self.witness()?;
         let condition = self.condition(replica);
         let spare = settings.topology.roster().spare();
-        let is_lost = condition == Condition::Unfit
+        let is_lost = condition == RollbackCondition::Unfit
             && !matches!(replica.standing(now), Standing::Following(_))
-            && witness.peers_in(now, Condition::Unfit).count() >= spare;
-        if is_lost || condition == Condition::LeadsBehind {
-            Some(Rollback::Shard { shard: settings.shard, decided: witness.remembered() })
+            && witness.peers_in(now, RollbackCondition::Unfit).count() >= spare;
+        if is_lost || condition == RollbackCondition::LeadsBehind {
+            Some(DetectedRollback::Shard { shard: settings.shard, decided: witness.remembered() })
         } else if witness.is_foreign() {
-            Some(Rollback::Founding(settings.me))
+            Some(DetectedRollback::Founding(settings.me))
         } else {
-            (witness.reincarnation().is_some() && !replica.votes()).then_some(Rollback::Disk(settings.me))
+            (witness.reincarnation().is_some() && !replica.votes())
+                .then_some(DetectedRollback::Disk(settings.me))
         }
     }
 }

@@ -15,7 +15,13 @@ fn founded(digest: u64) -> Memory {
 }
 
 fn start(me: NodeId, process: u64, disk: DiskMark, memory: Memory) -> Witness {
-    Witness::new(me, PAIR, PAIR.roster(), &Timeouts::default(), Start { memory, disk, process, reach: 1 })
+    Witness::new(
+        me,
+        PAIR,
+        PAIR.roster(),
+        &Timeouts::default(),
+        WitnessStart { memory, disk, process, reach: 1 },
+    )
 }
 
 /// Returns the testimony that a witness sends next to the only other witness.
@@ -26,12 +32,12 @@ fn say(witness: &mut Witness, led: Option<u64>) -> Testimony {
 /// Like [`say`], for a server whose state has the bucket map `map`.
 fn say_with(witness: &mut Witness, led: Option<u64>, map: &BucketMap) -> Testimony {
     let mut out = Vec::new();
-    witness.testify(witness.next_deadline(), Condition::Sound, led.map(Slot), map, &mut out);
+    witness.testify(witness.next_deadline(), RollbackCondition::Sound, led.map(Slot), map, &mut out);
     out.pop().expect("a testimony is due").1
 }
 
 fn sync(witness: &mut Witness, synced: u64) {
-    witness.remember(synced, |_| Ok::<_, ()>(true)).expect("a sound disk");
+    witness.store_if_due(synced, |_| Ok::<_, ()>(true)).expect("a sound disk");
 }
 
 /// Lets both witnesses send requests, answers and testimonies. Returns whether the disk of `one`
@@ -39,8 +45,8 @@ fn sync(witness: &mut Witness, synced: u64) {
 fn meet(one: &mut Witness, other: &mut Witness) -> bool {
     let mut is_behind = false;
     for _ in 0..2 {
-        assert!(!other.hear(Time(0), &say(one, None)));
-        is_behind |= one.hear(Time(0), &say(other, None));
+        assert!(!other.on_testimony(Time(0), &say(one, None)));
+        is_behind |= one.on_testimony(Time(0), &say(other, None));
     }
     is_behind
 }
@@ -53,7 +59,7 @@ fn witness_of_500() -> Witness {
 }
 
 #[test]
-fn only_a_disk_behind_its_mark_is_from_the_past() {
+fn only_a_disk_behind_its_mark_is_stale() {
     let replacement = DiskMark { is_founder: false, ..disk(9, 0) };
     let cases = [(disk(1, 499), true), (disk(1, 500), false), (disk(9, 900), true), (replacement, false)];
     for (disk, is_behind) in cases {
@@ -66,7 +72,7 @@ fn only_a_disk_behind_its_mark_is_from_the_past() {
 #[test]
 fn a_witness_that_was_away_exposes_a_disk_that_has_grown_since() {
     let mut old = start(S1, 11, disk(1, 100), Memory::default());
-    while old.stands_aside() {
+    while old.requires_suspension() {
         say(&mut old, None);
     }
     sync(&mut old, 9_000);
@@ -86,27 +92,27 @@ fn a_disk_that_has_grown_since_its_start_is_sound() {
 }
 
 #[test]
-fn an_answer_to_an_earlier_process_does_not_count() {
+fn an_answer_to_an_earlier_process_is_ignored() {
     let mut witness = start(S2, 20, disk(2, 0), Memory::default());
-    witness.hear(Time(0), &say(&mut start(S1, 10, disk(1, 0), Memory::default()), None));
+    witness.on_testimony(Time(0), &say(&mut start(S1, 10, disk(1, 0), Memory::default()), None));
     let mut restarted = start(S1, 11, disk(1, 0), Memory::default());
-    restarted.hear(Time(0), &say(&mut witness, None));
-    assert!(restarted.stands_aside());
+    restarted.on_testimony(Time(0), &say(&mut witness, None));
+    assert!(restarted.requires_suspension());
 }
 
 #[test]
-fn a_new_incarnation_counts_once_it_is_stored() {
+fn a_new_incarnation_is_used_once_it_is_stored() {
     let mut old = start(S1, 11, disk(1, 100), Memory::default());
     assert!(meet(&mut old, &mut witness_of_500()));
-    old.remember(100, |_| Ok::<_, ()>(false)).expect("the disk is merely full");
-    assert!(old.stands_aside());
+    old.store_if_due(100, |_| Ok::<_, ()>(false)).expect("the disk is merely full");
+    assert!(old.requires_suspension());
     say(&mut old, None);
     sync(&mut old, 100);
-    assert!(!old.stands_aside());
+    assert!(!old.requires_suspension());
     let mut restarted = start(S1, 12, old.disk(), old.stored().clone());
     assert!(restarted.reincarnation().is_some());
     assert!(!meet(&mut restarted, &mut witness_of_500()));
-    assert!(restarted.stands_aside(), "W4: what it found may exist in the page cache only");
+    assert!(restarted.requires_suspension(), "W4: what it found may exist in the page cache only");
 }
 
 #[test]
@@ -114,15 +120,19 @@ fn a_log_of_another_founding_stays_out_and_spoils_no_mark() {
     let mut witness = start(S2, 20, disk(2, 0), Memory::default());
     let mut first = start(S1, 10, disk(1, 0), founded(77));
     meet(&mut first, &mut witness);
-    witness.hear(Time(0), &say(&mut first, Some(5)));
+    witness.on_testimony(Time(0), &say(&mut first, Some(5)));
     let mark = ShardMark { founding: Some(Founding(77)), decided: Slot(5) };
 
     for (founding, is_foreign) in [(Some(78), true), (Some(77), false), (None, false)] {
         let memory = founding.map(founded).unwrap_or_default();
         let mut later = start(S1, 11, disk(1, 0), memory);
         meet(&mut later, &mut witness);
-        assert_eq!((later.is_foreign(), later.stands_aside()), (is_foreign, is_foreign), "{founding:?}");
-        witness.hear(Time(0), &say(&mut later, Some(if is_foreign { 99 } else { 5 })));
+        assert_eq!(
+            (later.is_foreign(), later.requires_suspension()),
+            (is_foreign, is_foreign),
+            "{founding:?}"
+        );
+        witness.on_testimony(Time(0), &say(&mut later, Some(if is_foreign { 99 } else { 5 })));
         assert_eq!(witness.memory.shard(ShardId(1)), mark);
     }
 }
@@ -143,19 +153,19 @@ fn a_restored_witness_knows_the_shards_that_have_decided_something() {
 #[test]
 fn one_stale_witness_stops_no_correct_server() {
     let topology = Topology { clusters: 4, accounts: 4, ..PAIR };
-    let start = Start { memory: founded(78), disk: disk(1, 0), process: 10, reach: 2 };
+    let start = WitnessStart { memory: founded(78), disk: disk(1, 0), process: 10, reach: 2 };
     let mut sound = Witness::new(S1, topology, topology.roster(), &Timeouts::default(), start);
     let says = |from, founding: Option<u64>, decided| {
         let your_shard = ShardMark { founding: founding.map(Founding), decided: Slot(decided) };
         Testimony { from, answers: Some(10), your_shard, ..say(&mut witness_of_500(), None) }
     };
     let agrees = |from| Testimony { your_disks: Vec::new(), ..says(from, Some(78), 5) };
-    assert!(!sound.hear(Time(0), &says(S2, Some(77), 900)));
+    assert!(!sound.on_testimony(Time(0), &says(S2, Some(77), 900)));
     assert!(sound.is_foreign(), "W4: nobody else has spoken yet");
-    sound.hear(Time(0), &agrees(NodeId(3)));
-    sound.hear(Time(0), &agrees(NodeId(4)));
-    assert!(!sound.stands_aside());
-    sound.hear(Time(0), &says(S2, None, 900));
+    sound.on_testimony(Time(0), &agrees(NodeId(3)));
+    sound.on_testimony(Time(0), &agrees(NodeId(4)));
+    assert!(!sound.requires_suspension());
+    sound.on_testimony(Time(0), &says(S2, None, 900));
     assert_eq!(sound.mark(), agrees(S2).your_shard);
 }
 
@@ -172,15 +182,15 @@ fn servers_watch_each_other_mutually() {
 }
 
 #[test]
-fn an_added_cluster_is_remembered_once_it_counts() {
+fn an_added_cluster_is_remembered_once_it_has_joined() {
     let founded = Topology { clusters: 1, ..PAIR };
     let start = |me, process, disk| {
-        let start = Start { memory: Memory::default(), disk, process, reach: 1 };
+        let start = WitnessStart { memory: Memory::default(), disk, process, reach: 1 };
         Witness::new(me, founded, PAIR.roster(), &Timeouts::default(), start)
     };
     for counted in [1, 2] {
         let mut parent = start(S1, 10, disk(1, 0));
-        parent.count(counted);
+        parent.set_joined_clusters(counted);
         assert!(!meet(&mut start(S2, 20, disk(2, 500)), &mut parent));
         assert_eq!(meet(&mut start(S2, 21, disk(2, 100)), &mut parent), counted == 2);
     }
@@ -191,24 +201,24 @@ fn an_added_cluster_is_remembered_once_it_counts() {
 }
 
 #[test]
-fn a_cluster_that_does_not_count_cannot_stop_a_restored_bank() {
+fn a_cluster_that_has_not_joined_cannot_stop_a_restored_bank() {
     let mut old = start(S1, 10, disk(1, 500), Memory::default());
     let mut left_over = start(S2, 20, disk(2, 0), Memory::default());
     old.founded(1);
     meet(&mut old, &mut left_over);
-    left_over.hear(Time(0), &say(&mut old, Some(9)));
+    left_over.on_testimony(Time(0), &say(&mut old, Some(9)));
     for counted in [1, 2] {
         let mut restored = start(S1, 11, disk(3, 0), Memory::default());
         restored.founded(2);
-        restored.count(counted);
+        restored.set_joined_clusters(counted);
         meet(&mut restored, &mut left_over);
         assert_eq!(restored.is_foreign(), counted == 2);
     }
 }
 
 #[test]
-fn a_child_stands_aside_while_its_founders_run_another_bank() {
-    let begun = Start { memory: Memory::default(), disk: disk(2, 0), process: 20, reach: 1 };
+fn a_child_is_suspended_while_its_founders_run_another_bank() {
+    let begun = WitnessStart { memory: Memory::default(), disk: disk(2, 0), process: 20, reach: 1 };
     let mut child =
         Witness::new(S2, Topology { clusters: 1, ..PAIR }, PAIR.roster(), &Timeouts::default(), begun);
     child.founded(7);
@@ -216,9 +226,9 @@ fn a_child_stands_aside_while_its_founders_run_another_bank() {
         let mut parent = start(S1, 10, disk(1, 500), Memory::default());
         parent.founded(founding);
         meet(&mut parent, &mut child);
-        child.hear(Time(0), &say(&mut parent, Some(9)));
+        child.on_testimony(Time(0), &say(&mut parent, Some(9)));
         assert_eq!(child.is_foreign(), founding == 2);
-        child.hear(Time(0), &say(&mut parent, None));
+        child.on_testimony(Time(0), &say(&mut parent, None));
         assert_eq!(child.is_foreign(), founding == 2, "the loss of a leader changes nothing");
     }
 }
@@ -229,14 +239,14 @@ fn parent_and_child() -> (Witness, Witness, [BucketMap; 2]) {
     let one = Topology { clusters: 1, ..PAIR };
     let [mut parent, mut child] = [S1, S2].map(|me| {
         let start =
-            Start { memory: founded(me.0.into()), disk: disk(me.0.into(), 500), process: 7, reach: 1 };
+            WitnessStart { memory: founded(me.0.into()), disk: disk(me.0.into(), 500), process: 7, reach: 1 };
         Witness::new(me, one, PAIR.roster(), &Timeouts::default(), start)
     });
-    parent.count(2);
+    parent.set_joined_clusters(2);
     let before = one.placement().founding_map();
     for _ in 0..2 {
-        parent.hear(Time(0), &say_with(&mut child, None, &before));
-        child.hear(Time(0), &say_with(&mut parent, None, &before));
+        parent.on_testimony(Time(0), &say_with(&mut child, None, &before));
+        child.on_testimony(Time(0), &say_with(&mut parent, None, &before));
     }
     let mut after = before.clone();
     let buckets = before.buckets(ShardId(1)).upper_half();
@@ -247,10 +257,10 @@ fn parent_and_child() -> (Witness, Witness, [BucketMap; 2]) {
 #[test]
 fn an_added_cluster_is_remembered_only_once_it_has_buckets() {
     let (mut parent, mut child, [before, after]) = parent_and_child();
-    parent.hear(Time(0), &say_with(&mut child, Some(9), &before));
+    parent.on_testimony(Time(0), &say_with(&mut child, Some(9), &before));
     assert_eq!(parent.memory.disks_of(S2), [], "G12");
     assert_eq!(parent.memory.shard(ShardId(2)), ShardMark::default(), "G12");
-    parent.hear(Time(0), &say_with(&mut child, Some(9), &after));
+    parent.on_testimony(Time(0), &say_with(&mut child, Some(9), &after));
     assert_eq!(parent.memory.disks_of(S2), [disk(2, 500)]);
     assert_eq!(parent.memory.shard(ShardId(2)).decided, Slot(9));
 }
@@ -259,7 +269,7 @@ fn an_added_cluster_is_remembered_only_once_it_has_buckets() {
 fn a_cut_shows_that_its_child_was_founded() {
     let (mut parent, mut child, [before, after]) = parent_and_child();
     for (map, decided) in [(before, 0), (after, 1)] {
-        child.hear(Time(0), &say_with(&mut parent, None, &map));
+        child.on_testimony(Time(0), &say_with(&mut parent, None, &map));
         assert_eq!(child.mark().decided, Slot(decided), "G12");
     }
 }

@@ -21,7 +21,7 @@ use crate::shard::Shard;
 /// The promise and the votes that were observed on one disk of a server, at the end of turns whose
 /// records are durable.
 #[derive(Default, Debug)]
-struct Holds {
+struct AcceptorState {
     promised: Ballot,
     /// By ballot: the highest position, up to which every slot is accepted in that ballot or
     /// decided.
@@ -32,7 +32,7 @@ struct Holds {
     led: Option<(Ballot, Slot)>,
 }
 
-impl Holds {
+impl AcceptorState {
     fn has_accepted(&self, ballot: Ballot, slot: Slot) -> bool {
         self.positions.get(&ballot).is_some_and(|position| *position >= slot)
     }
@@ -48,7 +48,7 @@ pub(crate) fn acknowledgement(message: &Message) -> Option<(Ballot, Slot)> {
     }
 }
 
-type Disk = (NodeId, Incarnation);
+type ServerDisk = (NodeId, Incarnation);
 
 /// Returns the incarnation of the disk that `server` has when the bank is created.
 pub(crate) fn first_disk(server: NodeId) -> Incarnation {
@@ -57,9 +57,9 @@ pub(crate) fn first_disk(server: NodeId) -> Incarnation {
 
 pub struct Acceptances {
     roster: Roster,
-    disks: BTreeMap<Disk, Holds>,
+    disks: BTreeMap<ServerDisk, AcceptorState>,
     /// The disks that were admitted, by the slots whose values admit them.
-    admitted: BTreeMap<(ShardId, Slot), Vec<Disk>>,
+    admitted: BTreeMap<(ShardId, Slot), Vec<ServerDisk>>,
     /// For each slot: the lowest ballot in which a majority was seen to vote for one value, and
     /// that value.
     chosen: BTreeMap<(ShardId, Slot), (Ballot, Value)>,
@@ -83,9 +83,9 @@ impl Acceptances {
     /// Records the disks that a decided value admits. Their votes are valid in later slots. The
     /// exception is the founding entry, the first one of a new bank: it names one disk of every
     /// server, and those disks vote on the entry itself.
-    pub(crate) fn admits(&mut self, shard: ShardId, slot: Slot, value: &Value) {
-        let named = command::rejoined(value).into_iter();
-        let disks: Vec<_> = named.map(|(server, known)| (server, known.incarnation)).collect();
+    pub(crate) fn record_admissions(&mut self, shard: ShardId, slot: Slot, value: &Value) {
+        let rejoins = command::rejoined(value).into_iter();
+        let disks: Vec<_> = rejoins.map(|(server, known)| (server, known.incarnation)).collect();
         let servers: BTreeSet<NodeId> = disks.iter().map(|(server, _)| *server).collect();
         let founds = slot == Slot(1) && servers.len() == self.roster.cluster_size();
         if !disks.is_empty() {
@@ -94,14 +94,14 @@ impl Acceptances {
     }
 
     /// Whether a disk was seen to accept a slot in any ballot, or to know it as decided.
-    pub(crate) fn has_accepted(&self, disk: Disk, slot: Slot) -> bool {
+    pub(crate) fn has_accepted(&self, disk: ServerDisk, slot: Slot) -> bool {
         let positions = self.disks.get(&disk).map(|holds| &holds.positions);
         positions.is_some_and(|positions| positions.values().any(|position| *position >= slot))
     }
 
     /// Whether the votes of `disk` are valid for `slot`: it is the server's last disk that was
     /// admitted before that slot.
-    fn counts(&self, (server, disk): Disk, slot: Slot) -> bool {
+    fn is_valid_for(&self, (server, disk): ServerDisk, slot: Slot) -> bool {
         let shard = self.roster.shard_of(server);
         let before = self.admitted.range((shard, Slot::ZERO)..(shard, slot)).rev();
         let latest = before.flat_map(|(_, disks)| disks.iter().rev()).find(|(of, _)| *of == server);
@@ -113,16 +113,16 @@ impl Acceptances {
     pub(crate) fn may_vote(&self, server: &Shard) -> bool {
         let disk = (server.id(), server.replica().membership().mine());
         server.replica().votes()
-            && self.counts(disk, Slot(u64::MAX))
+            && self.is_valid_for(disk, Slot(u64::MAX))
             && !self.may_be_replaced(disk, server.replica().decided())
     }
 
     /// Whether some vote for a slot after `decided` would admit another disk of `server`. This
     /// includes the votes on replaced disks, which keep their votes for older slots.
-    fn may_be_replaced(&self, (server, disk): Disk, decided: Slot) -> bool {
+    fn may_be_replaced(&self, (server, disk): ServerDisk, decided: Slot) -> bool {
         let votes = self.disks.values().flat_map(|holds| holds.votes.range(decided.next()..));
-        let mut named = votes.flat_map(|(_, (_, value))| command::rejoined(value));
-        named.any(|(of, known)| of == server && known.incarnation != disk)
+        let mut rejoins = votes.flat_map(|(_, (_, value))| command::rejoined(value));
+        rejoins.any(|(of, known)| of == server && known.incarnation != disk)
     }
 
     /// Checks a server that has ended a turn, with all its records durable, or that was just
@@ -190,7 +190,7 @@ impl Acceptances {
     }
 
     /// Checks a vote that is new since the server was last observed.
-    fn check_vote(&mut self, disk: Disk, shard: ShardId, slot: Slot) {
+    fn check_vote(&mut self, disk: ServerDisk, shard: ShardId, slot: Slot) {
         let me = disk.0;
         let (ballot, value) = &self.disks[&disk].votes[&slot];
         let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
@@ -223,7 +223,7 @@ impl Acceptances {
     }
 
     /// Counts the servers of `shard` that have a disk for which `predicate` holds.
-    fn count(&self, shard: ShardId, predicate: impl Fn(Disk, &Holds) -> bool) -> usize {
+    fn count(&self, shard: ShardId, predicate: impl Fn(ServerDisk, &AcceptorState) -> bool) -> usize {
         let is_so = |server: &NodeId| {
             let mut disks = self.disks.range((*server, Incarnation(0))..=(*server, Incarnation(u128::MAX)));
             disks.any(|(disk, holds)| predicate(*disk, holds))
@@ -248,7 +248,7 @@ impl Acceptances {
         let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
         let ballots = members.flat_map(|(_, holds)| holds.positions.keys().copied());
         let accepted = |ballot| {
-            self.count(shard, |disk, holds| holds.has_accepted(ballot, slot) && self.counts(disk, slot))
+            self.count(shard, |disk, holds| holds.has_accepted(ballot, slot) && self.is_valid_for(disk, slot))
         };
         let most = ballots.map(accepted).max().unwrap_or(0);
         assert!(
@@ -276,13 +276,18 @@ mod tests {
             let ballot = Ballot::new(1, NodeId(1));
             let rejoined =
                 |(server, disk)| (NodeId(server), Rejoined { incarnation: Incarnation(disk), ballot });
-            acceptances.admits(ShardId(1), Slot(slot), &command::let_in(&disks.map(rejoined)));
+            acceptances.record_admissions(
+                ShardId(1),
+                Slot(slot),
+                &command::rejoin_value(&disks.map(rejoined)),
+            );
         };
         admit(1, [(1, 11), (2, 12), (3, 13)]);
         admit(5, [(3, 23), (3, 23), (3, 23)]);
         admit(7, [(3, 33), (3, 33), (3, 43)]);
         let counting = |server, slot| {
-            let counts = |disk: &u128| acceptances.counts((NodeId(server), Incarnation(*disk)), Slot(slot));
+            let counts =
+                |disk: &u128| acceptances.is_valid_for((NodeId(server), Incarnation(*disk)), Slot(slot));
             (0..50).filter(counts).collect::<Vec<u128>>()
         };
         assert_eq!([1, 2, 3].map(|server| counting(server, 1)), [[11], [12], [13]]);
@@ -298,7 +303,7 @@ mod tests {
         let ballot = Ballot::new(1, NodeId(1));
         let [first, second] = [Incarnation(3), Incarnation(23)];
         let rejoined = Rejoined { incarnation: second, ballot };
-        let vote = (ballot, command::let_in(&[(NodeId(3), rejoined)]));
+        let vote = (ballot, command::rejoin_value(&[(NodeId(3), rejoined)]));
         acceptances.disks.entry((NodeId(3), second)).or_default().votes.insert(Slot(5), vote);
         assert!(acceptances.may_be_replaced((NodeId(3), first), Slot(4)));
         assert!(!acceptances.may_be_replaced((NodeId(3), second), Slot(4)));

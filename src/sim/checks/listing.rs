@@ -3,19 +3,19 @@
 //! decided log (B3).
 
 use crate::base::types::AccountId;
-use crate::shard::history::committed_log::{Listing, Replay};
-use crate::shard::history::statement::{Reader, Wanted};
+use crate::shard::history::committed_log::{CommitLister, Listing};
+use crate::shard::history::statement::{StatementQuery, StatementReader};
 use crate::sim::coverage::Seen;
 use crate::sim::world::World;
-use crate::sim::world::server::Running;
+use crate::sim::world::server::RunningServer;
 use crate::wal::StorageError;
 
 impl World {
     /// Reads the statement of one account on every running server. It must list the last transfers
     /// that committed. If it is complete, it must lead back to the initial balance.
     pub(crate) fn check_statements(&mut self) {
-        for server in self.servers.values().filter(|server| server.is_up() && !server.flipped) {
-            let Some(Running { shard, wal, .. }) = &server.running else { continue };
+        for server in self.servers.values().filter(|server| server.is_up() && !server.was_damaged) {
+            let Some(RunningServer { shard, wal, .. }) = &server.running else { continue };
             let bank = shard.bank();
             let topology = self.options.topology;
             let account = AccountId(*topology.placement().first_accounts(shard.shard()).start());
@@ -23,8 +23,8 @@ impl World {
             let money = balance + bank.reservations().of(account);
             let count = 1 + slot.0 as usize % 40;
             let unwritten = shard.unwritten_commits().collect();
-            let wanted = Wanted { account, count, money, slot, unwritten };
-            let statement = Reader::default().read(&wal.reader(), &wanted, || true);
+            let wanted = StatementQuery { account, count, money, slot, unwritten };
+            let statement = StatementReader::default().read(&wal.reader(), &wanted, || true);
             let statement = statement.unwrap_or_else(|e| panic!("B3: {}: {}", server.id, e.what()));
             let committed = self.checker.committed_in(shard.shard()).iter().filter(|c| c.slot <= slot);
             let transfers = committed.map(|c| (c.id, c.transfer));
@@ -57,9 +57,9 @@ impl World {
     /// with the checker's list.
     pub(crate) fn check_listings(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up()) {
-            let Some(Running { shard, wal, .. }) = &server.running else { continue };
+            let Some(RunningServer { shard, wal, .. }) = &server.running else { continue };
             let applied = shard.bank().applied();
-            let mut replay = Replay::new(wal, applied);
+            let mut replay = CommitLister::new(wal, applied);
             let mut listing = Listing::default();
             let listing = loop {
                 match replay.advance(wal, shard) {
@@ -70,7 +70,7 @@ impl World {
                         }
                     }
                     // The remains of a damaged log may contradict each other.
-                    Err(StorageError::Damaged { .. }) if server.flipped => break None,
+                    Err(StorageError::Damaged { .. }) if server.was_damaged => break None,
                     Err(e) => panic!("B3: {} cannot read its own log: {e}", server.id),
                 }
             };
@@ -86,7 +86,7 @@ impl World {
             // Servers delete only the oldest part of a log. Any other gap must come from damage, or
             // from another server's snapshot that skipped those slots.
             let retired = |from: u64| from == 1 && wal.oldest_segment() > 1;
-            let excused = server.was_sent_snapshot || server.flipped;
+            let excused = server.was_sent_snapshot || server.was_damaged;
             let hole = listing.gaps.iter().find(|(from, _)| !retired(from.0) && !excused);
             assert_eq!(hole, None, "B3: {} does not know what committed there", server.id);
             self.coverage.see_if(!listing.gaps.is_empty(), Seen::ListedInPart);

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use super::pipelines::definite;
 use crate::base::types::{AccountId, Reason, Transfer};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request};
-use crate::sim::serializability::ledger::{Expected, Model};
-use crate::sim::world::clients::{Asked, WithKey};
+use crate::sim::serializability::ledger::{ModelAnswer, NamedAccountsModel};
+use crate::sim::world::clients::{SubmittedOp, WithKey};
 use crate::two_phase::{Op, Outcome};
 
 /// Runs the operations of one client on the sequential model, in their order.
 #[derive(Default)]
 pub(crate) struct Predictor {
-    model: Model,
+    model: NamedAccountsModel,
     /// The accounts of requests without a definite answer. Such a request may take effect at any
     /// time, so their balances cannot be predicted.
     unpredictable: BTreeSet<Account>,
@@ -32,7 +32,7 @@ impl Predictor {
         self.model.execute(&Request::deposit("first", &account, Amount(balance)));
     }
 
-    pub(crate) fn model(&self) -> &Model {
+    pub(crate) fn model(&self) -> &NamedAccountsModel {
         &self.model
     }
 
@@ -48,8 +48,8 @@ impl Predictor {
     /// Compares the answer to the client's next operation with the model's answer, and returns
     /// whether the model could predict it. `has_effect` says whether this submission, as opposed to
     /// another one with its key, has or may have taken effect.
-    pub(crate) fn check(&mut self, asked: &Asked, has_effect: bool) -> bool {
-        match (&asked.op, definite(asked)) {
+    pub(crate) fn check(&mut self, submission: &SubmittedOp, has_effect: bool) -> bool {
+        match (&submission.op, definite(submission)) {
             (Op::Account(account), Some(Outcome::Account(info))) => {
                 self.check_balance(account, Some(info.balance))
             }
@@ -75,7 +75,7 @@ impl Predictor {
     fn check_balance(&self, account: &Account, balance: Option<i128>) -> bool {
         let expected = self.model.account(account).map(|info| info.balance);
         let is_right = balance == expected || !self.can_predict(account);
-        assert!(is_right, "O1: {account} was read as {balance:?}, but in its turn it is {expected:?}");
+        assert!(is_right, "O1: {account} was read as {balance:?}, but the sequential model has {expected:?}");
         self.can_predict(account)
     }
 
@@ -89,20 +89,20 @@ impl Predictor {
             }
             return false;
         }
-        let possible: &[Expected] = match outcome {
-            Some(Outcome::Stamped(_)) if has_effect => &[Expected::New],
-            Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => &[Expected::Repeated],
+        let possible: &[ModelAnswer] = match outcome {
+            Some(Outcome::Stamped(_)) if has_effect => &[ModelAnswer::New],
+            Some(Outcome::Stamped(_) | Outcome::Repeated(_)) => &[ModelAnswer::Repeated],
             // With numbered accounts, a retry gets the same answer as the first attempt.
-            Some(Outcome::Committed) => &[Expected::New, Expected::Repeated],
+            Some(Outcome::Committed) => &[ModelAnswer::New, ModelAnswer::Repeated],
             Some(Outcome::Declined(_) | Outcome::Aborted(Reason::InsufficientBalance)) => {
-                &[Expected::Declined]
+                &[ModelAnswer::Declined]
             }
             _ => return false,
         };
         let expected = self.model.execute(request);
         assert!(
             possible.contains(&expected),
-            "O1: {request} was told {outcome:?}, but in its turn it is {expected:?}"
+            "O1: {request} was told {outcome:?}, but the sequential model gives {expected:?}"
         );
         true
     }

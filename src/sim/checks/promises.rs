@@ -10,11 +10,11 @@ use crate::sim::checks::acceptances::acknowledgement;
 
 /// The promises and acknowledgements that a server has sent to its peers.
 #[derive(Clone, Default, Debug)]
-pub struct Told {
+pub struct SentPromises {
     /// The highest ballot in which the server sent a message; every such message implies a promise.
     promised: Ballot,
     /// The kind of the message that raised `promised`, for the text of a violation.
-    words: &'static str,
+    message_kind: &'static str,
     /// By ballot: the highest position that the server acknowledged.
     accepted: BTreeMap<Ballot, Slot>,
     /// The server knew all slots up to this one to be decided. Any vote that it still holds for
@@ -22,11 +22,11 @@ pub struct Told {
     decided: Slot,
 }
 
-impl Told {
+impl SentPromises {
     /// Records a message that server `me` sends to a peer. `decided` is the last slot that the
     /// sender knew to be decided.
-    pub fn note(&mut self, me: NodeId, decided: Slot, message: &Message) {
-        let (ballot, words) = match message {
+    pub fn record(&mut self, me: NodeId, decided: Slot, message: &Message) {
+        let (ballot, message_kind) = match message {
             Message::Promise(m) => (m.ballot, "a promise"),
             Message::Accepted(m) => (m.ballot, "an acceptance"),
             Message::HeartbeatReply(m) => (m.ballot, "the answer to a heartbeat"),
@@ -37,7 +37,7 @@ impl Told {
         };
         if ballot > self.promised {
             self.promised = ballot;
-            self.words = words;
+            self.message_kind = message_kind;
         }
         if let Some((_, position)) = acknowledgement(message) {
             self.decided = decided.max(self.decided);
@@ -49,7 +49,7 @@ impl Told {
     /// Stops expecting the votes for slots after `above` whose ballot is older than `promised`
     /// (W2). Such votes were lost with damaged records, and were already void when a later record
     /// resolved the doubts about those slots.
-    pub(crate) fn forgive(&mut self, promised: Ballot, above: Slot) {
+    pub(crate) fn excuse_lost_votes(&mut self, promised: Ballot, above: Slot) {
         for (ballot, position) in &mut self.accepted {
             if *ballot < promised {
                 *position = above.min(*position);
@@ -65,7 +65,7 @@ impl Told {
         assert!(
             replica.promised() >= self.promised,
             "P1: {me} sent {} in ballot {} and restarts with the promise {}",
-            self.words,
+            self.message_kind,
             self.promised,
             replica.promised()
         );

@@ -16,7 +16,7 @@ use crate::bank::command::Intent;
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, KeyText, Transfer};
 use crate::sim::serializability::{Call, Operation, Reply};
-use crate::sim::world::clients::{Asked, accounts_of};
+use crate::sim::world::clients::{SubmittedOp, accounts_of};
 use crate::two_phase::Op;
 
 /// The extra account of one reservation, the reserved transfer, and the logical time at which a
@@ -27,7 +27,7 @@ struct Reserved {
     invoked: u64,
 }
 
-pub(crate) struct Reservations {
+pub(crate) struct ReservationAccounts {
     topology: Topology,
     /// The accounts that were added to the bank during the run.
     later: BTreeSet<AccountId>,
@@ -37,23 +37,26 @@ pub(crate) struct Reservations {
     all: BTreeMap<(AccountId, KeyText), Reserved>,
 }
 
-impl Reservations {
+impl ReservationAccounts {
     /// Collects the reservations and the added accounts from all submitted operations.
-    pub(crate) fn of<'a>(topology: Topology, asked: impl Iterator<Item = &'a Asked> + Clone) -> Reservations {
-        let named = asked.clone().flat_map(|asked| accounts_of(&asked.op));
-        let later: BTreeSet<AccountId> = named.filter(|account| account.0 > topology.accounts).collect();
+    pub(crate) fn of<'a>(
+        topology: Topology,
+        submitted: impl Iterator<Item = &'a SubmittedOp> + Clone,
+    ) -> ReservationAccounts {
+        let mentioned = submitted.clone().flat_map(|submitted| accounts_of(&submitted.op));
+        let later: BTreeSet<AccountId> = mentioned.filter(|account| account.0 > topology.accounts).collect();
         let sink = AccountId(later.last().map_or(topology.accounts, |last| last.0) + 1);
         let mut all: BTreeMap<(AccountId, KeyText), Reserved> = BTreeMap::new();
-        for asked in asked {
-            let Op::Keyed { owner: None, key, transfers, intent: Intent::Hold(_) } = &asked.op else {
+        for submitted in submitted {
+            let Op::Keyed { owner: None, key, transfers, intent: Intent::Hold(_) } = &submitted.op else {
                 continue;
             };
             let account = AccountId(sink.0 + 1 + all.len() as u64);
-            let new = Reserved { account, transfer: transfers[0], invoked: asked.invoked };
+            let new = Reserved { account, transfer: transfers[0], invoked: submitted.invoked };
             let known = all.entry((transfers[0].from, key.clone())).or_insert(new);
-            known.invoked = known.invoked.min(asked.invoked);
+            known.invoked = known.invoked.min(submitted.invoked);
         }
-        Reservations { topology, later, sink, all }
+        ReservationAccounts { topology, later, sink, all }
     }
 
     /// Returns the bank's topology with the extra accounts.
@@ -71,7 +74,7 @@ impl Reservations {
             Intent::Pay => Call::Transaction(transfers.into()),
             Intent::Hold(_) => Call::Transfer(Transfer { to: reserved()?.account, ..transfer }),
             Intent::Cancel => return None,
-            Intent::Void => Call::Transfer(reserved()?.back()),
+            Intent::Void => Call::Transfer(reserved()?.refund()),
             Intent::Post => {
                 let Reserved { account, transfer: held, .. } = *reserved()?;
                 let spent = Transfer { from: account, ..transfer };
@@ -100,7 +103,7 @@ impl Reservations {
             Operation { client: 0, call, invoked: 0, replied: Some((0, Reply::Committed)) }
         };
         let returned = |reserved: &Reserved| {
-            let call = Call::Transfer(reserved.back());
+            let call = Call::Transfer(reserved.refund());
             Operation { client: 0, call, invoked: reserved.invoked, replied: None }
         };
         let empty = self.later.iter().copied().chain(self.all.values().map(|reserved| reserved.account));
@@ -110,7 +113,7 @@ impl Reservations {
 
 impl Reserved {
     /// Returns the transfer that gives the reserved money back to the payer.
-    fn back(&self) -> Transfer {
+    fn refund(&self) -> Transfer {
         Transfer { from: self.account, to: self.transfer.from, amount: self.transfer.amount }
     }
 }

@@ -4,44 +4,44 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::Status;
-use crate::bank::command::Span;
+use crate::bank::TxnStatus;
+use crate::bank::command::SessionSpan;
 use crate::base::types::{Session, ShardId, TxnId};
 use crate::sim::coverage::{Coverage, Seen};
 
 /// The sessions that each shard has closed and forgotten.
 #[derive(Default)]
-pub(crate) struct Sessions {
+pub(crate) struct SessionHistory {
     opened: BTreeSet<Session>,
     /// The sessions that were opened for client-chosen ids.
-    naming: BTreeSet<Session>,
+    for_client_ids: BTreeSet<Session>,
     closed: BTreeSet<(ShardId, Session)>,
     /// Sessions that their issuers forgot before any other shard knew them.
-    unheard: BTreeSet<Session>,
+    forgotten_unused: BTreeSet<Session>,
     expired: BTreeSet<(ShardId, Session)>,
     /// The number of added clusters that had joined, according to each shard, when that shard first
     /// closed a session.
     added: BTreeMap<(Session, ShardId), u16>,
 }
 
-impl Sessions {
+impl SessionHistory {
     /// Records that a shard has decided to close a session.
     pub(crate) fn close(
         &mut self,
         shard: ShardId,
         session: Session,
-        status: Status,
+        status: TxnStatus,
         coverage: &mut Coverage,
     ) {
         self.check_status(shard, session, status);
-        if matches!(status, Status::Done | Status::Yes) {
+        if matches!(status, TxnStatus::Done | TxnStatus::Yes) {
             self.closed.insert((shard, session));
         }
-        coverage.see_if(status == Status::Done, Seen::SessionClosed);
-        coverage.see_if(status == Status::Yes, Seen::ExpiryWaits);
+        coverage.see_if(status == TxnStatus::Done, Seen::SessionClosed);
+        coverage.see_if(status == TxnStatus::Yes, Seen::ExpiryWaits);
     }
 
-    pub(crate) fn counts_at_close(&mut self, shard: ShardId, session: Session, added: u16) {
+    pub(crate) fn record_joined_clusters(&mut self, shard: ShardId, session: Session, added: u16) {
         self.added.entry((session, shard)).or_insert(added);
     }
 
@@ -54,20 +54,20 @@ impl Sessions {
 
     /// Records that a shard has decided to let a session expire. Returns whether the shard has just
     /// forgotten it.
-    pub(crate) fn expire(&mut self, shard: ShardId, session: Session, status: Status) -> bool {
-        assert_eq!(status, Status::Done, "T7: {shard} was told to let {session} expire too early");
+    pub(crate) fn expire(&mut self, shard: ShardId, session: Session, status: TxnStatus) -> bool {
+        assert_eq!(status, TxnStatus::Done, "T7: {shard} was told to let {session} expire too early");
         self.expired.insert((shard, session))
     }
 
     /// Records that the issuer forgot `session` before any other shard knew it.
-    pub(crate) fn forget_unheard(&mut self, session: Session) {
-        self.unheard.insert(session);
+    pub(crate) fn forget_unused(&mut self, session: Session) {
+        self.forgotten_unused.insert(session);
     }
 
     /// Checks the range of sessions around the expiring `session` that its issuer reports as
     /// expired.
-    pub(crate) fn span(&self, session: Session, span: Option<Span>) {
-        let Some(Span { first, last }) = span else { return };
+    pub(crate) fn check_expired_span(&self, session: Session, span: Option<SessionSpan>) {
+        let Some(SessionSpan { first, last }) = span else { return };
         let issuer = session.shard();
         let [first, last] = [first, last].map(|number| Session::new(issuer, number));
         let mut later = self.opened.range(last..=Session::new(issuer, Session::MAX_NUMBER));
@@ -79,41 +79,41 @@ impl Sessions {
 
     /// Checks that no other shard's log refers to a session that its issuer has forgotten as
     /// unused.
-    pub(crate) fn named(&self, shard: ShardId, session: Session) {
+    pub(crate) fn check_reference(&self, shard: ShardId, session: Session) {
         assert!(
-            shard == session.shard() || !self.unheard.contains(&session),
+            shard == session.shard() || !self.forgotten_unused.contains(&session),
             "T7: {shard} hears of {session}, which its issuer has forgotten because nobody used it"
         );
     }
 
     /// Records a new session. `has_client_ids` says that it is for client-chosen ids.
-    pub(crate) fn opened(&mut self, session: Session, is_naming: bool) {
+    pub(crate) fn opened(&mut self, session: Session, has_client_ids: bool) {
         assert!(self.opened.insert(session), "T7: {session} was issued twice");
-        if is_naming {
-            self.naming.insert(session);
+        if has_client_ids {
+            self.for_client_ids.insert(session);
         }
     }
 
     /// Checks a shard's answer to a `Touch`. It may confirm only a session that it opened for
     /// client-chosen ids.
-    pub(crate) fn touched(&self, shard: ShardId, session: Session, status: Status) {
+    pub(crate) fn check_touch(&self, shard: ShardId, session: Session, status: TxnStatus) {
         self.check_status(shard, session, status);
-        let right = session.shard() == shard && self.naming.contains(&session);
-        assert!(right || status != Status::Done, "T7: {shard} believes that a client opened {session}");
+        let right = session.shard() == shard && self.for_client_ids.contains(&session);
+        assert!(right || status != TxnStatus::Done, "T7: {shard} believes that a client opened {session}");
     }
 
-    fn check_status(&self, shard: ShardId, session: Session, status: Status) {
+    fn check_status(&self, shard: ShardId, session: Session, status: TxnStatus) {
         assert!(
-            !self.is_expired(shard, session) || status == Status::Expired,
+            !self.is_expired(shard, session) || status == TxnStatus::Expired,
             "T7: {session} has expired in {shard}, but a request was answered {status:?}"
         );
     }
 
     /// Checks a reference to a transaction, or to a session's low-water mark, in a log. `first`
     /// says that the transaction had no register in `shard` before.
-    pub(crate) fn mentioned(&self, shard: ShardId, id: TxnId, status: Status, first: bool) {
+    pub(crate) fn check_mention(&self, shard: ShardId, id: TxnId, status: TxnStatus, first: bool) {
         self.check_status(shard, id.session, status);
-        let votes = matches!(status, Status::Committed | Status::Yes);
+        let votes = matches!(status, TxnStatus::Committed | TxnStatus::Yes);
         assert!(
             !(first && votes && self.is_closed(shard, id.session)),
             "T7: {} is closed in {shard}, and then {id} was answered {status:?}",

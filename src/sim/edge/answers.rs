@@ -1,6 +1,6 @@
 //! The answers of RESP, HTTP and the library, in the one form that the checks understand.
 
-use super::steps::Step;
+use super::steps::CustomerStep;
 use crate::base::types::Reason;
 use crate::gateway::failure::{Code, Failure};
 use crate::ledger::{Account, Cause, Decline, Mention, Request, Stamp};
@@ -8,7 +8,7 @@ use crate::two_phase::Outcome;
 
 /// The answer that a customer has received for one step.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Told {
+pub(super) enum CustomerAnswer {
     Outcome(Outcome),
     /// An ordered call of the library reports that the request has taken effect out of order (O5).
     Late(Stamp),
@@ -16,39 +16,45 @@ pub(super) enum Told {
     Numbers(Vec<i128>),
 }
 
-impl Told {
-    pub(super) const UNKNOWN: Told = Told::Outcome(Outcome::Unknown);
+impl CustomerAnswer {
+    pub(super) const UNKNOWN: CustomerAnswer = CustomerAnswer::Outcome(Outcome::Unknown);
     /// The request had no effect, and the bank may not even have checked its idempotency key.
-    pub(super) const NOT_DONE: Told = Told::Outcome(Outcome::Skipped);
+    pub(super) const NOT_DONE: CustomerAnswer = CustomerAnswer::Outcome(Outcome::Skipped);
 
     /// Returns the refusal of `request` for `cause`, because of its first account that satisfies
     /// `is_blamed`.
-    pub(super) fn declined(request: &Request, cause: Cause, is_blamed: impl Fn(&Account) -> bool) -> Told {
+    pub(super) fn declined(
+        request: &Request,
+        cause: Cause,
+        is_blamed: impl Fn(&Account) -> bool,
+    ) -> CustomerAnswer {
         let mut mentions = (0..=2 * request.transfers.len() as u16).map(Mention);
         let mention = mentions.find(|mention| is_blamed(request.account_at(*mention)));
         let mention =
             mention.unwrap_or_else(|| panic!("T8: {request} was refused as {cause} for another account"));
-        Told::Outcome(Outcome::Declined(Decline { cause, mention }))
+        CustomerAnswer::Outcome(Outcome::Declined(Decline { cause, mention }))
     }
 
     /// Converts an error of RESP or HTTP. For named accounts, the message of a refusal begins with
     /// the name of an account.
-    pub(super) fn error(step: &Step, code: &str, message: &str) -> Told {
+    pub(super) fn error(step: &CustomerStep, code: &str, message: &str) -> CustomerAnswer {
         let code = Code::from_name(code).unwrap_or_else(|| panic!("{code} is no code"));
         let cause = Cause::ALL.into_iter().find(|cause| Code::from(*cause) == code);
         match (step, code, cause) {
-            (Step::Write(_) | Step::Numbered(_), Code::Unknown, _) => Told::UNKNOWN,
+            (CustomerStep::Write(_) | CustomerStep::Numbered(_), Code::Unknown, _) => CustomerAnswer::UNKNOWN,
             (_, Code::Busy | Code::Unavailable | Code::NoQuorum | Code::StorageFull | Code::Locked, _) => {
-                Told::NOT_DONE
+                CustomerAnswer::NOT_DONE
             }
 
             // A shard that has just been created may not have the newest rules yet.
-            (_, Code::Err, _) if message == Failure::Unsupported.to_string() => Told::NOT_DONE,
-            (Step::Write(request), _, Some(cause)) => {
-                Told::declined(request, cause, |account| message.starts_with(&format!("{account} ")))
+            (_, Code::Err, _) if message == Failure::Unsupported.to_string() => CustomerAnswer::NOT_DONE,
+            (CustomerStep::Write(request), _, Some(cause)) => {
+                CustomerAnswer::declined(request, cause, |account| {
+                    message.starts_with(&format!("{account} "))
+                })
             }
-            (Step::Numbered(_), Code::Insufficient, _) => {
-                Told::Outcome(Outcome::Aborted(Reason::InsufficientBalance))
+            (CustomerStep::Numbered(_), Code::Insufficient, _) => {
+                CustomerAnswer::Outcome(Outcome::Aborted(Reason::InsufficientBalance))
             }
             _ => panic!("T8: {step:?} was told {code} {message}"),
         }

@@ -12,9 +12,9 @@ use crate::base::exit::CommandError;
 use crate::base::types::Time;
 use crate::client::{Bank, Error, TIMEOUT};
 use crate::ledger::{Account, Entry, EntryKind, ListedAccount, Request, Selection, State};
-use crate::operate::export::Format;
+use crate::operate::export::ExportFormat;
 use crate::operate::import::import_text;
-use crate::sim::chaos::Run;
+use crate::sim::chaos::Simulation;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 
@@ -24,22 +24,22 @@ const LATER_US: [u64; 2] = [600_000_000, 86_400_000_000];
 const MAX_PIECES: u64 = 4;
 /// The longest interval between two pieces. An imported reservation whose deadline has passed lasts
 /// one second in the copy.
-const MAX_PAUSE_US: u64 = 2_500_000;
+const MAX_INTERVAL_US: u64 = 2_500_000;
 /// The number of attempts that a program gets in a healed bank. It needs several, because a fault
 /// that was armed before the healing may strike afterwards.
 const HEALTHY_ATTEMPTS: usize = 4;
 
 /// The answers of a bank to a client that retries all requests.
-struct Answers {
+struct RetryResults {
     /// Each request with its result, which is `None` if the outcome is unknown.
-    repetitions: Vec<(Request, Option<Result<(), Error>>)>,
+    retries: Vec<(Request, Option<Result<(), Error>>)>,
     /// All accounts afterwards, in the order of their names.
     accounts: Vec<ListedAccount>,
 }
 
 /// One of the two banks, with its gateways.
-struct Side<'a> {
-    run: &'a mut Run,
+struct BankWithGateways<'a> {
+    run: &'a mut Simulation,
     gateways: Gateways,
     rng: SplitMix64,
     /// The time by which the wall clocks of this bank and its programs are ahead of the true time.
@@ -47,15 +47,15 @@ struct Side<'a> {
     is_healed: bool,
 }
 
-pub(super) fn check(original: &mut Run, copy: &mut Run, rng: &mut SplitMix64) {
-    let mut original = Side::new(original, rng, 0);
+pub(super) fn check(original: &mut Simulation, copy: &mut Simulation, rng: &mut SplitMix64) {
+    let mut original = BankWithGateways::new(original, rng, 0);
     original.gateways.heal();
     original.is_healed = true;
     original.run.await_calm_network();
     if !original.run.world.checker.events.is_empty() {
-        let journal = original.insist(|bank| bank.journal(Selection::ALL));
+        let journal = original.retry_until_success(|bank| bank.journal(Selection::ALL));
         let ahead_us = LATER_US[rng.below(2) as usize];
-        let mut copy = Side::new(copy, rng, ahead_us);
+        let mut copy = BankWithGateways::new(copy, rng, ahead_us);
         copy.import(&journal);
         compare(&mut original, &mut copy, &journal);
         copy.gateways.stop(&mut copy.run.world);
@@ -65,7 +65,7 @@ pub(super) fn check(original: &mut Run, copy: &mut Run, rng: &mut SplitMix64) {
 
 /// Retries every request that has taken effect, and every reversal, at both banks, and compares the
 /// answers.
-fn compare(original: &mut Side<'_>, copy: &mut Side<'_>, journal: &[Entry]) {
+fn compare(original: &mut BankWithGateways<'_>, copy: &mut BankWithGateways<'_>, journal: &[Entry]) {
     let world = &original.run.world;
     let memos: BTreeSet<&str> =
         world.checker.events.iter().map(|event| event.request.memo.as_str()).collect();
@@ -79,15 +79,11 @@ fn compare(original: &mut Side<'_>, copy: &mut Side<'_>, journal: &[Entry]) {
         .filter(|entry| stamps.contains(&entry.stamp))
         .map(|entry| entry.memo.clone())
         .collect();
-    let repeat = move |bank: &Bank| repeat_everything(bank, &requests, &reversed);
-    let expected = original.insist(repeat.clone());
-    let found = copy.insist(repeat);
-    assert_eq!(
-        found.repetitions.len(),
-        expected.repetitions.len(),
-        "L9: the copy has other payments to reverse"
-    );
-    for ((request, expected), (_, found)) in expected.repetitions.iter().zip(&found.repetitions) {
+    let retry_all = move |bank: &Bank| retry_everything(bank, &requests, &reversed);
+    let expected = original.retry_until_success(retry_all.clone());
+    let found = copy.retry_until_success(retry_all);
+    assert_eq!(found.retries.len(), expected.retries.len(), "L9: the copy has other payments to reverse");
+    for ((request, expected), (_, found)) in expected.retries.iter().zip(&found.retries) {
         if let (Some(expected), Some(found)) = (expected, found) {
             assert!(
                 found == expected,
@@ -95,8 +91,8 @@ fn compare(original: &mut Side<'_>, copy: &mut Side<'_>, journal: &[Entry]) {
             );
         }
     }
-    for place in 0..expected.accounts.len().max(found.accounts.len()) {
-        let [expected, found] = [&expected, &found].map(|answers| answers.accounts.get(place));
+    for index in 0..expected.accounts.len().max(found.accounts.len()) {
+        let [expected, found] = [&expected, &found].map(|answers| answers.accounts.get(index));
         assert!(found == expected, "L9: the copy has {found:?}, and the original {expected:?}");
     }
     copy.run.world.coverage.see(Seen::CopyAnswered);
@@ -104,11 +100,11 @@ fn compare(original: &mut Side<'_>, copy: &mut Side<'_>, journal: &[Entry]) {
 
 /// Retries `requests`. Also reverses again the already reversed payments, whose memos are in
 /// `reversed`.
-fn repeat_everything(
+fn retry_everything(
     bank: &Bank,
     requests: &[Request],
     reversed: &BTreeSet<String>,
-) -> Result<Answers, Error> {
+) -> Result<RetryResults, Error> {
     let mut again = requests.to_vec();
     let mut payments = bank.journal(Selection::ALL)?;
     payments.retain(|entry| entry.kind.moves_money() && reversed.contains(&entry.memo));
@@ -122,10 +118,10 @@ fn repeat_everything(
         result => Some(result),
     };
     let results = bank.execute_in_order(again.clone()).into_iter().map(|result| definite(result.map(drop)));
-    let repetitions = again.into_iter().zip(results).collect();
+    let retries = again.into_iter().zip(results).collect();
     let mut accounts = bank.named_accounts(None).collect::<Result<Vec<_>, _>>()?;
     accounts.sort_by(|one, other| one.account.cmp(&other.account));
-    Ok(Answers { repetitions, accounts })
+    Ok(RetryResults { retries, accounts })
 }
 
 /// Whether some payment in `journal` has a higher stamp than a freeze that would have stopped it.
@@ -140,9 +136,9 @@ fn has_overtaking_freeze(journal: &[Entry]) -> bool {
     })
 }
 
-impl<'a> Side<'a> {
-    fn new(run: &'a mut Run, rng: &mut SplitMix64, ahead_us: u64) -> Side<'a> {
-        Side {
+impl<'a> BankWithGateways<'a> {
+    fn new(run: &'a mut Simulation, rng: &mut SplitMix64, ahead_us: u64) -> BankWithGateways<'a> {
+        BankWithGateways {
             run,
             gateways: Gateways::new(rng),
             rng: SplitMix64::new(rng.next_u64()),
@@ -156,7 +152,7 @@ impl<'a> Side<'a> {
     fn step(&mut self, programs: &mut [Program<impl Sized>]) {
         self.gateways.run_for(&mut self.run.world, STEP_US, programs);
         if self.is_healed {
-            self.run.calm(0);
+            self.run.pass_time(0);
         } else if self.run.world.now.0 < self.run.plan.chaos_us {
             self.run.disturb();
             self.gateways.disturb(&mut self.run.world);
@@ -168,7 +164,7 @@ impl<'a> Side<'a> {
     }
 
     /// Runs `run` as a program of the library, and retries it until it succeeds, as a user would.
-    fn insist<T, E>(&mut self, run: impl Fn(&Bank) -> Result<T, E> + Clone + Send + 'static) -> T
+    fn retry_until_success<T, E>(&mut self, run: impl Fn(&Bank) -> Result<T, E> + Clone + Send + 'static) -> T
     where
         T: Send + 'static,
         E: std::fmt::Display + Send + 'static,
@@ -213,10 +209,13 @@ impl<'a> Side<'a> {
         ends.insert(journal.len());
         let mut start = 0;
         for end in ends {
-            let text: String = journal[start..end].iter().map(|entry| Format::Json.entry(entry)).collect();
+            let text: String =
+                journal[start..end].iter().map(|entry| ExportFormat::Json.entry(entry)).collect();
 
-            self.insist(move |bank| import_text(bank, &text).map_err(|CommandError { message, .. }| message));
-            let next = Time(self.run.world.now.0 + self.rng.below(MAX_PAUSE_US));
+            self.retry_until_success(move |bank| {
+                import_text(bank, &text).map_err(|CommandError { message, .. }| message)
+            });
+            let next = Time(self.run.world.now.0 + self.rng.below(MAX_INTERVAL_US));
             while self.run.world.now < next || end == journal.len() && !self.is_healed {
                 self.step(&mut [] as &mut [Program<()>]);
             }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use smol_str::SmolStr;
 
-use super::answers::Told;
+use super::answers::CustomerAnswer;
 use super::library::{self, Calls};
 use super::program::Program;
-use super::resp::Pipeline;
-use super::steps::{Draw, Probe, Step};
+use super::resp::RespPipeline;
+use super::steps::{CustomerStep, ReadStep, StepGenerator};
 use super::wires::Wires;
-use super::{Client, http};
+use super::{GatewayClient, http};
 use crate::base::types::Time;
 use crate::client::Bank;
 use crate::ledger::{Cause, Decline, Request, Stamp};
@@ -23,7 +23,7 @@ use crate::sim::checks::predictor::Predictor;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::sim::world::clients::Asked;
+use crate::sim::world::clients::SubmittedOp;
 use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode};
 
 pub(super) const MAX_CUSTOMERS: u64 = 24;
@@ -37,55 +37,55 @@ const MAX_BURST: u64 = 10;
 const FIRST_CLIENT: u32 = 1_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Protocol {
+enum CustomerProtocol {
     Resp,
     Http,
     Library(Calls),
 }
 
-enum Exchange {
-    Resp(Pipeline),
+enum BurstExchange {
+    Resp(RespPipeline),
     /// The token of the connection.
     Http(usize),
-    Library(Box<Program<Vec<Told>>>),
+    Library(Box<Program<Vec<CustomerAnswer>>>),
 }
 
 /// Steps that wait for their answers.
 struct Burst {
-    steps: Vec<Step>,
+    steps: Vec<CustomerStep>,
     began: u64,
-    exchange: Exchange,
+    exchange: BurstExchange,
 }
 
 /// A step with its answer, and the logical times at which its burst began and ended.
 struct Answered {
-    step: Step,
-    told: Told,
-    moments: Range<u64>,
+    step: CustomerStep,
+    answer: CustomerAnswer,
+    interval: Range<u64>,
 }
 
 impl Answered {
     fn request(&self) -> Option<&Request> {
-        if let Step::Write(request) = &self.step { Some(request) } else { None }
+        if let CustomerStep::Write(request) = &self.step { Some(request) } else { None }
     }
 
     /// Returns the stamp with which this submission, as opposed to another one with its key, has
     /// taken effect.
-    fn effect(&self, effects: &Effects) -> Option<Stamp> {
+    fn effect(&self, effects: &StampsByMemo) -> Option<Stamp> {
         effects.get(&self.request()?.memo).copied()
     }
 }
 
 /// The stamp of each submission that has taken effect, by its memo.
-type Effects = BTreeMap<SmolStr, Stamp>;
+type StampsByMemo = BTreeMap<SmolStr, Stamp>;
 
 pub(super) struct Customer {
     number: u64,
-    protocol: Protocol,
+    protocol: CustomerProtocol,
     rng: SplitMix64,
-    draw: Draw,
+    draw: StepGenerator,
     /// The requests that open accounts and have not succeeded yet.
-    unopened: Vec<Step>,
+    unopened: Vec<CustomerStep>,
     burst: Option<Burst>,
     history: Vec<Answered>,
 }
@@ -93,14 +93,14 @@ pub(super) struct Customer {
 impl Customer {
     pub(super) fn new(number: u64, rng: &mut SplitMix64) -> Customer {
         let protocol = match rng.below(10) {
-            0..3 => Protocol::Resp,
-            3 => Protocol::Http,
-            4 => Protocol::Library(Calls::OneByOne),
-            5 => Protocol::Library(Calls::All),
-            6 => Protocol::Library(Calls::UntilRefused),
-            _ => Protocol::Library(Calls::InOrder),
+            0..3 => CustomerProtocol::Resp,
+            3 => CustomerProtocol::Http,
+            4 => CustomerProtocol::Library(Calls::OneByOne),
+            5 => CustomerProtocol::Library(Calls::All),
+            6 => CustomerProtocol::Library(Calls::UntilRefused),
+            _ => CustomerProtocol::Library(Calls::InOrder),
         };
-        let mut draw = Draw::new(number, rng.next_u64());
+        let mut draw = StepGenerator::new(number, rng.next_u64());
         let unopened = draw.openings();
         Customer {
             number,
@@ -124,99 +124,109 @@ impl Customer {
     /// Sends the next burst, if one is due. Each write increments the counter `submissions` and
     /// gets the new value as its memo, which distinguishes it from other writes with the same
     /// idempotency key.
-    pub(super) fn go_on(&mut self, world: &mut World, wires: &mut Wires, submissions: &mut u64) {
+    pub(super) fn send_next_burst(&mut self, world: &mut World, wires: &mut Wires, submissions: &mut u64) {
         if self.is_waiting() || self.is_done() || wires.gateways.is_empty() {
             return;
         }
         let mut steps = self.draw_burst();
         for step in &mut steps {
-            if let Step::Write(request) = step {
+            if let CustomerStep::Write(request) = step {
                 *submissions += 1;
                 request.memo = submissions.to_string().into();
                 // In HTTP, a request that posts a reservation uses the reservation's key as its
                 // `Idempotency-Key` (A5).
-                if self.protocol == Protocol::Http && request.kind == Kind::Post {
+                if self.protocol == CustomerProtocol::Http && request.kind == Kind::Post {
                     request.labels.set_post_key(request.key.as_deref().map(PostKey::of));
                 }
             }
         }
         world.note(|| format!("customer {} sends {steps:?} by {:?}", self.number, self.protocol));
-        let began = world.checker.next_moment();
+        let began = world.checker.next_logical_time();
         let mut connect = || wires.connect().expect("a gateway is up");
         let exchange = match self.protocol {
-            Protocol::Resp => {
+            CustomerProtocol::Resp => {
                 let connection = connect();
-                Exchange::Resp(Pipeline::send(wires, connection, &steps))
+                BurstExchange::Resp(RespPipeline::send(wires, connection, &steps))
             }
-            Protocol::Http => {
+            CustomerProtocol::Http => {
                 let connection = connect();
                 http::send(wires, connection, &steps[0]);
-                Exchange::Http(connection)
+                BurstExchange::Http(connection)
             }
-            Protocol::Library(calls) => {
+            CustomerProtocol::Library(calls) => {
                 let timeout = Duration::from_millis([300, 2_000, 5_000][self.rng.below(3) as usize]);
                 let steps = steps.clone();
                 let run = move |bank: &Bank| library::run(&bank.with_timeout(timeout), calls, &steps);
-                Exchange::Library(Program::start(world, self.rng.next_u64(), 0, run).into())
+                BurstExchange::Library(Program::start(world, self.rng.next_u64(), 0, run).into())
             }
         };
         self.burst = Some(Burst { steps, began, exchange });
     }
 
-    fn draw_burst(&mut self) -> Vec<Step> {
-        let size = if self.protocol == Protocol::Http { 1 } else { 1 + self.rng.below(MAX_BURST) as usize };
+    fn draw_burst(&mut self) -> Vec<CustomerStep> {
+        let size =
+            if self.protocol == CustomerProtocol::Http { 1 } else { 1 + self.rng.below(MAX_BURST) as usize };
         if !self.unopened.is_empty() {
             return self.unopened.iter().take(size).cloned().collect();
         }
-        let has_numbered = matches!(self.protocol, Protocol::Resp | Protocol::Library(Calls::OneByOne));
-        let may_read = has_numbered || self.protocol == Protocol::Http;
+        let has_numbered =
+            matches!(self.protocol, CustomerProtocol::Resp | CustomerProtocol::Library(Calls::OneByOne));
+        let may_read = has_numbered || self.protocol == CustomerProtocol::Http;
         let step = |_| {
             if has_numbered && self.rng.one_in(4) { self.draw.numbered() } else { self.draw.named(may_read) }
         };
         (0..size).map(step).collect()
     }
 
-    fn take_answers(&mut self, world: &mut World, burst: Burst, answers: Vec<Told>) {
+    fn take_answers(&mut self, world: &mut World, burst: Burst, answers: Vec<CustomerAnswer>) {
         world.note(|| format!("customer {} is told {answers:?}", self.number));
         world.hash.add(&format!("{answers:?}"));
-        let mut behind_unknown = answers.iter().skip_while(|told| **told != Told::UNKNOWN);
-        let has_gone_on = behind_unknown.any(|told| matches!(told, Told::Outcome(Outcome::Stamped(_))));
-        world
-            .coverage
-            .see_if(has_gone_on && self.protocol == Protocol::Library(Calls::InOrder), Seen::TurnMissed);
-        let moments = burst.began..world.checker.next_moment();
-        for (step, told) in burst.steps.into_iter().zip(answers) {
-            if let (Step::Write(request), Told::Outcome(Outcome::Stamped(stamp))) = (&step, &told) {
+        let mut after_unknown = answers.iter().skip_while(|answer| **answer != CustomerAnswer::UNKNOWN);
+        let has_gone_on =
+            after_unknown.any(|answer| matches!(answer, CustomerAnswer::Outcome(Outcome::Stamped(_))));
+        world.coverage.see_if(
+            has_gone_on && self.protocol == CustomerProtocol::Library(Calls::InOrder),
+            Seen::LaterRequestExecuted,
+        );
+        let interval = burst.began..world.checker.next_logical_time();
+        for (step, answer) in burst.steps.into_iter().zip(answers) {
+            if let (CustomerStep::Write(request), CustomerAnswer::Outcome(Outcome::Stamped(stamp))) =
+                (&step, &answer)
+            {
                 self.draw.stamped(*stamp, request);
-                self.unopened
-                    .retain(|other| !matches!(other, Step::Write(open) if open.account == request.account));
+                self.unopened.retain(
+                    |other| !matches!(other, CustomerStep::Write(open) if open.account == request.account),
+                );
             }
-            self.history.push(Answered { step, told, moments: moments.clone() });
+            self.history.push(Answered { step, answer, interval: interval.clone() });
         }
     }
 
     /// Rewrites two kinds of answers that are correct, although they differ from the answer that a
     /// shard would give at the request's position in the sequence.
-    fn excuse(&mut self, effects: &Effects) {
-        for place in 0..self.history.len() {
-            let answered = &self.history[place];
-            let excused = match (self.protocol, &answered.told) {
+    fn normalize_answers(&mut self, effects: &StampsByMemo) {
+        for index in 0..self.history.len() {
+            let answered = &self.history[index];
+            let excused = match (self.protocol, &answered.answer) {
                 // O5: the call cannot mark a request as late unless it knows the stamp of the
                 // request's successor.
-                (Protocol::Library(Calls::InOrder), &Told::Outcome(Outcome::Stamped(stamp))) => {
+                (
+                    CustomerProtocol::Library(Calls::InOrder),
+                    &CustomerAnswer::Outcome(Outcome::Stamped(stamp)),
+                ) => {
                     let mut successors =
-                        self.history[place..].iter().take_while(|later| later.moments == answered.moments);
+                        self.history[index..].iter().take_while(|later| later.interval == answered.interval);
                     let came_first =
                         |later: &Answered| later.effect(effects).is_some_and(|other| other < stamp);
                     successors
-                        .any(|later| later.told == Told::UNKNOWN && came_first(later))
-                        .then_some(Told::Late(stamp))
+                        .any(|later| later.answer == CustomerAnswer::UNKNOWN && came_first(later))
+                        .then_some(CustomerAnswer::Late(stamp))
                 }
                 // In HTTP, a post first reads its reservation. If there is none, it reports
                 // `NotReserved` even if its key is cancelled.
                 (
-                    Protocol::Http,
-                    Told::Outcome(Outcome::Declined(Decline { cause: Cause::NotReserved, .. })),
+                    CustomerProtocol::Http,
+                    CustomerAnswer::Outcome(Outcome::Declined(Decline { cause: Cause::NotReserved, .. })),
                 ) => {
                     let key = |one: &Answered| {
                         one.request().map(|request| (request.account.clone(), request.key.clone()))
@@ -228,79 +238,81 @@ impl Customer {
                         .history
                         .iter()
                         .filter(|other| is_cancel(other) && other.effect(effects).is_some());
-                    cancels.any(|cancel| key(cancel) == key(answered)).then_some(Told::NOT_DONE)
+                    cancels.any(|cancel| key(cancel) == key(answered)).then_some(CustomerAnswer::NOT_DONE)
                 }
                 _ => None,
             };
-            if let Some(told) = excused {
-                self.history[place].told = told;
+            if let Some(answer) = excused {
+                self.history[index].answer = answer;
             }
         }
     }
 
     /// Compares the answers with those of the model, and adds them to the transcript of the run.
     pub(super) fn check(mut self, world: &mut World) {
-        let is_ordered = self.protocol != Protocol::Library(Calls::All);
+        let is_ordered = self.protocol != CustomerProtocol::Library(Calls::All);
         // Stamps are in order only within one burst (O3), and only if its steps are pipelined.
-        let is_pipelined = is_ordered && self.protocol != Protocol::Library(Calls::OneByOne);
+        let is_pipelined = is_ordered && self.protocol != CustomerProtocol::Library(Calls::OneByOne);
         let pipeline = is_pipelined.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping });
-        let effects: Effects =
+        let effects: StampsByMemo =
             world.checker.events.iter().map(|event| (event.request.memo.clone(), event.stamp)).collect();
-        self.excuse(&effects);
+        self.normalize_answers(&effects);
         let mut predictor = Predictor::default();
         for account in &self.draw.numbered {
             predictor.add_numbered(*account, world.options.topology.initial_balance);
         }
-        for Answered { step, told, moments } in self.history {
-            let outcomes = match told {
-                Told::Outcome(outcome) => vec![outcome],
-                Told::Late(stamp) => vec![Outcome::Unknown, Outcome::Stamped(stamp)],
-                Told::Numbers(numbers) => {
-                    let Step::Read(probe) = step else { unreachable!("only a probe gets numbers") };
+        for Answered { step, answer, interval } in self.history {
+            let outcomes = match answer {
+                CustomerAnswer::Outcome(outcome) => vec![outcome],
+                CustomerAnswer::Late(stamp) => vec![Outcome::Unknown, Outcome::Stamped(stamp)],
+                CustomerAnswer::Numbers(numbers) => {
+                    let CustomerStep::Read(probe) = step else { unreachable!("only a probe gets numbers") };
                     if let Some(expected) = probe.expected(&predictor, &self.draw.accounts) {
                         assert!(
                             numbers == expected,
-                            "O1: {probe:?} gives {numbers:?}, but in its turn {expected:?}"
+                            "O1: {probe:?} gives {numbers:?}, but the model gives {expected:?}"
                         );
-                        world.coverage.see_if(!matches!(probe, Probe::Balance(_)), Seen::PredictedPast);
+                        world.coverage.see_if(!matches!(probe, ReadStep::Balance(_)), Seen::PredictedPast);
                     }
                     continue;
                 }
             };
             let is_unknown = outcomes == [Outcome::Unknown];
             let (op, has_effect, situation) = match step {
-                Step::Read(_) => continue,
-                Step::Numbered(_) if outcomes == [Outcome::Skipped] => continue,
+                CustomerStep::Read(_) => continue,
+                CustomerStep::Numbered(_) if outcomes == [Outcome::Skipped] => continue,
                 // No event records whether a transaction of numbered accounts has taken effect.
-                Step::Numbered(op) => {
+                CustomerStep::Numbered(op) => {
                     (op, !matches!(outcomes[0], Outcome::Aborted(_)), Seen::PredictedNumbered)
                 }
-                Step::Write(request) => {
+                CustomerStep::Write(request) => {
                     let has_effect = effects.contains_key(&request.memo);
                     world.coverage.see_if(is_unknown && has_effect, Seen::UnknownTookEffect);
                     let situation = match request.kind {
-                        Kind::Post if self.protocol == Protocol::Http => Seen::PredictedPost,
+                        Kind::Post if self.protocol == CustomerProtocol::Http => Seen::PredictedPost,
                         _ if request.labels.reverses().is_some() => Seen::PredictedReversal,
                         _ => Seen::PredictedWrite,
                     };
                     (Op::ledger(request), has_effect, situation)
                 }
             };
-            let client = FIRST_CLIENT + moments.start as u32;
-            let asked = Asked::at_gateway(op, pipeline, outcomes, moments);
-            world.coverage.see_if(is_ordered && predictor.check(&asked, has_effect), situation);
-            world.departed.push((client, asked));
+            let client = FIRST_CLIENT + interval.start as u32;
+            let submission = SubmittedOp::at_gateway(op, pipeline, outcomes, interval);
+            world.coverage.see_if(is_ordered && predictor.check(&submission, has_effect), situation);
+            world.departed.push((client, submission));
         }
     }
 }
 
-impl Client for Customer {
+impl GatewayClient for Customer {
     fn poll(&mut self, world: &mut World, wires: &mut Wires) {
         let Some(Burst { steps, exchange, .. }) = &mut self.burst else { return };
         let answers = match exchange {
-            Exchange::Resp(pipeline) => pipeline.poll(wires, steps),
-            Exchange::Http(connection) => http::poll(wires, *connection, &steps[0]).map(|told| vec![told]),
-            Exchange::Library(program) => {
+            BurstExchange::Resp(pipeline) => pipeline.poll(wires, steps),
+            BurstExchange::Http(connection) => {
+                http::poll(wires, *connection, &steps[0]).map(|answer| vec![answer])
+            }
+            BurstExchange::Library(program) => {
                 program.poll(world, wires);
                 program.take_result()
             }
@@ -314,7 +326,7 @@ impl Client for Customer {
 
     fn next_deadline(&self) -> Option<Time> {
         match &self.burst.as_ref()?.exchange {
-            Exchange::Library(program) => program.next_deadline(),
+            BurstExchange::Library(program) => program.next_deadline(),
             _ => None,
         }
     }

@@ -1,20 +1,20 @@
 //! The gateways of a simulated bank. Each is the production gateway of one server, and dies with
 //! it.
 
-use super::Client;
+use super::GatewayClient;
 use super::wires::{ToGateway, Wires};
 use crate::base::config::Settings;
 use crate::base::types::{NodeId, Time};
 use crate::gateway::api::decoder::{Decoded, Decoder};
 use crate::gateway::resp;
 use crate::gateway::server::{Budget, Gateway, Sockets};
-use crate::net::connections::coordinator_io::Links;
+use crate::net::connections::coordinator_io::CoordinatorLinks;
 use crate::shard::Shard;
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
-use crate::sim::world::network::Place;
+use crate::sim::world::network::Endpoint;
 use crate::sim::world::{SPIN_LIMIT, World};
-use crate::two_phase::message::Request;
+use crate::two_phase::message::ShardRequest;
 use crate::two_phase::{Coordinator, Input};
 
 const GATEWAYS: usize = 2;
@@ -38,18 +38,18 @@ pub(super) struct Gateways {
     rng: SplitMix64,
     budget: Budget,
     /// The probability that a gateway dies or loses its connection to a server, per thousand steps.
-    harm: u64,
+    fault_rate: u64,
 }
 
 /// The requests that a gateway sends, and the connections that it opens, in one turn.
 #[derive(Default)]
-struct Outgoing {
-    requests: Vec<(NodeId, Request)>,
+struct GatewayOutput {
+    requests: Vec<(NodeId, ShardRequest)>,
     dials: Vec<NodeId>,
 }
 
-impl Links for Outgoing {
-    fn send(&mut self, to: NodeId, request: Request) -> Result<(), Box<Input>> {
+impl CoordinatorLinks for GatewayOutput {
+    fn send(&mut self, to: NodeId, request: ShardRequest) -> Result<(), Box<Input>> {
         self.requests.push((to, request));
         Ok(())
     }
@@ -64,24 +64,24 @@ impl Gateways {
     /// the budget of a gateway.
     pub(super) fn new(rng: &mut SplitMix64) -> Gateways {
         let mut few = || 1 + rng.below(6) as usize;
-        let small = Budget { in_flight: few(), granted: few(), prompt_questions: few() };
+        let small = Budget { in_flight: few(), guaranteed: few(), nonblocking_queries: few() };
         Gateways {
             hosts: Vec::new(),
             wires: Wires::new(rng.next_u64(), [0, 20, 60, 150][rng.below(4) as usize]),
             rng: SplitMix64::new(rng.next_u64()),
             budget: if rng.one_in(2) { small } else { Budget::default() },
-            harm: rng.below(2) * rng.below(20),
+            fault_rate: rng.below(2) * rng.below(20),
         }
     }
 
     /// Runs the world, the gateways and `clients` for `length_us`.
-    pub(super) fn run_for(&mut self, world: &mut World, length_us: u64, clients: &mut [impl Client]) {
+    pub(super) fn run_for(&mut self, world: &mut World, length_us: u64, clients: &mut [impl GatewayClient]) {
         let end = Time(world.now.0 + length_us);
         self.start_missing(world);
         loop {
             self.wires.now = world.now;
-            while let Some(place) = self.hosts.iter().position(|host| !world.servers[&host.server].is_up()) {
-                self.kill(world, place);
+            while let Some(index) = self.hosts.iter().position(|host| !world.servers[&host.server].is_up()) {
+                self.kill(world, index);
             }
             for host in &mut self.hosts {
                 host.turn(world, &mut self.wires);
@@ -93,7 +93,7 @@ impl Gateways {
                 return;
             }
             let turns = self.hosts.iter().map(|host| host.next_turn);
-            let deadlines = clients.iter().filter_map(Client::next_deadline);
+            let deadlines = clients.iter().filter_map(GatewayClient::next_deadline);
             world
                 .run_until_mail(turns.chain(deadlines).chain(self.wires.next_arrival()).fold(end, Time::min));
         }
@@ -118,32 +118,32 @@ impl Gateways {
         self.wires.gateways.push(id);
     }
 
-    fn kill(&mut self, world: &mut World, place: usize) {
-        let Host { id, gateway, .. } = self.hosts.remove(place);
+    fn kill(&mut self, world: &mut World, index: usize) {
+        let Host { id, gateway, .. } = self.hosts.remove(index);
         world.note(|| format!("the gateway K{id} dies"));
         world.coverage.see_if(gateway.served().under_way > 0, Seen::GatewayDied);
         world.mailboxes.remove(&id);
-        world.drop_connections(Place::Client(id));
+        world.drop_connections(Endpoint::Client(id));
         self.wires.remove_gateway(id);
     }
 
     /// Sometimes kills a gateway or breaks its connection to a server. Called once per step.
     pub(super) fn disturb(&mut self, world: &mut World) {
-        if self.hosts.is_empty() || self.rng.below(1000) >= self.harm {
+        if self.hosts.is_empty() || self.rng.below(1000) >= self.fault_rate {
             return;
         }
-        let place = self.rng.below(self.hosts.len() as u64) as usize;
+        let index = self.rng.below(self.hosts.len() as u64) as usize;
         if self.rng.one_in(3) {
-            self.kill(world, place);
+            self.kill(world, index);
         } else {
             let server = NodeId(1 + self.rng.below(world.servers.len() as u64) as u16);
-            world.break_link(Place::Client(self.hosts[place].id), Place::Server(server));
+            world.break_link(Endpoint::Client(self.hosts[index].id), Endpoint::Server(server));
         }
     }
 
     pub(super) fn heal(&mut self) {
-        self.wires.breaks = 0;
-        self.harm = 0;
+        self.wires.break_rate = 0;
+        self.fault_rate = 0;
     }
 
     pub(super) fn stop(mut self, world: &mut World) {
@@ -171,13 +171,13 @@ impl Host {
         for (token, message) in requests {
             self.read(now, wires, token, message, &running.shard);
         }
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = GatewayOutput::default();
         for token in self.gateway.turn(now, wires, &mut outgoing, &running.shard) {
             wires.close(token);
         }
         world.send_requests(self.id, outgoing.requests);
         for server in outgoing.dials {
-            world.connect(Place::Client(self.id), server);
+            world.connect(Endpoint::Client(self.id), server);
         }
         let idle = Time(now.0 + IDLE_TURN_US);
         let deadline = self.gateway.next_deadline().map_or(idle, |at| at.min(idle));

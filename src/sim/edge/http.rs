@@ -2,26 +2,26 @@
 
 use serde_json::{Value, json};
 
-use super::answers::Told;
-use super::steps::{Probe, Step};
+use super::answers::CustomerAnswer;
+use super::steps::{CustomerStep, ReadStep};
 use super::wires::{ToClient, ToGateway, Wires};
 use crate::ledger::{Kind, NamedTransfer, Request};
 use crate::two_phase::Outcome;
 
-pub(super) fn send(wires: &mut Wires, connection: usize, step: &Step) {
+pub(super) fn send(wires: &mut Wires, connection: usize, step: &CustomerStep) {
     let request = match step {
-        Step::Write(request) => write(request),
-        Step::Read(probe) => format!("GET /v1{} HTTP/1.1\r\nHost: localhost\r\n\r\n", target(probe)),
-        Step::Numbered(_) => unreachable!("the API has only named accounts"),
+        CustomerStep::Write(request) => write(request),
+        CustomerStep::Read(probe) => format!("GET /v1{} HTTP/1.1\r\nHost: localhost\r\n\r\n", target(probe)),
+        CustomerStep::Numbered(_) => unreachable!("the API has only named accounts"),
     };
     wires.send(connection, ToGateway::Http(request.into()));
 }
 
 /// Returns the answer to `step` once it has arrived, or *unknown* once the connection is closed.
-pub(super) fn poll(wires: &mut Wires, connection: usize, step: &Step) -> Option<Told> {
+pub(super) fn poll(wires: &mut Wires, connection: usize, step: &CustomerStep) -> Option<CustomerAnswer> {
     let told = match wires.take_reply(connection)? {
         ToClient::Bytes(response) => interpret(step, &String::from_utf8_lossy(&response)),
-        ToClient::Closed => Told::UNKNOWN,
+        ToClient::Closed => CustomerAnswer::UNKNOWN,
         ToClient::Answer(answer) => panic!("a gateway answers HTTP with {answer:?}"),
     };
     wires.hang_up(connection);
@@ -70,46 +70,46 @@ fn write(request: &Request) -> String {
     )
 }
 
-fn target(probe: &Probe) -> String {
+fn target(probe: &ReadStep) -> String {
     match probe {
-        Probe::Balance(account) => format!("/accounts/{account}"),
-        Probe::Balances(accounts) => {
+        ReadStep::Balance(account) => format!("/accounts/{account}"),
+        ReadStep::Balances(accounts) => {
             accounts.iter().fold("/balances?".into(), |target, account| format!("{target}&account={account}"))
         }
-        Probe::Statement(account) => format!("/accounts/{account}/statement?order=desc&limit=1"),
-        Probe::Holds(account) => format!("/holds?account={account}"),
-        Probe::Sum(prefix) => format!("/sum?prefix={prefix}"),
-        Probe::Accounts(prefix) => format!("/accounts?prefix={prefix}"),
+        ReadStep::Statement(account) => format!("/accounts/{account}/statement?order=desc&limit=1"),
+        ReadStep::Holds(account) => format!("/holds?account={account}"),
+        ReadStep::Sum(prefix) => format!("/sum?prefix={prefix}"),
+        ReadStep::Accounts(prefix) => format!("/accounts?prefix={prefix}"),
     }
 }
 
-fn interpret(step: &Step, response: &str) -> Told {
+fn interpret(step: &CustomerStep, response: &str) -> CustomerAnswer {
     let (_, body) = response.split_once("\r\n\r\n").expect("a head and a body");
     let body: Value = serde_json::from_str(body).expect("a body in JSON");
     match (step, body["code"].as_str()) {
         // A client may rely on either of these two fields, whatever the error code is (A3).
-        (_, Some(_)) if body["outcome"] == "unknown" && body["status"] == 504 => Told::UNKNOWN,
-        (_, Some("UNKNOWN")) => Told::NOT_DONE,
-        (_, Some(code)) => Told::error(step, code, body["detail"].as_str().unwrap_or_default()),
-        (Step::Read(probe), None) => Told::Numbers(numbers(probe, &body)),
+        (_, Some(_)) if body["outcome"] == "unknown" && body["status"] == 504 => CustomerAnswer::UNKNOWN,
+        (_, Some("UNKNOWN")) => CustomerAnswer::NOT_DONE,
+        (_, Some(code)) => CustomerAnswer::error(step, code, body["detail"].as_str().unwrap_or_default()),
+        (CustomerStep::Read(probe), None) => CustomerAnswer::Numbers(numbers(probe, &body)),
         (_, None) => {
             let stamp = body["stamp"].as_str().and_then(|stamp| stamp.parse().ok());
-            Told::Outcome(Outcome::Stamped(stamp.expect("a stamp")))
+            CustomerAnswer::Outcome(Outcome::Stamped(stamp.expect("a stamp")))
         }
     }
 }
 
-fn numbers(probe: &Probe, body: &Value) -> Vec<i128> {
+fn numbers(probe: &ReadStep, body: &Value) -> Vec<i128> {
     let number =
         |text: &Value| -> i128 { text.as_str().and_then(|text| text.parse().ok()).expect("an amount") };
     let amounts = |field: &str| body[field].as_object().expect("an object").values().map(number);
     let rows = || body["data"].as_array().expect("a list");
     match probe {
-        Probe::Balance(_) => vec![number(&body["balance"])],
-        Probe::Balances(_) => amounts("balances").collect(),
-        Probe::Holds(_) => vec![rows().len() as i128],
-        Probe::Sum(_) => vec![amounts("sums").sum()],
-        Probe::Statement(_) | Probe::Accounts(_) => {
+        ReadStep::Balance(_) => vec![number(&body["balance"])],
+        ReadStep::Balances(_) => amounts("balances").collect(),
+        ReadStep::Holds(_) => vec![rows().len() as i128],
+        ReadStep::Sum(_) => vec![amounts("sums").sum()],
+        ReadStep::Statement(_) | ReadStep::Accounts(_) => {
             let mut balances: Vec<i128> = rows().iter().map(|row| number(&row["balance"])).collect();
             balances.sort_unstable();
             balances

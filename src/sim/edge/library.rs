@@ -1,8 +1,8 @@
 //! A client that executes a customer's steps (requests) through the client library. It runs inside
 //! a [`Program`](super::program::Program).
 
-use super::answers::Told;
-use super::steps::{Probe, Step};
+use super::answers::CustomerAnswer;
+use super::steps::{CustomerStep, ReadStep};
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
 use crate::gateway::failure::Failure;
@@ -22,10 +22,10 @@ pub(super) enum Calls {
     UntilRefused,
 }
 
-pub(super) fn run(bank: &Bank, calls: Calls, steps: &[Step]) -> Vec<Told> {
-    let requests = steps
-        .iter()
-        .filter_map(|step| if let Step::Write(request) = step { Some(request.clone()) } else { None });
+pub(super) fn run(bank: &Bank, calls: Calls, steps: &[CustomerStep]) -> Vec<CustomerAnswer> {
+    let requests = steps.iter().filter_map(|step| {
+        if let CustomerStep::Write(request) = step { Some(request.clone()) } else { None }
+    });
     let results = match calls {
         Calls::OneByOne => return steps.iter().map(|step| run_one(bank, step)).collect(),
         Calls::All => bank
@@ -36,16 +36,20 @@ pub(super) fn run(bank: &Bank, calls: Calls, steps: &[Step]) -> Vec<Told> {
         Calls::InOrder => bank.execute_in_order(requests.clone()),
         Calls::UntilRefused => bank.execute_until_refused(requests.clone()),
     };
-    let mut told: Vec<Told> =
+    let mut answers: Vec<CustomerAnswer> =
         requests.zip(results).map(|(request, result)| of_write(&request, result)).collect();
-    let behind = if told.last() == Some(&Told::UNKNOWN) { Told::UNKNOWN } else { Told::NOT_DONE };
-    told.resize(steps.len(), behind);
-    told
+    let filler = if answers.last() == Some(&CustomerAnswer::UNKNOWN) {
+        CustomerAnswer::UNKNOWN
+    } else {
+        CustomerAnswer::NOT_DONE
+    };
+    answers.resize(steps.len(), filler);
+    answers
 }
 
-fn run_one(bank: &Bank, step: &Step) -> Told {
+fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
     match step {
-        Step::Write(expected) => {
+        CustomerStep::Write(expected) => {
             let request = match expected.labels.reverses().map(|stamp| bank.reversal(stamp)) {
                 None => expected.clone(),
                 Some(Ok(reversal)) => reversal.memo(&expected.memo),
@@ -53,64 +57,66 @@ fn run_one(bank: &Bank, step: &Step) -> Told {
             };
             of_write(expected, bank.execute(request).map(|stamp| Executed::new(stamp, false)))
         }
-        Step::Numbered(Op::Read(account, _)) => bank
+        CustomerStep::Numbered(Op::Read(account, _)) => bank
             .balance(*account)
-            .map_or_else(of_read_error, |balance| Told::Outcome(Outcome::Balance(balance))),
-        Step::Numbered(Op::Keyed { owner, key, transfers, .. }) => {
+            .map_or_else(of_read_error, |balance| CustomerAnswer::Outcome(Outcome::Balance(balance))),
+        CustomerStep::Numbered(Op::Keyed { owner, key, transfers, .. }) => {
             let result = match owner {
                 Some(owner) => bank.transact_for(*owner, key, transfers),
                 None => bank.transact(key, transfers),
             };
-            result.map_or_else(of_error, |()| Told::Outcome(Outcome::Committed))
+            result.map_or_else(of_error, |()| CustomerAnswer::Outcome(Outcome::Committed))
         }
-        Step::Numbered(op) => unreachable!("no customer draws {op:?}"),
-        Step::Read(probe) => numbers(bank, probe).map_or_else(of_read_error, Told::Numbers),
+        CustomerStep::Numbered(op) => unreachable!("no customer draws {op:?}"),
+        CustomerStep::Read(probe) => numbers(bank, probe).map_or_else(of_read_error, CustomerAnswer::Numbers),
     }
 }
 
-fn of_write(request: &Request, result: Result<Executed, Error>) -> Told {
+fn of_write(request: &Request, result: Result<Executed, Error>) -> CustomerAnswer {
     match result {
-        Ok(Executed { stamp, is_late: true, .. }) => Told::Late(stamp),
-        Ok(Executed { stamp, .. }) => Told::Outcome(Outcome::Stamped(stamp)),
-        Err(Error::Declined { cause, account }) => Told::declined(request, cause, |other| *other == account),
+        Ok(Executed { stamp, is_late: true, .. }) => CustomerAnswer::Late(stamp),
+        Ok(Executed { stamp, .. }) => CustomerAnswer::Outcome(Outcome::Stamped(stamp)),
+        Err(Error::Declined { cause, account }) => {
+            CustomerAnswer::declined(request, cause, |other| *other == account)
+        }
         Err(error) => of_error(error),
     }
 }
 
-fn of_error(error: Error) -> Told {
+fn of_error(error: Error) -> CustomerAnswer {
     match error {
         Error::Aborted { reason: reason @ Reason::InsufficientBalance, .. } => {
-            Told::Outcome(Outcome::Aborted(reason))
+            CustomerAnswer::Outcome(Outcome::Aborted(reason))
         }
-        Error::Aborted { .. } => Told::NOT_DONE,
-        _ if !error.is_definite() => Told::UNKNOWN,
+        Error::Aborted { .. } => CustomerAnswer::NOT_DONE,
+        _ if !error.is_definite() => CustomerAnswer::UNKNOWN,
         _ => panic!("T8: a valid request was told {error}"),
     }
 }
 
-fn of_read_error(error: Error) -> Told {
+fn of_read_error(error: Error) -> CustomerAnswer {
     match error {
-        Error::Unavailable { .. } => Told::NOT_DONE,
-        Error::Refused(why) if why == Failure::Unsupported.to_string() => Told::NOT_DONE,
-        Error::Unread(why) if why.is_temporary() => Told::NOT_DONE,
+        Error::Unavailable { .. } => CustomerAnswer::NOT_DONE,
+        Error::Refused(why) if why == Failure::Unsupported.to_string() => CustomerAnswer::NOT_DONE,
+        Error::Unread(why) if why.is_temporary() => CustomerAnswer::NOT_DONE,
         _ => panic!("J4: a valid read was told {error}"),
     }
 }
 
-fn numbers(bank: &Bank, probe: &Probe) -> Result<Vec<i128>, Error> {
+fn numbers(bank: &Bank, probe: &ReadStep) -> Result<Vec<i128>, Error> {
     Ok(match probe {
-        Probe::Balance(account) => vec![bank.account(account)?.balance],
-        Probe::Balances(accounts) => bank.balances(accounts, None)?.balances,
-        Probe::Statement(account) => {
+        ReadStep::Balance(account) => vec![bank.account(account)?.balance],
+        ReadStep::Balances(accounts) => bank.balances(accounts, None)?.balances,
+        ReadStep::Statement(account) => {
             let lines = bank.statement(account, Selection::ALL.reversed().count(1))?;
             lines.iter().filter_map(|line| line.balance).collect()
         }
-        Probe::Holds(account) => {
+        ReadStep::Holds(account) => {
             let (holds, _) = bank.list_holds(&HoldCursor::resume(None, Some(account.clone()))?, PAGE)?;
             vec![holds.len() as i128]
         }
-        Probe::Sum(prefix) => vec![bank.sum(prefix, None)?.1.values().sum()],
-        Probe::Accounts(prefix) => {
+        ReadStep::Sum(prefix) => vec![bank.sum(prefix, None)?.1.values().sum()],
+        ReadStep::Accounts(prefix) => {
             let cursor = AccountCursor::resume(None, Filter { prefix: prefix.clone(), ..Filter::default() })?;
             let (accounts, _) = bank.list_accounts(&cursor, PAGE)?;
             let mut balances: Vec<i128> = accounts.iter().map(|listed| listed.balance).collect();

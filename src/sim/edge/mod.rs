@@ -22,13 +22,13 @@ mod wires;
 
 use crate::base::config::Limits;
 use crate::base::types::Time;
-use crate::sim::chaos::{REST_LIMIT_US, Run, Summary};
+use crate::sim::chaos::{QUIESCENCE_LIMIT_US, SeedSummary, Simulation};
 use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::plan::{Plan, Swarm};
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::releases::Releases;
-use crate::sim::world::trace::Trace;
+use crate::sim::world::trace::TraceSink;
 use customer::{Customer, MAX_CUSTOMERS, NUMBERED_ACCOUNTS};
 use gateways::Gateways;
 
@@ -45,12 +45,12 @@ pub(super) fn is_due(seed: u64) -> bool {
 }
 
 /// Simulates the original and its copy. Panics with the number of a violated rule.
-pub(super) fn run(seed: u64, trace: &Trace) -> [Summary; 2] {
+pub(super) fn run(seed: u64, trace: &TraceSink) -> [SeedSummary; 2] {
     let mut rng = SplitMix64::new(seed ^ 0xed6e);
-    let mut original = Run::new(draw_plan(&mut rng, |_| true), trace.clone(), None);
+    let mut original = Simulation::new(draw_plan(&mut rng, |_| true), trace.clone(), None);
     original.world.note(|| format!("a bank with gateways begins: {:?}", original.plan));
     let customers = serve_customers(&mut original, &mut rng);
-    original.rest();
+    original.await_quiescence();
     original.finish_splits();
     original.world.reads_back = false;
     original.finish_ledger();
@@ -58,11 +58,11 @@ pub(super) fn run(seed: u64, trace: &Trace) -> [Summary; 2] {
         customer.check(&mut original.world);
     }
     original.world.check_pipelines();
-    let judged = original.world.judge();
+    let is_search_complete = original.world.check_transcripts();
 
-    let mut copy = Run::new(draw_plan(&mut rng, |plan| plan.splits.is_empty()), trace.clone(), None);
+    let mut copy = Simulation::new(draw_plan(&mut rng, |plan| plan.splits.is_empty()), trace.clone(), None);
     copy::check(&mut original, &mut copy, &mut rng);
-    [original.summary(seed, 0, judged), copy.summary(seed, 0, true)]
+    [original.summary(seed, 0, is_search_complete), copy.summary(seed, 0, true)]
 }
 
 /// Draws a usual plan with named accounts that satisfies `is_wanted`. All servers run the current
@@ -81,7 +81,7 @@ fn draw_plan(rng: &mut SplitMix64, is_wanted: impl Fn(&Plan) -> bool) -> Plan {
         damage: 0,
         journal_damage: 0,
         mislead: 0,
-        plot: 0,
+        scenario: 0,
         ..plan.swarm
     };
     plan.options.releases = Releases::default().with_witnesses();
@@ -96,7 +96,7 @@ fn draw_plan(rng: &mut SplitMix64, is_wanted: impl Fn(&Plan) -> bool) -> Plan {
 }
 
 /// Lets customers work while faults strike, heals the bank, and waits for the last answers.
-fn serve_customers(run: &mut Run, rng: &mut SplitMix64) -> Vec<Customer> {
+fn serve_customers(run: &mut Simulation, rng: &mut SplitMix64) -> Vec<Customer> {
     let mut gateways = Gateways::new(rng);
     let mut customers: Vec<Customer> = Vec::new();
     while run.world.now.0 < run.plan.chaos_us {
@@ -112,23 +112,23 @@ fn serve_customers(run: &mut Run, rng: &mut SplitMix64) -> Vec<Customer> {
             customers.push(Customer::new(number, rng));
         }
         for customer in &mut customers {
-            customer.go_on(&mut run.world, &mut gateways.wires, &mut run.ledger.submissions);
+            customer.send_next_burst(&mut run.world, &mut gateways.wires, &mut run.ledger.submissions);
         }
     }
     run.heal();
     gateways.heal();
-    let end = Time(run.world.now.0 + 2 * REST_LIMIT_US);
+    let end = Time(run.world.now.0 + 2 * QUIESCENCE_LIMIT_US);
     while customers.iter().any(Customer::is_waiting) {
         assert!(run.world.now < end, "Q2: a client of a gateway still waits long after healing");
         gateways.run_for(&mut run.world, STEP_US, &mut customers);
-        run.calm(0);
+        run.pass_time(0);
     }
     gateways.stop(&mut run.world);
     customers
 }
 
 /// A client of gateways.
-trait Client {
+trait GatewayClient {
     /// Handles the replies that have arrived, and any other work that is due.
     fn poll(&mut self, world: &mut World, wires: &mut wires::Wires);
 

@@ -14,13 +14,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use crossbeam::channel::{Receiver, Sender, unbounded};
 use parking_lot::Mutex;
 
-use super::Client;
+use super::GatewayClient;
 use super::wires::{ToClient, ToGateway, Wires};
 use crate::base::config::Timeouts;
 use crate::base::print;
 use crate::base::types::{Reason, Time};
 use crate::client::Bank;
-use crate::client::relay::{Reply, ReplyTo};
+use crate::client::relay::{RelayReply, ReplySender};
 use crate::client::transport::Transport;
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::sim::faults::wall_clocks::EPOCH_US;
@@ -29,17 +29,17 @@ use crate::sim::world::World;
 use crate::two_phase::{Op, Outcome};
 
 /// The backoff after a gateway was busy, or no gateway could be reached.
-const PAUSE_US: u64 = 50_000;
+const BACKOFF_US: u64 = 50_000;
 
 /// A request of a program's thread to the simulator.
-enum Ask {
-    Submit(Vec<(usize, Op)>, ReplyTo),
+enum ThreadRequest {
+    Submit(Vec<(usize, Op)>, ReplySender),
     /// Resume the thread after the next reply, or at the given time if that is earlier.
     Wait(Time),
 }
 
-struct Virtual {
-    asks: Sender<Ask>,
+struct VirtualTransport {
+    requests: Sender<ThreadRequest>,
     resumed: Receiver<()>,
     now: Arc<Mutex<Time>>,
     /// The instant that stands for virtual time 0. Only differences from it affect the run.
@@ -50,16 +50,16 @@ struct Virtual {
     rng: Mutex<SplitMix64>,
 }
 
-impl Transport for Virtual {
-    fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplyTo, _: Option<Instant>) {
+impl Transport for VirtualTransport {
+    fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplySender, _: Option<Instant>) {
         // Sending fails only after the run has failed, and then the next wait ends the thread.
-        let _ = self.asks.send(Ask::Submit(ops, to.clone()));
+        let _ = self.requests.send(ThreadRequest::Submit(ops, to.clone()));
     }
 
-    fn receive(&self, replies: &Receiver<Vec<Reply>>, until: Instant) -> Option<Vec<Reply>> {
+    fn receive(&self, replies: &Receiver<Vec<RelayReply>>, until: Instant) -> Option<Vec<RelayReply>> {
         while replies.is_empty() && self.now() < until {
             let until = Time((until - self.origin).as_nanos().div_ceil(1000) as u64);
-            if self.asks.send(Ask::Wait(until)).is_err() || self.resumed.recv().is_err() {
+            if self.requests.send(ThreadRequest::Wait(until)).is_err() || self.resumed.recv().is_err() {
                 std::panic::resume_unwind(Box::new("the run has ended"));
             }
         }
@@ -92,25 +92,25 @@ impl Transport for Virtual {
 }
 
 /// An operation without an answer.
-struct Pending {
+struct PendingOperation {
     number: usize,
     op: Op,
-    to: ReplyTo,
+    to: ReplySender,
 }
 
 /// A function that uses the library, and will return a `T`.
 pub(super) struct Program<T> {
     thread: Option<JoinHandle<T>>,
     result: Option<T>,
-    asks: Receiver<Ask>,
+    requests: Receiver<ThreadRequest>,
     resume: Sender<()>,
     now: Arc<Mutex<Time>>,
     /// The time at which the thread resumes.
     wakes_at: Time,
     connection: Option<usize>,
-    unsent: VecDeque<Pending>,
+    unsent: VecDeque<PendingOperation>,
     sends_at: Time,
-    sent: BTreeMap<u64, Pending>,
+    sent: BTreeMap<u64, PendingOperation>,
     last_tag: u64,
 }
 
@@ -123,11 +123,11 @@ impl<T: Send + 'static> Program<T> {
         ahead_us: u64,
         run: impl FnOnce(&Bank) -> T + Send + 'static,
     ) -> Self {
-        let (ask, asks) = unbounded();
+        let (ask, requests) = unbounded();
         let (resume, resumed) = unbounded();
         let now = Arc::new(Mutex::new(world.now));
-        let transport = Virtual {
-            asks: ask,
+        let transport = VirtualTransport {
+            requests: ask,
             resumed,
             now: now.clone(),
             origin: Instant::now(),
@@ -136,7 +136,7 @@ impl<T: Send + 'static> Program<T> {
             rng: SplitMix64::new(seed).into(),
         };
         let key_lifetime = Duration::from_millis(world.options.limits.key_ms);
-        let bank = Bank::over(Box::new(transport), world.options.topology.accounts, key_lifetime);
+        let bank = Bank::with_transport(Box::new(transport), world.options.topology.accounts, key_lifetime);
         let thread = std::thread::spawn(move || {
             print::mute_thread();
             run(&bank)
@@ -144,7 +144,7 @@ impl<T: Send + 'static> Program<T> {
         let mut program = Program {
             thread: Some(thread),
             result: None,
-            asks,
+            requests,
             resume,
             now,
             wakes_at: world.now,
@@ -167,14 +167,16 @@ impl<T> Program<T> {
 
     /// Lets the thread run until it waits or ends.
     fn await_thread(&mut self) {
-        for ask in &self.asks {
+        for ask in &self.requests {
             match ask {
-                Ask::Submit(ops, to) => self.unsent.extend(ops.into_iter().map(|(number, op)| Pending {
-                    number,
-                    op,
-                    to: to.clone(),
-                })),
-                Ask::Wait(until) => {
+                ThreadRequest::Submit(ops, to) => {
+                    self.unsent.extend(ops.into_iter().map(|(number, op)| PendingOperation {
+                        number,
+                        op,
+                        to: to.clone(),
+                    }))
+                }
+                ThreadRequest::Wait(until) => {
                     self.wakes_at = until;
                     return;
                 }
@@ -188,12 +190,12 @@ impl<T> Program<T> {
     fn reply(
         &mut self,
         now: Time,
-        Pending { number, to, .. }: Pending,
+        PendingOperation { number, to, .. }: PendingOperation,
         outcome: Outcome,
-        trouble: Option<Reason>,
+        obstacle: Option<Reason>,
     ) {
         // The caller may have stopped waiting.
-        let _ = to.send(vec![Reply { number, outcome, refusal: None, trouble, denied: None }]);
+        let _ = to.send(vec![RelayReply { number, outcome, refusal: None, obstacle, denied: None }]);
         self.wakes_at = now;
     }
 
@@ -205,7 +207,7 @@ impl<T> Program<T> {
                 }
                 (Some(pending), CallResult::Busy) => {
                     self.unsent.push_back(pending);
-                    self.sends_at = Time(now.0 + PAUSE_US);
+                    self.sends_at = Time(now.0 + BACKOFF_US);
                 }
                 (_, result) => panic!("T3: {result:?} is no answer to the call {tag}"),
             },
@@ -226,7 +228,7 @@ impl<T> Program<T> {
     fn send(&mut self, now: Time, wires: &mut Wires) {
         self.connection = self.connection.or_else(|| wires.connect());
         let Some(token) = self.connection else {
-            self.sends_at = Time(now.0 + PAUSE_US);
+            self.sends_at = Time(now.0 + BACKOFF_US);
             return;
         };
         let mut calls = Vec::new();
@@ -239,7 +241,7 @@ impl<T> Program<T> {
     }
 }
 
-impl<T> Client for Program<T> {
+impl<T> GatewayClient for Program<T> {
     fn poll(&mut self, world: &mut World, wires: &mut Wires) {
         let now = world.now;
         while let Some(message) = self.connection.and_then(|token| wires.take_reply(token)) {

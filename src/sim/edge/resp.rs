@@ -1,7 +1,7 @@
 //! A client that sends a customer's steps (requests) in RESP, as one pipeline.
 
-use super::answers::Told;
-use super::steps::{Probe, Step};
+use super::answers::CustomerAnswer;
+use super::steps::{CustomerStep, ReadStep};
 use super::wires::{ToClient, ToGateway, Wires};
 use crate::base::types::Transfer;
 use crate::gateway::resp::Reply;
@@ -9,51 +9,51 @@ use crate::gateway::resp::reply_reader::read_reply;
 use crate::ledger::{Direction, Kind, NamedTransfer, Request};
 use crate::two_phase::{Op, Outcome};
 
-pub(super) struct Pipeline {
+pub(super) struct RespPipeline {
     connection: usize,
     /// The bytes received so far of the next reply.
     received: Vec<u8>,
-    told: Vec<Told>,
+    answers: Vec<CustomerAnswer>,
 }
 
-impl Pipeline {
-    pub(super) fn send(wires: &mut Wires, connection: usize, steps: &[Step]) -> Pipeline {
+impl RespPipeline {
+    pub(super) fn send(wires: &mut Wires, connection: usize, steps: &[CustomerStep]) -> RespPipeline {
         let lines: String = steps.iter().map(|step| words(step) + "\r\n").collect();
         wires.send(connection, ToGateway::Resp(lines.into()));
-        Pipeline { connection, received: Vec::new(), told: Vec::new() }
+        RespPipeline { connection, received: Vec::new(), answers: Vec::new() }
     }
 
     /// Reads the replies that have arrived. Returns the answers to all steps once each has a reply
     /// or the connection is closed.
-    pub(super) fn poll(&mut self, wires: &mut Wires, steps: &[Step]) -> Option<Vec<Told>> {
+    pub(super) fn poll(&mut self, wires: &mut Wires, steps: &[CustomerStep]) -> Option<Vec<CustomerAnswer>> {
         while let Some(message) = wires.take_reply(self.connection) {
             match message {
                 ToClient::Bytes(bytes) => self.received.extend(bytes),
-                ToClient::Closed => self.told.resize(steps.len(), Told::UNKNOWN),
+                ToClient::Closed => self.answers.resize(steps.len(), CustomerAnswer::UNKNOWN),
                 ToClient::Answer(answer) => panic!("a gateway answers RESP with {answer:?}"),
             }
             let mut rest = &self.received[..];
-            while let Some(step) = steps.get(self.told.len()) {
-                let mut behind = rest;
-                let Ok(reply) = read_reply(&mut behind) else { break };
-                self.told.push(interpret(step, &reply));
-                rest = behind;
+            while let Some(step) = steps.get(self.answers.len()) {
+                let mut after_reply = rest;
+                let Ok(reply) = read_reply(&mut after_reply) else { break };
+                self.answers.push(interpret(step, &reply));
+                rest = after_reply;
             }
             self.received = rest.to_vec();
         }
-        if self.told.len() != steps.len() {
+        if self.answers.len() != steps.len() {
             return None;
         }
         wires.hang_up(self.connection);
-        Some(std::mem::take(&mut self.told))
+        Some(std::mem::take(&mut self.answers))
     }
 }
 
-fn words(step: &Step) -> String {
+fn words(step: &CustomerStep) -> String {
     match step {
-        Step::Write(request) => format!("{} MEMO {}", write_words(request), request.memo),
-        Step::Numbered(Op::Read(account, _)) => format!("BALANCE {account}"),
-        Step::Numbered(Op::Keyed { owner, key, transfers, .. }) => {
+        CustomerStep::Write(request) => format!("{} MEMO {}", write_words(request), request.memo),
+        CustomerStep::Numbered(Op::Read(account, _)) => format!("BALANCE {account}"),
+        CustomerStep::Numbered(Op::Keyed { owner, key, transfers, .. }) => {
             let key = String::from_utf8_lossy(key);
             let one = |Transfer { from, to, amount }: &Transfer| format!("TRANSFER {from} {to} {amount} ");
             let transfers: String = transfers.iter().map(one).collect();
@@ -62,15 +62,15 @@ fn words(step: &Step) -> String {
                 None => format!("{transfers} KEY {key}"),
             }
         }
-        Step::Numbered(op) => unreachable!("no customer draws {op:?}"),
-        Step::Read(Probe::Balance(account)) => format!("BALANCE {account}"),
-        Step::Read(Probe::Balances(accounts)) => {
+        CustomerStep::Numbered(op) => unreachable!("no customer draws {op:?}"),
+        CustomerStep::Read(ReadStep::Balance(account)) => format!("BALANCE {account}"),
+        CustomerStep::Read(ReadStep::Balances(accounts)) => {
             accounts.iter().fold("BALANCES".into(), |words, account| format!("{words} {account}"))
         }
-        Step::Read(Probe::Statement(account)) => format!("STATEMENT {account} COUNT 1 REV"),
-        Step::Read(Probe::Holds(account)) => format!("HOLDS ACCOUNT {account}"),
-        Step::Read(Probe::Sum(prefix)) => format!("SUM PREFIX {prefix}"),
-        Step::Read(Probe::Accounts(prefix)) => format!("ACCOUNTS PREFIX {prefix}"),
+        CustomerStep::Read(ReadStep::Statement(account)) => format!("STATEMENT {account} COUNT 1 REV"),
+        CustomerStep::Read(ReadStep::Holds(account)) => format!("HOLDS ACCOUNT {account}"),
+        CustomerStep::Read(ReadStep::Sum(prefix)) => format!("SUM PREFIX {prefix}"),
+        CustomerStep::Read(ReadStep::Accounts(prefix)) => format!("ACCOUNTS PREFIX {prefix}"),
     }
 }
 
@@ -96,20 +96,22 @@ fn write_words(request: &Request) -> String {
     }
 }
 
-fn interpret(step: &Step, reply: &Reply) -> Told {
+fn interpret(step: &CustomerStep, reply: &Reply) -> CustomerAnswer {
     match (step, reply) {
         (_, Reply::Error(text)) => {
             let (code, message) = text.split_once(' ').unwrap_or((text, ""));
-            Told::error(step, code, message)
+            CustomerAnswer::error(step, code, message)
         }
-        (Step::Write(_), stamp) => {
-            Told::Outcome(Outcome::Stamped(stamp.to_string().parse().expect("a stamp")))
+        (CustomerStep::Write(_), stamp) => {
+            CustomerAnswer::Outcome(Outcome::Stamped(stamp.to_string().parse().expect("a stamp")))
         }
-        (Step::Numbered(Op::Read(..)), Reply::Integer(balance)) => {
-            Told::Outcome(Outcome::Balance(balance.unsigned_abs()))
+        (CustomerStep::Numbered(Op::Read(..)), Reply::Integer(balance)) => {
+            CustomerAnswer::Outcome(Outcome::Balance(balance.unsigned_abs()))
         }
-        (Step::Numbered(Op::Keyed { .. }), ok) if *ok == Reply::OK => Told::Outcome(Outcome::Committed),
-        (Step::Read(probe), reply) => Told::Numbers(numbers(probe, reply)),
+        (CustomerStep::Numbered(Op::Keyed { .. }), ok) if *ok == Reply::OK => {
+            CustomerAnswer::Outcome(Outcome::Committed)
+        }
+        (CustomerStep::Read(probe), reply) => CustomerAnswer::Numbers(numbers(probe, reply)),
         _ => panic!("T3: {reply} is no answer to {step:?}"),
     }
 }
@@ -128,17 +130,17 @@ fn values(pairs: &Reply) -> impl Iterator<Item = &Reply> {
     items(pairs).iter().skip(1).step_by(2)
 }
 
-fn numbers(probe: &Probe, reply: &Reply) -> Vec<i128> {
+fn numbers(probe: &ReadStep, reply: &Reply) -> Vec<i128> {
     match probe {
-        Probe::Balance(_) => vec![number(reply)],
-        Probe::Balances(_) => values(&items(reply)[1]).map(number).collect(),
+        ReadStep::Balance(_) => vec![number(reply)],
+        ReadStep::Balances(_) => values(&items(reply)[1]).map(number).collect(),
         // The balance is the last field of a statement's line.
-        Probe::Statement(_) => {
+        ReadStep::Statement(_) => {
             items(reply).iter().filter_map(|line| values(&items(line)[1]).last()).map(number).collect()
         }
-        Probe::Holds(_) => vec![items(&items(reply)[1]).len() as i128],
-        Probe::Sum(_) => vec![values(&items(reply)[1]).map(number).sum()],
-        Probe::Accounts(_) => {
+        ReadStep::Holds(_) => vec![items(&items(reply)[1]).len() as i128],
+        ReadStep::Sum(_) => vec![values(&items(reply)[1]).map(number).sum()],
+        ReadStep::Accounts(_) => {
             let mut balances: Vec<i128> =
                 items(&items(reply)[1]).iter().map(|row| number(&items(row)[1])).collect();
             balances.sort_unstable();

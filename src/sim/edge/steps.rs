@@ -18,17 +18,17 @@ const TTL: Duration = Duration::from_secs(3600);
 
 /// One request of a customer.
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum CustomerStep {
     /// A transaction of named accounts. A reversal has the stamp of its original among its labels.
     Write(Request),
     /// A read of a numbered account, or a transaction of numbered accounts with an idempotency key.
     Numbered(Op),
-    Read(Probe),
+    Read(ReadStep),
 }
 
 /// A read of named accounts. Its answer is reduced to a list of numbers.
 #[derive(Clone, Debug)]
-pub(super) enum Probe {
+pub(super) enum ReadStep {
     Balance(Account),
     /// The balances of several accounts at one point in time.
     Balances(Vec<Account>),
@@ -42,16 +42,16 @@ pub(super) enum Probe {
     Accounts(String),
 }
 
-impl Probe {
+impl ReadStep {
     /// Returns the model's answer, unless it depends on an unpredictable account. `own` are all
     /// accounts of the customer.
     pub(super) fn expected(&self, predictor: &Predictor, own: &[Account]) -> Option<Vec<i128>> {
         let accounts = match self {
-            Probe::Balance(account) | Probe::Statement(account) | Probe::Holds(account) => {
+            ReadStep::Balance(account) | ReadStep::Statement(account) | ReadStep::Holds(account) => {
                 std::slice::from_ref(account)
             }
-            Probe::Balances(accounts) => accounts,
-            Probe::Sum(_) | Probe::Accounts(_) => own,
+            ReadStep::Balances(accounts) => accounts,
+            ReadStep::Sum(_) | ReadStep::Accounts(_) => own,
         };
         if !accounts.iter().all(|account| predictor.can_predict(account)) {
             return None;
@@ -60,9 +60,9 @@ impl Probe {
         let mut balances: Vec<i128> =
             accounts.iter().filter_map(|one| model.account(one)).map(|info| info.balance).collect();
         Some(match self {
-            Probe::Holds(account) => vec![model.reservations(account) as i128],
-            Probe::Sum(_) => vec![balances.iter().sum()],
-            Probe::Accounts(_) => {
+            ReadStep::Holds(account) => vec![model.reservations(account) as i128],
+            ReadStep::Sum(_) => vec![balances.iter().sum()],
+            ReadStep::Accounts(_) => {
                 balances.sort_unstable();
                 balances
             }
@@ -72,22 +72,22 @@ impl Probe {
 }
 
 /// Draws the steps of one customer.
-pub(super) struct Draw {
+pub(super) struct StepGenerator {
     rng: SplitMix64,
     prefix: String,
     pub accounts: Vec<Account>,
     pub numbered: Vec<AccountId>,
     /// The writes so far.
-    earlier: Vec<Step>,
+    earlier: Vec<CustomerStep>,
     /// The payments whose stamps the customer knows.
     paid: Vec<(Stamp, Request)>,
 }
 
-impl Draw {
-    pub(super) fn new(customer: u64, seed: u64) -> Draw {
+impl StepGenerator {
+    pub(super) fn new(customer: u64, seed: u64) -> StepGenerator {
         let prefix = format!("c{customer}.");
         let name = |number: u64| format!("{prefix}{}/EDGE", number * 37).parse().expect("a valid name");
-        Draw {
+        StepGenerator {
             rng: SplitMix64::new(seed),
             accounts: (0..ACCOUNTS).map(name).collect(),
             numbered: (0..NUMBERED_ACCOUNTS)
@@ -106,33 +106,40 @@ impl Draw {
         }
     }
 
-    pub(super) fn openings(&mut self) -> Vec<Step> {
+    pub(super) fn openings(&mut self) -> Vec<CustomerStep> {
         let limit = Limit::of(Amount(self.rng.below(2) * 5));
-        self.accounts.iter().map(|account| Step::Write(Request::open(account, limit))).collect()
+        self.accounts.iter().map(|account| CustomerStep::Write(Request::open(account, limit))).collect()
     }
 
     /// Draws a write of named accounts or, if `may_read`, sometimes a read.
-    pub(super) fn named(&mut self, may_read: bool) -> Step {
+    pub(super) fn named(&mut self, may_read: bool) -> CustomerStep {
         if may_read && self.rng.one_in(4) {
-            return Step::Read(self.probe());
+            return CustomerStep::Read(self.probe());
         }
         let request = self.request();
-        self.earlier.push(Step::Write(request.clone()));
-        Step::Write(request)
+        self.earlier.push(CustomerStep::Write(request.clone()));
+        CustomerStep::Write(request)
     }
 
     /// Draws a read of a numbered account, or a new or retried transaction of numbered accounts.
-    pub(super) fn numbered(&mut self) -> Step {
-        let earlier = self.any_earlier(|step| matches!(step, Step::Numbered(_)));
+    pub(super) fn numbered(&mut self) -> CustomerStep {
+        let earlier = self.any_earlier(|step| matches!(step, CustomerStep::Numbered(_)));
         let step = match (self.rng.below(6), earlier) {
-            (0..2, _) => return Step::Numbered(Op::Read(self.numbered_transfer().from, Detail::Balance)),
+            (0..2, _) => {
+                return CustomerStep::Numbered(Op::Read(self.numbered_transfer().from, Detail::Balance));
+            }
             (2, Some(earlier)) => earlier,
             _ => {
                 let transfers: Vec<Transfer> =
                     (0..=self.rng.below(2)).map(|_| self.numbered_transfer()).collect();
                 let owner = (transfers.len() > 1).then_some(transfers[0].from);
                 let key = self.new_key().as_bytes().into();
-                Step::Numbered(Op::Keyed { owner, key, transfers: transfers.into(), intent: Intent::Pay })
+                CustomerStep::Numbered(Op::Keyed {
+                    owner,
+                    key,
+                    transfers: transfers.into(),
+                    intent: Intent::Pay,
+                })
             }
         };
         self.earlier.push(step.clone());
@@ -157,26 +164,26 @@ impl Draw {
         self.accounts[number as usize].clone()
     }
 
-    fn any_earlier(&mut self, fits: impl Fn(&Step) -> bool) -> Option<Step> {
-        let all: Vec<&Step> = self.earlier.iter().filter(|step| fits(step)).collect();
+    fn any_earlier(&mut self, fits: impl Fn(&CustomerStep) -> bool) -> Option<CustomerStep> {
+        let all: Vec<&CustomerStep> = self.earlier.iter().filter(|step| fits(step)).collect();
         all.get(self.rng.below(all.len().max(1) as u64) as usize).map(|step| (*step).clone())
     }
 
     fn earlier_request(&mut self, fits: impl Fn(&Request) -> bool) -> Option<Request> {
-        match self.any_earlier(|step| matches!(step, Step::Write(request) if fits(request)))? {
-            Step::Write(request) => Some(request),
+        match self.any_earlier(|step| matches!(step, CustomerStep::Write(request) if fits(request)))? {
+            CustomerStep::Write(request) => Some(request),
             _ => None,
         }
     }
 
-    fn probe(&mut self) -> Probe {
+    fn probe(&mut self) -> ReadStep {
         match self.rng.below(6) {
-            0 => Probe::Balance(self.account()),
-            1 => Probe::Balances(self.accounts.clone()),
-            2 => Probe::Statement(self.account()),
-            3 => Probe::Holds(self.account()),
-            4 => Probe::Sum(self.prefix.clone()),
-            _ => Probe::Accounts(self.prefix.clone()),
+            0 => ReadStep::Balance(self.account()),
+            1 => ReadStep::Balances(self.accounts.clone()),
+            2 => ReadStep::Statement(self.account()),
+            3 => ReadStep::Holds(self.account()),
+            4 => ReadStep::Sum(self.prefix.clone()),
+            _ => ReadStep::Accounts(self.prefix.clone()),
         }
     }
 

@@ -44,7 +44,7 @@ pub(super) struct Wires {
     pub now: Time,
     rng: SplitMix64,
     /// The probability that a connection breaks, per thousand requests and answers.
-    pub breaks: u64,
+    pub break_rate: u64,
     /// The gateways that accept connections.
     pub gateways: Vec<u32>,
     wires: BTreeMap<usize, Wire>,
@@ -53,11 +53,11 @@ pub(super) struct Wires {
 }
 
 impl Wires {
-    pub(super) fn new(seed: u64, breaks: u64) -> Wires {
+    pub(super) fn new(seed: u64, break_rate: u64) -> Wires {
         Wires {
             now: Time::default(),
             rng: SplitMix64::new(seed),
-            breaks,
+            break_rate,
             gateways: Vec::new(),
             wires: BTreeMap::new(),
             tokens: 0,
@@ -67,8 +67,8 @@ impl Wires {
 
     /// Connects to a random gateway, if there is one, and returns the token of the connection.
     pub(super) fn connect(&mut self) -> Option<usize> {
-        let place = self.rng.below(self.gateways.len().max(1) as u64);
-        let gateway = *self.gateways.get(place as usize)?;
+        let index = self.rng.below(self.gateways.len().max(1) as u64);
+        let gateway = *self.gateways.get(index as usize)?;
         self.tokens += 1;
         let wire = Wire { gateway, requests: VecDeque::new(), replies: VecDeque::new(), is_broken: false };
         self.wires.insert(self.tokens, wire);
@@ -82,7 +82,7 @@ impl Wires {
     /// Sends `message` to a gateway. If the connection breaks meanwhile, the message is lost or may
     /// be read much later.
     pub(super) fn send(&mut self, token: usize, message: ToGateway) {
-        let breaks = self.rng.below(1000) < self.breaks;
+        let breaks = self.rng.below(1000) < self.break_rate;
         let is_lost = breaks && self.rng.one_in(3);
         let at = self.arrival(if breaks { MAX_STALL_US } else { MAX_DELAY_US });
         if let Some(wire) = self.wires.get_mut(&token).filter(|wire| !wire.is_broken && !is_lost) {
@@ -95,7 +95,7 @@ impl Wires {
 
     /// Sends to a client, unless the connection breaks.
     fn answer(&mut self, token: usize, message: ToClient) {
-        if self.rng.below(1000) < self.breaks {
+        if self.rng.below(1000) < self.break_rate {
             self.coverage.see_if(!self.has_hung_up(token), Seen::AnswerLost);
             self.close(token);
         }

@@ -18,7 +18,7 @@ pub(super) const RECORD_HEADER_BYTES: usize = 56;
 
 /// The kinds of damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Damage {
+pub enum FileDamage {
     Bit,
     /// Some bytes are replaced.
     Noise,
@@ -37,35 +37,36 @@ pub enum Damage {
 }
 
 /// Damage to a log segment while its server runs.
-const RUNNING: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector];
+const RUNNING: &[FileDamage] = &[FileDamage::Bit, FileDamage::Noise, FileDamage::Sector];
 /// Damage to a log segment of a stopped server.
-const LOG: &[Damage] = &[
-    Damage::Bit,
-    Damage::Noise,
-    Damage::Sector,
-    Damage::Cut,
-    Damage::Gone,
-    Damage::LostWrite,
-    Damage::Misdirected,
+const LOG: &[FileDamage] = &[
+    FileDamage::Bit,
+    FileDamage::Noise,
+    FileDamage::Sector,
+    FileDamage::Cut,
+    FileDamage::Gone,
+    FileDamage::LostWrite,
+    FileDamage::Misdirected,
 ];
 /// Damage that a server can distinguish from a torn write even after a power failure, when the sync
 /// point may be older than the log (W1).
-const AFTER_POWER: &[Damage] = &[Damage::Cut, Damage::Gone];
+const AFTER_POWER: &[FileDamage] = &[FileDamage::Cut, FileDamage::Gone];
 /// Damage to any other file of a stopped server.
-pub(crate) const ANY: &[Damage] = &[Damage::Bit, Damage::Noise, Damage::Sector, Damage::Cut, Damage::Gone];
+pub(crate) const ANY: &[FileDamage] =
+    &[FileDamage::Bit, FileDamage::Noise, FileDamage::Sector, FileDamage::Cut, FileDamage::Gone];
 
-impl Damage {
+impl FileDamage {
     /// The situation to count once a server has reported this damage.
     pub(crate) fn situation(self) -> Seen {
         match self {
-            Damage::Bit => Seen::FoundBit,
-            Damage::Noise => Seen::FoundNoise,
-            Damage::Sector => Seen::FoundSector,
-            Damage::Cut => Seen::FoundCut,
-            Damage::Gone => Seen::FoundGone,
-            Damage::LostWrite => Seen::FoundLostWrite,
-            Damage::LostOverwrite => Seen::FoundLostOverwrite,
-            Damage::Misdirected => Seen::FoundMisdirected,
+            FileDamage::Bit => Seen::FoundBit,
+            FileDamage::Noise => Seen::FoundNoise,
+            FileDamage::Sector => Seen::FoundSector,
+            FileDamage::Cut => Seen::FoundCut,
+            FileDamage::Gone => Seen::FoundGone,
+            FileDamage::LostWrite => Seen::FoundLostWrite,
+            FileDamage::LostOverwrite => Seen::FoundLostOverwrite,
+            FileDamage::Misdirected => Seen::FoundMisdirected,
         }
     }
 }
@@ -79,8 +80,8 @@ impl World {
     /// first, or keeps running and may notice the damage when it reads. After a power failure the
     /// sync point may be older than the log, so W1 promises less.
     pub(crate) fn damage(&mut self, id: NodeId, kinds: &[&str]) {
-        let goes_on = kinds.contains(&".seg") && self.rng.one_in(3) && self.servers[&id].is_up();
-        if self.servers[&id].running.is_some() && !goes_on {
+        let keeps_running = kinds.contains(&".seg") && self.rng.one_in(3) && self.servers[&id].is_up();
+        if self.servers[&id].running.is_some() && !keeps_running {
             self.stop(id, StopCause::ProcessDies);
         }
         let server = &self.servers[&id];
@@ -89,7 +90,7 @@ impl World {
         if server.disk_fault.is_some() || power_lost && !kinds.contains(&".seg") {
             return;
         }
-        let kinds = if goes_on || power_lost { &[".seg"] } else { kinds };
+        let kinds = if keeps_running || power_lost { &[".seg"] } else { kinds };
         let names = disk.list().expect("a memory disk lists its files");
         let files: Vec<String> =
             names.into_iter().filter(|name| kinds.iter().any(|kind| name.ends_with(kind))).collect();
@@ -97,14 +98,14 @@ impl World {
             return;
         }
         let name = files[self.rng.below(files.len() as u64) as usize].clone();
-        let harms = match (goes_on, power_lost, name.ends_with(".seg")) {
+        let harms = match (keeps_running, power_lost, name.ends_with(".seg")) {
             (true, ..) => RUNNING,
             (_, true, _) => AFTER_POWER,
             (.., true) => LOG,
             _ => ANY,
         };
         let harm = pick(&mut self.rng, harms);
-        let Some(where_to) = inflict(&mut self.rng, &disk, &name, harm) else { return };
+        let Some(offset) = inflict(&mut self.rng, &disk, &name, harm) else { return };
         // Half of the time, also delete the spare copy of the sync point. While that copy exists,
         // nothing is lost.
         if name == "mark" && self.rng.one_in(2) {
@@ -112,8 +113,8 @@ impl World {
         }
         let server = self.server(id);
         server.disk_fault = Some(DiskFault::Damaged(harm));
-        server.flipped = true;
-        self.note(|| format!("{harm:?} in {name} of {id} at {where_to}"));
+        server.was_damaged = true;
+        self.note(|| format!("{harm:?} in {name} of {id} at {offset}"));
     }
 
     /// Kills a server that has replaced votes and acknowledged the new ones, and undoes that write,
@@ -121,7 +122,7 @@ impl World {
     pub(crate) fn lose_write(&mut self, id: NodeId) {
         if self.can_spare(id) {
             self.stop(id, StopCause::ProcessDies);
-            self.harm_last(id, Damage::LostOverwrite);
+            self.damage_last_segment(id, FileDamage::LostOverwrite);
         }
     }
 
@@ -130,12 +131,12 @@ impl World {
         if self.can_spare(id) && self.servers[&id].disk_fault.is_none() {
             self.stop(id, StopCause::PowerFails);
             let harm = pick(&mut self.rng, AFTER_POWER);
-            self.harm_last(id, harm);
+            self.damage_last_segment(id, harm);
         }
     }
 
     /// Damages the last segment that contains records.
-    fn harm_last(&mut self, id: NodeId, harm: Damage) {
+    fn damage_last_segment(&mut self, id: NodeId, harm: FileDamage) {
         let server = &self.servers[&id];
         let disk = server.disk.inner.clone();
         let names = disk.list().expect("a memory disk lists its files").into_iter();
@@ -146,13 +147,13 @@ impl World {
         }
         let server = self.server(id);
         server.disk_fault = Some(DiskFault::Damaged(harm));
-        server.flipped = true;
+        server.was_damaged = true;
         self.note(|| format!("{harm:?} in {name} of {id}, its last segment"));
     }
 
     /// Damages a decided value on the disk of a running server, just when a lagging peer is about
     /// to request that value. Does so only if another server has the value as well.
-    pub(crate) fn spoil_wanted(&mut self) {
+    pub(crate) fn damage_wanted_value(&mut self) {
         let topology = self.options.topology;
         let decided = |id: &NodeId| Some(self.servers[id].running.as_ref()?.shard.replica().decided());
         let wanted =
@@ -167,10 +168,10 @@ impl World {
             });
         let Some((id, slot)) = wanted.filter(|(id, _)| self.can_spare(*id)) else { return };
         let disk = self.servers[&id].disk.inner.clone();
-        let mut place = None;
+        let mut location = None;
         let seen = survey(&disk, |seen| {
             if seen.slot == slot && matches!(seen.kind, "accept" | "learn") && !seen.payload.is_empty() {
-                place = Some((
+                location = Some((
                     format!("wal-{:08}.seg", seen.segment),
                     seen.offset as usize + RECORD_HEADER_BYTES,
                 ));
@@ -179,13 +180,13 @@ impl World {
         if seen.is_err() {
             return;
         }
-        let Some((name, at)) = place else { return };
+        let Some((name, at)) = location else { return };
         let Some(mut content) = disk.contents(&name) else { return };
         content[at] ^= 1;
         disk.overwrite(&name, content);
         let server = self.server(id);
-        server.disk_fault = Some(DiskFault::Damaged(Damage::Bit));
-        server.flipped = true;
+        server.disk_fault = Some(DiskFault::Damaged(FileDamage::Bit));
+        server.was_damaged = true;
         self.note(|| {
             format!("the value of slot {slot}, which another server needs, is damaged in {name} of {id}")
         });
@@ -193,42 +194,42 @@ impl World {
 }
 
 /// Damages a file unless it is empty, and returns the offset of the damage.
-pub(crate) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: Damage) -> Option<u64> {
+pub(crate) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: FileDamage) -> Option<u64> {
     let mut content = disk.contents(name)?;
     let written = content.iter().rposition(|byte| *byte != 0)? as u64 + 1;
     // Half of the damage hits the latest writes.
     let last = if rng.one_in(2) { written.min(600) } else { written };
     let at = written - 1 - rng.below(last);
     match harm {
-        Damage::Bit => content[at as usize] ^= 1 << rng.below(8),
-        Damage::Noise => {
+        FileDamage::Bit => content[at as usize] ^= 1 << rng.below(8),
+        FileDamage::Noise => {
             let end = (at + 1 + rng.below(64)).min(written);
             for byte in &mut content[at as usize..end as usize] {
                 *byte ^= rng.below(255) as u8 + 1;
             }
         }
-        Damage::Sector => {
-            disk.ruin(name, at);
+        FileDamage::Sector => {
+            disk.make_unreadable(name, at);
             return Some(at);
         }
-        Damage::Cut => content.truncate(at as usize),
-        Damage::Gone => {
+        FileDamage::Cut => content.truncate(at as usize),
+        FileDamage::Gone => {
             disk.take_away(name);
             return Some(0);
         }
-        Damage::LostWrite | Damage::LostOverwrite | Damage::Misdirected => {
+        FileDamage::LostWrite | FileDamage::LostOverwrite | FileDamage::Misdirected => {
             let groups = groups(disk, name)?;
             let last = match harm {
-                Damage::LostOverwrite => 1,
+                FileDamage::LostOverwrite => 1,
                 _ if rng.one_in(2) => groups.len().min(4),
                 _ => groups.len(),
             };
             let (from, to) = groups[groups.len() - 1 - rng.below(last as u64) as usize];
             let group = content[from..to].to_vec();
             content[from..to].fill(0);
-            if harm == Damage::Misdirected {
-                let places = (content.len() - group.len()) as u64 / 8 + 1;
-                let target = rng.below(places) as usize * 8;
+            if harm == FileDamage::Misdirected {
+                let offsets = (content.len() - group.len()) as u64 / 8 + 1;
+                let target = rng.below(offsets) as usize * 8;
                 if target == from {
                     return None;
                 }

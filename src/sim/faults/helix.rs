@@ -3,7 +3,7 @@
 
 use crate::base::types::{NodeId, ShardId, Slot};
 use crate::sim::coverage::Seen;
-use crate::sim::faults::damage::Damage;
+use crate::sim::faults::damage::FileDamage;
 use crate::sim::faults::damage::RECORD_HEADER_BYTES;
 use crate::sim::faults::power::StopCause;
 use crate::sim::world::World;
@@ -19,11 +19,11 @@ impl World {
     /// server is unavailable, because recovery would be impossible.
     pub(crate) fn helix(&mut self, shard: ShardId) {
         let members: Vec<NodeId> = self.options.roster().servers_of(shard).collect();
-        let sound = |id: &NodeId| {
+        let is_healthy = |id: &NodeId| {
             let server = &self.servers[id];
             server.is_up() && !server.is_gone() && !server.disk.inner.is_bounded()
         };
-        if members.len() < 3 || !members.iter().all(sound) {
+        if members.len() < 3 || !members.iter().all(is_healthy) {
             return;
         }
         self.note(|| {
@@ -33,7 +33,7 @@ impl World {
         });
         for (strand, id) in (0..).zip(&members) {
             self.stop(*id, StopCause::ProcessDies);
-            self.spoil(*id, strand, members.len() as u64);
+            self.damage_strand(*id, strand, members.len() as u64);
         }
         let mut lost = 0;
         for id in &members {
@@ -44,14 +44,14 @@ impl World {
                     "W2: {id} does not start although every value is intact somewhere"
                 );
             }
-            lost += usize::from(self.servers[id].healing);
+            lost += usize::from(self.servers[id].is_repairing);
         }
         self.coverage.see_if(lost >= self.options.roster().majority(), Seen::Helix);
     }
 
     /// Damages some records whose slot modulo `strands` is `strand`. It damages the value, or
     /// sometimes the whole record if that puts no vote in doubt.
-    fn spoil(&mut self, id: NodeId, strand: u64, strands: u64) {
+    fn damage_strand(&mut self, id: NodeId, strand: u64, strands: u64) {
         let disk = self.servers[&id].disk.inner.clone();
         let mut spots = Vec::new();
         let mut decided = Slot::ZERO;
@@ -74,23 +74,24 @@ impl World {
         }
         // After earlier damage, the server assumes a later position than the one that it had
         // reached.
-        let bounded = !self.servers[&id].flipped;
+        let bounded = !self.servers[&id].was_damaged;
         for _ in 0..1 + self.rng.below(SPOTS) {
             let (top, segment, at, len) = spots[self.rng.below(spots.len() as u64) as usize];
             // A lost record puts as many votes in doubt as its bytes could have held, starting at
             // the position that the server had reached, unless all of those slots are known to be
             // decided.
             let votes = (RECORD_HEADER_BYTES + len).div_ceil(RECORD_HEADER_BYTES) as u64 * 2 * SPOTS;
-            let whole = bounded && top.is_some_and(|top| top.0 + votes <= decided.0) && self.rng.one_in(2);
-            let at = if whole { at + 8 } else { at + RECORD_HEADER_BYTES + len / 2 };
+            let hits_header =
+                bounded && top.is_some_and(|top| top.0 + votes <= decided.0) && self.rng.one_in(2);
+            let at = if hits_header { at + 8 } else { at + RECORD_HEADER_BYTES + len / 2 };
             let name = format!("wal-{segment:08}.seg");
             let Some(mut bytes) = disk.contents(&name) else { continue };
-            bytes[at] ^= if whole { 0xff } else { 1 << self.rng.below(8) };
+            bytes[at] ^= if hits_header { 0xff } else { 1 << self.rng.below(8) };
             disk.overwrite(&name, bytes);
             self.note(|| format!("{name} of {id} is damaged at offset {at}"));
         }
         let server = self.server(id);
-        server.disk_fault = Some(DiskFault::Damaged(Damage::Bit));
-        server.flipped = true;
+        server.disk_fault = Some(DiskFault::Damaged(FileDamage::Bit));
+        server.was_damaged = true;
     }
 }

@@ -7,8 +7,8 @@
 //! instead.
 
 use crate::base::types::{NodeId, Slot};
-use crate::shard::witness::{Condition, DiskMark, Witness};
-use crate::sim::checks::promises::Told;
+use crate::shard::witness::{DiskMark, RollbackCondition, Witness};
+use crate::sim::checks::promises::SentPromises;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::power::StopCause;
 use crate::sim::world::World;
@@ -16,19 +16,19 @@ use crate::sim::world::disk::SimDisk;
 use crate::wal::MemDisk;
 
 /// A copy of a server's disk.
-pub struct Image {
+pub struct DiskImage {
     disk: MemDisk,
     mark: DiskMark,
-    told: Told,
-    flipped: bool,
+    sent_promises: SentPromises,
+    was_damaged: bool,
 }
 
 /// A disk that was restored from an old image, and that its server has not recognised as stale yet.
 #[derive(Clone, Copy)]
-pub struct Rollback {
+pub struct UndetectedRollback {
     witness: NodeId,
     /// The number of times that the witness's disk had been replaced.
-    disks: u64,
+    disk_replacements: u64,
     /// The state of the restored disk that the witness remembers.
     seen: DiskMark,
 }
@@ -41,28 +41,33 @@ impl World {
     /// Copies the disk of a running server, with its unsynced writes.
     pub(crate) fn take_image(&mut self, id: NodeId) {
         let server = &self.servers[&id];
-        let Some(witness) = self.witness(id).filter(|witness| !witness.stands_aside()) else { return };
+        let Some(witness) = self.witness(id).filter(|witness| !witness.requires_suspension()) else { return };
         if server.is_gone() {
             return;
         }
         let Some(running) = &server.running else { return };
         let mark = DiskMark { synced: running.wal.synced_bytes(), ..witness.disk() };
         let disk = server.disk.inner.copy();
-        let told = server.told.clone();
-        self.server(id).image = Some(Image { disk, mark, told, flipped: server.flipped });
+        let sent_promises = server.sent_promises.clone();
+        self.server(id).image =
+            Some(DiskImage { disk, mark, sent_promises, was_damaged: server.was_damaged });
         self.note(|| format!("an image of the disk of {id} is taken"));
     }
 
     /// Restarts a server from its image, if some witness has stored a later mark of that disk.
     pub(crate) fn roll_back(&mut self, id: NodeId) {
-        let Some(Image { mark, .. }) = &self.servers[&id].image else { return };
+        let Some(DiskImage { mark, .. }) = &self.servers[&id].image else { return };
         let evidence = |witness: NodeId| {
             let mut disks = self.witness(witness)?.stored().disks_of(id).iter().copied();
             let seen =
                 disks.find(|seen| seen.incarnation == mark.incarnation && seen.synced > mark.synced)?;
-            Some(Rollback { witness, disks: self.servers[&witness].disks, seen })
+            Some(UndetectedRollback {
+                witness,
+                disk_replacements: self.servers[&witness].disk_replacements,
+                seen,
+            })
         };
-        let all: Vec<Rollback> = self.options.roster().servers().filter_map(evidence).collect();
+        let all: Vec<UndetectedRollback> = self.options.roster().servers().filter_map(evidence).collect();
         if all.is_empty() {
             return;
         }
@@ -71,24 +76,24 @@ impl World {
             self.stop(id, StopCause::ProcessDies);
         }
         let server = self.server(id);
-        let Some(Image { disk, told, flipped, .. }) = server.image.take() else { return };
+        let Some(DiskImage { disk, sent_promises, was_damaged, .. }) = server.image.take() else { return };
         disk.kill();
         disk.set_capacity(None);
         server.swap_disk(SimDisk::default());
         server.disk.inner = disk;
-        server.told = told;
-        server.flipped = flipped;
-        server.disks += 1;
+        server.sent_promises = sent_promises;
+        server.was_damaged = was_damaged;
+        server.disk_replacements += 1;
         server.rollback = Some(rollback);
         self.checker.acceptances.forget(id, Slot::ZERO);
-        self.note(|| format!("the disk of {id} comes back from its image"));
+        self.note(|| format!("the disk of {id} is restored from its image"));
         self.start(id);
     }
 
     /// Keeps a stale disk within the fault model, by restarting its server or wiping the disk if
     /// necessary. Returns whether the server may take its next turn.
     pub(crate) fn awaits_witness(&mut self, id: NodeId) -> bool {
-        let (Some(Rollback { witness, disks, seen }), Some(own)) =
+        let (Some(UndetectedRollback { witness, disk_replacements, seen }), Some(own)) =
             (self.servers[&id].rollback, self.witness(id))
         else {
             return true;
@@ -96,7 +101,7 @@ impl World {
         if own.disk().incarnation != seen.incarnation {
             return true;
         }
-        if self.servers[&witness].disks != disks || !own.disk().is_behind(&[seen]) {
+        if self.servers[&witness].disk_replacements != disk_replacements || !own.disk().is_behind(&[seen]) {
             self.give_up_rollback(id);
         } else if own.rounds_left() == 1 {
             self.stop(id, StopCause::ProcessDies);
@@ -120,7 +125,7 @@ impl World {
 
     /// Checks that a server whose disk `witness` has exposed as stale really has a stale disk.
     pub(crate) fn check_exposure(&mut self, id: NodeId, witness: NodeId) {
-        assert!(self.servers[&id].rollback.is_some(), "W4: {witness} makes {id} give up a sound disk");
+        assert!(self.servers[&id].rollback.is_some(), "W4: {witness} makes {id} give up an intact disk");
         let topology = self.options.topology;
         let is_remote = !topology.roster().same_cluster(id, witness);
         self.coverage.see_if(is_remote, Seen::ExposedFromAfar);
@@ -128,22 +133,22 @@ impl World {
 
     /// Checks that a server refuses to take part with a stale disk, and that it raises no false
     /// alarm.
-    pub(crate) fn check_guard(&mut self, id: NodeId) {
+    pub(crate) fn check_rollback_detection(&mut self, id: NodeId) {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(shard) = server.running.as_ref().map(|running| &running.shard) else { return };
         let Some(witness) = shard.witness() else { return };
         assert!(!witness.is_foreign(), "W4: {id} takes its log for that of another founding");
-        assert!(
-            shard.condition() != Condition::LeadsBehind,
-            "W4: {id} takes its shard for one from the past"
-        );
-        let Some(Rollback { seen, .. }) = server.rollback else { return };
+        assert!(shard.condition() != RollbackCondition::LeadsBehind, "W4: {id} considers its shard stale");
+        let Some(UndetectedRollback { seen, .. }) = server.rollback else { return };
         if witness.stored().reincarnation().is_some_and(|stored| stored != seen.incarnation) {
             server.rollback = None;
             server.rejoining = true;
             self.coverage.see(Seen::RolledBack);
         } else {
-            assert!(witness.stands_aside(), "W4: {id} takes part with a disk that a witness knows to be old");
+            assert!(
+                witness.requires_suspension(),
+                "W4: {id} takes part with a disk that a witness knows to be old"
+            );
         }
         // The disk's votes must not be counted twice, under two incarnations.
         self.checker.acceptances.forget(id, Slot::ZERO);

@@ -11,9 +11,9 @@ use crate::base::hash::crc32c;
 use crate::base::types::{NodeId, ShardId, Slot};
 use crate::journal::Files;
 use crate::shard::Notice;
-use crate::sim::chaos::Run;
+use crate::sim::chaos::Simulation;
 use crate::sim::coverage::Seen;
-use crate::sim::faults::damage::{self, Damage};
+use crate::sim::faults::damage::{self, FileDamage};
 use crate::sim::world::World;
 use crate::sim::world::disk::{JOURNAL_HEADER_BYTES, journal_position};
 use crate::wal::{Disk, DiskFile, Kept, MemDisk};
@@ -29,7 +29,7 @@ const EVENT_BYTES: u64 = 1024;
 pub struct JournalFaults {
     pub(crate) has_occurred: bool,
     /// The start position and the damage of each damaged file that has not been fetched again.
-    damaged: Vec<(u64, Damage)>,
+    damaged: Vec<(u64, FileDamage)>,
     /// The ranges of positions that may be appended to a file after it has been damaged.
     doomed: Vec<Range<u64>>,
     /// The disks that the server had before.
@@ -83,7 +83,7 @@ fn first_gap(mut parts: Vec<Range<u64>>, range: Range<u64>) -> Option<u64> {
     (covered_to < range.end).then_some(covered_to)
 }
 
-impl Run {
+impl Simulation {
     pub(crate) fn harm_journals(&mut self) {
         if self.plan.swarm.keeper_stall > 0 && self.chance(self.plan.swarm.keeper_stall) {
             let id = self.any_server();
@@ -167,7 +167,7 @@ impl World {
         }
     }
 
-    fn damage_file(&mut self, id: NodeId, name: &str) -> Option<Damage> {
+    fn damage_file(&mut self, id: NodeId, name: &str) -> Option<FileDamage> {
         let harm = damage::pick(&mut self.rng, damage::ANY);
         let at = damage::inflict(&mut self.rng, &self.servers[&id].disk.inner, name, harm)?;
         self.server(id).journal_faults.has_occurred = true;
@@ -183,7 +183,7 @@ impl World {
                 // A power failure may tear the events that precede a snapshot installed from a
                 // peer.
                 let is_caused = server.journal_faults.has_occurred || server.was_sent_snapshot;
-                assert!(is_caused, "J1: {id} reports damage on a sound disk: {text}");
+                assert!(is_caused, "J1: {id} reports damage on an intact disk: {text}");
                 self.coverage.see_if(matches!(notice, Notice::IndexDamaged(_)), Seen::IndexDamaged);
             }
             Notice::Fetched { start, end, .. } => {
@@ -191,9 +191,9 @@ impl World {
                 let damaged = &mut server.journal_faults.damaged;
                 for (_, harm) in damaged.extract_if(.., |(position, _)| (*start..*end).contains(position)) {
                     self.coverage.see(match harm {
-                        Damage::Sector => Seen::RepairedSector,
-                        Damage::Cut => Seen::RepairedCut,
-                        Damage::Gone => Seen::RepairedGone,
+                        FileDamage::Sector => Seen::RepairedSector,
+                        FileDamage::Cut => Seen::RepairedCut,
+                        FileDamage::Gone => Seen::RepairedGone,
                         _ => Seen::RepairedBytes,
                     });
                 }
@@ -208,7 +208,8 @@ impl World {
         let server = &self.servers[&id];
         let shard = self.options.roster().shard_of(id);
         let end = self.checker.journal_end(shard, snapshot);
-        if end > 0 && !server.was_sent_snapshot && !server.flipped && !server.journal_faults.has_occurred {
+        if end > 0 && !server.was_sent_snapshot && !server.was_damaged && !server.journal_faults.has_occurred
+        {
             let gap = first_gap(durable_parts(&server.disk.inner, self.checker.journal(shard)), 0..end);
             assert_eq!(
                 gap, None,
@@ -228,7 +229,7 @@ impl World {
 
     /// Checks a server that has just begun to report its journal as complete, which makes the
     /// server ready (J2).
-    pub(crate) fn check_whole(&self, id: NodeId) {
+    pub(crate) fn check_complete_journal(&self, id: NodeId) {
         if !self.servers[&id].journal_faults.has_occurred {
             assert_eq!(self.unfinished_journal(id), None, "J2: {id} calls its journal whole");
         }
@@ -241,9 +242,9 @@ impl World {
         let roster = self.options.roster();
         let applied = |id| Some(self.servers[&id].running.as_ref()?.shard.bank().ledger().head().position);
         let up = roster.servers_of(shard).filter(|id| self.servers[id].is_up());
-        let whole = 0..up.filter_map(applied).max().unwrap_or_default();
+        let complete = 0..up.filter_map(applied).max().unwrap_or_default();
         let mut parts: Vec<_> = roster.servers_of(shard).flat_map(|id| self.present_parts(id)).collect();
-        if first_gap(parts.clone(), whole.clone()).is_none() {
+        if first_gap(parts.clone(), complete.clone()).is_none() {
             return true;
         }
         for server in roster.servers_of(shard).map(|id| &self.servers[&id]) {
@@ -251,7 +252,7 @@ impl World {
             parts.extend(disks.flat_map(|disk| intact_parts(disk, journal)));
             parts.extend(server.journal_faults.doomed.iter().cloned());
         }
-        assert_eq!(first_gap(parts, whole), None, "J2: no disk of {shard} has the event at this position");
+        assert_eq!(first_gap(parts, complete), None, "J2: no disk of {shard} has the event at this position");
         false
     }
 
@@ -261,7 +262,7 @@ impl World {
         let server = &self.servers[&id];
         let shard = &server.running_if_up()?.shard;
         let ledger = shard.bank().ledger();
-        if !shard.has_whole_journal() {
+        if !shard.has_complete_journal() {
             let progress = shard.journal_progress();
             let forgotten = ledger.forgotten();
             return Some(format!("J2: {id} has {progress:?}, and has forgotten the keys before {forgotten}"));

@@ -11,20 +11,20 @@ pub(crate) mod scenarios;
 pub(crate) mod wall_clocks;
 
 use crate::base::types::NodeId;
-use crate::sim::chaos::{Clogged, Run};
+use crate::sim::chaos::{Clogged, Simulation};
 use crate::sim::world::disk::OverwriteFault;
-use crate::sim::world::network::Place;
+use crate::sim::world::network::Endpoint;
 use crate::sim::world::server::Harm;
 
-impl Run {
-    pub(crate) fn harm(&mut self) {
+impl Simulation {
+    pub(crate) fn inject_faults(&mut self) {
         self.harm_servers();
         self.harm_disks();
         self.harm_clocks();
         self.harm_wall_clocks();
         self.harm_network();
         self.harm_coordinators();
-        self.harm_memories();
+        self.inject_memory_fault();
         self.use_images();
         self.upgrade();
         self.harm_journals();
@@ -55,7 +55,7 @@ impl Run {
                 self.world.crash(id);
             }
         }
-        self.harm_sender();
+        self.crash_snapshot_sender();
         if self.plan.swarm.leave > 0 && self.chance(self.plan.swarm.leave) {
             let id = if self.world.rng.one_in(2) { self.any_leader() } else { self.any_server() };
             self.world.leave(id);
@@ -75,13 +75,13 @@ impl Run {
                 let topology = self.world.options.topology;
                 let members = topology.roster().cluster_of(id);
                 let peers: Vec<NodeId> = members.filter(|peer| *peer != id).collect();
-                self.part(&[id], &peers);
+                self.cut_links(&[id], &peers);
             }
         }
     }
 
     /// Sometimes kills a server that is sending a snapshot.
-    fn harm_sender(&mut self) {
+    fn crash_snapshot_sender(&mut self) {
         let running = self.world.servers.values().filter_map(|server| server.running.as_ref());
         let Some(sender) = running.filter_map(|running| running.shard.receives_from()).next() else { return };
         if self.world.servers[&sender].running.is_some() && self.chance(100) {
@@ -115,8 +115,11 @@ impl Run {
         }
         // Damage a snapshot that was just installed, because the server's own log cannot rebuild
         // it.
-        let fresh =
-            self.world.servers.values_mut().find_map(|s| std::mem::take(&mut s.installed).then_some(s.id));
+        let fresh = self
+            .world
+            .servers
+            .values_mut()
+            .find_map(|s| std::mem::take(&mut s.has_just_installed).then_some(s.id));
         if let Some(id) = fresh
             && self.plan.swarm.damage > 0
             && self.world.can_spare(id)
@@ -124,7 +127,7 @@ impl Run {
             self.world.damage(id, &[".snap"]);
         }
         if self.plan.swarm.damage > 0 && self.chance(500) {
-            self.world.spoil_wanted();
+            self.world.damage_wanted_value();
         }
         if self.plan.swarm.damage > 0 && self.chance(self.plan.swarm.damage.div_ceil(4)) {
             let topology = self.world.options.topology;
@@ -148,10 +151,10 @@ impl Run {
         }
     }
 
-    fn harm_memories(&mut self) {
+    fn inject_memory_fault(&mut self) {
         if self.plan.swarm.mislead > 0 && self.chance(self.plan.swarm.mislead) {
             let id = self.any_server();
-            self.world.mislead(id);
+            self.world.restart_with_memory_fault(id);
         }
     }
 
@@ -186,9 +189,9 @@ impl Run {
     fn harm_clocks(&mut self) {
         if self.chance(self.plan.swarm.skew) {
             let rate = [500_000, 900_000, 999_000, 1_001_000, 1_100_000, 2_000_000][self.below(6) as usize];
-            match self.any_place() {
-                Place::Server(id) => self.world.skew(id, rate),
-                Place::Client(id) => {
+            match self.any_endpoint() {
+                Endpoint::Server(id) => self.world.skew(id, rate),
+                Endpoint::Client(id) => {
                     let now = self.world.now;
                     self.world.clients.entry(id).and_modify(|c| c.clock.run_at(now, rate));
                 }
@@ -210,7 +213,7 @@ impl Run {
             self.flapping = self.world.flapping_pair();
         }
         if self.chance(self.plan.swarm.rupture) {
-            self.world.rupture();
+            self.world.break_random_link();
         }
         if self.chance(self.plan.swarm.redeliver) {
             self.world.redeliver();
@@ -232,9 +235,9 @@ impl Run {
             }
         }
         if self.chance(self.plan.swarm.slow_network) {
-            let place = self.any_place();
+            let endpoint = self.any_endpoint();
             let by_us = 1_000 + self.below(400_000);
-            self.world.network.slow_down(place, by_us);
+            self.world.network.slow_down(endpoint, by_us);
         }
     }
 
@@ -256,10 +259,10 @@ impl Run {
         self.world.network.mend();
         self.flapping.clear();
         self.clogged = None;
-        self.give_up_plot();
+        self.abandon_scenario();
     }
 
-    pub(crate) fn relieve(&mut self) {
+    pub(crate) fn repair_faults(&mut self) {
         for id in self.world.options.roster().servers() {
             // A supervisor restarts servers that die again and again.
             let watched = self.plan.swarm.relapse > 100 && self.world.servers[&id].running.is_none();

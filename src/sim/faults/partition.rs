@@ -4,37 +4,37 @@
 use crate::base::types::NodeId;
 use crate::sim::coverage::Seen;
 use crate::sim::world::World;
-use crate::sim::world::network::Place;
+use crate::sim::world::network::Endpoint;
 
 impl World {
-    fn places(&self) -> Vec<Place> {
-        let mut places: Vec<Place> = self.servers.keys().map(|id| Place::Server(*id)).collect();
-        places.extend(self.clients.keys().chain(self.mailboxes.keys()).map(|id| Place::Client(*id)));
-        places
+    fn endpoints(&self) -> Vec<Endpoint> {
+        let mut endpoints: Vec<Endpoint> = self.servers.keys().map(|id| Endpoint::Server(*id)).collect();
+        endpoints.extend(self.clients.keys().chain(self.mailboxes.keys()).map(|id| Endpoint::Client(*id)));
+        endpoints
     }
 
     /// Cuts links in a random shape.
     pub fn partition(&mut self) {
-        let places = self.places();
-        let count = places.len();
+        let endpoints = self.endpoints();
+        let count = endpoints.len();
         let spare_clients = self.rng.one_in(2);
         // Half of all partitions affect only servers, so that clients can still reach an old
         // leader.
-        let spared = |place: &Place| matches!(place, Place::Client(_)) && spare_clients;
-        let lonely = self.rng.below(count as u64) as usize;
+        let spared = |endpoint: &Endpoint| matches!(endpoint, Endpoint::Client(_)) && spare_clients;
+        let isolated = self.rng.below(count as u64) as usize;
         let other = self.rng.below(count as u64) as usize;
-        let sides: Vec<bool> = places.iter().map(|_| self.rng.one_in(2)).collect();
+        let sides: Vec<bool> = endpoints.iter().map(|_| self.rng.one_in(2)).collect();
         let topology = self.options.topology;
         // Returns a server's shard and its position on that cluster's ring. Coordinators reach
         // every server.
-        let seat = |place: &Place| match place {
-            Place::Server(id) => {
+        let ring_position = |endpoint: &Endpoint| match endpoint {
+            Endpoint::Server(id) => {
                 let shard = topology.roster().shard_of(*id);
                 Some((shard, usize::from(id.0 - 1) % topology.roster().cluster_size()))
             }
-            Place::Client(_) => None,
+            Endpoint::Client(_) => None,
         };
-        let beside = |a: usize, b: usize| {
+        let are_neighbours = |a: usize, b: usize| {
             let size = topology.roster().cluster_size();
             // A ring of three servers cuts nothing, so three servers form a line.
             a.abs_diff(b) == 1 || size > 3 && a.abs_diff(b) == size - 1
@@ -49,18 +49,18 @@ impl World {
         ][self.rng.below(6) as usize];
         self.note(|| format!("partition: {}", shape.text()));
         self.hash.add(&("partition", self.now, shape as u32));
-        for (i, a) in places.iter().enumerate() {
-            for (j, b) in places.iter().enumerate() {
+        for (i, a) in endpoints.iter().enumerate() {
+            for (j, b) in endpoints.iter().enumerate() {
                 let cut = match shape {
                     Seen::CutHalves => sides[i] != sides[j],
-                    Seen::CutIsolated => (i == lonely) != (j == lonely),
-                    Seen::CutBridge => sides[i] != sides[j] && i != lonely && j != lonely,
-                    Seen::CutRing => match (seat(a), seat(b)) {
-                        (Some((s, x)), Some((t, y))) => s == t && !beside(x, y),
+                    Seen::CutIsolated => (i == isolated) != (j == isolated),
+                    Seen::CutBridge => sides[i] != sides[j] && i != isolated && j != isolated,
+                    Seen::CutRing => match (ring_position(a), ring_position(b)) {
+                        (Some((s, x)), Some((t, y))) => s == t && !are_neighbours(x, y),
                         _ => false,
                     },
-                    Seen::CutOneWay => i == lonely && sides[j],
-                    _ => (i, j) == (lonely, other) || (j, i) == (lonely, other),
+                    Seen::CutOneWay => i == isolated && sides[j],
+                    _ => (i, j) == (isolated, other) || (j, i) == (isolated, other),
                 };
                 if cut && i != j && !spared(a) && !spared(b) {
                     self.network.cut_as(*a, *b, shape);
@@ -70,12 +70,12 @@ impl World {
     }
 
     /// Returns, for each peer of server `id`, the link to the peer and the link from it.
-    fn links(&self, id: NodeId) -> impl Iterator<Item = [(Place, Place); 2]> + use<> {
+    fn links(&self, id: NodeId) -> impl Iterator<Item = [(Endpoint, Endpoint); 2]> + use<> {
         let topology = self.options.topology;
         let peers = topology.roster().peers_of(id);
         peers.map(move |peer| {
-            let me = Place::Server(id);
-            let peer = Place::Server(peer);
+            let me = Endpoint::Server(id);
+            let peer = Endpoint::Server(peer);
             [(me, peer), (peer, me)]
         })
     }
@@ -96,10 +96,10 @@ impl World {
     }
 
     /// Chooses a link that begins to fail and recover repeatedly, in one direction or both.
-    pub(crate) fn flapping_pair(&mut self) -> Vec<(Place, Place)> {
-        let places = self.places();
-        let a = places[self.rng.below(places.len() as u64) as usize];
-        let b = places[self.rng.below(places.len() as u64) as usize];
+    pub(crate) fn flapping_pair(&mut self) -> Vec<(Endpoint, Endpoint)> {
+        let endpoints = self.endpoints();
+        let a = endpoints[self.rng.below(endpoints.len() as u64) as usize];
+        let b = endpoints[self.rng.below(endpoints.len() as u64) as usize];
         if a == b {
             return Vec::new();
         }
@@ -108,11 +108,11 @@ impl World {
     }
 
     /// Breaks the connections between two random endpoints, at least one of which is a server.
-    pub(crate) fn rupture(&mut self) {
-        let places = self.places();
+    pub(crate) fn break_random_link(&mut self) {
+        let endpoints = self.endpoints();
         let servers = self.servers.len() as u64;
-        let a = places[self.rng.below(servers) as usize];
-        let b = places[self.rng.below(places.len() as u64) as usize];
+        let a = endpoints[self.rng.below(servers) as usize];
+        let b = endpoints[self.rng.below(endpoints.len() as u64) as usize];
         if a != b {
             self.note(|| format!("the connections between {a} and {b} break"));
             self.break_link(a, b);

@@ -7,20 +7,20 @@ use std::time::Duration;
 use crate::base::config::limits::WITNESS_REACH;
 use crate::base::types::{ClientId, NodeId, Origin, ShardId, Slot, Time};
 use crate::journal;
-use crate::runner::trace::What;
+use crate::runner::trace::TraceEventKind;
 use crate::shard::Input;
 use crate::shard::drive::{self, ServerConfig};
 use crate::sim::checks::acceptances::first_disk;
 use crate::sim::checks::checker::Observed;
-use crate::sim::checks::promises::Told;
+use crate::sim::checks::promises::SentPromises;
 use crate::sim::coverage::Seen;
 use crate::sim::world::disk::{FaultyLog, OverwriteFault, SimDisk, journal_position};
-use crate::sim::world::journal::Threads;
-use crate::sim::world::network::{Packet, Place};
-use crate::sim::world::schedule::Event;
-use crate::sim::world::server::{DiskFault, Harm, RemovedDisk, Running, Server};
+use crate::sim::world::journal::SimJournal;
+use crate::sim::world::network::{Endpoint, Packet};
+use crate::sim::world::schedule::WorldEvent;
+use crate::sim::world::server::{DiskFault, Harm, RemovedDisk, RunningServer, SimServer};
 use crate::sim::world::{Options, World};
-use crate::wal::{Expected, Identity, Kept, StorageError, Unsynced, Wal, survey};
+use crate::wal::{DirectoryIdentity, ExpectedIdentity, Kept, StorageError, Unsynced, Wal, survey};
 
 /// The way in which a server stops, which determines the fate of its unsynced writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,11 +34,11 @@ pub(crate) enum StopCause {
 }
 
 /// The observations made while a server started successfully.
-struct Start {
+struct StartReport {
     /// The log was damaged.
     damaged: bool,
     /// Some file, possibly only a snapshot, was reported as damaged.
-    named: bool,
+    reported_damage: bool,
     /// The server misread a value of its log.
     misled: bool,
 }
@@ -83,8 +83,8 @@ impl World {
     /// time.
     pub(crate) fn stop_leaving(&mut self) {
         let now = self.now;
-        let done = |server: &&Server| {
-            let left = server.running.as_ref().is_some_and(|r| r.shard.has_left(server.clock.local(now)));
+        let done = |server: &&SimServer| {
+            let left = server.running.as_ref().is_some_and(|r| r.shard.may_stop(server.clock.local(now)));
             server.leaves_by.is_some_and(|by| left && server.inbox.is_empty() || by <= now)
         };
         let all: Vec<NodeId> = self.servers.values().filter(done).map(|s| s.id).collect();
@@ -104,22 +104,22 @@ impl World {
         let tears = cause == StopCause::PowerFailsMidWrite;
         self.note(|| format!("{id} crashes"));
         self.hash.add(&("crash", self.now, id));
-        let mut dice = self.rng.clone();
+        let mut crash_rng = self.rng.clone();
         self.rng.next_u64();
         let lines = self.options.lines;
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         self.coverage.see_if(server.running.is_some(), Seen::Crashed);
         server.misreading.stopped();
         // The record of the admission of a new disk may be among the lost data.
-        server.rejoining = server.disks > 0;
-        server.healing = server.flipped;
+        server.rejoining = server.disk_replacements > 0;
+        server.is_repairing = server.was_damaged;
         server.power_lost = loses_power || server.power_lost && server.running.is_none();
         let writing = server.running.as_ref().is_some_and(|running| running.wal.has_work());
         self.coverage.see_if(writing, Seen::DiedWritingSnapshot);
         server.running = None;
-        server.record(self.now, What::Down);
+        server.record(self.now, TraceEventKind::Down);
         server.leaves_by = None;
-        server.failed = false;
+        server.is_unplugged = false;
         server.dies_before_release = false;
         server.overwriting = OverwriteFault::None;
         server.inbox.clear();
@@ -136,20 +136,20 @@ impl World {
                 // 0: the write is lost, 1: it is kept, 2: it is torn.
                 let fate = match (tears, lines) {
                     (true, _) => 2,
-                    (false, true) => dice.below(8).min(2),
-                    (false, false) => dice.below(3),
+                    (false, true) => crash_rng.below(8).min(2),
+                    (false, false) => crash_rng.below(3),
                 };
                 let (kept, situation) = match (fate, log) {
                     (0, _) => (Kept::Lost, Seen::PowerLost),
                     (1, _) => (Kept::Whole, Seen::PowerSpared),
                     (_, Some(len)) if lines || tears => {
                         // Either the writes up to some point are kept, or a random subset.
-                        let point = dice.below((len as u64 / 64 + 1).min(64));
-                        let in_order = dice.one_in(4) != tears;
-                        let mask = if in_order { (1 << point) - 1 } else { dice.next_u64() };
+                        let point = crash_rng.below((len as u64 / 64 + 1).min(64));
+                        let in_order = crash_rng.one_in(4) != tears;
+                        let mask = if in_order { (1 << point) - 1 } else { crash_rng.next_u64() };
                         (Kept::Lines(mask), Seen::PowerToreLines)
                     }
-                    _ => (Kept::Sectors(dice.next_u64()), Seen::PowerTore),
+                    _ => (Kept::Sectors(crash_rng.next_u64()), Seen::PowerTore),
                 };
                 coverage.see_if(matches!(unsynced, Unsynced::Write { .. }), situation);
                 let has_events =
@@ -160,17 +160,17 @@ impl World {
         } else {
             server.disk.inner.kill();
         }
-        self.events.cancel_turn(Place::Server(id));
+        self.events.cancel_turn(Endpoint::Server(id));
         for all in self.recoverers.values_mut() {
             all.remove(&id);
         }
         self.drop_clients(id);
-        self.drop_connections(Place::Server(id));
+        self.drop_connections(Endpoint::Server(id));
     }
 
     /// Closes the connections to server `id`, and lets their owners notice after a delay.
     fn drop_clients(&mut self, id: NodeId) {
-        let mut gone: BTreeSet<(ClientId, Place)> =
+        let mut gone: BTreeSet<(ClientId, Endpoint)> =
             std::mem::take(&mut self.server(id).clients).into_iter().collect();
         // This includes connections that are still being opened.
         gone.extend(self.connections.to(id));
@@ -179,20 +179,20 @@ impl World {
             // An unplugged cable transmits no reset, so a timeout of the operating system closes
             // the connection.
             if self.connections.falls_silent(owner, id, connection) {
-                self.schedule(at, Event::ConnectTimeout { owner, server: id, connection });
+                self.schedule(at, WorldEvent::ConnectTimeout { owner, server: id, connection });
             }
         }
     }
 
     /// Removes the connections that `owner` has opened. The servers at their ends notice after a
     /// delay.
-    pub(crate) fn drop_connections(&mut self, owner: Place) {
+    pub(crate) fn drop_connections(&mut self, owner: Endpoint) {
         for (server, connection) in self.connections.remove_all_of(owner) {
             let at = Time(self.now.0 + 1 + self.rng.below(20_000));
             let packet = Packet::Close(connection);
-            let to = Place::Server(server);
+            let to = Endpoint::Server(server);
             let packet = Box::new(packet);
-            self.schedule(at, Event::Arrive { from: owner, to, packet });
+            self.schedule(at, WorldEvent::Arrive { from: owner, to, packet });
         }
     }
 
@@ -209,15 +209,15 @@ impl World {
         assert!(server.running.is_none(), "{id} is already running");
         let local = server.clock.local(now);
         server.disk.inner.set_time(now.0);
-        let expected = Expected { cluster_id: Some(1), topology, server: id };
+        let expected = ExpectedIdentity { cluster_id: Some(1), topology, server: id };
         let misreads = server.misreading.take_request();
         let mut damaged = false;
-        let mut named = false;
+        let mut reported_damage = false;
         let mut misled = false;
         let started = Wal::open(server.disk.clone(), expected).and_then(|(mut wal, recovered)| {
             let is_snapshot = |text: &String| text.starts_with("snapshot-");
             damaged = !recovered.damaged.iter().all(is_snapshot);
-            named = !recovered.damaged.is_empty();
+            reported_damage = !recovered.damaged.is_empty();
             let coverage = &mut self.coverage;
             coverage.see_if(recovered.torn.is_some(), Seen::TornTailCut);
             coverage.see_if(recovered.snapshot.is_some(), Seen::StartedFromSnapshot);
@@ -227,35 +227,35 @@ impl World {
             coverage.see_if(!recovered.votes.is_empty(), Seen::Restarted);
             let misread_up_to = if misreads { recovered.decided } else { Slot::ZERO };
             let mut log = FaultyLog::for_start(&mut wal, misread_up_to);
-            let journal_held = journal::held(&server.disk).map_err(io("the journal", "read it"))?;
+            let journal_held = journal::contiguous_end(&server.disk).map_err(io("the journal", "read it"))?;
             let config = ServerConfig { server: id, topology, timeouts, limits, journal_held };
             let mut shard =
                 drive::restore(config, local, random, &mut log, recovered)?.with_roster(roster, local);
             misled = log.misreads();
             if is_witness {
-                shard = drive::watch(shard, random, &wal, WITNESS_REACH);
+                shard = drive::make_witness(shard, random, &wal, WITNESS_REACH);
             }
             let wal = wal.with_retention(retention).map_err(io("the log", "retire it"))?;
-            let journal = Threads::open(&server.disk, &shard).map_err(io("the journal", "open it"))?;
-            Ok(Running { shard, wal, journal })
+            let journal = SimJournal::open(&server.disk, &shard).map_err(io("the journal", "open it"))?;
+            Ok(RunningServer { shard, wal, journal })
         });
 
         match (started, server.disk_fault) {
             (Ok(_), Some(DiskFault::Wiped)) => panic!("W3: {id} starts from a wiped disk"),
             (Ok(running), _) => {
                 server.highest_level = limits.highest_level;
-                self.started(id, running, Start { damaged, named, misled });
+                self.started(id, running, StartReport { damaged, reported_damage, misled });
                 true
             }
             (Err(StorageError::NotFormatted), Some(DiskFault::Wiped)) => {
                 self.coverage.see(Seen::DiskWiped);
-                self.lose(id, "its disk was wiped");
+                self.mark_lost(id, "its disk was wiped");
                 false
             }
             (Err(e), Some(DiskFault::Damaged(harm))) if refuses(&e) => {
                 self.coverage.see(Seen::DiskDamaged);
                 self.coverage.see(harm.situation());
-                self.lose(id, &e.to_string());
+                self.mark_lost(id, &e.to_string());
                 false
             }
             (Err(StorageError::Io { source, .. }), _) => {
@@ -280,7 +280,7 @@ impl World {
                 let level = server.highest_level;
                 server.inbox.push(Input::Supports { server: id, level: own });
                 self.server(id).inbox.push(Input::Supports { server: peer, level });
-                self.wake(Place::Server(peer), self.now);
+                self.wake(Endpoint::Server(peer), self.now);
             }
         }
     }
@@ -291,11 +291,12 @@ impl World {
         if self.options.releases.new_timeouts().is_none() {
             return;
         }
-        let of = |(id, server): (&NodeId, &Server)| Some((*id, *server.running.as_ref()?.shard.timeouts()));
+        let of =
+            |(id, server): (&NodeId, &SimServer)| Some((*id, *server.running.as_ref()?.shard.timeouts()));
         let (ids, all): (Vec<NodeId>, Vec<_>) = self.servers.iter().filter_map(of).unzip();
         for id in ids {
             self.server(id).inbox.push(Input::Timeouts(all.clone()));
-            self.wake(Place::Server(id), self.now);
+            self.wake(Endpoint::Server(id), self.now);
         }
     }
 
@@ -306,46 +307,46 @@ impl World {
     }
 
     /// Checks a server that has started, and lets it run.
-    fn started(&mut self, id: NodeId, running: Running, start: Start) {
-        let Start { damaged, named, misled } = start;
+    fn started(&mut self, id: NodeId, running: RunningServer, start: StartReport) {
+        let StartReport { damaged, reported_damage, misled } = start;
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let disk_fault = server.disk_fault.take();
-        if named && let Some(DiskFault::Damaged(harm)) = disk_fault {
+        if reported_damage && let Some(DiskFault::Damaged(harm)) = disk_fault {
             self.coverage.see(harm.situation());
             // The power is never cut before damage is found, so the damage happened after the power
             // failure.
             self.coverage.see_if(server.power_lost, Seen::FoundAfterPower);
         }
         if damaged && let Some(slot) = vouched(&server.disk) {
-            server.told.forgive(running.shard.replica().promised(), slot);
+            server.sent_promises.excuse_lost_votes(running.shard.replica().promised(), slot);
             self.checker.acceptances.forget(id, slot);
         }
-        server.told.check(&running.shard);
+        server.sent_promises.check(&running.shard);
         let replica = running.shard.replica();
-        server.healing = replica.is_repairing();
+        server.is_repairing = replica.is_repairing();
         let promised = replica.promised();
         let decided = replica.decided();
         let last = running.wal.last_slot();
         let view = Observed { restored: true, durable: true, misled, disk_damaged: false };
         self.checker.observe(&running.shard, view, |slot| running.value(slot));
         server.misreading.started(misled);
-        self.coverage.see_if(misled, Seen::Misled);
+        self.coverage.see_if(misled, Seen::StartedWithWrongState);
         let copy = running.shard.bank().ledger().copy_status();
         self.coverage.see_if(copy.is_some_and(|copy| copy.next > 0), Seen::CopyRestarted);
         server.running = Some(running);
         if let Some(tap) = &mut server.tap {
             tap.restarted();
         }
-        server.record(self.now, What::Up);
+        server.record(self.now, TraceEventKind::Up);
         self.exchange_levels(id);
         self.exchange_timeouts();
         self.note(|| format!("{id} starts: promised {promised}, decided {decided}, log up to {last}"));
-        self.wake(Place::Server(id), self.now);
+        self.wake(Endpoint::Server(id), self.now);
     }
 
     /// Marks a server that refuses to start as permanently lost.
-    fn lose(&mut self, id: NodeId, why: &str) {
-        self.note(|| format!("{id} refuses to start for good: {why}"));
+    fn mark_lost(&mut self, id: NodeId, why: &str) {
+        self.note(|| format!("{id} permanently refuses to start: {why}"));
         self.server(id).lost = true;
     }
 
@@ -365,7 +366,7 @@ impl World {
         let shard = self.options.roster().shard_of(id);
         self.needs_founding(shard)
             && self.is_founded(shard)
-            && self.servers[&id].disks == 0
+            && self.servers[&id].disk_replacements == 0
             && !self.checker.acceptances.has_accepted((id, first_disk(id)), Slot(1))
     }
 
@@ -391,7 +392,7 @@ impl World {
         assert!(server.lost && server.running.is_none(), "only disks of servers that are lost are replaced");
         server.lost = false;
         server.disk_fault = None;
-        server.flipped = false;
+        server.was_damaged = false;
         self.insert_new_disk(id);
         self.start(id);
     }
@@ -400,7 +401,7 @@ impl World {
         // Half of the new disks are formatted by the server itself, when it starts with `--format`.
         // Before the founding entry is decided, all new disks are.
         let founded = self.is_founded(self.options.roster().shard_of(id));
-        let replaces = founded && (self.options.seed + self.servers[&id].disks).is_multiple_of(2);
+        let replaces = founded && (self.options.seed + self.servers[&id].disk_replacements).is_multiple_of(2);
         self.insert_disk(id, if replaces { Origin::Replacement } else { Origin::Provisional });
     }
 
@@ -409,11 +410,11 @@ impl World {
         let server = self.server(id);
         server.swap_disk(SimDisk::default());
         server.rejoining = true;
-        server.disks += 1;
+        server.disk_replacements += 1;
         // No promise has been sent with the new disk yet.
-        server.told = Told::default();
-        let incarnation = first_disk(id).0 | u128::from(server.disks) << 16;
-        let identity = Identity { cluster_id: 1, topology, server: id, incarnation, origin };
+        server.sent_promises = SentPromises::default();
+        let incarnation = first_disk(id).0 | u128::from(server.disk_replacements) << 16;
+        let identity = DirectoryIdentity { cluster_id: 1, topology, server: id, incarnation, origin };
         Wal::format(server.disk.clone(), identity, segment_bytes).expect("an empty disk");
         self.checker.acceptances.forget(id, Slot::ZERO);
         self.note(|| format!("{id} gets a new disk"));
@@ -426,16 +427,16 @@ impl World {
             self.stop(id, StopCause::ProcessDies);
         }
         let server = self.server(id);
-        assert!(!server.lost && server.disk_fault.is_none(), "the disk that is taken out is sound");
+        assert!(!server.lost && server.disk_fault.is_none(), "the disk that is taken out is intact");
         let disk = server.disk.clone();
-        let told = std::mem::take(&mut server.told);
-        let taken = RemovedDisk { disk, told, flipped: std::mem::take(&mut server.flipped) };
-        match server.other.replace(taken) {
+        let sent_promises = std::mem::take(&mut server.sent_promises);
+        let taken = RemovedDisk { disk, sent_promises, was_damaged: std::mem::take(&mut server.was_damaged) };
+        match server.removed_disk.replace(taken) {
             None => self.insert_new_disk(id),
-            Some(RemovedDisk { disk, told, flipped }) => {
+            Some(RemovedDisk { disk, sent_promises, was_damaged }) => {
                 server.swap_disk(disk);
-                server.told = told;
-                server.flipped = flipped;
+                server.sent_promises = sent_promises;
+                server.was_damaged = was_damaged;
                 server.rejoining = true;
                 self.checker.acceptances.forget(id, Slot::ZERO);
                 self.note(|| format!("{id} gets its other disk back"));
@@ -457,7 +458,7 @@ impl World {
     /// Restarts a server with a memory fault, which makes its state wrong from some slot on (P4).
     /// This affects only a minority of a cluster, and never a leader, because a leader with a wrong
     /// state gives wrong answers.
-    pub(crate) fn mislead(&mut self, id: NodeId) {
+    pub(crate) fn restart_with_memory_fault(&mut self, id: NodeId) {
         let topology = self.options.topology;
         let members = topology.roster().cluster_of(id);
         let wrong =
@@ -496,28 +497,28 @@ impl World {
         }
         self.note(|| format!("{id} fails"));
         self.drop_clients(id);
-        self.drop_connections(Place::Server(id));
+        self.drop_connections(Endpoint::Server(id));
         self.hash.add(&("fail", self.now, id));
         for all in self.recoverers.values_mut() {
             all.remove(&id);
         }
         let server = self.server(id);
-        server.failed = true;
+        server.is_unplugged = true;
         // The server's thread closes every connection, but its core receives only the input that it
         // has resumed.
         server.inbox = vec![Input::Resume];
-        self.servers[&id].record(self.now, What::Down);
-        self.events.cancel_turn(Place::Server(id));
+        self.servers[&id].record(self.now, TraceEventKind::Down);
+        self.events.cancel_turn(Endpoint::Server(id));
     }
 
     /// Undoes [`World::fail`].
     pub fn recover(&mut self, id: NodeId) {
-        if self.servers[&id].failed {
+        if self.servers[&id].is_unplugged {
             self.note(|| format!("{id} recovers"));
             self.coverage.see(Seen::CutOffAndBack);
-            self.server(id).failed = false;
-            self.servers[&id].record(self.now, What::Up);
-            self.wake(Place::Server(id), self.now);
+            self.server(id).is_unplugged = false;
+            self.servers[&id].record(self.now, TraceEventKind::Up);
+            self.wake(Endpoint::Server(id), self.now);
         }
     }
 
@@ -559,7 +560,7 @@ impl World {
         if rate > 1_000_000 {
             self.checker.timer_gains(id, self.longest_election());
         }
-        self.wake(Place::Server(id), now);
+        self.wake(Endpoint::Server(id), now);
     }
 
     /// Moves a server's clock by `by_us`, which is backwards if negative.
@@ -572,7 +573,7 @@ impl World {
         if by_us > 0 {
             self.checker.timer_gains(id, self.longest_election());
         }
-        self.wake(Place::Server(id), now);
+        self.wake(Endpoint::Server(id), now);
     }
 
     /// Arms a fault that stops a server later.

@@ -5,21 +5,21 @@
 use crate::bank::command;
 use crate::base::types::{NodeId, ShardId, Slot, Time};
 use crate::paxos::Replica;
-use crate::sim::chaos::Run;
+use crate::sim::chaos::Simulation;
 use crate::sim::coverage::Seen;
 use crate::sim::faults::power::StopCause;
 use crate::sim::world::disk::OverwriteFault;
-use crate::sim::world::network::Place;
+use crate::sim::world::network::Endpoint;
 use crate::sim::world::server::Harm;
 
 /// The speed of a clock that practically stands still, in millionths of the true speed.
 const FROZEN: u64 = 100;
 /// A scenario advances the simulation event by event for at most this long before the rest of the
 /// run continues.
-const MOMENT_US: u64 = 10_000;
+const STEP_LIMIT_US: u64 = 10_000;
 
 /// A scenario in progress. Each variant is one stage of a scenario.
-pub(crate) enum Plot {
+pub(crate) enum Scenario {
     /// W3: the servers in `unaware` receive nothing while `others` and the victim decide slots. At
     /// `until`, the victim loses its disk and `others` are cut off. `unaware` and the new disk then
     /// form a majority in which no server knows what was decided.
@@ -29,13 +29,13 @@ pub(crate) enum Plot {
     /// W3: the victim has sent a promise to a candidate, which has not received it yet, and has
     /// then lost its disk. The scenario waits until the new disk is admitted, at most until the
     /// given time.
-    Admission(Cast, Time),
+    Admission(OldPromiseRoles, Time),
     /// `late` knows that the new disk was admitted. It is cut off until the other servers have
     /// decided a slot with the new disk, and the victim does not know of that decision yet. Then
     /// the old promise arrives and, together with the promise of `late`, completes a majority.
-    Decide(Cast, Time),
+    Decide(OldPromiseRoles, Time),
     /// The candidate and `late` campaign in isolation until the given time.
-    Campaign(Cast, Time),
+    Campaign(OldPromiseRoles, Time),
     /// W2: in a cluster of three, `unaware` receives nothing while the leader and the victim decide
     /// slots. At `until`, the victim loses its votes.
     Doubt { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
@@ -52,7 +52,7 @@ pub(crate) enum Plot {
 /// The roles in the scenario of an old promise, which starts with [`Scenario::Admission`], in a
 /// cluster of five.
 #[derive(Clone, Copy)]
-pub(crate) struct Cast {
+pub(crate) struct OldPromiseRoles {
     leader: NodeId,
     ally: NodeId,
     victim: NodeId,
@@ -60,49 +60,49 @@ pub(crate) struct Cast {
     candidate: NodeId,
 }
 
-impl Run {
+impl Simulation {
     /// Takes the next step of the current scenario if it is due. Without a current scenario,
     /// sometimes begins one.
-    pub(crate) fn go_on_plotting(&mut self) {
+    pub(crate) fn advance_scenario(&mut self) {
         let now = self.world.now;
-        let Some(plot) = self.plot.take() else {
-            if self.plan.swarm.plot > 0 && self.chance(self.plan.swarm.plot) {
-                self.begin_plot();
+        let Some(scenario) = self.scenario.take() else {
+            if self.plan.swarm.scenario > 0 && self.chance(self.plan.swarm.scenario) {
+                self.begin_scenario();
             }
             return;
         };
-        self.plot = match plot {
-            Plot::NewDisk { victim, unaware, others, until } if until <= now => {
+        self.scenario = match scenario {
+            Scenario::NewDisk { victim, unaware, others, until } if until <= now => {
                 self.replace_disk_among(victim, unaware, others)
             }
-            Plot::Among { victim, unaware, others, until } if until <= now => {
-                self.join(&others, &unaware);
-                self.join(&others, &[victim]);
+            Scenario::Among { victim, unaware, others, until } if until <= now => {
+                self.restore_links(&others, &unaware);
+                self.restore_links(&others, &[victim]);
                 None
             }
-            Plot::Admission(cast, until) => self.await_admission(cast, until),
-            Plot::Decide(cast, until) => self.await_unheard_slot(cast, until),
-            Plot::Campaign(cast, until) if until <= now => {
-                self.end(cast);
+            Scenario::Admission(roles, until) => self.await_admission(roles, until),
+            Scenario::Decide(roles, until) => self.await_unheard_slot(roles, until),
+            Scenario::Campaign(roles, until) if until <= now => {
+                self.end_old_promise(roles);
                 None
             }
-            Plot::Doubt { leader, victim, unaware, until } if until <= now => {
+            Scenario::Doubt { leader, victim, unaware, until } if until <= now => {
                 self.begin_doubt(leader, victim, unaware)
             }
-            Plot::Doubters { leader, victim, unaware, until } if until <= now => {
-                self.join(&[leader], &[victim, unaware]);
+            Scenario::Doubters { leader, victim, unaware, until } if until <= now => {
+                self.restore_links(&[leader], &[victim, unaware]);
                 None
             }
-            Plot::Replaced { leader, victim, others, until } => {
-                let moment = Time(now.0 + MOMENT_US);
-                if self.run_while(moment, |run| !run.proposes_admission(leader, victim)) {
+            Scenario::Replaced { leader, victim, others, until } => {
+                let step_end = Time(now.0 + STEP_LIMIT_US);
+                if self.run_while(step_end, |run| !run.proposes_admission(leader, victim)) {
                     self.return_disk(leader, victim, others)
                 } else {
-                    (until > now).then_some(Plot::Replaced { leader, victim, others, until })
+                    (until > now).then_some(Scenario::Replaced { leader, victim, others, until })
                 }
             }
-            Plot::Returned { leader, others, until } if until <= now => {
-                self.join(&others, &[leader]);
+            Scenario::Returned { leader, others, until } if until <= now => {
+                self.restore_links(&others, &[leader]);
                 None
             }
             waits => Some(waits),
@@ -115,70 +115,71 @@ impl Run {
         victim: NodeId,
         unaware: Vec<NodeId>,
         others: Vec<NodeId>,
-    ) -> Option<Plot> {
+    ) -> Option<Scenario> {
         if !self.lose_disk(victim) {
-            self.join(&unaware, &others);
-            self.join(&unaware, &[victim]);
+            self.restore_links(&unaware, &others);
+            self.restore_links(&unaware, &[victim]);
             return None;
         }
-        self.part(&others, &[victim]);
-        self.join(&unaware, &[victim]);
+        self.cut_links(&others, &[victim]);
+        self.restore_links(&unaware, &[victim]);
         let until = self.soon(200_000, 1_500_000);
-        Some(Plot::Among { victim, unaware, others, until })
+        Some(Scenario::Among { victim, unaware, others, until })
     }
 
     /// Isolates `late` as soon as the victim's new disk is admitted.
-    fn await_admission(&mut self, cast: Cast, until: Time) -> Option<Plot> {
-        if self.replica(cast.victim).is_some_and(|r| r.votes()) {
-            self.part(&[cast.late], &[cast.leader, cast.ally, cast.victim]);
-            return Some(Plot::Decide(cast, self.soon(500_000, 1_000_000)));
+    fn await_admission(&mut self, roles: OldPromiseRoles, until: Time) -> Option<Scenario> {
+        if self.replica(roles.victim).is_some_and(|r| r.votes()) {
+            self.cut_links(&[roles.late], &[roles.leader, roles.ally, roles.victim]);
+            return Some(Scenario::Decide(roles, self.soon(500_000, 1_000_000)));
         }
         if until <= self.world.now {
-            self.end(cast);
+            self.end_old_promise(roles);
             return None;
         }
-        Some(Plot::Admission(cast, until))
+        Some(Scenario::Admission(roles, until))
     }
 
     /// Delivers the old promise as soon as the leader has decided a slot that neither `late` nor
     /// the victim knows to be decided.
-    fn await_unheard_slot(&mut self, cast: Cast, until: Time) -> Option<Plot> {
-        let Cast { leader, victim, late, candidate, .. } = cast;
+    fn await_unheard_slot(&mut self, roles: OldPromiseRoles, until: Time) -> Option<Scenario> {
+        let OldPromiseRoles { leader, victim, late, candidate, .. } = roles;
         let now = self.world.now;
-        let unheard = |run: &Run| {
+        let unheard = |run: &Simulation| {
             let decided = |id| run.replica(id).map(Replica::decided);
             let of = [leader, late, victim].map(decided);
             matches!(of, [Some(leader), Some(late), Some(victim)] if leader > late && leader > victim)
         };
-        if self.run_while(Time(now.0 + MOMENT_US), |run| !unheard(run)) {
-            self.part(&[leader], &[victim]);
+        if self.run_while(Time(now.0 + STEP_LIMIT_US), |run| !unheard(run)) {
+            self.cut_links(&[leader], &[victim]);
             self.world.skew(candidate, 1_000_000);
             self.world.release();
-            return Some(Plot::Campaign(cast, self.soon(200_000, 1_000_000)));
+            return Some(Scenario::Campaign(roles, self.soon(200_000, 1_000_000)));
         }
         if until <= now {
-            self.end(cast);
+            self.end_old_promise(roles);
             return None;
         }
-        Some(Plot::Decide(cast, until))
+        Some(Scenario::Decide(roles, until))
     }
 
     /// Abandons the current scenario. For the scenario of an old promise, also undoes its faults.
-    pub(crate) fn give_up_plot(&mut self) {
-        if let Some(Plot::Admission(cast, _) | Plot::Decide(cast, _) | Plot::Campaign(cast, _)) =
-            self.plot.take()
+    pub(crate) fn abandon_scenario(&mut self) {
+        if let Some(
+            Scenario::Admission(roles, _) | Scenario::Decide(roles, _) | Scenario::Campaign(roles, _),
+        ) = self.scenario.take()
         {
-            self.end(cast);
+            self.end_old_promise(roles);
         }
     }
 
-    fn end(&mut self, cast: Cast) {
-        let Cast { leader, ally, victim, late, candidate } = cast;
+    fn end_old_promise(&mut self, roles: OldPromiseRoles) {
+        let OldPromiseRoles { leader, ally, victim, late, candidate } = roles;
         self.world.release();
         self.world.skew(candidate, 1_000_000);
-        self.join(&[candidate], &[leader, ally, victim, late]);
-        self.join(&[late], &[leader, ally, victim]);
-        self.join(&[leader], &[victim]);
+        self.restore_links(&[candidate], &[leader, ally, victim, late]);
+        self.restore_links(&[late], &[leader, ally, victim]);
+        self.restore_links(&[leader], &[victim]);
     }
 
     /// W2: a leader votes for values that nobody else receives. When it has to overwrite these
@@ -189,12 +190,12 @@ impl Run {
         self.world.arm(leader, Harm::Overwriting(OverwriteFault::WriteIsLost));
     }
 
-    fn begin_plot(&mut self) {
+    fn begin_scenario(&mut self) {
         let leader = self.any_leader();
         let topology = self.world.options.topology;
         let mut others: Vec<NodeId> = topology.roster().peers_of(leader).collect();
-        let sound = |id: &NodeId| self.world.servers[id].is_up() && !self.world.servers[id].is_gone();
-        if others.len() < 2 || !sound(&leader) || !others.iter().all(sound) {
+        let is_healthy = |id: &NodeId| self.world.servers[id].is_up() && !self.world.servers[id].is_gone();
+        if others.len() < 2 || !is_healthy(&leader) || !others.iter().all(is_healthy) {
             return;
         }
         for i in 1..others.len() {
@@ -207,21 +208,22 @@ impl Run {
             // sync point may not reflect them.
             (1, _) => self.world.lose_segment(others[0]),
             (2..4, &[ally, victim, late, candidate]) => {
-                self.begin_old_promise(Cast { leader, ally, victim, late, candidate });
+                self.begin_old_promise(OldPromiseRoles { leader, ally, victim, late, candidate });
             }
             (7, &[victim, ..]) if self.world.servers[&leader].leads() && self.world.can_spare(victim) => {
-                self.world.note(|| format!("plot: the disk of {victim} will be believed lost, and return"));
+                self.world.note(|| format!("scenario: the disk of {victim} will seem lost, and return"));
                 self.world.exchange_disk(victim);
                 let others = others.split_off(1);
                 let until = self.soon(1_000_000, 3_000_000);
-                self.plot = Some(Plot::Replaced { leader, victim, others, until });
+                self.scenario = Some(Scenario::Replaced { leader, victim, others, until });
             }
             (4.., &[victim, unaware]) if self.world.servers[&leader].leads() => {
-                self.world
-                    .note(|| format!("plot: {unaware} receives nothing, and {victim} will lose its votes"));
-                self.part(&[unaware], &[leader, victim]);
+                self.world.note(|| {
+                    format!("scenario: {unaware} receives nothing, and {victim} will lose its votes")
+                });
+                self.cut_links(&[unaware], &[leader, victim]);
                 let until = self.soon(50_000, 300_000);
-                self.plot = Some(Plot::Doubt { leader, victim, unaware, until });
+                self.scenario = Some(Scenario::Doubt { leader, victim, unaware, until });
             }
             _ => self.isolate(leader, others),
         }
@@ -232,20 +234,20 @@ impl Run {
         let unaware = others.split_off(self.world.options.roster().majority() - 1);
         let victim = others[0];
         others[0] = leader;
-        self.world.note(|| format!("plot: {unaware:?} receive nothing, and {victim} will lose its disk"));
-        self.part(&unaware, &others);
-        self.part(&unaware, &[victim]);
+        self.world.note(|| format!("scenario: {unaware:?} receive nothing, and {victim} will lose its disk"));
+        self.cut_links(&unaware, &others);
+        self.cut_links(&unaware, &[victim]);
         let until = self.soon(50_000, 300_000);
-        self.plot = Some(Plot::NewDisk { victim, unaware, others, until });
+        self.scenario = Some(Scenario::NewDisk { victim, unaware, others, until });
     }
 
     /// Waits until a cluster that needs a founding entry (the first entry of a new bank) has a
     /// leader, before the other servers know of that entry. Then continues with `isolate` or
     /// `found_twice`.
-    pub(crate) fn plot_founding(&mut self) {
+    pub(crate) fn begin_founding_scenario(&mut self) {
         let roster = self.world.options.roster();
         let new: Vec<ShardId> = roster.shards().filter(|shard| self.world.needs_founding(*shard)).collect();
-        let leader = |run: &Run| {
+        let leader = |run: &Simulation| {
             let servers = new.iter().flat_map(|shard| roster.servers_of(*shard));
             servers.into_iter().find(|id| run.world.servers[id].leads())
         };
@@ -268,112 +270,113 @@ impl Run {
         let topology = self.world.options.topology;
         let shard = topology.roster().shard_of(victim);
         self.world
-            .note(|| format!("plot: the disk of {victim} will be believed lost, and {shard} founded twice"));
-        self.part(&[victim], &others);
+            .note(|| format!("scenario: the disk of {victim} will seem lost, and {shard} founded twice"));
+        self.cut_links(&[victim], &others);
         self.world.exchange_disk(victim);
-        self.join(&[victim], &others);
-        let leader = |run: &Run| topology.roster().servers_of(shard).find(|id| run.world.servers[id].leads());
+        self.restore_links(&[victim], &others);
+        let leader =
+            |run: &Simulation| topology.roster().servers_of(shard).find(|id| run.world.servers[id].leads());
         let end = Time(self.world.now.0 + 3_000_000);
         if !self.run_while(end, |run| leader(run).is_none()) {
             return;
         }
         others.sort_by_key(|id| Some(*id) != leader(self));
         let unaware = others.split_off(topology.roster().majority() - 1);
-        self.part(&unaware, &others);
-        self.part(&unaware, &[victim]);
+        self.cut_links(&unaware, &others);
+        self.cut_links(&unaware, &[victim]);
         let founded = self.run_while(end, |run| !run.world.is_founded(shard));
         if founded && self.world.servers[&victim].disk_fault.is_none() {
             self.world.exchange_disk(victim);
-            self.part(&others, &[victim]);
-            self.join(&unaware, &[victim]);
+            self.cut_links(&others, &[victim]);
+            self.restore_links(&unaware, &[victim]);
         }
         let until = self.soon(500_000, 1_500_000);
-        self.plot = Some(Plot::Among { victim, unaware, others, until });
+        self.scenario = Some(Scenario::Among { victim, unaware, others, until });
     }
 
     /// Briefly cuts the leader off from every server but its ally. The candidate requests promises
     /// in a higher ballot, which the leader does not see. Only the victim promises, and its message
     /// is held back.
-    fn begin_old_promise(&mut self, cast: Cast) {
-        let Cast { leader, ally, victim, late, candidate } = cast;
-        self.world.note(|| format!("plot: {victim} will give {candidate} a promise and lose its disk"));
-        self.part(&[candidate], &[leader, ally]);
-        self.part(&[leader], &[victim, late]);
-        self.part(&[victim], &[late]);
+    fn begin_old_promise(&mut self, roles: OldPromiseRoles) {
+        let OldPromiseRoles { leader, ally, victim, late, candidate } = roles;
+        self.world.note(|| format!("scenario: {victim} will give {candidate} a promise and lose its disk"));
+        self.cut_links(&[candidate], &[leader, ally]);
+        self.cut_links(&[leader], &[victim, late]);
+        self.cut_links(&[victim], &[late]);
         let election_us = self.world.options.timeouts.election().as_micros() as u64;
         for id in [victim, late, candidate] {
             self.world.jump(id, 3 * election_us as i64);
         }
         let end = Time(self.world.now.0 + election_us / 2);
         if self.run_while(end, |run| !run.has_promised(candidate, candidate)) {
-            self.world.hold(Place::Server(candidate), Place::Server(late));
-            self.world.hold(Place::Server(victim), Place::Server(candidate));
+            self.world.hold(Endpoint::Server(candidate), Endpoint::Server(late));
+            self.world.hold(Endpoint::Server(victim), Endpoint::Server(candidate));
             self.world.skew(candidate, FROZEN);
             // The promise must have left the server before its disk is lost.
-            let leaves = |run: &Run| {
+            let leaves = |run: &Simulation| {
                 run.has_promised(victim, candidate) && run.world.now >= run.world.servers[&victim].busy_until
             };
             if self.run_while(end, |run| !leaves(run)) && self.lose_disk(victim) {
-                self.join(&[leader], &[victim, late]);
-                self.join(&[victim], &[late]);
-                self.plot = Some(Plot::Admission(cast, self.soon(1_000_000, 3_000_000)));
+                self.restore_links(&[leader], &[victim, late]);
+                self.restore_links(&[victim], &[late]);
+                self.scenario = Some(Scenario::Admission(roles, self.soon(1_000_000, 3_000_000)));
                 return;
             }
         }
-        self.end(cast);
+        self.end_old_promise(roles);
     }
 
     /// The victim loses its latest writes. A candidate receives the votes from the old leader, and
     /// dies before it writes its own. The victim receives the new ballot, but not the values
     /// proposed in it.
-    fn begin_doubt(&mut self, leader: NodeId, victim: NodeId, unaware: NodeId) -> Option<Plot> {
-        self.join(&[unaware], &[leader, victim]);
+    fn begin_doubt(&mut self, leader: NodeId, victim: NodeId, unaware: NodeId) -> Option<Scenario> {
+        self.restore_links(&[unaware], &[leader, victim]);
         self.world.lose_segment(victim);
         if self.world.servers[&victim].running.is_some() {
             return None;
         }
-        self.part(&[leader], &[victim]);
+        self.cut_links(&[leader], &[victim]);
         self.world.start(victim);
         let election_us = self.world.options.timeouts.election().as_micros() as u64;
         self.world.jump(unaware, 3 * election_us as i64);
         let end = Time(self.world.now.0 + 2 * election_us);
-        let running = |run: &Run| run.world.servers[&unaware].running.is_some();
+        let running = |run: &Simulation| run.world.servers[&unaware].running.is_some();
         if self.run_while(end, |run| !run.has_promised(unaware, unaware)) {
-            self.world.hold(Place::Server(unaware), Place::Server(victim));
+            self.world.hold(Endpoint::Server(unaware), Endpoint::Server(victim));
             self.world.arm(unaware, Harm::Fuse(0));
             if self.run_while(end, running) {
-                self.world.note(|| format!("plot: {unaware} and {victim} are isolated"));
+                self.world.note(|| format!("scenario: {unaware} and {victim} are isolated"));
                 self.world.release_heartbeats();
-                self.part(&[leader], &[unaware]);
+                self.cut_links(&[leader], &[unaware]);
                 self.world.start(unaware);
                 let until = self.soon(300_000, 1_500_000);
-                return Some(Plot::Doubters { leader, victim, unaware, until });
+                return Some(Scenario::Doubters { leader, victim, unaware, until });
             }
             self.world.disarm(unaware);
         }
         self.world.release();
-        self.join(&[leader], &[victim]);
+        self.restore_links(&[leader], &[victim]);
         None
     }
 
     /// Returns the victim's old disk while its new one is about to be admitted. Meanwhile, the
     /// answers of all other servers do not reach the leader.
-    fn return_disk(&mut self, leader: NodeId, victim: NodeId, others: Vec<NodeId>) -> Option<Plot> {
+    fn return_disk(&mut self, leader: NodeId, victim: NodeId, others: Vec<NodeId>) -> Option<Scenario> {
         let server = &self.world.servers[&victim];
         if server.lost || server.disk_fault.is_some() {
             return None;
         }
         for other in &others {
-            self.world.network.cut(Place::Server(*other), Place::Server(leader));
+            self.world.network.cut(Endpoint::Server(*other), Endpoint::Server(leader));
         }
         self.world.exchange_disk(victim);
         self.world.coverage.see(Seen::OldDiskBack);
         for _ in 0..5 {
             if let Some(client) = self.any_client() {
-                self.ask(client);
+                self.submit_random(client);
             }
         }
-        Some(Plot::Returned { leader, others, until: self.soon(50_000, 500_000) })
+        Some(Scenario::Returned { leader, others, until: self.soon(50_000, 500_000) })
     }
 
     /// Whether `leader` has proposed to admit a new disk of `server`, and does not know yet that
@@ -381,7 +384,7 @@ impl Run {
     fn proposes_admission(&self, leader: NodeId, server: NodeId) -> bool {
         let Some(replica) = self.replica(leader).filter(|replica| replica.is_leader()) else { return false };
         let open = (replica.decided().0 + 1..).map_while(|slot| replica.entry(Slot(slot)));
-        open.flat_map(|(_, value)| command::rejoined(value)).any(|(named, _)| named == server)
+        open.flat_map(|(_, value)| command::rejoined(value)).any(|(admitted, _)| admitted == server)
     }
 
     /// The replica of a running server.
@@ -394,8 +397,9 @@ impl Run {
         self.replica(id).is_some_and(|r| r.promised().leader() == Some(candidate))
     }
 
-    /// Advances event by event while a condition holds. Returns false if it still holds at `end`.
-    fn run_while(&mut self, end: Time, holds: impl Fn(&Run) -> bool) -> bool {
+    /// Advances event by event while a condition holds. Returns false if it still holds at
+    /// `end_old_promise`.
+    fn run_while(&mut self, end: Time, holds: impl Fn(&Simulation) -> bool) -> bool {
         while holds(self) {
             if self.world.now >= end || !self.world.step() {
                 return false;
@@ -422,21 +426,21 @@ impl Run {
     }
 
     /// Cuts the links between two groups of servers.
-    pub(crate) fn part(&mut self, some: &[NodeId], others: &[NodeId]) {
+    pub(crate) fn cut_links(&mut self, some: &[NodeId], others: &[NodeId]) {
         for (a, b) in pairs(some, others) {
             self.world.network.cut(a, b);
         }
     }
 
     /// Restores the links between two groups of servers.
-    fn join(&mut self, some: &[NodeId], others: &[NodeId]) {
+    fn restore_links(&mut self, some: &[NodeId], others: &[NodeId]) {
         for (a, b) in pairs(some, others) {
             self.world.network.uncut(a, b);
         }
     }
 }
 
-fn pairs(some: &[NodeId], others: &[NodeId]) -> Vec<(Place, Place)> {
-    let there = some.iter().flat_map(|a| others.iter().map(|b| (Place::Server(*a), Place::Server(*b))));
+fn pairs(some: &[NodeId], others: &[NodeId]) -> Vec<(Endpoint, Endpoint)> {
+    let there = some.iter().flat_map(|a| others.iter().map(|b| (Endpoint::Server(*a), Endpoint::Server(*b))));
     there.flat_map(|(a, b)| [(a, b), (b, a)]).collect()
 }

@@ -6,10 +6,10 @@ use crate::base::config::Roster;
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId, Time};
 use crate::shard::Input;
-use crate::sim::chaos::Run;
+use crate::sim::chaos::Simulation;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::sim::world::clock::Clock;
+use crate::sim::world::clock::SimClock;
 
 /// The time on a correct clock when a run begins: 2027-01-01, in microseconds since 1970.
 pub(crate) const EPOCH_US: u64 = 1_798_761_600_000_000;
@@ -47,7 +47,7 @@ impl World {
     /// Sets the wall clock of a server `ahead_us` ahead of the true time. A server has no wall
     /// clock before this call, and named accounts need the wall clocks of a majority.
     pub fn set_wall_clock(&mut self, id: NodeId, ahead_us: i64) {
-        self.server(id).wall_clock = Some(Clock::new(Time(EPOCH_US.saturating_add_signed(ahead_us))));
+        self.server(id).wall_clock = Some(SimClock::new(Time(EPOCH_US.saturating_add_signed(ahead_us))));
     }
 
     /// The time on the wall clock of a server, in nanoseconds since 1970.
@@ -67,7 +67,7 @@ impl World {
     }
 }
 
-impl Run {
+impl Simulation {
     pub(crate) fn set_wall_clocks(&mut self) {
         for id in self.world.options.roster().servers() {
             self.reset_wall_clock(id);

@@ -3,47 +3,47 @@
 //! transaction.
 
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId};
-use crate::sim::chaos::Run;
+use crate::sim::chaos::Simulation;
 use crate::two_phase::Op;
 
 /// The number of latest transactions from which clients pick one to retry.
 const RECENT: u64 = 6;
 
-impl Run {
-    pub(crate) fn ask_by_name(&mut self, client: u32) {
+impl Simulation {
+    pub(crate) fn submit_with_client_id(&mut self, client: u32) {
         let sessions = self.world.opened.len() as u64;
         if sessions == 0 || self.world.rng.one_in(30) {
             self.world.submit(client, Op::Open);
             return;
         }
-        let known = self.named.len() as u64;
+        let known = self.with_client_ids.len() as u64;
         let recent = known.saturating_sub(1 + self.below(RECENT));
         let op = match (self.below(100), known) {
-            (0..40, 1..) => self.named[recent as usize].1.clone(),
+            (0..40, 1..) => self.with_client_ids[recent as usize].1.clone(),
             (40..48, 1..) => {
-                let id = self.named[recent as usize].0;
-                self.something_under(id)
+                let id = self.with_client_ids[recent as usize].0;
+                self.transaction_with_id(id)
             }
             (48..60, 1..) => {
-                let id = self.named[recent as usize].0;
+                let id = self.with_client_ids[recent as usize].0;
                 self.world.submit(client, Op::Lookup(id));
                 return;
             }
             _ => {
-                let id = self.new_name();
-                self.something_under(id)
+                let id = self.new_client_id();
+                self.transaction_with_id(id)
             }
         };
         if let Some(id) = op.id()
-            && !self.named.contains(&(id, op.clone()))
+            && !self.with_client_ids.contains(&(id, op.clone()))
         {
-            self.named.push((id, op.clone()));
+            self.with_client_ids.push((id, op.clone()));
         }
         self.world.submit(client, op);
     }
 
     /// Draws a transaction of one or several transfers with the id `id`.
-    fn something_under(&mut self, id: TxnId) -> Op {
+    fn transaction_with_id(&mut self, id: TxnId) -> Op {
         if !self.chance(self.plan.swarm.transactions) {
             return Op::WithClientId { id, transfer: self.some_transfer() };
         }
@@ -54,7 +54,7 @@ impl Run {
 
     /// Draws a new id. It is usually the next id of a recently opened session, and sometimes an id
     /// of a coordinator's session or of a session that does not exist.
-    fn new_name(&mut self) -> TxnId {
+    fn new_client_id(&mut self) -> TxnId {
         if self.world.rng.one_in(15) {
             let shard = ShardId(1 + self.below(u64::from(self.world.options.topology.clusters)) as u16);
             let number = if self.world.rng.one_in(3) { 1 << 40 } else { 1 + self.below(4) };
@@ -63,7 +63,7 @@ impl Run {
         let opened = &self.world.opened;
         let back = self.world.rng.below(opened.len().min(3) as u64) as usize;
         let session = opened[opened.len() - 1 - back];
-        let used = self.named.iter().filter(|(id, _)| id.session == session).map(|(id, _)| id.seq);
+        let used = self.with_client_ids.iter().filter(|(id, _)| id.session == session).map(|(id, _)| id.seq);
         TxnId { session, seq: used.max().unwrap_or(0) + 1 }
     }
 

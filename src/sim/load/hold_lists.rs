@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ledger::{HoldCursor, Reading, Stamp, Subject};
-use crate::sim::chaos::Run;
+use crate::sim::chaos::Simulation;
 use crate::sim::coverage::Seen;
 use crate::sim::load::readers::Ticket;
 use crate::sim::world::World;
@@ -13,7 +13,7 @@ use crate::sim::world::World;
 /// A listing in progress. Each reservation is identified by the stamp of its `HOLD`.
 pub(crate) struct HoldList {
     cursor: HoldCursor,
-    question: Option<Ticket>,
+    query: Option<Ticket>,
     listed: BTreeSet<Stamp>,
     open_at_start: BTreeSet<Stamp>,
     cuts_at_start: usize,
@@ -33,7 +33,7 @@ impl World {
     fn begin_hold_list(&self) -> HoldList {
         HoldList {
             cursor: HoldCursor::default(),
-            question: None,
+            query: None,
             listed: BTreeSet::new(),
             open_at_start: self.open_holds(),
             cuts_at_start: self.checker.map().cuts().len(),
@@ -48,21 +48,21 @@ impl World {
     }
 }
 
-impl Run {
+impl Simulation {
     /// Requests the next page from a random coordinator, or retries the last page if that has
     /// failed.
-    pub(crate) fn go_on_listing_holds(&mut self) {
+    pub(crate) fn continue_listing_holds(&mut self) {
         let is_waiting = self
             .hold_list
             .as_ref()
-            .and_then(|list| list.question)
+            .and_then(|list| list.query)
             .is_some_and(|ticket| self.world.is_open(ticket));
         if self.plan.splits.is_empty() || is_waiting || !self.chance(self.plan.swarm.queries) {
             return;
         }
         let Some(client) = self.any_client().filter(|id| !self.world.clients[id].paused) else { return };
         let mut list = self.hold_list.take().unwrap_or_else(|| self.world.begin_hold_list());
-        if let Some((_, Reading::List(page))) = list.question.and_then(|ticket| self.world.reading(ticket)) {
+        if let Some((_, Reading::List(page))) = list.query.and_then(|ticket| self.world.reading(ticket)) {
             for hold in &page.holds {
                 assert!(list.listed.insert(hold.stamp), "J8: a list of reservations has {hold:?} twice");
             }
@@ -70,7 +70,7 @@ impl Run {
             list.cursor.next = next;
         }
         let subject = Subject::Holds { cursor: list.cursor.clone(), count: 1 + self.below(2) as usize };
-        list.question = Some(self.world.submit_query(client, subject.into()));
+        list.query = Some(self.world.submit_query(client, subject.into()));
         self.hold_list = Some(list);
     }
 }

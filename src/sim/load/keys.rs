@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use crate::bank::command::{Intent, ShardTime, Ttl};
 use crate::bank::numbered::transaction;
 use crate::base::types::{AccountId, KeyText, Transfer, Transfers};
-use crate::sim::chaos::Run;
+use crate::sim::chaos::Simulation;
 use crate::two_phase::Op;
 
 /// The number of latest transactions from which clients pick one to retry.
@@ -34,15 +34,15 @@ fn with_key(account: AccountId, key: KeyText, transfers: Transfers, intent: Inte
     }
 }
 
-impl Run {
-    pub(crate) fn ask_by_key(&mut self, client: u32) {
+impl Simulation {
+    pub(crate) fn submit_with_key(&mut self, client: u32) {
         if self.world.clients[&client].paused {
             return;
         }
         let known = self.keyed.len() as u64;
         let recent = known.saturating_sub(1 + self.below(RECENT));
         let reuses_key = known > 0 && self.below(100) < 70;
-        let again = if reuses_key { self.ask_again(client, recent as usize) } else { None };
+        let again = if reuses_key { self.reuse_key(client, recent as usize) } else { None };
         if let Some(op) = again.or_else(|| self.new_keyed(client)) {
             self.world.submit(client, op);
         }
@@ -51,7 +51,7 @@ impl Run {
     /// Draws a further request with the key of `self.keyed[at]`: a retry, a cancellation, the next
     /// step of a reservation, or different transfers. Returns `None` if the shard may have
     /// forgotten the key, or `client` has already used one of the transfers.
-    fn ask_again(&mut self, client: u32, at: usize) -> Option<Op> {
+    fn reuse_key(&mut self, client: u32, at: usize) -> Option<Op> {
         let KeyedOp { account, key, transfers, since, clients, ttl_ms } = self.keyed.get_mut(at)?;
         if self.world.checker.shard_time(*account) >= *since + self.world.options.limits.key_ms {
             return None;
@@ -60,7 +60,7 @@ impl Run {
             // The checker must be able to distinguish these transfers from the client's other
             // transfers.
             for Transfer { from, to, amount } in transfers.iter() {
-                if !self.used.insert((client, from.0, to.0, *amount)) {
+                if !self.used_transfers.insert((client, from.0, to.0, *amount)) {
                     clients.remove(&client);
                     return None;
                 }
@@ -73,7 +73,7 @@ impl Run {
             return Some(Op::on_key(account, key, Intent::Cancel));
         }
         if let Some(ttl_ms) = *ttl_ms {
-            return Some(self.go_on(client, key, &other, ttl_ms));
+            return Some(self.continue_reservation(client, key, &other, ttl_ms));
         }
         if self.world.rng.one_in(10) {
             other[0].amount += self.plan.unit as i64 * 13;
@@ -83,10 +83,10 @@ impl Run {
 
     /// Draws the next request for a reservation: it reserves the money again, posts all or a part
     /// of it, or voids it. The transfers after the first one are part of the post.
-    fn go_on(&mut self, client: u32, key: KeyText, transfers: &[Transfer], ttl_ms: u64) -> Op {
+    fn continue_reservation(&mut self, client: u32, key: KeyText, transfers: &[Transfer], ttl_ms: u64) -> Op {
         let transfer = transfers[0];
         let part = Transfer { amount: 1 + transfer.amount / 2, ..transfer };
-        let mut is_new = || self.used.insert((client, part.from.0, part.to.0, part.amount));
+        let mut is_new = || self.used_transfers.insert((client, part.from.0, part.to.0, part.amount));
         let (intent, transfer) = match self.world.rng.below(100) {
             0..25 => (Intent::Hold(Ttl(ttl_ms)), transfer),
             25..40 if part.amount < transfer.amount && is_new() => (Intent::Post, part),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::base::config::rules::Feature;
 use crate::ledger::{Account, Amount, Direction, Kind, Limit, NamedTransfer, Request, State};
-use crate::sim::chaos::Run;
+use crate::sim::chaos::Simulation;
 use crate::sim::serializability::ledger::reversal_of;
 use crate::two_phase::Op;
 
@@ -41,21 +41,21 @@ fn account(holder: u64, currency: &str) -> Account {
     format!("h{holder}/{currency}").parse().expect("a valid name")
 }
 
-impl Run {
-    pub(crate) fn ask_ledger(&mut self, client: u32) {
+impl Simulation {
+    pub(crate) fn submit_to_ledger(&mut self, client: u32) {
         let currency = if self.world.rng.one_in(5) { "USD" } else { "EUR" };
         let account = self.any_named(currency);
         if self.chance(self.plan.swarm.queries) {
-            return self.ask_query(client, account);
+            return self.submit_random_query(client, account);
         }
         let is_open = self.world.checker.named_account(&account).is_some();
         let request = match self.below(100) {
             0..75 if !is_open => Request::open(&account, self.any_limit()),
-            share @ 0..25 => {
-                self.world.submit(client, Op::Account(if share < 3 { account.world() } else { account }));
+            roll @ 0..25 => {
+                self.world.submit(client, Op::Account(if roll < 3 { account.world() } else { account }));
                 return;
             }
-            25..42 => match self.come_back() {
+            25..42 => match self.revisit_request() {
                 Some(request) => return self.submit_request(client, request),
                 None => return,
             },
@@ -85,7 +85,7 @@ impl Run {
             request = request.replayed();
         }
         if request.check().is_ok() {
-            let op = self.labelled(request);
+            let op = self.next_submission(request);
             self.world.submit(client, op);
         }
     }
@@ -110,7 +110,7 @@ impl Run {
     }
 
     /// Returns the operation that submits `request`, with the next submission's number as its memo.
-    pub(crate) fn labelled(&mut self, request: Request) -> Op {
+    pub(crate) fn next_submission(&mut self, request: Request) -> Op {
         self.ledger.submissions += 1;
         Op::ledger(request.memo(&self.ledger.submissions.to_string()))
     }
@@ -123,9 +123,9 @@ impl Run {
     /// Draws one of the requests that have taken effect. Returns `None` if it has no key, or is a
     /// `VOID` that a replayed `POST` has replaced (L9).
     pub(crate) fn applied_request(&mut self) -> Option<Request> {
-        let place = self.below(self.world.checker.events.len() as u64) as usize;
+        let index = self.below(self.world.checker.events.len() as u64) as usize;
         let events = &self.world.checker.events;
-        let request = self.world.submitted(&events[place].request.memo)?;
+        let request = self.world.submitted(&events[index].request.memo)?;
         let is_its_post = |other: &Request| {
             (other.kind, &other.account, &other.key) == (Kind::Post, &request.account, &request.key)
         };
@@ -141,17 +141,17 @@ impl Run {
             let holder = self.new_holder(self.ledger.holders.len());
             self.ledger.holders.push(holder);
         }
-        let place = self.below(self.plan.holders) as usize;
-        let info = self.world.checker.named_account(&account(self.ledger.holders[place], currency));
+        let index = self.below(self.plan.holders) as usize;
+        let info = self.world.checker.named_account(&account(self.ledger.holders[index], currency));
         if info.is_some_and(|info| info.state == State::Closed) && self.world.rng.one_in(4) {
-            self.ledger.holders[place] = self.new_holder(place);
+            self.ledger.holders[index] = self.new_holder(index);
         }
-        account(self.ledger.holders[place], currency)
+        account(self.ledger.holders[index], currency)
     }
 
-    fn new_holder(&mut self, place: usize) -> u64 {
+    fn new_holder(&mut self, index: usize) -> u64 {
         let map = self.plan.final_map();
-        let home = map.owners().nth(place % map.owners().count());
+        let home = map.owners().nth(index % map.owners().count());
         loop {
             self.ledger.names += 1;
             if account(self.ledger.names, "EUR").home_in(&map) == home {
@@ -190,7 +190,7 @@ impl Run {
 
     /// Draws a request that refers to an earlier one: it retries that request, cancels its key,
     /// reuses the key for something else, or reverses a payment.
-    fn come_back(&mut self) -> Option<Request> {
+    fn revisit_request(&mut self) -> Option<Request> {
         let earlier = self.earlier_request()?;
         let account = &earlier.account;
         Some(match (self.below(10), &earlier.key) {

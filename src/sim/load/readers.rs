@@ -8,14 +8,14 @@ use crate::base::types::{NodeId, Reason, ShardId, Time};
 use crate::ledger::{
     Account, Filter, ListCursor, Query, Reading, Request, Selection, Stamp, Subject, Unread,
 };
-use crate::sim::chaos::{REST_LIMIT_US, Run};
+use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
 use crate::sim::world::World;
 use crate::two_phase::{Op, Outcome};
 
 /// The number of old requests that are retried at the end of a run.
-const LAST_REPETITIONS: usize = 4;
+const FINAL_RETRIES: usize = 4;
 
 /// Identifies a submitted query by its coordinator and its tag.
 pub(crate) type Ticket = (u32, u64);
@@ -58,7 +58,7 @@ impl World {
             other => panic!("J4: {other:?} is no answer to {query:?}"),
         };
         if let Ok(reading) = answer {
-            self.checker.told_reading(query, reading);
+            self.checker.check_settled(query, reading);
         }
         let is_before_cut =
             query.at().zip(self.checker.map().cuts().last()).is_some_and(|(at, cut)| at.nanos() < cut.nanos);
@@ -101,21 +101,23 @@ impl World {
 
     /// Whether a query is unanswered, and its coordinator is still running.
     pub(crate) fn is_open(&self, (client, tag): Ticket) -> bool {
-        self.clients.get(&client).is_some_and(|client| !client.paused && !client.asked[&tag].is_answered())
+        self.clients
+            .get(&client)
+            .is_some_and(|client| !client.paused && !client.submissions[&tag].is_answered())
     }
 
     pub(crate) fn reading(&self, (client, tag): Ticket) -> Option<(&Query, &Reading)> {
-        let asked = &self.clients.get(&client)?.asked[&tag];
-        let (Op::Query(query), Outcome::Read(answer)) = (&asked.op, asked.outcomes.last()?) else {
+        let submission = &self.clients.get(&client)?.submissions[&tag];
+        let (Op::Query(query), Outcome::Read(answer)) = (&submission.op, submission.outcomes.last()?) else {
             return None;
         };
         Some((query, answer.as_ref().as_ref().ok()?))
     }
 }
 
-impl Run {
+impl Simulation {
     /// Submits a query of a random kind, about `account` if the query needs one.
-    pub(crate) fn ask_query(&mut self, client: u32, account: Account) {
+    pub(crate) fn submit_random_query(&mut self, client: u32, account: Account) {
         let query = match self.below(20) {
             0..6 => Query::Statement { account, selection: self.any_selection() },
             6 => Subject::Reference { text: self.ledger.reference().into(), selection: self.any_selection() }
@@ -179,7 +181,7 @@ impl Run {
     }
 
     /// Lets the consumer and the paging reader send their next queries to a random coordinator.
-    pub(crate) fn go_on_reading(&mut self) {
+    pub(crate) fn continue_reading(&mut self) {
         if self.plan.swarm.queries == 0 || !self.chance(self.plan.swarm.queries) {
             return;
         }
@@ -214,30 +216,31 @@ impl Run {
         if self.world.checker.events.is_empty() {
             return;
         }
-        let whole: Vec<ShardId> = roster.shards().filter(|shard| self.world.has_every_part(*shard)).collect();
-        let servers = whole.iter().flat_map(|shard| roster.servers_of(*shard));
+        let complete: Vec<ShardId> =
+            roster.shards().filter(|shard| self.world.has_every_part(*shard)).collect();
+        let servers = complete.iter().flat_map(|shard| roster.servers_of(*shard));
         let servers: Vec<NodeId> = servers.filter(|id| self.world.servers[id].is_up()).collect();
         // The thread that writes a journal scans one file per second for damage.
         let files = servers.iter().map(|id| self.world.journal_files(*id)).max().unwrap_or_default();
-        let end = Time(self.world.now.0 + REST_LIMIT_US + 2 * files * 1_000_000);
+        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US + 2 * files * 1_000_000);
         while let Some(work) = servers.iter().find_map(|id| self.world.unfinished_journal(*id)) {
             assert!(self.world.now < end, "long after healing: {work}");
-            self.calm(250_000);
+            self.pass_time(250_000);
         }
         for id in &servers {
             self.world.check_seals(*id);
         }
         // A shard whose cluster has a server of an old release accepts no queries.
-        if whole.len() == roster.shards().count() && self.world.checker.has_named_accounts_everywhere() {
+        if complete.len() == roster.shards().count() && self.world.checker.has_named_accounts_everywhere() {
             self.read_everything();
         }
     }
 
     fn read_everything(&mut self) {
         let Some(client) = self.any_client() else { return };
-        for _ in 0..LAST_REPETITIONS {
+        for _ in 0..FINAL_RETRIES {
             let Some(request) = self.applied_request() else { continue };
-            self.insist("J3", client, |run| run.labelled(request.clone()));
+            self.retry_until_success("J3", client, |run| run.next_submission(request.clone()));
         }
         let accounts = self.world.checker.named_accounts().into_keys().map(|(_, account)| account);
         let accounts: BTreeSet<Account> = accounts.filter(|account| !account.is_world()).collect();
@@ -245,39 +248,39 @@ impl Run {
             accounts.into_iter().map(|account| Query::Statement { account, selection: Selection::ALL });
         let stream = Query::Stream { selection: self.unconsumed(), wait_ms: 0 };
         for query in statements.chain([Query::Books, stream]).map(Arc::new) {
-            self.insist("J4", client, |_| Op::Query(query.clone()));
+            self.retry_until_success("J4", client, |_| Op::Query(query.clone()));
         }
         self.check_idle(client);
     }
 
     /// Checks that a consumer that has read everything causes no write in any shard (J4).
     fn check_idle(&mut self, client: u32) {
-        let counts = |run: &Run| (run.world.checker.events.len(), run.world.checker.raises);
+        let counts = |run: &Simulation| (run.world.checker.events.len(), run.world.checker.raises);
         let last = self.world.checker.events.iter().map(|event| event.stamp).max().unwrap_or(Stamp::ZERO);
         let query = Arc::new(Query::Stream { selection: Selection::ALL.after(last), wait_ms: 100 });
         let (events, _) = counts(self);
         // The first query raises all shards to the same time.
-        self.insist("J4", client, |_| Op::Query(query.clone()));
+        self.retry_until_success("J4", client, |_| Op::Query(query.clone()));
         let (_, raises) = counts(self);
-        self.insist("J4", client, |_| Op::Query(query.clone()));
+        self.retry_until_success("J4", client, |_| Op::Query(query.clone()));
         let is_idle = counts(self).0 == events;
         assert!(!is_idle || counts(self).1 == raises, "J4: a consumer raises the time of an idle bank");
     }
 
     /// Retries an operation until it succeeds, because its first attempts may come across damage.
     /// Panics with the number `rule` after a timeout.
-    fn insist(&mut self, rule: &str, client: u32, mut op: impl FnMut(&mut Run) -> Op) {
-        let end = Time(self.world.now.0 + REST_LIMIT_US);
+    fn retry_until_success(&mut self, rule: &str, client: u32, mut op: impl FnMut(&mut Simulation) -> Op) {
+        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
         loop {
             let op = op(self);
-            match self.ask_and_wait(client, op.clone()).last() {
+            match self.submit_and_wait(client, op.clone()).last() {
                 Some(Outcome::Stamped(_)) => return,
                 Some(Outcome::Read(answer)) if answer.is_ok() => return,
                 // The bank may have no session left for this client.
                 Some(Outcome::Aborted(Reason::NoSession)) => return,
                 last => assert!(self.world.now < end, "{rule}: {op:?} gets {last:?} in a healthy world"),
             }
-            self.calm(200_000);
+            self.pass_time(200_000);
         }
     }
 }

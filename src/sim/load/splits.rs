@@ -7,19 +7,19 @@ use std::collections::BTreeMap;
 
 use crate::bank::command::SplitStep;
 use crate::bank::named::SplitStatus;
-use crate::bank::named::split_plan::{self, Next};
+use crate::bank::named::split_plan::{self, NextStep};
 use crate::base::config::rules::{Feature, LEVEL_OF_0_4};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::{NodeId, Reason, ShardId, Time};
 use crate::ledger::{Account, Limit, Request};
 use crate::shard::Input;
-use crate::sim::chaos::{REST_LIMIT_US, Run};
+use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
 use crate::sim::coverage::Seen;
 use crate::sim::faults::wall_clocks::WallFaults;
 use crate::sim::plan::Plan;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
-use crate::sim::world::network::Place;
+use crate::sim::world::network::Endpoint;
 use crate::two_phase::{Op, Outcome};
 
 /// Mixed into the seed. It is chosen so that no shard splits in the older seeds of `data/seeds.txt`
@@ -112,13 +112,13 @@ impl World {
     }
 
     /// Returns the next step of a split, according to the decided logs instead of a server's state.
-    fn true_next(&self, PlannedSplit { parent, child, .. }: PlannedSplit) -> Next {
+    fn true_next(&self, PlannedSplit { parent, child, .. }: PlannedSplit) -> NextStep {
         let statuses: Vec<_> = (1..=child.0).map(|shard| self.checker.split_status(ShardId(shard))).collect();
         split_plan::next(&statuses, parent, 0).unwrap_or_else(|e| panic!("G1: {parent} cannot split: {e}"))
     }
 }
 
-impl Run {
+impl Simulation {
     /// Returns the next split, unless some shard has rules without splits.
     fn pending_split(&self) -> Option<PlannedSplit> {
         if !Feature::Splits.is_in(self.world.checker.lowest_level()) {
@@ -127,7 +127,7 @@ impl Run {
         self.plan.splits.get(self.operator.finished).copied()
     }
 
-    pub(crate) fn go_on_splitting(&mut self) {
+    pub(crate) fn continue_splitting(&mut self) {
         if !self.operator.orders.is_empty() && self.chance(20) {
             let any = self.below(self.operator.orders.len() as u64) as usize;
             let (shard, step) = self.operator.orders[any];
@@ -151,18 +151,18 @@ impl Run {
         }
         let true_next = self.world.true_next(split);
         match split_plan::next(&statuses, split.parent, self.world.rng.next_u64()) {
-            Ok(Next::Propose(shard, step)) => {
+            Ok(NextStep::Propose(shard, step)) => {
                 if !self.operator.orders.contains(&(shard, step)) {
                     self.operator.orders.push((shard, step));
                 }
                 self.world.order_split(shard, step);
             }
-            Ok(Next::Done) => {
-                assert_eq!(true_next, Next::Done, "G4: the operator takes {split:?} for finished");
+            Ok(NextStep::Done) => {
+                assert_eq!(true_next, NextStep::Done, "G4: the operator takes {split:?} for finished");
                 self.operator.finished += 1;
             }
             // The decided states cause no error, so an error comes from a server that lags.
-            Ok(Next::Copying { .. } | Next::Finishing) | Err(_) => {}
+            Ok(NextStep::Copying { .. } | NextStep::Finishing) | Err(_) => {}
         }
     }
 
@@ -210,21 +210,21 @@ impl Run {
         for _ in 0..STEPS_WITH_LOAD {
             self.work_calmly();
         }
-        self.rest();
+        self.await_quiescence();
     }
 
     /// Drives `split` to its end. Returns false if faults have destroyed a part of a journal that
     /// the split needs.
     fn finish_split(&mut self, split: PlannedSplit) -> bool {
-        let end = Time(self.world.now.0 + REST_LIMIT_US);
+        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
         let finished = self.operator.finished;
         let mut steps = 0;
         while self.operator.finished == finished {
             if self.world.now >= end {
-                let is_whole =
+                let is_complete =
                     [split.parent, split.child].into_iter().all(|side| self.world.has_every_part(side));
                 assert!(
-                    !is_whole,
+                    !is_complete,
                     "G1: long after healing, {split:?} is at {:?}",
                     self.world.true_next(split)
                 );
@@ -234,7 +234,7 @@ impl Run {
             if steps < STEPS_WITH_LOAD {
                 self.work_calmly()
             } else {
-                self.calm(50_000)
+                self.pass_time(50_000)
             }
             steps += 1;
         }
@@ -253,16 +253,16 @@ impl Run {
         let client = self.world.add_client();
         let founders: Vec<NodeId> = self.world.options.topology.roster().servers().collect();
         for server in &founders {
-            self.world.network.cut(Place::Client(client), Place::Server(*server));
+            self.world.network.cut(Endpoint::Client(client), Endpoint::Server(*server));
         }
         let was_upgraded = Feature::AddedIssuers.is_in(self.world.checker.lowest_level());
         let is_written = self.open_calmly(client, &map, child, was_upgraded);
         self.world.coverage.see_if(is_written, Seen::WrittenWithoutFounders);
         for server in &founders {
-            self.world.network.uncut(Place::Client(client), Place::Server(*server));
+            self.world.network.uncut(Endpoint::Client(client), Endpoint::Server(*server));
         }
         self.await_calm_network();
-        self.ask_and_wait(client, Op::Confirm { anew: true });
+        self.submit_and_wait(client, Op::Confirm { anew: true });
         self.open_calmly(client, &map, ShardId(1), true);
     }
 
@@ -272,13 +272,13 @@ impl Run {
         let mut names = (0..).map(|n| format!("late{n}/EUR").parse::<Account>().expect("a valid name"));
         let account = names.find(|name| name.home_in(map) == Some(shard)).expect("the shard has buckets");
         let crashes = self.world.coverage.count(Seen::Crashed);
-        let op = self.labelled(Request::open(&account, Limit::ZERO));
+        let op = self.next_submission(Request::open(&account, Limit::ZERO));
         let tag = self.world.submit(client, op);
-        let end = Time(self.world.now.0 + REST_LIMIT_US);
-        while self.world.clients[&client].asked[&tag].outcomes.is_empty() && self.world.now < end {
-            self.calm(10_000);
+        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        while self.world.clients[&client].submissions[&tag].outcomes.is_empty() && self.world.now < end {
+            self.pass_time(10_000);
         }
-        let outcome = self.world.clients[&client].asked[&tag].outcomes.first();
+        let outcome = self.world.clients[&client].submissions[&tag].outcomes.first();
         let is_excused = matches!(outcome, Some(Outcome::Aborted(Reason::NoSession | Reason::StorageFull)))
             || self.world.coverage.count(Seen::Crashed) > crashes
             || !self.world.has_every_part(shard);
@@ -291,7 +291,7 @@ impl Run {
     }
 
     fn work_calmly(&mut self) {
-        self.calm(10_000);
+        self.pass_time(10_000);
         self.work();
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Reason, Transfer};
-use crate::sim::serializability::split::{Effect, Observation};
+use crate::sim::serializability::split::{Observation, TransferEffect};
 use crate::sim::serializability::{Call, Operation, Reply};
 
 #[derive(Default)]
-pub(crate) struct Claims {
-    pub effects: Vec<Effect>,
+pub(crate) struct TranscriptClaims {
+    pub effects: Vec<TransferEffect>,
     pub observations: Vec<Observation>,
 }
 
@@ -35,15 +35,18 @@ pub(crate) enum WrongReply {
 
 /// Returns the claims that an order of operations must satisfy. Fails with the index of an
 /// operation that is wrong whatever the balances were, and the reason.
-pub(crate) fn judge(topology: &Topology, operations: &[Operation]) -> Result<Claims, (usize, WrongReply)> {
-    let mut claims = Claims::default();
+pub(crate) fn extract(
+    topology: &Topology,
+    operations: &[Operation],
+) -> Result<TranscriptClaims, (usize, WrongReply)> {
+    let mut claims = TranscriptClaims::default();
     for (index, operation) in operations.iter().enumerate() {
         claims.add(topology, index as u32, operation).map_err(|why| (index, why))?;
     }
     Ok(claims)
 }
 
-impl Claims {
+impl TranscriptClaims {
     fn add(&mut self, topology: &Topology, index: u32, operation: &Operation) -> Result<(), WrongReply> {
         let Operation { call, invoked, replied, .. } = operation;
         if replied.is_some_and(|(replied, _)| replied < *invoked) {
@@ -97,7 +100,7 @@ impl Claims {
             Some((_, Reply::Aborted(reason))) => return Err(WrongReply::TransferAborted(reason)),
             committed_or_open => {
                 let replied = committed_or_open.map(|(at, _)| at);
-                self.effects.push(Effect { operation: index, invoked, replied, changes });
+                self.effects.push(TransferEffect { operation: index, invoked, replied, changes });
             }
         }
         Ok(())

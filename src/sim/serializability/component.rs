@@ -5,51 +5,51 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::sim::serializability::order::{FIXED, Order};
-use crate::sim::serializability::solver::{Contradiction, Lit, Solver, Value};
+use crate::sim::serializability::order::{FIXED, TopologicalOrder};
+use crate::sim::serializability::solver::{Contradiction, Lit, Solver, TruthValue};
 use crate::sim::serializability::sum::{Sum, Term};
 
 /// A period of one account, between two times at which none of its transfers was in progress. The
 /// balance at its start, `base`, is therefore known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Stretch {
+pub(crate) struct AccountSpan {
     pub account: u64,
     pub base: i128,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum NodeKind {
     /// Moves money. `changes` has the index of each affected span, with the change of its balance.
     /// `checked` says that each payer must have the amount; only the search for a minimal violation
     /// switches that off.
     Effect { changes: Arc<[(u32, i128)]>, checked: bool },
     /// A balance within these bounds was observed.
-    Observation { stretch: u32, low: Option<i128>, high: Option<i128> },
+    Observation { span: u32, low: Option<i128>, high: Option<i128> },
 }
 
 /// An operation and its claims.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Node {
+pub(crate) struct OperationNode {
     /// The operation's index in the transcript.
     pub operation: u32,
     pub invoked: u64,
     /// The time of the reply. If it is `None`, the transfer may have taken effect at any later
     /// time, or never.
     pub replied: Option<u64>,
-    pub kind: Kind,
+    pub kind: NodeKind,
 }
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Component {
-    pub stretches: Vec<Stretch>,
-    pub nodes: Vec<Node>,
+    pub spans: Vec<AccountSpan>,
+    pub nodes: Vec<OperationNode>,
 }
 
 /// The index of a span, and the lowest and the highest balance that the claim allows.
-pub(crate) type Claim = (u32, Option<i128>, Option<i128>);
+pub(crate) type BalanceClaim = (u32, Option<i128>, Option<i128>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum SearchResult {
     /// Some order satisfies every claim.
     Explained,
     /// No order does.
@@ -58,9 +58,9 @@ pub(crate) enum Answer {
     GaveUp,
 }
 
-impl Node {
+impl OperationNode {
     /// Whether this operation ended before `other` began.
-    pub(crate) fn precedes(&self, other: &Node) -> bool {
+    pub(crate) fn precedes(&self, other: &OperationNode) -> bool {
         self.replied.is_some_and(|r| r < other.invoked)
     }
 
@@ -72,20 +72,20 @@ impl Node {
 
     /// The change that this operation makes to the balance of the span with the index `of`.
     pub(crate) fn delta(&self, of: u32) -> i128 {
-        let Kind::Effect { changes, .. } = &self.kind else { return 0 };
-        changes.iter().find(|(stretch, _)| *stretch == of).map_or(0, |(_, delta)| *delta)
+        let NodeKind::Effect { changes, .. } = &self.kind else { return 0 };
+        changes.iter().find(|(span, _)| *span == of).map_or(0, |(_, delta)| *delta)
     }
 
     /// Returns the operation's claims: that each payer has enough money, or that an observed
     /// balance is right.
-    pub(crate) fn claims(&self) -> impl Iterator<Item = Claim> + '_ {
+    pub(crate) fn claims(&self) -> impl Iterator<Item = BalanceClaim> + '_ {
         let (changes, seen) = match &self.kind {
-            Kind::Effect { changes, checked: true } => (&changes[..], None),
-            Kind::Effect { .. } => (&[][..], None),
-            Kind::Observation { stretch, low, high } => (&[][..], Some((*stretch, *low, *high))),
+            NodeKind::Effect { changes, checked: true } => (&changes[..], None),
+            NodeKind::Effect { .. } => (&[][..], None),
+            NodeKind::Observation { span, low, high } => (&[][..], Some((*span, *low, *high))),
         };
         let debits = changes.iter().filter(|(_, delta)| *delta < 0);
-        debits.map(|(stretch, delta)| (*stretch, Some(-delta), None)).chain(seen)
+        debits.map(|(span, delta)| (*span, Some(-delta), None)).chain(seen)
     }
 
     pub(crate) fn has_claims(&self) -> bool {
@@ -100,24 +100,24 @@ const RESTART: u64 = 128;
 impl Component {
     /// Decides whether there is an order of instants, each within its interval, that satisfies
     /// every claim. Takes at most `most` steps, and subtracts them from `budget`.
-    pub(crate) fn solve(&self, budget: &mut u64, most: u64) -> Answer {
+    pub(crate) fn solve(&self, budget: &mut u64, most: u64) -> SearchResult {
         self.solve_or_blame(budget, most).0
     }
 
     /// Like `solve`, but if the answer is `Impossible`, also returns operations whose claims
     /// suffice to prove it.
-    pub(crate) fn solve_or_blame(&self, budget: &mut u64, most: u64) -> (Answer, Vec<u32>) {
+    pub(crate) fn solve_or_blame(&self, budget: &mut u64, most: u64) -> (SearchResult, Vec<u32>) {
         let mut guess: Vec<u32> = (0..self.nodes.len() as u32).collect();
         guess.sort_unstable_by_key(|n| (self.nodes[*n as usize].guess(), *n));
-        if self.replay(&guess, |_| Value::Open).is_empty() {
-            return (Answer::Explained, Vec::new());
+        if self.replay(&guess, |_| TruthValue::Open).is_empty() {
+            return (SearchResult::Explained, Vec::new());
         }
-        let mut search = Search::new(self);
+        let mut search = OrderSearch::new(self);
         let most = most.min(*budget);
         let answer = search.run(most);
         *budget -= search.solver.work.min(most);
         let mut blamed = Vec::new();
-        if answer == Answer::Impossible {
+        if answer == SearchResult::Impossible {
             let used = search.solver.used();
             let is_used = |n: &usize| search.sums_of[*n].iter().any(|s| used[*s]);
             blamed = (0..self.nodes.len()).filter(is_used).map(|n| self.nodes[n].operation).collect();
@@ -128,27 +128,27 @@ impl Component {
     /// Replays a total order and returns the nodes whose claims do not hold. `taken` says whether
     /// an open transfer takes effect. If that is undecided, the transfer takes effect if the payer
     /// has the money.
-    fn replay(&self, order: &[u32], taken: impl Fn(u32) -> Value) -> Vec<u32> {
+    fn replay(&self, order: &[u32], taken: impl Fn(u32) -> TruthValue) -> Vec<u32> {
         let mut violated = Vec::new();
-        let mut balances: Vec<i128> = self.stretches.iter().map(|s| s.base).collect();
+        let mut balances: Vec<i128> = self.spans.iter().map(|s| s.base).collect();
         for &number in order {
             let Some(node) = self.nodes.get(number as usize) else { continue };
             if node.has_claims() {
-                let holds = node.claims().all(|(stretch, low, high)| {
-                    let balance = balances[stretch as usize];
+                let holds = node.claims().all(|(span, low, high)| {
+                    let balance = balances[span as usize];
                     low.is_none_or(|low| low <= balance) && high.is_none_or(|high| balance <= high)
                 });
-                let choice = if node.replied.is_some() { Value::True } else { taken(number) };
-                if choice == Value::False || (!holds && choice == Value::Open) {
+                let choice = if node.replied.is_some() { TruthValue::True } else { taken(number) };
+                if choice == TruthValue::False || (!holds && choice == TruthValue::Open) {
                     continue;
                 }
                 if !holds {
                     violated.push(number);
                 }
             }
-            if let Kind::Effect { changes, .. } = &node.kind {
-                for (stretch, delta) in changes.iter() {
-                    balances[*stretch as usize] += delta;
+            if let NodeKind::Effect { changes, .. } = &node.kind {
+                for (span, delta) in changes.iter() {
+                    balances[*span as usize] += delta;
                 }
             }
         }
@@ -157,12 +157,12 @@ impl Component {
 
     /// Returns the balance of `span` after the effects that certainly precede `node`, and the
     /// effects on `span` that may lie on either side of `node`.
-    pub(crate) fn around(&self, index: &Index, node: &Node, stretch: u32) -> (i128, Vec<u32>) {
-        let lists = &index.effects[stretch as usize];
+    pub(crate) fn around(&self, index: &EffectIndex, node: &OperationNode, span: u32) -> (i128, Vec<u32>) {
+        let lists = &index.effects[span as usize];
         let before = lists.by_reply.partition_point(|n| self.nodes[*n as usize].precedes(node));
-        let base = self.stretches[stretch as usize].base + lists.sums[before];
+        let base = self.spans[span as usize].base + lists.sums[before];
         let until = |n: &u32| node.replied.is_none_or(|r| self.nodes[*n as usize].invoked <= r);
-        let mut beside: Vec<u32> = lists.open.iter().copied().filter(until).collect();
+        let mut concurrent: Vec<u32> = lists.open.iter().copied().filter(until).collect();
         let end = lists.by_invocation.partition_point(until);
         for i in (0..end).rev() {
             if lists.latest[i] < node.invoked {
@@ -170,16 +170,16 @@ impl Component {
             }
             let number = lists.by_invocation[i];
             if !self.nodes[number as usize].precedes(node) {
-                beside.push(number);
+                concurrent.push(number);
             }
         }
-        (base, beside)
+        (base, concurrent)
     }
 }
 
 /// The effects on one span, as indices of nodes, sorted for lookups.
 #[derive(Default)]
-struct Lists {
+struct SpanEffects {
     by_reply: Vec<u32>,
     /// `sums[i]` is the total change in balance by the first i effects of `by_reply`.
     sums: Vec<i128>,
@@ -189,29 +189,29 @@ struct Lists {
     open: Vec<u32>,
 }
 
-pub(crate) struct Index {
-    effects: Vec<Lists>,
+pub(crate) struct EffectIndex {
+    effects: Vec<SpanEffects>,
 }
 
-impl Index {
-    pub(crate) fn new(component: &Component) -> Index {
-        let mut effects: Vec<Lists> = component.stretches.iter().map(|_| Lists::default()).collect();
+impl EffectIndex {
+    pub(crate) fn new(component: &Component) -> EffectIndex {
+        let mut effects: Vec<SpanEffects> = component.spans.iter().map(|_| SpanEffects::default()).collect();
         for (number, node) in component.nodes.iter().enumerate() {
-            let Kind::Effect { changes, .. } = &node.kind else { continue };
-            for (stretch, _) in changes.iter() {
-                let lists = &mut effects[*stretch as usize];
+            let NodeKind::Effect { changes, .. } = &node.kind else { continue };
+            for (span, _) in changes.iter() {
+                let lists = &mut effects[*span as usize];
                 let list = if node.replied.is_some() { &mut lists.by_reply } else { &mut lists.open };
                 list.push(number as u32);
             }
         }
-        for (stretch, lists) in effects.iter_mut().enumerate() {
+        for (span, lists) in effects.iter_mut().enumerate() {
             let node = |n: &u32| &component.nodes[*n as usize];
             lists.by_invocation = lists.by_reply.clone();
             lists.by_invocation.sort_unstable_by_key(|n| (node(n).invoked, *n));
             lists.by_reply.sort_unstable_by_key(|n| (node(n).replied, *n));
             lists.sums = vec![0];
             for n in &lists.by_reply {
-                let sum = lists.sums.last().expect("it begins with one") + node(n).delta(stretch as u32);
+                let sum = lists.sums.last().expect("it begins with one") + node(n).delta(span as u32);
                 lists.sums.push(sum);
             }
             let mut latest = 0;
@@ -220,11 +220,11 @@ impl Index {
                 lists.latest.push(latest);
             }
         }
-        Index { effects }
+        EffectIndex { effects }
     }
 }
 
-struct Search<'a> {
+struct OrderSearch<'a> {
     component: &'a Component,
     solver: Solver,
     /// The sums that encode each node's claims.
@@ -233,10 +233,10 @@ struct Search<'a> {
     taken: Vec<Option<Lit>>,
 }
 
-impl<'a> Search<'a> {
-    fn new(component: &'a Component) -> Search<'a> {
+impl<'a> OrderSearch<'a> {
+    fn new(component: &'a Component) -> OrderSearch<'a> {
         let nodes = &component.nodes;
-        let mut search = Search {
+        let mut search = OrderSearch {
             component,
             solver: Solver::new(real_time(nodes)),
             sums_of: vec![Vec::new(); nodes.len()],
@@ -244,34 +244,34 @@ impl<'a> Search<'a> {
         };
         for (number, node) in nodes.iter().enumerate() {
             if node.replied.is_none() {
-                search.taken[number] = Some(search.solver.question(None));
+                search.taken[number] = Some(search.solver.new_variable(None));
             }
         }
-        let index = Index::new(component);
+        let index = EffectIndex::new(component);
         let mut pairs: BTreeMap<(u32, u32), Lit> = BTreeMap::new();
         let claims =
             (0..).zip(nodes).flat_map(|(number, node)| node.claims().map(move |c| (number, node, c)));
-        for (number, node, (stretch, low, high)) in claims {
+        for (number, node, (span, low, high)) in claims {
             let number: u32 = number;
-            let (base, beside) = component.around(&index, node, stretch);
+            let (base, concurrent) = component.around(&index, node, span);
             let mut terms = Vec::new();
-            for other in beside {
+            for other in concurrent {
                 if other == number {
                     continue;
                 }
                 let pair = (other.min(number), other.max(number));
-                let lit = *pairs.entry(pair).or_insert_with(|| search.solver.question(Some(pair)));
+                let lit = *pairs.entry(pair).or_insert_with(|| search.solver.new_variable(Some(pair)));
                 let lit = if pair.0 == other { lit } else { !lit };
                 if let Some(taken) = search.taken[other as usize] {
                     // A transfer that never takes effect is placed after everything that could
                     // notice it.
                     let unless = search.taken[number as usize].map(|t| !t);
-                    search.solver.require([!lit, taken].into_iter().chain(unless).collect());
+                    search.solver.add_clause([!lit, taken].into_iter().chain(unless).collect());
                 }
-                terms.push(Term { lit, delta: nodes[other as usize].delta(stretch) });
+                terms.push(Term { lit, delta: nodes[other as usize].delta(span) });
             }
             let sum = Sum::new(base, terms, low, high, search.taken[number as usize]);
-            search.sums_of[number as usize].push(search.solver.claim(sum));
+            search.sums_of[number as usize].push(search.solver.add_sum(sum));
         }
         search.once_before_always_before(&pairs);
         search
@@ -302,35 +302,35 @@ impl<'a> Search<'a> {
                 let i = replies.partition_point(|r| *r < invoked);
                 i.checked_sub(1).map(|i| replies[i])
             };
-            let mut moments: Vec<u64> =
+            let mut times: Vec<u64> =
                 others.iter().filter_map(|(n, _)| last_before(node(*n).invoked)).collect();
-            moments.sort_unstable();
-            moments.dedup();
-            let happened: Vec<Lit> = moments.iter().map(|_| self.solver.question(None)).collect();
+            times.sort_unstable();
+            times.dedup();
+            let happened: Vec<Lit> = times.iter().map(|_| self.solver.new_variable(None)).collect();
             for pair in happened.windows(2) {
-                self.solver.require(vec![!pair[0], pair[1]]);
+                self.solver.add_clause(vec![!pair[0], pair[1]]);
             }
             for (other, before) in others {
                 let node = &self.component.nodes[other as usize];
                 let replied = node.replied.expect("only answered ones were taken");
-                let after = moments.partition_point(|m| *m < replied);
+                let after = times.partition_point(|m| *m < replied);
                 if let Some(happened) = happened.get(after) {
-                    self.solver.require(vec![!before, *happened]);
+                    self.solver.add_clause(vec![!before, *happened]);
                 }
-                if let Some(moment) = last_before(node.invoked) {
-                    let index = moments.partition_point(|m| *m < moment);
-                    self.solver.require(vec![!happened[index], before]);
+                if let Some(time) = last_before(node.invoked) {
+                    let index = times.partition_point(|m| *m < time);
+                    self.solver.add_clause(vec![!happened[index], before]);
                 }
             }
         }
     }
 
-    fn run(&mut self, budget: u64) -> Answer {
+    fn run(&mut self, budget: u64) -> SearchResult {
         let mut restarts = 1;
         let mut next_restart = RESTART;
         loop {
             match self.solver.settle() {
-                Err(Contradiction) => return Answer::Impossible,
+                Err(Contradiction) => return SearchResult::Impossible,
                 Ok(_) if self.solver.conflicts >= next_restart => {
                     restarts += 1;
                     next_restart = self.solver.conflicts + RESTART * luby(restarts);
@@ -341,14 +341,14 @@ impl<'a> Search<'a> {
             }
             self.solver.work += self.component.nodes.len() as u64;
             if self.solver.work > budget {
-                return Answer::GaveUp;
+                return SearchResult::GaveUp;
             }
-            let taken = |n: u32| self.taken[n as usize].map_or(Value::True, |t| self.solver.value(t));
+            let taken = |n: u32| self.taken[n as usize].map_or(TruthValue::True, |t| self.solver.value(t));
             let violated = self.component.replay(self.solver.order.sequence(), taken);
             let blame =
                 |n: &u32| self.sums_of[*n as usize].iter().map(|s| self.solver.blame[*s]).max().unwrap_or(0);
             let Some(worst) = violated.into_iter().rev().max_by_key(blame) else {
-                return Answer::Explained;
+                return SearchResult::Explained;
             };
             self.pursue(worst);
         }
@@ -362,14 +362,14 @@ impl<'a> Search<'a> {
         let mut decided = false;
         loop {
             let terms = self.sums_of[violated as usize].iter().flat_map(|sum| &self.solver.sum(*sum).terms);
-            let next = terms.filter(|t| self.solver.value(t.lit) == Value::Open);
+            let next = terms.filter(|t| self.solver.value(t.lit) == TruthValue::Open);
             let distance = |lit: Lit| {
                 let (a, b) = self.solver.edge(lit).expect("terms are about the order");
                 let there = self.solver.order.position(if a == violated { b } else { a });
                 there.abs_diff(here)
             };
             let Some(lit) = next.map(|t| t.lit).max_by_key(|l| (distance(*l), *l)) else {
-                assert!(decided, "a claim whose questions are all answered holds in the order");
+                assert!(decided, "a claim whose variables are all decided holds in the order");
                 return;
             };
             let (a, b) = self.solver.edge(lit).expect("terms are about the order");
@@ -389,7 +389,7 @@ impl<'a> Search<'a> {
 /// for each pair of operations that do not overlap would be too many. Additional nodes for points
 /// in time replace those edges: an operation that ended by such a time comes before its node, and
 /// an operation that was invoked later comes after it.
-fn real_time(nodes: &[Node]) -> Order {
+fn real_time(nodes: &[OperationNode]) -> TopologicalOrder {
     let mut replies: Vec<u64> = nodes.iter().filter_map(|n| n.replied).collect();
     replies.sort_unstable();
     let last_before = |invoked: u64| {
@@ -405,7 +405,7 @@ fn real_time(nodes: &[Node]) -> Order {
         Some(node) => (node.guess(), false, *n),
         None => (cuts[(*n - count) as usize], true, *n),
     });
-    let mut order = Order::new(sequence);
+    let mut order = TopologicalOrder::new(sequence);
     let mut fix = |a: u32, b: u32| order.add(a, b, FIXED, &mut 0).expect("time does not run backwards");
     for i in 1..cuts.len() as u32 {
         fix(count + i - 1, count + i);

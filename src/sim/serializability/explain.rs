@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use crate::sim::serializability::component::{Answer, Claim, Component, Index, Kind, Node};
+use crate::sim::serializability::component::{
+    BalanceClaim, Component, EffectIndex, NodeKind, OperationNode, SearchResult,
+};
 use crate::sim::serializability::{Call, Failure, Operation, Reply, Undecided, Violation};
 
 /// The number of steps for each attempt to leave a claim out, and for all attempts together. A
@@ -12,7 +14,7 @@ use crate::sim::serializability::{Call, Failure, Operation, Reply, Undecided, Vi
 const ATTEMPT: u64 = 10_000_000;
 const ATTEMPTS: u64 = 400_000_000;
 /// The maximum number of transfers or balances that a message lists. It only counts the rest.
-const NAMED: usize = 12;
+const MAX_LISTED: usize = 12;
 
 /// Returns the violation by a single operation that is wrong in every state.
 pub(crate) fn alone(operations: &[Operation], index: usize, why: super::claims::WrongReply) -> Failure {
@@ -25,7 +27,7 @@ pub(crate) fn undecided(operations: &[Operation], part: &Component) -> Undecided
     members.sort_unstable();
     let from = part.nodes.iter().map(|n| n.invoked).min().unwrap_or(0);
     let to = part.nodes.iter().filter_map(|n| n.replied).max().unwrap_or(from);
-    let mut accounts: Vec<u64> = part.stretches.iter().map(|s| s.account).collect();
+    let mut accounts: Vec<u64> = part.spans.iter().map(|s| s.account).collect();
     accounts.sort_unstable();
     accounts.dedup();
     let text = format!(
@@ -33,7 +35,7 @@ pub(crate) fn undecided(operations: &[Operation], part: &Component) -> Undecided
          first is\n  {}",
         members.len(),
         accounts.len(),
-        some_of(accounts.iter().map(u64::to_string), NAMED),
+        some_of(accounts.iter().map(u64::to_string), MAX_LISTED),
         members.first().map_or(String::new(), |i| describe(operations, *i)),
     );
     Undecided { operations: members, text }
@@ -44,23 +46,23 @@ pub(crate) fn violation(operations: &[Operation], part: &Component) -> Failure {
     let mut effort = ATTEMPTS;
     let part = blamed(part.clone(), &mut effort);
     let part = narrow(shortest_prefix(&part, &mut effort), &mut effort);
-    let claims: Vec<&Node> = part.nodes.iter().filter(|n| n.has_claims()).collect();
+    let claims: Vec<&OperationNode> = part.nodes.iter().filter(|n| n.has_claims()).collect();
     let mut at_fault: Vec<usize> = claims.iter().map(|n| n.operation as usize).collect();
     at_fault.sort_unstable_by_key(|i| (operations[*i].invoked, *i));
     let mut text = match at_fault.len() {
         1 => String::from("no order of instants explains this operation:"),
         n => format!("no order of instants explains these {n} operations together:"),
     };
-    let index = Index::new(&part);
-    for i in at_fault.iter().take(NAMED) {
+    let index = EffectIndex::new(&part);
+    for i in at_fault.iter().take(MAX_LISTED) {
         let node = claims.iter().find(|n| n.operation as usize == *i).expect("they come from the claims");
         write!(text, "\n  {}", describe(operations, *i)).expect("a string takes everything");
         for claim in node.claims() {
             text.push_str(&surroundings(operations, &part, &index, node, claim));
         }
     }
-    if at_fault.len() > NAMED {
-        write!(text, "\n  and {} more", at_fault.len() - NAMED).expect("a string takes everything");
+    if at_fault.len() > MAX_LISTED {
+        write!(text, "\n  and {} more", at_fault.len() - MAX_LISTED).expect("a string takes everything");
     }
     let mut operations = at_fault;
     operations.sort_unstable();
@@ -71,27 +73,27 @@ pub(crate) fn violation(operations: &[Operation], part: &Component) -> Failure {
 fn surroundings(
     operations: &[Operation],
     part: &Component,
-    index: &Index,
-    node: &Node,
-    (stretch, low, high): Claim,
+    index: &EffectIndex,
+    node: &OperationNode,
+    (span, low, high): BalanceClaim,
 ) -> String {
-    let account = part.stretches[stretch as usize].account;
-    let (base, mut beside) = part.around(index, node, stretch);
-    beside.retain(|n| part.nodes[*n as usize].operation != node.operation);
-    beside.sort_unstable_by_key(|n| (part.nodes[*n as usize].invoked, *n));
+    let account = part.spans[span as usize].account;
+    let (base, mut concurrent) = part.around(index, node, span);
+    concurrent.retain(|n| part.nodes[*n as usize].operation != node.operation);
+    concurrent.sort_unstable_by_key(|n| (part.nodes[*n as usize].invoked, *n));
     let mut text = format!("\n      account {account} had {base} by all that ended before it began");
-    if !beside.is_empty() {
-        let named = beside.iter().map(|n| {
+    if !concurrent.is_empty() {
+        let listed_transfers = concurrent.iter().map(|n| {
             let other = &part.nodes[*n as usize];
             let open = if other.replied.is_none() { ", open" } else { "" };
-            format!("#{} ({:+}{open})", other.operation, other.delta(stretch))
+            format!("#{} ({:+}{open})", other.operation, other.delta(span))
         });
-        let named = some_of(named, NAMED);
-        write!(text, "; beside it: {named}").expect("a string takes everything");
+        let listed_transfers = some_of(listed_transfers, MAX_LISTED);
+        write!(text, "; beside it: {listed_transfers}").expect("a string takes everything");
     }
     let mut possible = BTreeSet::from([base]);
-    for n in &beside {
-        let delta = part.nodes[*n as usize].delta(stretch);
+    for n in &concurrent {
+        let delta = part.nodes[*n as usize].delta(span);
         possible.extend(possible.clone().into_iter().map(|b| b + delta));
         if possible.len() > 4096 {
             return text;
@@ -106,7 +108,7 @@ fn surroundings(
         _ => String::new(),
     };
     let verdict = if possible.iter().any(fits) { "possible alone" } else { "impossible" };
-    let listed = some_of(possible.iter().map(i128::to_string), NAMED);
+    let listed = some_of(possible.iter().map(i128::to_string), MAX_LISTED);
     write!(text, "\n      it needs {needed}, which is {verdict}: the balance may have been {listed}")
         .expect("a string takes everything");
     if !matches!(operations[node.operation as usize].call, Call::Read(_)) && node.replied.is_none() {
@@ -130,7 +132,7 @@ fn describe(operations: &[Operation], index: usize) -> String {
         Call::Transfer(t) => format!("transfer {} → {} of {}", t.from, t.to, t.amount),
         Call::Transaction(transfers) => {
             let all = transfers.iter().map(|t| format!("{} → {} of {}", t.from, t.to, t.amount));
-            format!("transfers {}", some_of(all, NAMED))
+            format!("transfers {}", some_of(all, MAX_LISTED))
         }
         Call::Read(account) => format!("read of {account}"),
     };
@@ -144,18 +146,18 @@ fn describe(operations: &[Operation], index: usize) -> String {
 }
 
 fn is_impossible(part: &Component, effort: &mut u64) -> bool {
-    *effort > 0 && part.solve(effort, ATTEMPT) == Answer::Impossible
+    *effort > 0 && part.solve(effort, ATTEMPT) == SearchResult::Impossible
 }
 
 /// Returns the part as it was known at `time`: operations invoked later are removed, and transfers
 /// without a reply by then are open.
-fn until(part: &Component, moment: u64) -> Component {
-    let nodes = part.nodes.iter().filter(|n| n.invoked <= moment).filter_map(|n| {
-        let replied = n.replied.filter(|r| *r <= moment);
-        let is_effect = matches!(n.kind, Kind::Effect { .. });
-        (is_effect || replied.is_some()).then_some(Node { replied, ..n.clone() })
+fn until(part: &Component, time: u64) -> Component {
+    let nodes = part.nodes.iter().filter(|n| n.invoked <= time).filter_map(|n| {
+        let replied = n.replied.filter(|r| *r <= time);
+        let is_effect = matches!(n.kind, NodeKind::Effect { .. });
+        (is_effect || replied.is_some()).then_some(OperationNode { replied, ..n.clone() })
     });
-    Component { stretches: part.stretches.clone(), nodes: nodes.collect() }
+    Component { spans: part.spans.clone(), nodes: nodes.collect() }
 }
 
 /// Finds the shortest prefix without an order. Every prefix of an explicable transcript is
@@ -187,7 +189,7 @@ fn blamed(part: Component, effort: &mut u64) -> Component {
     let mut next = proved.clone();
     loop {
         let (answer, mut blamed) = next.solve_or_blame(effort, *effort / 4);
-        if answer != Answer::Impossible {
+        if answer != SearchResult::Impossible {
             return proved;
         }
         blamed.sort_unstable();
@@ -229,10 +231,11 @@ fn narrow(mut part: Component, effort: &mut u64) -> Component {
 fn without(part: &Component, operations: &[u32]) -> Component {
     let nodes = part.nodes.iter().filter_map(|n| match &n.kind {
         _ if operations.binary_search(&n.operation).is_err() => Some(n.clone()),
-        Kind::Effect { changes, .. } => {
-            Some(Node { kind: Kind::Effect { changes: changes.clone(), checked: false }, ..n.clone() })
-        }
-        Kind::Observation { .. } => None,
+        NodeKind::Effect { changes, .. } => Some(OperationNode {
+            kind: NodeKind::Effect { changes: changes.clone(), checked: false },
+            ..n.clone()
+        }),
+        NodeKind::Observation { .. } => None,
     });
-    Component { stretches: part.stretches.clone(), nodes: nodes.collect() }
+    Component { spans: part.spans.clone(), nodes: nodes.collect() }
 }

@@ -100,7 +100,7 @@ use std::sync::Arc;
 
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, Reason, Transfer};
-use crate::sim::serializability::component::Answer;
+use crate::sim::serializability::component::SearchResult;
 
 /// The request of a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -192,8 +192,8 @@ pub fn check(topology: &Topology, operations: &[Operation]) -> Result<Report, Fa
 /// Like [`check`], with a given budget of elementary steps for all parts together. The result
 /// depends on nothing else.
 pub fn check_within(budget: u64, topology: &Topology, operations: &[Operation]) -> Result<Report, Failure> {
-    let claims::Claims { effects, observations } =
-        claims::judge(topology, operations).map_err(|(i, why)| explain::alone(operations, i, why))?;
+    let claims::TranscriptClaims { effects, observations } =
+        claims::extract(topology, operations).map_err(|(i, why)| explain::alone(operations, i, why))?;
     let parts = split::split(i128::from(topology.initial_balance), &effects, &observations);
     let open = effects.iter().filter(|e| e.replied.is_none()).count();
     let mut report = Report {
@@ -209,17 +209,17 @@ pub fn check_within(budget: u64, topology: &Topology, operations: &[Operation]) 
     let mut hard = Vec::new();
     for part in &parts {
         match part.solve(&mut left, FIRST_TRY) {
-            Answer::Explained => {}
-            Answer::Impossible => return Err(explain::violation(operations, part)),
-            Answer::GaveUp => hard.push(part),
+            SearchResult::Explained => {}
+            SearchResult::Impossible => return Err(explain::violation(operations, part)),
+            SearchResult::GaveUp => hard.push(part),
         }
     }
     let mut undecided = None;
     for part in hard {
         match part.solve(&mut left, budget) {
-            Answer::Explained => {}
-            Answer::Impossible => return Err(explain::violation(operations, part)),
-            Answer::GaveUp => undecided = undecided.or(Some(part)),
+            SearchResult::Explained => {}
+            SearchResult::Impossible => return Err(explain::violation(operations, part)),
+            SearchResult::GaveUp => undecided = undecided.or(Some(part)),
         }
     }
     report.steps = budget - left;

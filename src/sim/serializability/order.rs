@@ -12,33 +12,33 @@ pub(crate) type Tag = u32;
 pub(crate) const FIXED: Tag = Tag::MAX;
 
 /// The graph and its order.
-pub(crate) struct Order {
+pub(crate) struct TopologicalOrder {
     /// Outgoing and incoming edges of each node, the newest last, so that undoing is popping.
-    out: Vec<Vec<(u32, Tag)>>,
-    inc: Vec<Vec<u32>>,
+    outgoing: Vec<Vec<(u32, Tag)>>,
+    incoming: Vec<Vec<u32>>,
     position: Vec<u32>,
     /// The node at each position; the inverse of `position`.
     at: Vec<u32>,
     /// Scratch space: the edge by which the forward search reached a node.
-    came: Vec<Option<(u32, Tag)>>,
+    reached_by: Vec<Option<(u32, Tag)>>,
     seen: Vec<bool>,
 }
 
-impl Order {
+impl TopologicalOrder {
     /// Creates a graph without edges, with its nodes in the order of `sequence`, which contains
     /// every number from 0 on exactly once.
-    pub(crate) fn new(sequence: Vec<u32>) -> Order {
+    pub(crate) fn new(sequence: Vec<u32>) -> TopologicalOrder {
         let n = sequence.len();
         let mut position = vec![0; n];
         for (i, node) in sequence.iter().enumerate() {
             position[*node as usize] = i as u32;
         }
-        Order {
-            out: vec![Vec::new(); n],
-            inc: vec![Vec::new(); n],
+        TopologicalOrder {
+            outgoing: vec![Vec::new(); n],
+            incoming: vec![Vec::new(); n],
             position,
             at: sequence,
-            came: vec![None; n],
+            reached_by: vec![None; n],
             seen: vec![false; n],
         }
     }
@@ -65,25 +65,25 @@ impl Order {
             }
             let mut before = self.search_backward(from, first);
             *work += before.len() as u64;
-            let mut places: Vec<u32> =
+            let mut positions: Vec<u32> =
                 before.iter().chain(&after).map(|n| self.position[*n as usize]).collect();
-            places.sort_unstable();
+            positions.sort_unstable();
             before.sort_unstable_by_key(|n| self.position[*n as usize]);
             after.sort_unstable_by_key(|n| self.position[*n as usize]);
-            for (node, place) in before.into_iter().chain(after).zip(places) {
-                self.position[node as usize] = place;
-                self.at[place as usize] = node;
+            for (node, new_position) in before.into_iter().chain(after).zip(positions) {
+                self.position[node as usize] = new_position;
+                self.at[new_position as usize] = node;
             }
         }
-        self.out[from as usize].push((to, tag));
-        self.inc[to as usize].push(from);
+        self.outgoing[from as usize].push((to, tag));
+        self.incoming[to as usize].push(from);
         Ok(())
     }
 
     /// Removes the edge from `from` to `to`, which must be the newest edge of both nodes.
     pub(crate) fn remove(&mut self, from: u32, to: u32) {
-        let out = self.out[from as usize].pop();
-        let inc = self.inc[to as usize].pop();
+        let out = self.outgoing[from as usize].pop();
+        let inc = self.incoming[to as usize].pop();
         debug_assert!(out.map(|(n, _)| n) == Some(to) && inc == Some(from), "edges are undone in reverse");
     }
 
@@ -95,12 +95,12 @@ impl Order {
         self.seen[start as usize] = true;
         let mut found = false;
         'search: while let Some(node) = queue.pop_front() {
-            for &(next, tag) in &self.out[node as usize] {
+            for &(next, tag) in &self.outgoing[node as usize] {
                 if self.position[next as usize] > last || self.seen[next as usize] {
                     continue;
                 }
                 self.seen[next as usize] = true;
-                self.came[next as usize] = Some((node, tag));
+                self.reached_by[next as usize] = Some((node, tag));
                 reached.push(next);
                 queue.push_back(next);
                 if next == goal {
@@ -112,7 +112,7 @@ impl Order {
         let mut tags = Vec::new();
         if found {
             let mut node = goal;
-            while let Some((previous, tag)) = self.came[node as usize] {
+            while let Some((previous, tag)) = self.reached_by[node as usize] {
                 if tag != FIXED {
                     tags.push(tag);
                 }
@@ -121,7 +121,7 @@ impl Order {
         }
         for node in &reached {
             self.seen[*node as usize] = false;
-            self.came[*node as usize] = None;
+            self.reached_by[*node as usize] = None;
         }
         (reached, found.then_some(tags))
     }
@@ -131,7 +131,7 @@ impl Order {
         self.seen[start as usize] = true;
         let mut next = 0;
         while next < reached.len() {
-            for &previous in &self.inc[reached[next] as usize] {
+            for &previous in &self.incoming[reached[next] as usize] {
                 if self.position[previous as usize] >= first && !self.seen[previous as usize] {
                     self.seen[previous as usize] = true;
                     reached.push(previous);
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn edges_move_nodes_and_cycles_are_named() {
-        let mut order = Order::new(vec![0, 1, 2, 3]);
+        let mut order = TopologicalOrder::new(vec![0, 1, 2, 3]);
         let mut work = 0;
         order.add(3, 1, 7, &mut work).unwrap();
         assert!(order.position(3) < order.position(1));

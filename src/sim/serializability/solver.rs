@@ -3,14 +3,14 @@
 //!
 //! Source: J. Marques-Silva and K. Sakallah, "GRASP" (1996), and M. Moskewicz et al., "Chaff"
 //! (2001), for learning and watched literals; the first unique implication point ends each
-//! analysis. A literal may stand for an edge in [`Order`], so a cycle is a conflict like any other,
-//! explained by its edges. Every conclusion follows from the claims alone, so an empty clause
-//! proves that there is no order.
+//! analysis. A literal may stand for an edge in [`TopologicalOrder`], so a cycle is a conflict like
+//! any other, explained by its edges. Every conclusion follows from the claims alone, so an empty
+//! clause proves that there is no order.
 
 use std::ops::Not;
 
-use crate::sim::serializability::order::{Order, Tag};
-use crate::sim::serializability::sum::{Side, Sum};
+use crate::sim::serializability::order::{Tag, TopologicalOrder};
+use crate::sim::serializability::sum::{Sum, ViolatedBound};
 
 /// A variable or its negation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
@@ -43,17 +43,17 @@ impl Not for Lit {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Value {
+pub(crate) enum TruthValue {
     Open,
     True,
     False,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Reason {
+enum AssignmentReason {
     Decision,
     Clause(u32),
-    Sum(u32, Side),
+    Sum(u32, ViolatedBound),
 }
 
 /// The problem has no solution.
@@ -61,14 +61,14 @@ enum Reason {
 pub(crate) struct Contradiction;
 
 pub(crate) struct Solver {
-    pub order: Order,
+    pub order: TopologicalOrder,
     /// The meaning of each variable for the order: true adds an edge from the first node to the
     /// second, and false adds the reverse edge.
     edges: Vec<Option<(u32, u32)>>,
-    value: Vec<Value>,
+    value: Vec<TruthValue>,
     level: Vec<u32>,
     position: Vec<u32>,
-    reason: Vec<Reason>,
+    reason: Vec<AssignmentReason>,
     trail: Vec<Lit>,
     /// The position in the trail at which each decision level begins.
     levels: Vec<usize>,
@@ -100,7 +100,7 @@ pub(crate) struct Solver {
 }
 
 impl Solver {
-    pub(crate) fn new(order: Order) -> Solver {
+    pub(crate) fn new(order: TopologicalOrder) -> Solver {
         Solver {
             order,
             edges: Vec::new(),
@@ -132,13 +132,13 @@ impl Solver {
     }
 
     /// Adds a variable; `edge` is its meaning for the order.
-    pub(crate) fn question(&mut self, edge: Option<(u32, u32)>) -> Lit {
+    pub(crate) fn new_variable(&mut self, edge: Option<(u32, u32)>) -> Lit {
         let lit = Lit::new(self.value.len());
         self.edges.push(edge);
-        self.value.push(Value::Open);
+        self.value.push(TruthValue::Open);
         self.level.push(0);
         self.position.push(0);
-        self.reason.push(Reason::Decision);
+        self.reason.push(AssignmentReason::Decision);
         self.watches.push(Vec::new());
         self.watches.push(Vec::new());
         self.terms_of.push(Vec::new());
@@ -149,12 +149,12 @@ impl Solver {
     }
 
     /// Adds a clause of at least two literals. Call it only before the search begins.
-    pub(crate) fn require(&mut self, clause: Vec<Lit>) {
+    pub(crate) fn add_clause(&mut self, clause: Vec<Lit>) {
         self.attach(clause);
     }
 
     /// Adds a sum and returns its index. Call it only before the search begins.
-    pub(crate) fn claim(&mut self, sum: Sum) -> usize {
+    pub(crate) fn add_sum(&mut self, sum: Sum) -> usize {
         let number = self.sums.len() as u32;
         for (i, term) in sum.terms.iter().enumerate() {
             self.terms_of[term.lit.var()].push((number, i as u32));
@@ -175,11 +175,11 @@ impl Solver {
         &self.sums[number]
     }
 
-    pub(crate) fn value(&self, lit: Lit) -> Value {
+    pub(crate) fn value(&self, lit: Lit) -> TruthValue {
         match (self.value[lit.var()], lit.is_positive()) {
-            (Value::Open, _) => Value::Open,
-            (Value::True, true) | (Value::False, false) => Value::True,
-            _ => Value::False,
+            (TruthValue::Open, _) => TruthValue::Open,
+            (TruthValue::True, true) | (TruthValue::False, false) => TruthValue::True,
+            _ => TruthValue::False,
         }
     }
 
@@ -190,9 +190,9 @@ impl Solver {
 
     /// Assigns an open variable as a new decision.
     pub(crate) fn decide(&mut self, lit: Lit) {
-        debug_assert!(self.value(lit) == Value::Open);
+        debug_assert!(self.value(lit) == TruthValue::Open);
         self.levels.push(self.trail.len());
-        self.assign(lit, Reason::Decision);
+        self.assign(lit, AssignmentReason::Decision);
     }
 
     /// Propagates until nothing more follows, learning from every conflict on the way. Returns
@@ -245,9 +245,9 @@ impl Solver {
 
     // ---- Conclusions ---------------------------------------------------------------------------
 
-    fn assign(&mut self, lit: Lit, reason: Reason) {
+    fn assign(&mut self, lit: Lit, reason: AssignmentReason) {
         let var = lit.var();
-        self.value[var] = if lit.is_positive() { Value::True } else { Value::False };
+        self.value[var] = if lit.is_positive() { TruthValue::True } else { TruthValue::False };
         self.level[var] = self.levels.len() as u32;
         self.position[var] = self.trail.len() as u32;
         self.reason[var] = reason;
@@ -347,14 +347,16 @@ impl Solver {
                 clause.swap(0, 1);
             }
             match self.value(clause[0]) {
-                Value::True => {}
-                first => match (2..clause.len()).find(|k| self.value(clause[*k]) != Value::False) {
+                TruthValue::True => {}
+                first => match (2..clause.len()).find(|k| self.value(clause[*k]) != TruthValue::False) {
                     Some(k) => {
                         clause.swap(1, k);
                         self.watches[clause[1].index()].push(number);
                         kept -= 1;
                     }
-                    None if first == Value::Open => self.assign(clause[0], Reason::Clause(number)),
+                    None if first == TruthValue::Open => {
+                        self.assign(clause[0], AssignmentReason::Clause(number))
+                    }
                     None => conflict = Some(clause.clone()),
                 },
             }
@@ -367,30 +369,30 @@ impl Solver {
 
     fn check_bounds(&mut self, number: u32) -> Option<Vec<Lit>> {
         let sum = &self.sums[number as usize];
-        let active = sum.active.map_or(Value::True, |a| self.value(a));
-        if active == Value::False {
+        let active = sum.active.map_or(TruthValue::True, |a| self.value(a));
+        if active == TruthValue::False {
             return None;
         }
         if let Some(side) = sum.broken() {
             return match sum.active {
-                Some(a) if active == Value::Open => {
-                    self.assign(!a, Reason::Sum(number, side));
+                Some(a) if active == TruthValue::Open => {
+                    self.assign(!a, AssignmentReason::Sum(number, side));
                     None
                 }
-                _ => Some(self.because(number, side, None)),
+                _ => Some(self.explain_sum(number, side, None)),
             };
         }
-        if active == Value::Open || !sum.is_tight() {
+        if active == TruthValue::Open || !sum.is_tight() {
             return None;
         }
         self.work += sum.terms.len() as u64;
         for i in 0..self.sums[number as usize].terms.len() {
             let sum = &self.sums[number as usize];
             let term = sum.terms[i];
-            if self.value(term.lit) == Value::Open
+            if self.value(term.lit) == TruthValue::Open
                 && let Some((lit, side)) = sum.forced(term)
             {
-                self.assign(lit, Reason::Sum(number, side));
+                self.assign(lit, AssignmentReason::Sum(number, side));
             }
         }
         None
@@ -401,10 +403,10 @@ impl Solver {
         let forced = self.sums[number as usize].knapsack(|l| self.value(l), &mut work);
         self.work += work;
         match forced {
-            None => Some(self.because(number, Side::Exact, None)),
+            None => Some(self.explain_sum(number, ViolatedBound::Exact, None)),
             Some(forced) => {
                 for lit in forced {
-                    self.assign(lit, Reason::Sum(number, Side::Exact));
+                    self.assign(lit, AssignmentReason::Sum(number, ViolatedBound::Exact));
                 }
                 None
             }
@@ -413,7 +415,7 @@ impl Solver {
 
     /// Returns the clause that justifies a conclusion of a sum, without the concluded literal. All
     /// its literals are false.
-    fn because(&mut self, number: u32, side: Side, concluded: Option<Lit>) -> Vec<Lit> {
+    fn explain_sum(&mut self, number: u32, side: ViolatedBound, concluded: Option<Lit>) -> Vec<Lit> {
         self.blame[number as usize] += self.weight;
         self.used[number as usize] = true;
         let sum = &self.sums[number as usize];
@@ -422,7 +424,8 @@ impl Solver {
         let decided = |lit: Lit| {
             let when = self.position[lit.var()];
             // A literal that is not counted yet cannot have contributed.
-            (self.value(lit) == Value::True && when < before && (when as usize) < self.done).then_some(when)
+            (self.value(lit) == TruthValue::True && when < before && (when as usize) < self.done)
+                .then_some(when)
         };
         let mut work = 0;
         let forced = if is_guard { None } else { concluded };
@@ -451,7 +454,7 @@ impl Solver {
         let mut open = 0;
         let mut index = self.trail.len();
         let mut next = conflict;
-        let way_out = loop {
+        let asserting = loop {
             for lit in next {
                 let var = lit.var();
                 if self.level[var] == 0 {
@@ -486,16 +489,20 @@ impl Solver {
         }
         learnt.sort_unstable_by_key(|l| std::cmp::Reverse((self.level[l.var()], *l)));
         self.back_to(learnt.first().map_or(0, |l| self.level[l.var()]));
-        learnt.insert(0, way_out);
+        learnt.insert(0, asserting);
         self.work += learnt.len() as u64;
-        let reason = if learnt.len() > 1 { Reason::Clause(self.attach(learnt)) } else { Reason::Decision };
-        self.assign(way_out, reason);
+        let reason = if learnt.len() > 1 {
+            AssignmentReason::Clause(self.attach(learnt))
+        } else {
+            AssignmentReason::Decision
+        };
+        self.assign(asserting, reason);
     }
 
     /// Removes literals that follow from other literals of the clause, all of which are `seen`.
     fn without_redundant(&mut self, learnt: &[Lit]) -> Vec<Lit> {
         let redundant = |lit: &Lit| match self.reason[lit.var()] {
-            Reason::Clause(number) => self.clauses[number as usize]
+            AssignmentReason::Clause(number) => self.clauses[number as usize]
                 .iter()
                 .all(|l| *l == !*lit || self.seen[l.var()] || self.level[l.var()] == 0),
             _ => false,
@@ -505,7 +512,7 @@ impl Solver {
         for lit in learnt {
             if !redundant(lit) {
                 needed.push(*lit);
-            } else if let Reason::Clause(number) = self.reason[lit.var()] {
+            } else if let AssignmentReason::Clause(number) = self.reason[lit.var()] {
                 granted.extend(self.clauses[number as usize].iter().map(|l| l.var()));
             }
         }
@@ -518,11 +525,11 @@ impl Solver {
     /// Returns the false literals of the clause that made `lit` true.
     fn antecedents(&mut self, lit: Lit) -> Vec<Lit> {
         match self.reason[lit.var()] {
-            Reason::Decision => Vec::new(),
-            Reason::Clause(number) => {
+            AssignmentReason::Decision => Vec::new(),
+            AssignmentReason::Clause(number) => {
                 self.clauses[number as usize].iter().copied().filter(|l| *l != lit).collect()
             }
-            Reason::Sum(number, side) => self.because(number, side, Some(lit)),
+            AssignmentReason::Sum(number, side) => self.explain_sum(number, side, Some(lit)),
         }
     }
 
@@ -547,7 +554,7 @@ impl Solver {
                     self.order.remove(from, to);
                 }
             }
-            self.value[lit.var()] = Value::Open;
+            self.value[lit.var()] = TruthValue::Open;
         }
         self.levels.truncate(level as usize);
     }

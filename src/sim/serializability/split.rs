@@ -8,11 +8,11 @@
 //! for each part alone, form an answer for the whole (locality; Herlihy and Wing 1990, theorem 1,
 //! with spans for objects).
 
-use crate::sim::serializability::component::{Component, Kind, Node, Stretch};
+use crate::sim::serializability::component::{AccountSpan, Component, NodeKind, OperationNode};
 
 /// A transfer that may move money. It refers to accounts, because the spans are not known yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Effect {
+pub(crate) struct TransferEffect {
     pub operation: u32,
     pub invoked: u64,
     pub replied: Option<u64>,
@@ -32,7 +32,7 @@ pub(crate) struct Observation {
 }
 
 /// A maximal sequence of overlapping transfers on one account.
-struct Run {
+struct BusyPeriod {
     account: u64,
     start: u64,
     /// The time of the last reply, or `None` if a transfer in this period never ends.
@@ -44,16 +44,20 @@ struct Run {
 }
 
 /// Returns the parts in which something could be wrong, in the order of their first operations.
-pub(crate) fn split(initial: i128, effects: &[Effect], observations: &[Observation]) -> Vec<Component> {
-    let (mut runs, sides) = runs(initial, effects);
-    let mut groups = Groups((0..runs.len() as u32).collect());
+pub(crate) fn split(
+    initial: i128,
+    effects: &[TransferEffect],
+    observations: &[Observation],
+) -> Vec<Component> {
+    let (mut busy_periods, sides) = busy_periods(initial, effects);
+    let mut groups = DisjointSets((0..busy_periods.len() as u32).collect());
     let mut alone = Vec::new();
     let mut tied: Vec<(u32, u32)> = Vec::new();
     for (number, seen) in observations.iter().enumerate() {
-        match meet(&runs, initial, seen) {
-            Meeting::Satisfied => {}
-            Meeting::Known(base) => alone.push((number, base)),
-            Meeting::Runs(first, last) => {
+        match overlap(&busy_periods, initial, seen) {
+            Overlap::Satisfied => {}
+            Overlap::Known(base) => alone.push((number, base)),
+            Overlap::Periods(first, last) => {
                 for other in first + 1..=last {
                     groups.unite(first, other);
                 }
@@ -61,145 +65,153 @@ pub(crate) fn split(initial: i128, effects: &[Effect], observations: &[Observati
             }
         }
     }
-    let stretch_of = stretches(&runs, &mut groups);
+    let span_of = spans(&busy_periods, &mut groups);
     for sides in &sides {
         for pair in sides.windows(2) {
             groups.unite(pair[0], pair[1]);
         }
     }
-    let mut place = vec![u32::MAX; runs.len()];
+    let mut index_in_part = vec![u32::MAX; busy_periods.len()];
     let mut parts: Vec<Component> = Vec::new();
-    let mut part_of = vec![u32::MAX; runs.len()];
-    let mut part = |groups: &mut Groups, run: u32, parts: &mut Vec<Component>| {
-        let root = groups.find(run) as usize;
+    let mut part_of = vec![u32::MAX; busy_periods.len()];
+    let mut part = |groups: &mut DisjointSets, period: u32, parts: &mut Vec<Component>| {
+        let root = groups.find(period) as usize;
         if part_of[root] == u32::MAX {
             part_of[root] = parts.len() as u32;
             parts.push(Component::default());
         }
         part_of[root] as usize
     };
-    let mut local = |stretch: u32, part: &mut Component, runs: &mut [Run]| {
-        let stretch = stretch_of[stretch as usize] as usize;
-        if place[stretch] == u32::MAX {
-            place[stretch] = part.stretches.len() as u32;
-            let run = &runs[stretch];
-            part.stretches.push(Stretch { account: run.account, base: run.base });
+    let mut local = |span: u32, part: &mut Component, busy_periods: &mut [BusyPeriod]| {
+        let span = span_of[span as usize] as usize;
+        if index_in_part[span] == u32::MAX {
+            index_in_part[span] = part.spans.len() as u32;
+            let period = &busy_periods[span];
+            part.spans.push(AccountSpan { account: period.account, base: period.base });
         }
-        place[stretch]
+        index_in_part[span]
     };
     for (effect, sides) in effects.iter().zip(&sides) {
         // Transfers that cancel each other out change no balance.
         let Some(first) = sides.first() else { continue };
         let index = part(&mut groups, *first, &mut parts);
-        let change =
-            |(side, (_, delta)): (&u32, &(u64, i128))| (local(*side, &mut parts[index], &mut runs), *delta);
+        let change = |(side, (_, delta)): (&u32, &(u64, i128))| {
+            (local(*side, &mut parts[index], &mut busy_periods), *delta)
+        };
         let changes = sides.iter().zip(&effect.changes).map(change).collect();
-        let &Effect { operation, invoked, replied, .. } = effect;
-        let kind = Kind::Effect { changes, checked: true };
-        parts[index].nodes.push(Node { operation, invoked, replied, kind });
+        let &TransferEffect { operation, invoked, replied, .. } = effect;
+        let kind = NodeKind::Effect { changes, checked: true };
+        parts[index].nodes.push(OperationNode { operation, invoked, replied, kind });
     }
-    for (number, run) in tied {
-        let index = part(&mut groups, run, &mut parts);
-        let stretch = local(run, &mut parts[index], &mut runs);
-        parts[index].nodes.push(observe(&observations[number as usize], stretch));
+    for (number, period) in tied {
+        let index = part(&mut groups, period, &mut parts);
+        let span = local(period, &mut parts[index], &mut busy_periods);
+        parts[index].nodes.push(observe(&observations[number as usize], span));
     }
     for (number, base) in alone {
         let seen = &observations[number];
-        let stretches = vec![Stretch { account: seen.account, base }];
-        parts.push(Component { stretches, nodes: vec![observe(seen, 0)] });
+        let spans = vec![AccountSpan { account: seen.account, base }];
+        parts.push(Component { spans, nodes: vec![observe(seen, 0)] });
     }
     parts
 }
 
 /// Returns the span of each busy period, as the index of the span's first period. The periods of
 /// one account that an observation overlaps form one span.
-fn stretches(runs: &[Run], groups: &mut Groups) -> Vec<u32> {
-    let mut stretch_of: Vec<u32> = (0..runs.len() as u32).collect();
-    for i in 1..runs.len() as u32 {
-        if runs[i as usize].account == runs[i as usize - 1].account && groups.find(i) == groups.find(i - 1) {
-            stretch_of[i as usize] = stretch_of[i as usize - 1];
+fn spans(busy_periods: &[BusyPeriod], groups: &mut DisjointSets) -> Vec<u32> {
+    let mut span_of: Vec<u32> = (0..busy_periods.len() as u32).collect();
+    for i in 1..busy_periods.len() as u32 {
+        if busy_periods[i as usize].account == busy_periods[i as usize - 1].account
+            && groups.find(i) == groups.find(i - 1)
+        {
+            span_of[i as usize] = span_of[i as usize - 1];
         }
     }
-    stretch_of
+    span_of
 }
 
-fn observe(seen: &Observation, stretch: u32) -> Node {
+fn observe(seen: &Observation, span: u32) -> OperationNode {
     let &Observation { operation, invoked, replied, low, high, .. } = seen;
-    Node { operation, invoked, replied: Some(replied), kind: Kind::Observation { stretch, low, high } }
+    OperationNode {
+        operation,
+        invoked,
+        replied: Some(replied),
+        kind: NodeKind::Observation { span, low, high },
+    }
 }
 
 /// Returns the busy periods of all accounts, sorted by account and time. Also returns, for each
 /// effect, the index of the period of each of its changes.
-fn runs(initial: i128, effects: &[Effect]) -> (Vec<Run>, Vec<Vec<u32>>) {
+fn busy_periods(initial: i128, effects: &[TransferEffect]) -> (Vec<BusyPeriod>, Vec<Vec<u32>>) {
     let mut entries: Vec<(u64, u64, u32, u32)> = Vec::with_capacity(2 * effects.len());
     for (number, effect) in effects.iter().enumerate() {
         let changes = (0..).zip(&effect.changes);
         entries.extend(changes.map(|(i, (account, _))| (*account, effect.invoked, number as u32, i)));
     }
     entries.sort_unstable();
-    let mut runs: Vec<Run> = Vec::new();
+    let mut busy_periods: Vec<BusyPeriod> = Vec::new();
     let mut sides: Vec<Vec<u32>> = effects.iter().map(|effect| vec![0; effect.changes.len()]).collect();
     for (account, invoked, number, i) in entries {
         let effect = &effects[number as usize];
-        let previous = runs.last().filter(|r| r.account == account);
+        let previous = busy_periods.last().filter(|r| r.account == account);
         // Intervals that share one point in time overlap.
         if previous.is_none_or(|r| r.end.is_some_and(|end| end < invoked)) {
             let base = previous.map_or(initial, |r| r.base + r.change);
-            runs.push(Run { account, start: invoked, end: Some(invoked), base, change: 0 });
+            busy_periods.push(BusyPeriod { account, start: invoked, end: Some(invoked), base, change: 0 });
         }
-        let index = runs.len() as u32 - 1;
-        let run = runs.last_mut().expect("one was just added, or there was one");
-        run.end = run.end.and_then(|end| Some(end.max(effect.replied?)));
-        run.change += effect.changes[i as usize].1;
+        let index = busy_periods.len() as u32 - 1;
+        let period = busy_periods.last_mut().expect("one was just added, or there was one");
+        period.end = period.end.and_then(|end| Some(end.max(effect.replied?)));
+        period.change += effect.changes[i as usize].1;
         sides[number as usize][i as usize] = index;
     }
-    (runs, sides)
+    (busy_periods, sides)
 }
 
 /// The result of comparing an observation with the busy periods of its account.
-enum Meeting {
+enum Overlap {
     /// The claim holds at a time at which the balance is known.
     Satisfied,
     /// The operation could see only this balance, which does not fit the claim.
     Known(i128),
     /// The operation's instant must lie within these busy periods, given as the first and the last
     /// index.
-    Runs(u32, u32),
+    Periods(u32, u32),
 }
 
-fn meet(runs: &[Run], initial: i128, seen: &Observation) -> Meeting {
-    let first = runs.partition_point(|r| {
+fn overlap(busy_periods: &[BusyPeriod], initial: i128, seen: &Observation) -> Overlap {
+    let first = busy_periods.partition_point(|r| {
         r.account < seen.account || (r.account == seen.account && r.end.is_some_and(|end| end < seen.invoked))
     });
-    let last = runs.partition_point(|r| {
+    let last = busy_periods.partition_point(|r| {
         r.account < seen.account || (r.account == seen.account && r.start <= seen.replied)
     });
     let fits = |balance: i128| {
         seen.low.is_none_or(|low| low <= balance) && seen.high.is_none_or(|high| balance <= high)
     };
     if first >= last {
-        let before = first.checked_sub(1).map(|i| &runs[i]).filter(|r| r.account == seen.account);
+        let before = first.checked_sub(1).map(|i| &busy_periods[i]).filter(|r| r.account == seen.account);
         let balance = before.map_or(initial, |r| r.base + r.change);
-        return if fits(balance) { Meeting::Satisfied } else { Meeting::Known(balance) };
+        return if fits(balance) { Overlap::Satisfied } else { Overlap::Known(balance) };
     }
-    for (i, run) in runs[first..last].iter().enumerate() {
+    for (i, period) in busy_periods[first..last].iter().enumerate() {
         // The operation can see the gap before each period, except before the first one if it was
         // invoked within that period.
-        if (i > 0 || seen.invoked < run.start) && fits(run.base) {
-            return Meeting::Satisfied;
+        if (i > 0 || seen.invoked < period.start) && fits(period.base) {
+            return Overlap::Satisfied;
         }
     }
-    let end = &runs[last - 1];
+    let end = &busy_periods[last - 1];
     if end.end.is_some_and(|e| e < seen.replied) && fits(end.base + end.change) {
-        return Meeting::Satisfied;
+        return Overlap::Satisfied;
     }
-    Meeting::Runs(first as u32, last as u32 - 1)
+    Overlap::Periods(first as u32, last as u32 - 1)
 }
 
 /// Disjoint sets, as a forest (R. Tarjan 1975), with path halving.
-struct Groups(Vec<u32>);
+struct DisjointSets(Vec<u32>);
 
-impl Groups {
+impl DisjointSets {
     fn find(&mut self, mut x: u32) -> u32 {
         while self.0[x as usize] != x {
             self.0[x as usize] = self.0[self.0[x as usize] as usize];

@@ -5,7 +5,7 @@
 //! (how much the undecided terms can still add or subtract), and for exact balances a subset sum
 //! over the undecided terms, which also notices that 2s and 4s do not add up to 7.
 
-use crate::sim::serializability::solver::{Lit, Value};
+use crate::sim::serializability::solver::{Lit, TruthValue};
 
 /// The largest target of a subset sum. Larger targets are left to the bounds, which detect a
 /// conflict later.
@@ -46,7 +46,7 @@ struct DecidedTerm {
 
 /// The bound on which a conclusion rests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Side {
+pub(crate) enum ViolatedBound {
     Low,
     High,
     /// Both bounds, by a subset sum.
@@ -83,11 +83,11 @@ impl Sum {
     }
 
     /// The bound that can no longer be met, if there is one.
-    pub(crate) fn broken(&self) -> Option<Side> {
+    pub(crate) fn broken(&self) -> Option<ViolatedBound> {
         if self.low.is_some_and(|low| self.most < low) {
-            return Some(Side::Low);
+            return Some(ViolatedBound::Low);
         }
-        self.high.is_some_and(|high| self.least > high).then_some(Side::High)
+        self.high.is_some_and(|high| self.least > high).then_some(ViolatedBound::High)
     }
 
     /// Whether an undecided term may have to hold, or not to hold, to keep a bound.
@@ -97,17 +97,17 @@ impl Sum {
     }
 
     /// Returns the literal of an undecided term that must hold to keep a bound, with that bound.
-    pub(crate) fn forced(&self, term: Term) -> Option<(Lit, Side)> {
+    pub(crate) fn forced(&self, term: Term) -> Option<(Lit, ViolatedBound)> {
         let size = term.delta.abs();
         let up = if term.delta > 0 { term.lit } else { !term.lit };
         if self.low.is_some_and(|low| self.most - size < low) {
-            return Some((up, Side::Low));
+            return Some((up, ViolatedBound::Low));
         }
-        self.high.is_some_and(|high| self.least + size > high).then_some((!up, Side::High))
+        self.high.is_some_and(|high| self.least + size > high).then_some((!up, ViolatedBound::High))
     }
 
     /// Returns the literals that follow from the subset sum, or `None` if no subset fits.
-    pub(crate) fn knapsack(&self, value: impl Fn(Lit) -> Value, work: &mut u64) -> Option<Vec<Lit>> {
+    pub(crate) fn knapsack(&self, value: impl Fn(Lit) -> TruthValue, work: &mut u64) -> Option<Vec<Lit>> {
         let mut forced = Vec::new();
         let target = match self.low {
             Some(low) if self.is_exact() => low,
@@ -124,7 +124,8 @@ impl Sum {
         if goal > KNAPSACK_WIDTH {
             return Some(forced);
         }
-        let free: Vec<Term> = self.terms.iter().copied().filter(|t| value(t.lit) == Value::Open).collect();
+        let free: Vec<Term> =
+            self.terms.iter().copied().filter(|t| value(t.lit) == TruthValue::Open).collect();
         let goal = goal as usize;
         let words = goal / 64 + 1;
         *work += (free.len() * words) as u64;
@@ -166,7 +167,7 @@ impl Sum {
     /// literal became true, if it did and may be used. The latest literals are left out first.
     pub(crate) fn explain(
         &self,
-        side: Side,
+        side: ViolatedBound,
         forced: Option<Lit>,
         decided: impl Fn(Lit) -> Option<u32>,
         work: &mut u64,
@@ -191,20 +192,23 @@ impl Sum {
         *work += self.terms.len() as u64;
         fixed += known.iter().map(|term| term.contribution).sum::<i128>();
         let mut spare = match side {
-            Side::Low => {
+            ViolatedBound::Low => {
                 let most = fixed + free.iter().map(|d| d.max(&0)).sum::<i128>();
                 self.low.expect("concluded from it") - 1 - most
             }
-            Side::High => {
+            ViolatedBound::High => {
                 let least = fixed + free.iter().map(|d| d.min(&0)).sum::<i128>();
                 least - self.high.expect("concluded from it") - 1
             }
-            Side::Exact => return self.explain_exact(known, &free, fixed),
+            ViolatedBound::Exact => return self.explain_exact(known, &free, fixed),
         };
         debug_assert!(spare >= 0, "the conclusion does not follow");
         known.retain(|DecidedTerm { delta, contribution, .. }| {
-            let loss =
-                if side == Side::Low { delta.max(&0) - contribution } else { contribution - delta.min(&0) };
+            let loss = if side == ViolatedBound::Low {
+                delta.max(&0) - contribution
+            } else {
+                contribution - delta.min(&0)
+            };
             let needed = loss > spare;
             spare -= if needed { 0 } else { loss };
             needed

@@ -6,12 +6,12 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 
-use super::{Plan, Totals, soak};
+use super::{SoakPlan, SoakTotals, soak};
 use crate::base::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::base::print;
-use crate::runner::trace::page::{self, About};
-use crate::runner::trace::{self, LIMIT, Record, Recorder};
-use crate::sim::{self, Trace, Violation, attempt_recorded};
+use crate::runner::trace::page::{self, PageInfo};
+use crate::runner::trace::{self, MAX_EVENTS, Recorder, TraceRecording};
+use crate::sim::{self, SeedViolation, TraceSink, attempt_recorded};
 
 /// Parses `A..B`, two numbers with A below B.
 pub fn parse_range(text: &str) -> Result<(u64, u64), CommandError> {
@@ -24,13 +24,13 @@ pub fn parse_range(text: &str) -> Result<(u64, u64), CommandError> {
 /// Runs one seed. `log` prints every event, and `trace` is the directory for a page that shows
 /// them. The command fails if a rule was violated.
 pub fn run_seed(seed: u64, log: bool, trace: Option<&Path>) -> Result<Exit, CommandError> {
-    let Some(dir) = trace else { return Ok(conclude(one(seed, log, None))) };
+    let Some(dir) = trace else { return Ok(conclude(run_and_print(seed, log, None))) };
     let flag = format!("--trace {}", dir.display());
     let page = dir.join("index.html");
     std::fs::create_dir_all(dir).or_usage(&flag)?;
     let recorder = Recorder::default();
-    recorder.begin(LIMIT);
-    let is_good = one(seed, log, Some(&recorder));
+    recorder.begin(MAX_EVENTS);
+    let is_good = run_and_print(seed, log, Some(&recorder));
     std::fs::write(&page, page_of(seed, &recorder.end())).or_usage(&flag)?;
     print::note(format_args!("trace: {}", page.display()));
     Ok(conclude(is_good))
@@ -38,7 +38,7 @@ pub fn run_seed(seed: u64, log: bool, trace: Option<&Path>) -> Result<Exit, Comm
 
 /// Runs a range of seeds. The command fails if a rule was violated, or a full suite has missed a
 /// situation.
-pub fn run_seeds(plan: &Plan) -> Result<Exit, CommandError> {
+pub fn run_seeds(plan: &SoakPlan) -> Result<Exit, CommandError> {
     let totals = soak(plan)?;
     report(&totals);
     Ok(conclude(totals.is_good()))
@@ -49,31 +49,32 @@ fn conclude(is_good: bool) -> Exit {
     after_output(written, if is_good { Exit::Success } else { Exit::Failure })
 }
 
-fn page_of(seed: u64, record: &Record) -> String {
+fn page_of(seed: u64, record: &TraceRecording) -> String {
     let sim::Options { topology, timeouts, .. } = sim::Plan::draw(seed).options;
-    let about = About { title: format!("seed {seed}"), topology, timeouts, is_simulated: true };
+    let about = PageInfo { title: format!("seed {seed}"), topology, timeouts, is_simulated: true };
     let rows = trace::operations(&topology, record);
-    let set = page::Set { name: format!("Seed {seed}"), comment: String::new(), down: Vec::new(), rows };
+    let set =
+        page::TracedSet { name: format!("Seed {seed}"), comment: String::new(), down: Vec::new(), rows };
     page::html(&about, &[page::data(&about, record, set)])
 }
 
-fn one(seed: u64, log: bool, recorder: Option<&Recorder>) -> bool {
+fn run_and_print(seed: u64, log: bool, recorder: Option<&Recorder>) -> bool {
     say(format_args!("seed {seed}\n{:?}", sim::Plan::draw(seed)));
-    let log = if log { Trace::Tell(|line| say(line)) } else { Trace::Off };
+    let log = if log { TraceSink::Callback(|line| say(line)) } else { TraceSink::Off };
     let Ok(summary) = attempt_recorded(seed, log, recorder).inspect_err(describe) else { return false };
-    let sim::Summary { asked, committed, hash, .. } = summary;
+    let sim::SeedSummary { submitted, committed, hash, .. } = summary;
     let time = summary.virtual_us as f64 / 1e6;
-    let rest = summary.rest_us as f64 / 1e6;
-    let times = format!("{time:.1} s of virtual time, at rest {rest:.1} s after healing");
-    say(format_args!("{asked} requests, {committed} committed, {times}\ntrace {hash:016x}"));
+    let quiescence = summary.quiescence_us as f64 / 1e6;
+    let times = format!("{time:.1} s of virtual time, quiescent {quiescence:.1} s after healing");
+    say(format_args!("{submitted} requests, {committed} committed, {times}\ntrace {hash:016x}"));
     say(summary.coverage.seen().trim_end());
-    if !summary.judged {
-        say("the transcript of its clients was too hard to judge");
+    if !summary.is_search_complete {
+        say("the transcript of its clients was too hard to check");
     }
     true
 }
 
-fn report(totals: &Totals) {
+fn report(totals: &SoakTotals) {
     say(totals.text());
     if let Some((first, others)) = totals.violations.split_first() {
         describe(first);
@@ -81,14 +82,14 @@ fn report(totals: &Totals) {
             say(other);
         }
     } else if !totals.is_good() {
-        let why = "some situations were never met, or too many transcripts not judged";
+        let why = "some situations were never met, or too many transcripts not checked";
         say(format_args!("these runs prove less than they should: {why}"));
     }
 }
 
 /// Prints what led to a violation, which rule was violated, and how to reproduce it.
-fn describe(violation: &Violation) {
-    say(violation.story());
+fn describe(violation: &SeedViolation) {
+    say(violation.report());
     say(violation);
     if let Some(rule) = violation.rule() {
         say(format_args!("rule {rule} broke; docs/internals/safety/ says what goes wrong without it"));

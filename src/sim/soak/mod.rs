@@ -13,23 +13,23 @@ use serde::{Deserialize, Serialize};
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::print::layout::joined;
 use crate::base::print::progress;
-use crate::sim::{self, Coverage, Trace, Violation};
+use crate::sim::{self, Coverage, SeedViolation, TraceSink};
 
 mod command;
 mod queue;
 
 pub use command::{parse_range, run_seed, run_seeds};
-use queue::Queue;
+use queue::SeedQueue;
 
 /// A suite with at least this many runs must have met every situation.
 pub const FULL_COVERAGE: u64 = 500;
 /// At most one transcript in this many runs may be too hard for the search for a serial order. All
 /// other rules are still checked in those runs.
-const UNJUDGED: u64 = 500;
+const RUNS_PER_UNDECIDED: u64 = 500;
 
 /// A range of seeds, and the conditions for stopping.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct SoakPlan {
     /// The first seed.
     pub first: u64,
     /// The seed after the last one.
@@ -50,7 +50,7 @@ pub struct Plan {
 
 /// The combined results of a range of seeds.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
-pub struct Totals {
+pub struct SoakTotals {
     pub runs: u64,
     pub committed: u64,
     /// The number of submitted operations.
@@ -60,37 +60,38 @@ pub struct Totals {
     pub longest_rest_us: u64,
     pub longest_rest_seed: u64,
     /// The seeds of the runs in which the search for a serial order ran out of its budget.
-    pub unjudged: Vec<u64>,
+    #[serde(rename = "unjudged")]
+    pub unchecked: Vec<u64>,
     /// The wall time of the runs, including earlier parts of a resumed range.
     pub wall: Duration,
     pub coverage: Coverage,
-    pub violations: Vec<Violation>,
+    pub violations: Vec<SeedViolation>,
     /// The seed with which to continue.
     pub next: u64,
 }
 
 /// The progress file. It contains the seeds that failed, with their messages.
 #[derive(Serialize, Deserialize)]
-struct Progress<T> {
+struct ProgressFile<T> {
     /// The first seed of the range.
     first: u64,
     totals: T,
 }
 
-impl Totals {
-    fn add(&mut self, run: Result<sim::Summary, Violation>) {
+impl SoakTotals {
+    fn add(&mut self, run: Result<sim::SeedSummary, SeedViolation>) {
         self.runs += 1;
         match run {
             Ok(summary) => {
                 self.committed += summary.committed;
-                self.asked += summary.asked;
+                self.asked += summary.submitted;
                 self.virtual_us += summary.virtual_us;
-                if !summary.judged {
-                    self.unjudged.push(summary.seed);
+                if !summary.is_search_complete {
+                    self.unchecked.push(summary.seed);
                 }
                 self.coverage.merge(&summary.coverage);
-                if summary.rest_us > self.longest_rest_us {
-                    self.longest_rest_us = summary.rest_us;
+                if summary.quiescence_us > self.longest_rest_us {
+                    self.longest_rest_us = summary.quiescence_us;
                     self.longest_rest_seed = summary.seed;
                 }
             }
@@ -105,7 +106,7 @@ impl Totals {
         let virtual_s = self.virtual_us as f64 / 1e6;
         let mut text = format!(
             "{} runs in {seconds:.1} s ({:.0}/s), {virtual_s:.0} s of virtual time ({:.0} x real time), {} requests, {} \
-             committed, at rest at most {:.1} s after healing (seed {})",
+             committed, quiescent at most {:.1} s after healing (seed {})",
             self.runs,
             self.runs as f64 / seconds,
             virtual_s / seconds,
@@ -114,11 +115,11 @@ impl Totals {
             self.longest_rest_us as f64 / 1e6,
             self.longest_rest_seed,
         );
-        if !self.unjudged.is_empty() {
-            let n = self.unjudged.len();
-            let some = joined(self.unjudged.iter().take(10));
+        if !self.unchecked.is_empty() {
+            let n = self.unchecked.len();
+            let some = joined(self.unchecked.iter().take(10));
             let more = if n > 10 { ", …" } else { "" };
-            let _ = write!(text, "\n{n} transcripts were too hard to judge, of seeds {some}{more}");
+            let _ = write!(text, "\n{n} transcripts were too hard to check, of seeds {some}{more}");
         }
         for situation in self.coverage.missing() {
             let _ = write!(text, "\nnever met: {}", situation.text());
@@ -129,9 +130,9 @@ impl Totals {
     /// Whether the suite passes: no rule was violated, the search finished for nearly every
     /// transcript, and a full suite has met every situation.
     pub fn is_good(&self) -> bool {
-        let judged = self.unjudged.len() as u64 <= 1 + self.runs / UNJUDGED;
+        let is_mostly_decided = self.unchecked.len() as u64 <= 1 + self.runs / RUNS_PER_UNDECIDED;
         let met = self.runs < FULL_COVERAGE || self.coverage.missing().is_empty();
-        self.violations.is_empty() && judged && met
+        self.violations.is_empty() && is_mostly_decided && met
     }
 }
 
@@ -140,21 +141,21 @@ impl Totals {
 /// # Errors
 ///
 /// The progress file cannot be read or written, or belongs to another range or another simulator.
-pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
+pub fn soak(plan: &SoakPlan) -> Result<SoakTotals, CommandError> {
     let totals = match &plan.progress {
         Some(file) if file.exists() => resume(file, plan)?,
-        _ => Totals { next: plan.first, ..Totals::default() },
+        _ => SoakTotals { next: plan.first, ..SoakTotals::default() },
     };
     let jobs = plan.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from));
     let template = "{wide_bar} {pos}/{len} seeds, {per_sec:0}, {eta} left";
     let bar = progress::bar(plan.bar, plan.end.saturating_sub(plan.first), template);
     bar.set_position(totals.next - plan.first);
-    let queue = Mutex::new(Queue::new(plan, totals));
+    let queue = Mutex::new(SeedQueue::new(plan, totals));
     let next = || queue.lock().take();
     let work = || {
         while let Some(seed) = next() {
             let is_wanted = !plan.only_splits || !sim::Plan::draw(seed).splits.is_empty();
-            let run = is_wanted.then(|| sim::attempt(seed, Trace::Off));
+            let run = is_wanted.then(|| sim::attempt(seed, TraceSink::Off));
             let mut queue = queue.lock();
             queue.finish(seed, run);
             // The bar stops at a seed that never ends.
@@ -170,8 +171,8 @@ pub fn soak(plan: &Plan) -> Result<Totals, CommandError> {
     queue.into_inner().into_totals()
 }
 
-fn save(file: &Path, plan: &Plan, totals: &Totals) -> io::Result<()> {
-    let progress = Progress { first: plan.first, totals };
+fn save(file: &Path, plan: &SoakPlan, totals: &SoakTotals) -> io::Result<()> {
+    let progress = ProgressFile { first: plan.first, totals };
     // Writing a new file and renaming it leaves either the old or the new content after an
     // interruption.
     let beside = file.with_extension("new");
@@ -179,13 +180,13 @@ fn save(file: &Path, plan: &Plan, totals: &Totals) -> io::Result<()> {
     fs::rename(beside, file)
 }
 
-fn resume(file: &Path, plan: &Plan) -> Result<Totals, CommandError> {
+fn resume(file: &Path, plan: &SoakPlan) -> Result<SoakTotals, CommandError> {
     let bytes = fs::read(file).or_usage(cannot_be("read", file))?;
-    let why = match serde_json::from_slice::<Progress<Totals>>(&bytes) {
-        Ok(Progress { first, totals }) if first == plan.first && totals.next <= plan.end => {
+    let why = match serde_json::from_slice::<ProgressFile<SoakTotals>>(&bytes) {
+        Ok(ProgressFile { first, totals }) if first == plan.first && totals.next <= plan.end => {
             return Ok(totals);
         }
-        Ok(Progress { first, totals }) => {
+        Ok(ProgressFile { first, totals }) => {
             format!("notes seeds {first}..{} and does not fit {}..{}", totals.next, plan.first, plan.end)
         }
         Err(e) => format!("not a progress file of this simulator ({e})"),
@@ -198,14 +199,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_whose_histories_nobody_could_judge_prove_little() {
-        let totals =
-            |unjudged: &[u64]| Totals { runs: 499, unjudged: unjudged.to_vec(), ..Totals::default() };
+    fn runs_whose_transcripts_are_too_hard_to_check_prove_little() {
+        let totals = |unchecked: &[u64]| SoakTotals {
+            runs: 499,
+            unchecked: unchecked.to_vec(),
+            ..SoakTotals::default()
+        };
         assert!(totals(&[]).is_good() && totals(&[7]).is_good());
         let two = totals(&[7, 9]);
         assert!(!two.is_good());
         assert!(
-            two.text().contains("\n2 transcripts were too hard to judge, of seeds 7, 9\n"),
+            two.text().contains("\n2 transcripts were too hard to check, of seeds 7, 9\n"),
             "{}",
             two.text()
         );

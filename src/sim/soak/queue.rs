@@ -7,20 +7,20 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::{Plan, Totals, save};
+use super::{SoakPlan, SoakTotals, save};
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
-use crate::sim::{Summary, Violation};
+use crate::sim::{SeedSummary, SeedViolation};
 
 /// The number of seeds between two checks of the time limit, and between two writes of the progress
 /// file.
 const BLOCK: u64 = 50;
 
 /// The result of a seed, or `None` if it was skipped.
-type Run = Option<Result<Summary, Violation>>;
+type SeedResult = Option<Result<SeedSummary, SeedViolation>>;
 
-pub(super) struct Queue<'a> {
-    plan: &'a Plan,
-    totals: Totals,
+pub(super) struct SeedQueue<'a> {
+    plan: &'a SoakPlan,
+    totals: SoakTotals,
     /// The seed with which this process began. In a resumed range, it follows the seeds that ran
     /// earlier.
     first: u64,
@@ -29,17 +29,17 @@ pub(super) struct Queue<'a> {
     counted: Instant,
     next: u64,
     /// The results that wait for an earlier seed.
-    waiting: BTreeMap<u64, Run>,
+    waiting: BTreeMap<u64, SeedResult>,
     /// Whether a violation has ended the range.
     is_stopped: bool,
     saved: Result<(), CommandError>,
 }
 
-impl<'a> Queue<'a> {
-    pub(super) fn new(plan: &'a Plan, totals: Totals) -> Queue<'a> {
+impl<'a> SeedQueue<'a> {
+    pub(super) fn new(plan: &'a SoakPlan, totals: SoakTotals) -> SeedQueue<'a> {
         let first = totals.next;
         let now = Instant::now();
-        Queue {
+        SeedQueue {
             plan,
             totals,
             first,
@@ -64,7 +64,7 @@ impl<'a> Queue<'a> {
         Some(seed)
     }
 
-    pub(super) fn finish(&mut self, seed: u64, run: Run) {
+    pub(super) fn finish(&mut self, seed: u64, run: SeedResult) {
         self.is_stopped |= matches!(run, Some(Err(_))) && !self.plan.keep_going;
         let now = Instant::now();
         self.totals.wall += now - std::mem::replace(&mut self.counted, now);
@@ -89,9 +89,9 @@ impl<'a> Queue<'a> {
     }
 
     /// Returns the totals. Call it after all seeds that were taken have finished.
-    pub(super) fn into_totals(self) -> Result<Totals, CommandError> {
+    pub(super) fn into_totals(self) -> Result<SoakTotals, CommandError> {
         let next = self.failed_seed().unwrap_or(self.totals.next);
-        self.saved.map(|()| Totals { next, ..self.totals })
+        self.saved.map(|()| SoakTotals { next, ..self.totals })
     }
 
     /// Whether a block of seeds ends just before `seed`.
@@ -116,9 +116,9 @@ mod tests {
     use super::super::resume;
     use super::*;
 
-    fn plan(file: &Path, keep_going: bool) -> Plan {
+    fn plan(file: &Path, keep_going: bool) -> SoakPlan {
         let progress = Some(file.to_owned());
-        Plan {
+        SoakPlan {
             first: 0,
             end: 3 * BLOCK,
             only_splits: false,
@@ -130,8 +130,8 @@ mod tests {
         }
     }
 
-    fn violation(seed: u64) -> Run {
-        Some(Err(Violation { seed, message: String::new(), place: String::new() }))
+    fn violation(seed: u64) -> SeedResult {
+        Some(Err(SeedViolation { seed, message: String::new(), place: String::new() }))
     }
 
     #[test]
@@ -139,7 +139,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("progress.json");
         let plan = plan(&file, true);
-        let mut queue = Queue::new(&plan, Totals::default());
+        let mut queue = SeedQueue::new(&plan, SoakTotals::default());
         assert!(iter::from_fn(|| queue.take()).eq(0..plan.end));
         let slow = BLOCK + 1;
         for seed in (0..plan.end).rev().filter(|seed| *seed != slow) {
@@ -157,7 +157,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("progress.json");
         let plan = plan(&file, false);
-        let mut queue = Queue::new(&plan, Totals::default());
+        let mut queue = SeedQueue::new(&plan, SoakTotals::default());
         let taken = 0..2 * BLOCK + 1;
         let failed = BLOCK + 1;
         for seed in taken.clone() {

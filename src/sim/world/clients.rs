@@ -11,11 +11,11 @@ use crate::base::types::{AccountId, KeyText, NodeId, Reason, Slot, Time, Transfe
 use crate::ledger::Cause;
 use crate::runner::trace;
 use crate::sim::coverage::Seen;
-use crate::sim::world::clock::Clock;
-use crate::sim::world::network::{Packet, Place};
+use crate::sim::world::clock::SimClock;
+use crate::sim::world::network::{Endpoint, Packet};
 use crate::sim::world::text;
 use crate::sim::world::{Options, SPIN_LIMIT, World};
-use crate::two_phase::message::Request;
+use crate::two_phase::message::ShardRequest;
 use crate::two_phase::{self, Coordinator, Detail, Found, Op, Outcome, PipelineId, PipelineMode};
 
 /// The size of a request without its blocks, roughly.
@@ -23,7 +23,7 @@ const REQUEST_BYTES: usize = 30;
 
 /// A client's operation and its outcomes so far.
 #[derive(Debug)]
-pub struct Asked {
+pub struct SubmittedOp {
     pub op: Op,
     pub pipeline: Option<PipelineId>,
     /// The decided slot of the account's shard when a read was submitted.
@@ -66,7 +66,7 @@ impl WithKey<'_> {
 }
 
 /// Returns the fingerprint of the transfers of `op`, if it is a transaction of numbered accounts.
-pub(crate) fn name_of(op: &Op) -> Option<Fingerprint> {
+pub(crate) fn fingerprint_of(op: &Op) -> Option<Fingerprint> {
     match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => Some((*transfer).into()),
         Op::Transaction { transfers, .. } | Op::Keyed { transfers, .. } => Some(Fingerprint::of(transfers)),
@@ -91,37 +91,37 @@ pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
     }
 }
 
-impl Asked {
+impl SubmittedOp {
     /// Creates the record of an operation as the client of a gateway saw it. `interval` has the
     /// logical times of its submission and its answer.
     pub(crate) fn at_gateway(
         op: Op,
         pipeline: Option<PipelineId>,
         outcomes: Vec<Outcome>,
-        moments: Range<u64>,
-    ) -> Asked {
+        interval: Range<u64>,
+    ) -> SubmittedOp {
         let is_answered = outcomes.last().is_some_and(|outcome| *outcome != Outcome::Unknown);
-        Asked {
+        SubmittedOp {
             op,
             pipeline,
             since: Slot::default(),
             committed: false,
             had_accounts: true,
             outcomes,
-            invoked: moments.start,
-            answered: is_answered.then_some(moments.end),
+            invoked: interval.start,
+            answered: is_answered.then_some(interval.end),
         }
     }
 
     /// See [`fingerprint_of`].
-    pub fn name(&self) -> Option<Fingerprint> {
-        name_of(&self.op)
+    pub fn fingerprint(&self) -> Option<Fingerprint> {
+        fingerprint_of(&self.op)
     }
 
     /// The fingerprint, if the transaction has neither a client-chosen id nor a key, so that no
     /// client retries it.
-    fn unnamed(&self) -> Option<Fingerprint> {
-        if self.op.id().is_some() || self.is_keyed() { None } else { self.name() }
+    fn unique_fingerprint(&self) -> Option<Fingerprint> {
+        if self.op.id().is_some() || self.is_keyed() { None } else { self.fingerprint() }
     }
 
     pub(crate) fn is_keyed(&self) -> bool {
@@ -143,13 +143,13 @@ impl Asked {
     }
 }
 
-pub struct Client {
+pub struct SimClient {
     coordinator: Coordinator,
     pub(crate) inbox: Vec<two_phase::Input>,
     /// The coordinator is suspended; its input waits.
     pub paused: bool,
-    pub asked: BTreeMap<u64, Asked>,
-    pub clock: Clock,
+    pub submissions: BTreeMap<u64, SubmittedOp>,
+    pub clock: SimClock,
     /// Whether this coordinator replaces one that died.
     successor: bool,
     spinning: u32,
@@ -163,20 +163,20 @@ impl World {
         let Options { topology, timeouts, limits, odd_clocks, .. } = self.options;
         let timeouts = self.options.releases.timeouts(None, self.now, timeouts);
         let shown = if odd_clocks { self.rng.below(1 << 40) } else { 0 };
-        let clock = Clock::new(Time(shown));
-        let client = Client {
+        let clock = SimClock::new(Time(shown));
+        let client = SimClient {
             coordinator: Coordinator::new(topology, timeouts, clock.local(self.now))
                 .with_roster(self.options.roster(), clock.local(self.now))
                 .with_limits(limits),
             inbox: Vec::new(),
             paused: false,
-            asked: BTreeMap::new(),
+            submissions: BTreeMap::new(),
             clock,
             successor: !self.departed.is_empty(),
             spinning: 0,
         };
         self.clients.insert(id, client);
-        self.wake(Place::Client(id), self.now);
+        self.wake(Endpoint::Client(id), self.now);
         id
     }
 
@@ -185,21 +185,21 @@ impl World {
         self.note(|| format!("K{id} dies"));
         self.hash.add(&("dies", self.now, id));
         if let Some(recorder) = &self.recorder {
-            recorder.add_one(self.now, trace::Place::Coordinator(id), trace::What::Down);
+            recorder.add_one(self.now, trace::Actor::Coordinator(id), trace::TraceEventKind::Down);
         }
         if let Some(client) = self.clients.remove(&id) {
             self.coverage.see_if(client.coordinator.session().is_none(), Seen::DiedUnopened);
-            for asked in client.asked.values().filter(|a| !a.is_answered()) {
-                let Some(transfer) = asked.unnamed() else { continue };
-                let step = self.checker.step_of(id, transfer);
+            for submission in client.submissions.values().filter(|a| !a.is_answered()) {
+                let Some(transfer) = submission.unique_fingerprint() else { continue };
+                let step = self.checker.death_situation(id, transfer);
                 if let Some(step) = step {
                     self.coverage.see(step);
                 }
             }
-            self.departed.extend(client.asked.into_values().map(|asked| (id, asked)));
+            self.departed.extend(client.submissions.into_values().map(|submission| (id, submission)));
         }
-        self.events.cancel_turn(Place::Client(id));
-        self.drop_connections(Place::Client(id));
+        self.events.cancel_turn(Endpoint::Client(id));
+        self.drop_connections(Endpoint::Client(id));
     }
 
     pub fn pause_client(&mut self, id: u32, paused: bool) {
@@ -216,26 +216,29 @@ impl World {
                 return;
             }
             client.paused = paused;
-            let open = client.asked.values().filter(|a| !a.is_answered());
-            let mut transfers = open.filter_map(Asked::unnamed);
+            let open = client.submissions.values().filter(|a| !a.is_answered());
+            let mut transfers = open.filter_map(SubmittedOp::unique_fingerprint);
             let overtaken = transfers.any(|t| self.checker.is_over(id, t));
             self.coverage.see_if(!paused && overtaken, Seen::Zombie);
             self.note(|| format!("K{id} {}", if paused { "is suspended" } else { "resumes" }));
-            self.wake(Place::Client(id), self.now);
+            self.wake(Endpoint::Client(id), self.now);
         }
     }
 
     /// Whether a client still waits for an answer. It does not if it has received *unknown* and no
     /// final answer can follow.
-    pub(crate) fn is_waiting(&self, id: u32, asked: &Asked) -> bool {
-        let forgotten = asked.unnamed().is_some_and(|transfer| self.checker.is_forgotten(id, transfer));
-        let unknown = asked.outcomes.last() == Some(&Outcome::Unknown);
+    pub(crate) fn is_waiting(&self, id: u32, submission: &SubmittedOp) -> bool {
+        let forgotten =
+            submission.unique_fingerprint().is_some_and(|transfer| self.checker.is_forgotten(id, transfer));
+        let unknown = submission.outcomes.last() == Some(&Outcome::Unknown);
         // With a client-chosen id or a key, a coordinator cannot exclude that another coordinator
         // has sent the transaction, so *unknown* is final and the client retries. The same holds
         // for named accounts, where even a freeze that took effect may stay unknown.
-        let is_retried = asked.op.id().is_some() || asked.is_keyed() || matches!(asked.op, Op::Ledger { .. });
+        let is_retried = submission.op.id().is_some()
+            || submission.is_keyed()
+            || matches!(submission.op, Op::Ledger { .. });
         let stays_unknown = unknown && (is_retried || forgotten);
-        !asked.is_answered() && !stays_unknown
+        !submission.is_answered() && !stays_unknown
     }
 
     /// Submits `op` to client `id`, and returns the tag of the operation.
@@ -266,7 +269,7 @@ impl World {
             self.checker.submitted(id, transfers, txn.is_some());
         }
         if let Some(keyed) = WithKey::of(&op) {
-            self.checker.asked_with_key(id, keyed);
+            self.checker.submitted_with_key(id, keyed);
         }
         let has_accounts = accounts_of(&op).into_iter().all(|account| self.checker.exists(account));
         let had_accounts = self.checker.had_accounts(op.id(), has_accounts);
@@ -274,10 +277,10 @@ impl World {
         self.next_tag += 1;
         let client = self.clients.get_mut(&id).expect("only living clients are asked");
         let since = since.unwrap_or_default();
-        let invoked = self.checker.next_moment();
-        client.asked.insert(
+        let invoked = self.checker.next_logical_time();
+        client.submissions.insert(
             tag,
-            Asked {
+            SubmittedOp {
                 op: op.clone(),
                 pipeline,
                 since,
@@ -292,12 +295,12 @@ impl World {
             Some(pipeline) => two_phase::Input::Enqueue { pipeline, tag, op },
             None => two_phase::Input::Submit { tag, op },
         });
-        self.wake(Place::Client(id), self.now);
+        self.wake(Endpoint::Client(id), self.now);
         tag
     }
 
     pub fn hint(&mut self, id: u32, server: NodeId) {
-        self.tell(Place::Client(id), two_phase::Input::Hint(server));
+        self.pass_to_coordinator(Endpoint::Client(id), two_phase::Input::Hint(server));
     }
 
     pub(crate) fn client_turn(&mut self, id: u32) {
@@ -308,7 +311,7 @@ impl World {
         let local = clock.local(now);
         let mut out = two_phase::Output::default();
         client.spinning = if client.inbox.is_empty() { client.spinning + 1 } else { 0 };
-        let place = trace::Place::Coordinator(id);
+        let place = trace::Actor::Coordinator(id);
         for input in std::mem::take(&mut client.inbox) {
             if let Some(recorder) = &self.recorder {
                 recorder.add(trace::coordinator_input(now, place, &input).into_iter().collect());
@@ -327,21 +330,23 @@ impl World {
             client.spinning < SPIN_LIMIT,
             "K{id} spins: its deadline {deadline:?} never moves at {now:?}"
         );
-        let me = Place::Client(id);
+        let me = Endpoint::Client(id);
         for event in out.events {
-            let opened = matches!(event, two_phase::Event::SessionOpened(_));
+            let opened = matches!(event, two_phase::CoordinatorEvent::SessionOpened(_));
             self.coverage.see_if(successor && opened, Seen::NewSession);
-            self.coverage.see_if(event == two_phase::Event::SessionRenewed, Seen::SessionRenewed);
+            self.coverage.see_if(event == two_phase::CoordinatorEvent::SessionRenewed, Seen::SessionRenewed);
             match event {
-                two_phase::Event::SessionLost { expired: false, .. } => {
+                two_phase::CoordinatorEvent::SessionLost { expired: false, .. } => {
                     self.coverage.see(Seen::ClosedToldLive)
                 }
-                two_phase::Event::SessionLost { expired: true, .. } => {
+                two_phase::CoordinatorEvent::SessionLost { expired: true, .. } => {
                     self.coverage.see(Seen::ExpiredToldLive)
                 }
-                two_phase::Event::Forgotten { .. } => self.coverage.see(Seen::Forgotten),
-                two_phase::Event::PutOff { .. } => self.coverage.see(Seen::PutOff),
-                two_phase::Event::Repeating { .. } => self.coverage.see(Seen::Repeated),
+                two_phase::CoordinatorEvent::Forgotten { .. } => self.coverage.see(Seen::Forgotten),
+                two_phase::CoordinatorEvent::PutOff { .. } => self.coverage.see(Seen::PutOff),
+                two_phase::CoordinatorEvent::Repeating { .. } => {
+                    self.coverage.see(Seen::RetriedAfterConflict)
+                }
                 _ => {}
             }
             self.note(|| format!("K{id} {event:?}"));
@@ -350,7 +355,7 @@ impl World {
         for to in out.connect {
             self.connect(me, to);
         }
-        for two_phase::Answer { tag, outcome, .. } in out.answers {
+        for two_phase::OpAnswer { tag, outcome, .. } in out.answers {
             self.answered(id, tag, outcome);
         }
         if let Some(at) = deadline {
@@ -359,28 +364,28 @@ impl World {
     }
 
     /// Sends the requests of one turn, as far as they fit into the buffers of the connections.
-    pub(crate) fn send_requests(&mut self, id: u32, requests: Vec<(NodeId, Request)>) {
-        let me = Place::Client(id);
+    pub(crate) fn send_requests(&mut self, id: u32, requests: Vec<(NodeId, ShardRequest)>) {
+        let me = Endpoint::Client(id);
         let mut buffered = BTreeMap::<NodeId, usize>::new();
         for (to, request) in requests {
             let bytes = buffered.entry(to).or_default();
             if *bytes >= self.buffer_bytes {
                 self.coverage.see(Seen::BufferFull);
-                self.note(|| format!("K{id} has no room for {}", text::request(&request)));
+                self.note(|| format!("K{id} has no buffer space for {}", text::request(&request)));
 
                 let unsent = two_phase::Input::Unsent { to, request: request.number() };
-                self.tell(me, unsent);
+                self.pass_to_coordinator(me, unsent);
                 continue;
             }
             *bytes += REQUEST_BYTES;
             self.note(|| format!("K{id} → {to}  {}", text::request(&request)));
-            if let Request::Submit { blocks, .. } = &request {
+            if let ShardRequest::Submit { blocks, .. } = &request {
                 *bytes += blocks.len();
                 self.checker.sent(id, blocks);
             }
             if let Some(connection) = self.connections.open(me, to) {
                 self.remember_probe(connection, &request);
-                self.send(self.now, me, Place::Server(to), Packet::Request(connection, request));
+                self.send(self.now, me, Endpoint::Server(to), Packet::Request(connection, request));
             }
         }
     }
@@ -389,35 +394,39 @@ impl World {
     pub(crate) fn give_up(&mut self, id: u32) {
         self.coverage.see(Seen::GaveUp);
         self.note(|| format!("K{id} gives up"));
-        self.tell(Place::Client(id), two_phase::Input::GiveUp((0..self.next_tag).collect()));
+        self.pass_to_coordinator(
+            Endpoint::Client(id),
+            two_phase::Input::GiveUp((0..self.next_tag).collect()),
+        );
     }
 
     fn answered(&mut self, id: u32, tag: u64, outcome: Outcome) {
         let Some(client) = self.clients.get_mut(&id) else { return };
-        let asked = client.asked.get_mut(&tag).expect("T3: answers name what was asked");
+        let submission = client.submissions.get_mut(&tag).expect("T3: answers name what was asked");
         assert!(
-            !asked.is_answered(),
+            !submission.is_answered(),
             "T3: {:?} was answered twice: {:?}, {outcome:?}",
-            asked.op,
-            asked.outcomes
+            submission.op,
+            submission.outcomes
         );
-        let was_unknown = asked.outcomes.last() == Some(&Outcome::Unknown);
-        asked.outcomes.push(outcome.clone());
+        let was_unknown = submission.outcomes.last() == Some(&Outcome::Unknown);
+        submission.outcomes.push(outcome.clone());
         if let Some(recorder) = &self.recorder {
-            let what = trace::What::Answered { tag, outcome: outcome.clone() };
-            recorder.add_one(self.now, trace::Place::Coordinator(id), what);
+            let what = trace::TraceEventKind::Answered { tag, outcome: outcome.clone() };
+            recorder.add_one(self.now, trace::Actor::Coordinator(id), what);
         }
-        if asked.is_answered() {
-            asked.answered = Some(self.checker.next_moment());
+        if submission.is_answered() {
+            submission.answered = Some(self.checker.next_logical_time());
             self.coverage.see_if(was_unknown, Seen::UnknownResolved);
             let is_read = matches!(&outcome, Outcome::Read(answer) if answer.is_ok());
-            self.coverage.see_if(is_read && self.checker.has_cut_since(asked.invoked), Seen::ReadAcrossCut);
+            self.coverage
+                .see_if(is_read && self.checker.has_cut_since(submission.invoked), Seen::ReadAcrossCut);
         }
-        let op = asked.op.clone();
-        let since = asked.since;
-        let committed = asked.committed;
+        let op = submission.op.clone();
+        let since = submission.since;
+        let committed = submission.committed;
         if outcome == Outcome::Aborted(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {
-            let is_true = !asked.had_accounts;
+            let is_true = !submission.had_accounts;
             assert!(is_true, "B5: K{id} was told that an account of {op:?} does not exist");
             self.coverage.see(Seen::NotYetThere);
         }
@@ -459,12 +468,12 @@ impl World {
             let denies = matches!(outcome, Outcome::Aborted(_) | Outcome::NotReserved) && committed;
             let is_true = !denies || !self.checker.has_paid(keyed);
             assert!(is_true, "B4: K{id} was told that nothing was done for {op:?}, which had committed");
-            return self.checker.told_keyed(id, keyed, &outcome);
+            return self.checker.check_keyed_outcome(id, keyed, &outcome);
         }
         match (op, outcome) {
             (_, Outcome::Skipped) => self.coverage.see(Seen::Skipped),
             (Op::Ledger { request, .. }, Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => {
-                self.checker.told_stamp(request, stamp);
+                self.checker.check_acknowledgement(request, stamp);
                 self.read_back(id, request);
             }
             (Op::Ledger { .. }, Outcome::Declined(decline)) => self.coverage.see(declined(decline.cause)),
@@ -474,17 +483,17 @@ impl World {
                 self.coverage.see_if(account.is_world(), Seen::WorldRead)
             }
             (Op::Transfer(_) | Op::WithClientId { .. } | Op::Transaction { .. }, outcome) => {
-                let transfer = name_of(op).expect("all of these move money");
+                let transfer = fingerprint_of(op).expect("all of these move money");
                 match op.id() {
-                    None => self.checker.told(id, transfer, &outcome),
-                    Some(txn) => self.checker.told_named(id, txn, transfer, &outcome),
+                    None => self.checker.check_outcome(id, transfer, &outcome),
+                    Some(txn) => self.checker.check_outcome_with_client_id(id, txn, transfer, &outcome),
                 }
             }
-            (Op::Lookup(txn), Outcome::Found(found)) => self.found(*txn, committed, found),
+            (Op::Lookup(txn), Outcome::Found(found)) => self.check_lookup(*txn, committed, found),
             (Op::Open, Outcome::Opened(session)) => self.opened.push(session),
             (Op::Read(account, Detail::Balance), Outcome::Balance(balance))
             | (Op::Read(account, Detail::WithReserved), Outcome::FullBalance { balance, .. }) => {
-                self.checker.read(*account, balance, since);
+                self.checker.check_read(*account, balance, since);
             }
             _ => {}
         }
@@ -506,7 +515,7 @@ impl World {
 
     /// Checks the answer to a lookup. `committed` says whether a transfer with this id had
     /// committed when the lookup was submitted.
-    fn found(&mut self, id: TxnId, committed: bool, found: Found) {
+    fn check_lookup(&mut self, id: TxnId, committed: bool, found: Found) {
         self.coverage.see_if(matches!(found, Found::Committed | Found::Aborted(_)), Seen::LookedUp);
         self.coverage.see_if(found == Found::InDoubt, Seen::LookedUpInDoubt);
         let agrees = self.checker.is_lookup_consistent(id, committed, found);

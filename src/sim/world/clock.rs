@@ -4,33 +4,33 @@
 use crate::base::types::Time;
 
 /// The rate of a clock that runs at the true speed.
-const EVEN: u64 = 1_000_000;
+const TRUE_RATE: u64 = 1_000_000;
 
 /// A clock that shows `shown` at the true time `anchor`, and from then on runs at `rate` millionths
 /// of the true speed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Clock {
+pub struct SimClock {
     anchor: Time,
     shown: Time,
     rate: u64,
 }
 
-impl Default for Clock {
-    fn default() -> Clock {
-        Clock::new(Time(0))
+impl Default for SimClock {
+    fn default() -> SimClock {
+        SimClock::new(Time(0))
     }
 }
 
-impl Clock {
+impl SimClock {
     /// Creates a clock of the true speed that starts at `shown`.
-    pub fn new(shown: Time) -> Clock {
-        Clock { anchor: Time(0), shown, rate: EVEN }
+    pub fn new(shown: Time) -> SimClock {
+        SimClock { anchor: Time(0), shown, rate: TRUE_RATE }
     }
 
     /// Returns the time that the clock shows at the true time `now`.
     pub(crate) fn local(&self, now: Time) -> Time {
         let passed = u128::from(now.0.saturating_sub(self.anchor.0)) * u128::from(self.rate);
-        Time(self.shown.0 + (passed / u128::from(EVEN)) as u64)
+        Time(self.shown.0 + (passed / u128::from(TRUE_RATE)) as u64)
     }
 
     /// Returns the first true time at which the clock shows `local`, or `now` if that time has
@@ -39,25 +39,28 @@ impl Clock {
         let Some(ahead) = local.0.checked_sub(self.local(now).0).filter(|ahead| *ahead > 0) else {
             return now;
         };
-        let true_time = (u128::from(ahead) * u128::from(EVEN)).div_ceil(u128::from(self.rate));
+        let true_time = (u128::from(ahead) * u128::from(TRUE_RATE)).div_ceil(u128::from(self.rate));
         // Rounding may make the result one tick too early. A turn in which nothing is due does no
         // harm.
         Time(now.0.saturating_add(u64::try_from(true_time).unwrap_or(u64::MAX)))
     }
 
-    pub(crate) fn is_even(&self) -> bool {
-        self.rate == EVEN
+    pub(crate) fn has_true_rate(&self) -> bool {
+        self.rate == TRUE_RATE
     }
 
     /// Changes the speed to `rate` millionths of the true one.
     pub(crate) fn run_at(&mut self, now: Time, rate: u64) {
-        *self = Clock { anchor: now, shown: self.local(now), rate };
+        *self = SimClock { anchor: now, shown: self.local(now), rate };
     }
 
     /// Moves the clock by `by` microseconds, possibly backwards, but never below zero.
     pub(crate) fn jump(&mut self, now: Time, by: i64) {
-        *self =
-            Clock { anchor: now, shown: Time(self.local(now).0.saturating_add_signed(by)), rate: self.rate };
+        *self = SimClock {
+            anchor: now,
+            shown: Time(self.local(now).0.saturating_add_signed(by)),
+            rate: self.rate,
+        };
     }
 }
 
@@ -67,7 +70,7 @@ mod tests {
 
     #[test]
     fn deadlines_come_when_the_clock_shows_them() {
-        let mut clock = Clock::new(Time(5_000));
+        let mut clock = SimClock::new(Time(5_000));
         assert_eq!(clock.local(Time(700)), Time(5_700));
         assert_eq!(clock.global(Time(6_000), Time(700)), Time(1_000));
         clock.run_at(Time(1_000), 500_000);

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::types::{ClientId, NodeId};
-use crate::sim::world::network::Place;
-use crate::two_phase::message::Request;
+use crate::sim::world::network::Endpoint;
+use crate::two_phase::message::ShardRequest;
 
-struct Connection {
+struct SimConnection {
     id: ClientId,
     /// Whether the server has accepted the connection.
     is_open: bool,
@@ -16,7 +16,7 @@ struct Connection {
 #[derive(Default)]
 pub(crate) struct Connections {
     /// By owner and server.
-    all: BTreeMap<(Place, NodeId), Connection>,
+    all: BTreeMap<(Endpoint, NodeId), SimConnection>,
     /// The number of connections so far.
     begun: u64,
     /// Probes that were sent, so that the log can mark their answers.
@@ -25,40 +25,40 @@ pub(crate) struct Connections {
 
 impl Connections {
     /// Begins a connection, unless there is one already.
-    pub(crate) fn begin(&mut self, owner: Place, server: NodeId) -> Option<ClientId> {
+    pub(crate) fn begin(&mut self, owner: Endpoint, server: NodeId) -> Option<ClientId> {
         if self.all.contains_key(&(owner, server)) {
             return None;
         }
         self.begun += 1;
         let id = ClientId(self.begun);
-        self.all.insert((owner, server), Connection { id, is_open: false });
+        self.all.insert((owner, server), SimConnection { id, is_open: false });
         Some(id)
     }
 
     /// Records that the server has accepted the connection `id`. Returns whether its owner still
     /// has that connection.
-    pub(crate) fn accepted(&mut self, owner: Place, server: NodeId, id: ClientId) -> bool {
+    pub(crate) fn accepted(&mut self, owner: Endpoint, server: NodeId, id: ClientId) -> bool {
         self.set_open(owner, server, id, true)
     }
 
     /// Whether `owner` still has the connection `id`, open or not.
-    pub(crate) fn has(&self, owner: Place, server: NodeId, id: ClientId) -> bool {
+    pub(crate) fn has(&self, owner: Endpoint, server: NodeId, id: ClientId) -> bool {
         self.all.get(&(owner, server)).is_some_and(|known| known.id == id)
     }
 
     /// Returns the connection from `owner` to `server`, if it is open.
-    pub(crate) fn open(&self, owner: Place, server: NodeId) -> Option<ClientId> {
+    pub(crate) fn open(&self, owner: Endpoint, server: NodeId) -> Option<ClientId> {
         self.all.get(&(owner, server)).filter(|known| known.is_open).map(|known| known.id)
     }
 
     /// Records that a server has stopped answering on the connection `id`. Returns whether that
     /// connection exists.
-    pub(crate) fn falls_silent(&mut self, owner: Place, server: NodeId, id: ClientId) -> bool {
+    pub(crate) fn falls_silent(&mut self, owner: Endpoint, server: NodeId, id: ClientId) -> bool {
         self.set_open(owner, server, id, false)
     }
 
     /// Marks the connection `id` as open or not. Returns whether that connection exists.
-    fn set_open(&mut self, owner: Place, server: NodeId, id: ClientId, is_open: bool) -> bool {
+    fn set_open(&mut self, owner: Endpoint, server: NodeId, id: ClientId, is_open: bool) -> bool {
         match self.all.get_mut(&(owner, server)) {
             Some(connection) if connection.id == id => {
                 connection.is_open = is_open;
@@ -68,12 +68,12 @@ impl Connections {
         }
     }
 
-    pub(crate) fn remove(&mut self, owner: Place, server: NodeId) -> Option<ClientId> {
+    pub(crate) fn remove(&mut self, owner: Endpoint, server: NodeId) -> Option<ClientId> {
         self.all.remove(&(owner, server)).map(|known| known.id)
     }
 
     /// Removes all connections that `owner` has opened, and returns them with their servers.
-    pub(crate) fn remove_all_of(&mut self, owner: Place) -> Vec<(NodeId, ClientId)> {
+    pub(crate) fn remove_all_of(&mut self, owner: Endpoint) -> Vec<(NodeId, ClientId)> {
         let mine = self.all.iter().filter(|((other, _), _)| *other == owner);
         let mine: Vec<_> = mine.map(|((_, server), known)| (*server, known.id)).collect();
         self.all.retain(|(other, _), _| *other != owner);
@@ -81,13 +81,13 @@ impl Connections {
     }
 
     /// All connections to a server, with their owners.
-    pub(crate) fn to(&self, server: NodeId) -> impl Iterator<Item = (ClientId, Place)> {
+    pub(crate) fn to(&self, server: NodeId) -> impl Iterator<Item = (ClientId, Endpoint)> {
         let theirs = self.all.iter().filter(move |((_, to), _)| *to == server);
         theirs.map(|((owner, _), known)| (known.id, *owner))
     }
 
-    pub(crate) fn remember_probe(&mut self, id: ClientId, request: &Request) {
-        if matches!(request, Request::Probe { .. }) {
+    pub(crate) fn remember_probe(&mut self, id: ClientId, request: &ShardRequest) {
+        if matches!(request, ShardRequest::Probe { .. }) {
             self.probes.insert((id, request.number()));
         }
     }

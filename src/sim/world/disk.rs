@@ -86,8 +86,8 @@ impl StableLog for FaultyLog<'_> {
         self.wal.set_decided(slot);
     }
 
-    fn secure(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>> {
-        self.writer().secure(bytes, again)
+    fn reserve(&mut self, bytes: u64, again: bool) -> io::Result<Option<u64>> {
+        self.writer().reserve(bytes, again)
     }
 
     fn commit(&mut self) -> io::Result<CommitStats> {

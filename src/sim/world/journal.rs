@@ -5,44 +5,44 @@
 use std::io;
 
 use crate::base::types::{NodeId, Time};
-use crate::journal::{self, Journal, Keeper, Reader};
-use crate::shard::{Progress, Shard};
+use crate::journal::{self, Journal, JournalReader, Keeper};
+use crate::shard::{JournalProgress, Shard};
 use crate::sim::coverage::Seen;
 use crate::sim::world::World;
 use crate::sim::world::disk::SimDisk;
-use crate::sim::world::network::Place;
+use crate::sim::world::network::Endpoint;
 use crate::sim::world::outbox::Outbox;
-use crate::sim::world::schedule::Event;
+use crate::sim::world::schedule::WorldEvent;
 
 /// The journal of a running server, with its two threads.
-pub struct Threads {
+pub struct SimJournal {
     journal: Journal<SimDisk>,
     keeper: Keeper<SimDisk>,
-    reader: Reader<SimDisk>,
+    reader: JournalReader<SimDisk>,
     /// The time at which the keeper's next work is due, and the later time at which it does that
     /// work.
-    keeps: Option<(Time, Time)>,
+    keeper_due: Option<(Time, Time)>,
     /// The time at which the reader answers its next query.
-    reads: Option<Time>,
+    reader_due: Option<Time>,
     /// The keeper does nothing before this time.
     stalled_until: Time,
     /// Whether the server reported its journal as complete after its last turn.
-    was_whole: bool,
+    was_complete: bool,
     /// The furthest position up to which a peer has reported its own index to the server.
     reported: Option<u64>,
 }
 
-impl Threads {
-    pub(crate) fn open(disk: &SimDisk, shard: &Shard) -> io::Result<Threads> {
+impl SimJournal {
+    pub(crate) fn open(disk: &SimDisk, shard: &Shard) -> io::Result<SimJournal> {
         let (journal, keeper, reader) = journal::open(disk, shard)?;
-        Ok(Threads {
+        Ok(SimJournal {
             journal,
             keeper,
             reader,
-            keeps: None,
-            reads: None,
+            keeper_due: None,
+            reader_due: None,
             stalled_until: Time(0),
-            was_whole: false,
+            was_complete: false,
             reported: None,
         })
     }
@@ -57,18 +57,18 @@ impl World {
     /// Does the journal's work at the end of a turn, as the event loop does, and checks the result.
     pub(crate) fn tend_journal(&mut self, id: NodeId, outbox: &mut Outbox) -> io::Result<()> {
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
-        let tended = running.journal.journal.tend(&mut running.shard, outbox);
+        let tended = running.journal.journal.poll(&mut running.shard, outbox);
         let progress = running.shard.journal_progress();
-        let lacks = progress.lacking > 0;
-        let is_whole = running.shard.has_whole_journal();
-        let is_behind = running.shard.replica().is_leader() && !is_whole;
-        let was_whole = std::mem::replace(&mut running.journal.was_whole, is_whole);
-        if is_whole && !was_whole {
-            self.check_whole(id);
+        let has_gap = progress.missing_bytes > 0;
+        let is_complete = running.shard.has_complete_journal();
+        let is_behind = running.shard.replica().is_leader() && !is_complete;
+        let was_complete = std::mem::replace(&mut running.journal.was_complete, is_complete);
+        if is_complete && !was_complete {
+            self.check_complete_journal(id);
         }
         self.check_durable(id, progress);
         self.coverage.see_if(tended.is_err(), Seen::KeeperFailed);
-        self.coverage.see_if(lacks && !self.servers[&id].journal_faults.has_occurred, Seen::JournalGap);
+        self.coverage.see_if(has_gap && !self.servers[&id].journal_faults.has_occurred, Seen::JournalGap);
         self.coverage.see_if(is_behind, Seen::LedWithoutJournal);
         self.wake_threads(id);
         tended
@@ -76,7 +76,7 @@ impl World {
 
     /// Checks that a majority has written the events that the server considers synced, because a
     /// snapshot may rely on them (J2).
-    fn check_durable(&mut self, id: NodeId, Progress { written, synced, .. }: Progress) {
+    fn check_durable(&mut self, id: NodeId, JournalProgress { written, synced, .. }: JournalProgress) {
         let server = self.server(id);
         server.journal_written = server.journal_written.max(written);
         let roster = self.options.roster();
@@ -88,7 +88,7 @@ impl World {
         );
     }
 
-    pub(crate) fn hear_of_index(&mut self, id: NodeId, position: u64) {
+    pub(crate) fn record_peer_index(&mut self, id: NodeId, position: u64) {
         if let Some(running) = &mut self.server(id).running {
             running.journal.reported = running.journal.reported.max(Some(position));
         }
@@ -107,7 +107,7 @@ impl World {
         let until = Time(self.now.0 + length_us);
         let Some(running) = &mut self.server(id).running else { return };
         running.journal.stalled_until = until;
-        running.journal.keeps = None;
+        running.journal.keeper_due = None;
         self.note(|| format!("the keeper of {id} stalls until {until:?}"));
         self.wake_threads(id);
     }
@@ -125,16 +125,16 @@ impl World {
         let has_events = running.shard.bank().ledger().head().position > 0;
         let due = if has_events { threads.keeper.next_deadline(clock.local(now)) } else { None };
         if let Some(due) = due.map(|due| clock.global(due, now).max(threads.stalled_until))
-            && threads.keeps.is_none_or(|(earlier, _)| due < earlier)
+            && threads.keeper_due.is_none_or(|(earlier, _)| due < earlier)
         {
             let at = lagging(due);
-            threads.keeps = Some((due, at));
-            self.events.add(at, Event::Keeper(id));
+            threads.keeper_due = Some((due, at));
+            self.events.add(at, WorldEvent::Keeper(id));
         }
-        if threads.reads.is_none() && threads.reader.has_work() {
+        if threads.reader_due.is_none() && threads.reader.has_work() {
             let at = lagging(now);
-            threads.reads = Some(at);
-            self.events.add(at, Event::Reader(id));
+            threads.reader_due = Some(at);
+            self.events.add(at, WorldEvent::Reader(id));
         }
     }
 
@@ -142,13 +142,13 @@ impl World {
         let now = self.now;
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &mut server.running else { return };
-        if running.journal.keeps.take_if(|(_, at)| *at == now).is_none() || server.failed {
+        if running.journal.keeper_due.take_if(|(_, at)| *at == now).is_none() || server.is_unplugged {
             return;
         }
         server.disk.inner.set_time(now.0);
         running.journal.keeper.work(server.clock.local(now));
         for (position, bytes) in server.disk.take_appended_events() {
-            self.checker.appended(&running.shard, position, &bytes);
+            self.checker.check_appended(&running.shard, position, &bytes);
         }
         self.end_thread_turn(id);
     }
@@ -156,7 +156,7 @@ impl World {
     pub(crate) fn reader_turn(&mut self, id: NodeId) {
         let now = self.now;
         let Some(running) = &mut self.server(id).running else { return };
-        if running.journal.reads.take_if(|at| *at == now).is_some() {
+        if running.journal.reader_due.take_if(|at| *at == now).is_some() {
             running.journal.reader.work();
             self.end_thread_turn(id);
         }
@@ -165,7 +165,7 @@ impl World {
     fn end_thread_turn(&mut self, id: NodeId) {
         let server = &self.servers[&id];
         if server.running.as_ref().is_some_and(|running| running.journal.has_work()) {
-            self.wake(Place::Server(id), server.busy_until);
+            self.wake(Endpoint::Server(id), server.busy_until);
         }
         self.wake_threads(id);
     }

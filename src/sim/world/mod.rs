@@ -29,17 +29,17 @@ use crate::sim::checks::acceptances::first_disk;
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
-use crate::sim::world::clients::{Asked, Client};
-use crate::sim::world::clock::Clock;
+use crate::sim::world::clients::{SimClient, SubmittedOp};
+use crate::sim::world::clock::SimClock;
 use crate::sim::world::connections::Connections;
-use crate::sim::world::network::{Network, Packet, Place, Weather};
+use crate::sim::world::network::{Endpoint, Packet, SimNetwork, Weather};
 use crate::sim::world::releases::Releases;
-use crate::sim::world::schedule::{Event, Schedule};
-use crate::sim::world::server::{Running, Server};
-use crate::sim::world::trace::{Trace, TraceHash, keep_recent};
+use crate::sim::world::schedule::{Schedule, WorldEvent};
+use crate::sim::world::server::{RunningServer, SimServer};
+use crate::sim::world::trace::{TraceHash, TraceSink, keep_recent};
 use crate::two_phase;
-use crate::two_phase::message::Request;
-use crate::wal::{Identity, Retention, Wal};
+use crate::two_phase::message::ShardRequest;
+use crate::wal::{DirectoryIdentity, Retention, Wal};
 
 /// The time that a connection attempt waits for an answer.
 const CONNECT_TIMEOUT_US: u64 = 300_000;
@@ -72,7 +72,7 @@ pub struct Options {
     /// all other disks together (W3).
     pub provisional: BTreeSet<NodeId>,
     pub releases: Releases,
-    pub trace: Trace,
+    pub trace: TraceSink,
 }
 
 impl Options {
@@ -86,15 +86,15 @@ pub struct World {
     pub options: Options,
     pub now: Time,
     pub rng: SplitMix64,
-    pub network: Network,
-    pub servers: BTreeMap<NodeId, Server>,
-    pub clients: BTreeMap<u32, Client>,
+    pub network: SimNetwork,
+    pub servers: BTreeMap<NodeId, SimServer>,
+    pub clients: BTreeMap<u32, SimClient>,
     /// The unread inputs of the coordinators in gateways, whose turns `edge` runs instead of the
     /// world.
     pub(crate) mailboxes: BTreeMap<u32, Vec<two_phase::Input>>,
     /// The operations of coordinators that have died, and of the clients of gateways, each with its
     /// client's number.
-    pub departed: Vec<(u32, Asked)>,
+    pub departed: Vec<(u32, SubmittedOp)>,
     /// The sessions that were opened for client-chosen ids.
     pub opened: Vec<Session>,
     pub checker: Checker,
@@ -132,7 +132,7 @@ impl World {
             options,
             now: Time(0),
             rng: SplitMix64::new(seed),
-            network: Network::new(weather),
+            network: SimNetwork::new(weather),
             servers: BTreeMap::new(),
             clients: BTreeMap::new(),
             mailboxes: BTreeMap::new(),
@@ -157,11 +157,11 @@ impl World {
         };
         for id in roster.servers() {
             let shown = if odd_clocks { world.rng.below(1 << 40) } else { 0 };
-            let server = Server::new(id, Clock::new(Time(shown)));
+            let server = SimServer::new(id, SimClock::new(Time(shown)));
             let incarnation = first_disk(id).0;
             let is_provisional = world.options.provisional.contains(&id);
             let origin = if is_provisional { Origin::Provisional } else { Origin::Founder };
-            let identity = Identity { cluster_id: 1, topology, server: id, incarnation, origin };
+            let identity = DirectoryIdentity { cluster_id: 1, topology, server: id, incarnation, origin };
             Wal::format(server.disk.clone(), identity, segment_bytes)
                 .and_then(|wal| wal.record_founding_level(world.options.releases.founding_level()))
                 .expect("W3: a new disk takes a log");
@@ -191,26 +191,26 @@ impl World {
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         let text = |now: Time| format!("{:>9.3} {}", now.0 as f64 / 1000.0, line());
         match &self.options.trace {
-            Trace::Off => {}
-            Trace::Keep => self.log.push(text(self.now)),
-            Trace::Tell(tell) => tell(&text(self.now)),
-            Trace::Recent(lines) => keep_recent(lines, text(self.now)),
+            TraceSink::Off => {}
+            TraceSink::Keep => self.log.push(text(self.now)),
+            TraceSink::Callback(tell) => tell(&text(self.now)),
+            TraceSink::Recent(lines) => keep_recent(lines, text(self.now)),
         }
     }
 
-    pub(crate) fn server(&mut self, id: NodeId) -> &mut Server {
+    pub(crate) fn server(&mut self, id: NodeId) -> &mut SimServer {
         self.servers.get_mut(&id).expect("a server of this topology")
     }
 
     // ---- time ----------------------------------------------------------------------------------
 
-    pub(crate) fn schedule(&mut self, at: Time, event: Event) {
+    pub(crate) fn schedule(&mut self, at: Time, event: WorldEvent) {
         self.events.add(at.max(self.now), event);
     }
 
     /// Schedules a turn for `endpoint` at `at`, unless an earlier turn is due.
-    pub(crate) fn wake(&mut self, place: Place, at: Time) {
-        self.events.add_turn(at.max(self.now), place);
+    pub(crate) fn wake(&mut self, endpoint: Endpoint, at: Time) {
+        self.events.add_turn(at.max(self.now), endpoint);
     }
 
     /// Processes the next event. Returns false if there is none.
@@ -218,15 +218,15 @@ impl World {
         let Some((at, event)) = self.events.take() else { return false };
         self.now = at;
         match event {
-            Event::Arrive { from, to, packet } => self.arrive(from, to, *packet),
-            Event::Wake(place) if self.events.take_turn(at, place) => match place {
-                Place::Server(id) => self.server_turn(id),
-                Place::Client(id) => self.client_turn(id),
+            WorldEvent::Arrive { from, to, packet } => self.arrive(from, to, *packet),
+            WorldEvent::Wake(endpoint) if self.events.take_turn(at, endpoint) => match endpoint {
+                Endpoint::Server(id) => self.server_turn(id),
+                Endpoint::Client(id) => self.client_turn(id),
             },
-            Event::Wake(_) => {}
-            Event::Keeper(id) => self.keeper_turn(id),
-            Event::Reader(id) => self.reader_turn(id),
-            Event::ConnectTimeout { owner, server, connection } => {
+            WorldEvent::Wake(_) => {}
+            WorldEvent::Keeper(id) => self.keeper_turn(id),
+            WorldEvent::Reader(id) => self.reader_turn(id),
+            WorldEvent::ConnectTimeout { owner, server, connection } => {
                 let is_open = self.connections.open(owner, server).is_some();
                 if self.connections.has(owner, server, connection) && !is_open {
                     self.disconnected(owner, server);
@@ -256,21 +256,21 @@ impl World {
 
     // ---- the network ---------------------------------------------------------------------------
 
-    fn is_alive(&self, place: Place) -> bool {
-        match place {
-            Place::Server(id) => self.servers[&id].is_up(),
-            Place::Client(id) => self.clients.contains_key(&id) || self.mailboxes.contains_key(&id),
+    fn is_alive(&self, endpoint: Endpoint) -> bool {
+        match endpoint {
+            Endpoint::Server(id) => self.servers[&id].is_up(),
+            Endpoint::Client(id) => self.clients.contains_key(&id) || self.mailboxes.contains_key(&id),
         }
     }
 
-    pub(crate) fn send(&mut self, at: Time, from: Place, to: Place, packet: Packet) {
+    pub(crate) fn send(&mut self, at: Time, from: Endpoint, to: Endpoint, packet: Packet) {
         for (arrival, packet) in self.network.route(&mut self.rng, at, from, to, packet) {
-            self.schedule(arrival, Event::Arrive { from, to, packet: Box::new(packet) });
+            self.schedule(arrival, WorldEvent::Arrive { from, to, packet: Box::new(packet) });
         }
     }
 
     /// Holds back all packets on a link, including those that are already in flight.
-    pub fn hold(&mut self, from: Place, to: Place) {
+    pub fn hold(&mut self, from: Endpoint, to: Endpoint) {
         self.network.hold(from, to);
         let under_way = self.events.remove_packets(|a, b, _| (a, b) == (from, to));
         self.network.parked.extend(under_way);
@@ -283,7 +283,7 @@ impl World {
                 Packet::Request(_, request) if !self.is_alive(from) => Packet::Late(request),
                 packet => packet,
             };
-            self.schedule(self.now, Event::Arrive { from, to, packet: Box::new(packet) });
+            self.schedule(self.now, WorldEvent::Arrive { from, to, packet: Box::new(packet) });
         }
     }
 
@@ -295,34 +295,34 @@ impl World {
         self.release();
     }
 
-    fn arrive(&mut self, from: Place, to: Place, packet: Packet) {
-        let cable = |s: &Self, p| matches!(p, Place::Server(id) if s.servers[&id].failed);
-        if self.network.swallows(from, to) || cable(self, from) || cable(self, to) {
+    fn arrive(&mut self, from: Endpoint, to: Endpoint, packet: Packet) {
+        let cable = |s: &Self, p| matches!(p, Endpoint::Server(id) if s.servers[&id].is_unplugged);
+        if self.network.drops(from, to) || cable(self, from) || cable(self, to) {
             return;
         }
         self.hash.add(&(self.now, from, to, &packet));
         if !self.is_alive(to) {
-            if let (Packet::Open(id), Place::Server(_)) = (&packet, to) {
+            if let (Packet::Open(id), Endpoint::Server(_)) = (&packet, to) {
                 self.send(self.now, to, from, Packet::Reset(*id));
             }
             return;
         }
-        if let Place::Server(id) = to {
+        if let Endpoint::Server(id) = to {
             self.check_understood(id, &packet);
         }
         match (packet, to, from) {
-            (Packet::Peer(message), Place::Server(id), Place::Server(from)) => {
+            (Packet::Peer(message), Endpoint::Server(id), Endpoint::Server(from)) => {
                 self.see_message(id, &message);
                 self.push(id, Input::Peer { from, message });
             }
-            (Packet::Testimony(testimony), Place::Server(id), _) => {
+            (Packet::Testimony(testimony), Endpoint::Server(id), _) => {
                 self.push(id, Input::Testimony(testimony))
             }
-            (Packet::Open(connection), Place::Server(id), _) => {
+            (Packet::Open(connection), Endpoint::Server(id), _) => {
                 self.server(id).clients.insert(connection, from);
                 self.send(self.now, to, from, Packet::Opened(connection));
             }
-            (Packet::Request(client, request), Place::Server(id), _) => {
+            (Packet::Request(client, request), Endpoint::Server(id), _) => {
                 if self.servers[&id].clients.contains_key(&client) {
                     self.checker.arrived(id, client, &request);
                     self.push(id, Input::Request { client, request });
@@ -330,25 +330,25 @@ impl World {
                     self.send(self.now, to, from, Packet::Reset(client));
                 }
             }
-            (Packet::Late(request), Place::Server(id), _) => {
+            (Packet::Late(request), Endpoint::Server(id), _) => {
                 self.push(id, Input::Request { client: NOBODY, request });
             }
-            (Packet::Close(client), Place::Server(id), _) => {
+            (Packet::Close(client), Endpoint::Server(id), _) => {
                 if self.server(id).clients.remove(&client).is_some() {
                     self.push(id, Input::ClientGone(client));
                 }
             }
-            (Packet::Opened(connection), _, Place::Server(server)) => {
+            (Packet::Opened(connection), _, Endpoint::Server(server)) => {
                 if self.connections.accepted(to, server, connection) {
-                    self.tell(to, two_phase::Input::Connected(server));
+                    self.pass_to_coordinator(to, two_phase::Input::Connected(server));
                 }
             }
-            (Packet::Response(connection, response), _, Place::Server(server)) => {
+            (Packet::Response(connection, response), _, Endpoint::Server(server)) => {
                 if self.connections.open(to, server) == Some(connection) {
-                    self.tell(to, two_phase::Input::Response { from: server, response });
+                    self.pass_to_coordinator(to, two_phase::Input::Response { from: server, response });
                 }
             }
-            (Packet::Reset(connection), _, Place::Server(server)) => {
+            (Packet::Reset(connection), _, Endpoint::Server(server)) => {
                 if self.connections.has(to, server, connection) {
                     self.disconnected(to, server);
                 }
@@ -361,14 +361,14 @@ impl World {
         let server = self.server(id);
         server.inbox.push(input);
         let at = server.busy_until;
-        self.wake(Place::Server(id), at);
+        self.wake(Endpoint::Server(id), at);
     }
 
     /// Passes an input to a coordinator, which belongs to a client or to a server.
-    pub(crate) fn tell(&mut self, owner: Place, input: two_phase::Input) {
+    pub(crate) fn pass_to_coordinator(&mut self, owner: Endpoint, input: two_phase::Input) {
         match owner {
-            Place::Server(id) => self.push(id, Input::Remote(input)),
-            Place::Client(id) => {
+            Endpoint::Server(id) => self.push(id, Input::Remote(input)),
+            Endpoint::Client(id) => {
                 if let Some(client) = self.clients.get_mut(&id) {
                     client.inbox.push(input);
                     self.wake(owner, self.now);
@@ -379,19 +379,19 @@ impl World {
         }
     }
 
-    pub(crate) fn disconnected(&mut self, owner: Place, server: NodeId) {
+    pub(crate) fn disconnected(&mut self, owner: Endpoint, server: NodeId) {
         self.connections.remove(owner, server);
-        self.tell(owner, two_phase::Input::Disconnected(server));
+        self.pass_to_coordinator(owner, two_phase::Input::Disconnected(server));
     }
 
-    pub(crate) fn connect(&mut self, owner: Place, server: NodeId) {
+    pub(crate) fn connect(&mut self, owner: Endpoint, server: NodeId) {
         let Some(id) = self.connections.begin(owner, server) else { return };
-        self.send(self.now, owner, Place::Server(server), Packet::Open(id));
+        self.send(self.now, owner, Endpoint::Server(server), Packet::Open(id));
         let at = Time(self.now.0 + CONNECT_TIMEOUT_US);
-        self.schedule(at, Event::ConnectTimeout { owner, server, connection: id });
+        self.schedule(at, WorldEvent::ConnectTimeout { owner, server, connection: id });
     }
 
-    pub(crate) fn remember_probe(&mut self, connection: ClientId, request: &Request) {
+    pub(crate) fn remember_probe(&mut self, connection: ClientId, request: &ShardRequest) {
         if !self.options.trace.is_off() {
             self.connections.remember_probe(connection, request);
         }
@@ -399,19 +399,19 @@ impl World {
 
     /// Breaks the connections between two endpoints. Packets in flight are lost, and a frame may be
     /// cut in half.
-    pub(crate) fn break_link(&mut self, a: Place, b: Place) {
+    pub(crate) fn break_link(&mut self, a: Endpoint, b: Endpoint) {
         let links = [(a, b), (b, a)];
         let lost = self.events.remove_packets(|a, b, packet| packet.is_payload() && links.contains(&(a, b)));
         for (.., packet) in &lost {
-            packet.breaks_off();
+            packet.check_truncation();
         }
         self.coverage.see_if(!lost.is_empty(), Seen::FrameBroken);
         for (owner, end) in links {
-            let Place::Server(server) = end else { continue };
+            let Endpoint::Server(server) = end else { continue };
             let Some(connection) = self.connections.remove(owner, server) else { continue };
             let packet = Packet::Close(connection);
-            self.schedule(self.now, Event::Arrive { from: owner, to: end, packet: Box::new(packet) });
-            self.tell(owner, two_phase::Input::Disconnected(server));
+            self.schedule(self.now, WorldEvent::Arrive { from: owner, to: end, packet: Box::new(packet) });
+            self.pass_to_coordinator(owner, two_phase::Input::Disconnected(server));
         }
     }
 
@@ -419,7 +419,7 @@ impl World {
     pub(crate) fn redeliver(&mut self) {
         if let Some((from, to, packet)) = self.network.kept_frame(&mut self.rng, self.now) {
             self.note(|| format!("an old frame from {from} to {to} is delivered again"));
-            self.schedule(self.now, Event::Arrive { from, to, packet: Box::new(packet) });
+            self.schedule(self.now, WorldEvent::Arrive { from, to, packet: Box::new(packet) });
         }
     }
 
@@ -434,12 +434,12 @@ impl World {
     /// running servers.
     pub fn unfinished_work(&self) -> Option<String> {
         for (id, client) in &self.clients {
-            if let Some(asked) = client.asked.values().find(|a| self.is_waiting(*id, a)) {
-                return Some(format!("K{id} waits for {:?}, has {:?}", asked.op, asked.outcomes));
+            if let Some(submission) = client.submissions.values().find(|a| self.is_waiting(*id, a)) {
+                return Some(format!("K{id} waits for {:?}, has {:?}", submission.op, submission.outcomes));
             }
         }
         for server in self.servers.values().filter(|s| s.is_up()) {
-            let Some(Running { shard, .. }) = &server.running else { continue };
+            let Some(RunningServer { shard, .. }) = &server.running else { continue };
             // If the cluster has no work, a vote that will never be decided may name another disk.
             if server.rejoining && !shard.replica().votes() {
                 return Some(format!("W3: {} is not readmitted", server.id));
@@ -460,7 +460,7 @@ impl World {
         // Without a leader, it is unknown which votes exist and which accounts they will lock.
         let roster = self.options.roster();
         let led =
-            |server: &Server| server.running_if_up().is_some_and(|r| r.shard.replica().phase1_decided());
+            |server: &SimServer| server.running_if_up().is_some_and(|r| r.shard.replica().phase1_decided());
         for shard in roster.shards() {
             if !roster.servers_of(shard).any(|id| led(&self.servers[&id])) {
                 return Some(format!("{shard} has no leader"));

@@ -18,21 +18,21 @@ use crate::shard::PeerMessage;
 use crate::shard::witness::Testimony;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::workload::SplitMix64;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// An end of a link.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Place {
+pub enum Endpoint {
     Server(NodeId),
     /// A coordinator, by its number. The replacement of a dead coordinator gets a new number.
     Client(u32),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Server(server) => write!(f, "{server}"),
-            Place::Client(number) => write!(f, "K{number}"),
+            Endpoint::Server(server) => write!(f, "{server}"),
+            Endpoint::Client(number) => write!(f, "K{number}"),
         }
     }
 }
@@ -45,11 +45,11 @@ pub enum Packet {
     Testimony(Box<Testimony>),
     Open(ClientId),
     Opened(ClientId),
-    Request(ClientId, Request),
+    Request(ClientId, ShardRequest),
     /// A request whose connection was closed long ago. A stalled server reads it from its socket
     /// only now.
-    Late(Request),
-    Response(ClientId, Response),
+    Late(ShardRequest),
+    Response(ClientId, ShardResponse),
     /// The endpoint that opened the connection is gone.
     Close(ClientId),
     /// The server is gone, or was never there.
@@ -92,7 +92,7 @@ impl Packet {
     /// Checks a connection that breaks within this frame. The receiver reads some of the frame's
     /// bytes and then nothing more, and must not mistake them for a frame. The checksum determines
     /// the number of bytes.
-    pub(crate) fn breaks_off(&self) {
+    pub(crate) fn check_truncation(&self) {
         let mut bytes = Vec::new();
         match self {
             Packet::Peer(message) => net::encode(kind::PEER, &mut bytes, |out| codec::encode(message, out)),
@@ -157,41 +157,41 @@ impl Weather {
 const KEPT_FRAMES: usize = 64;
 
 #[derive(Default, Debug)]
-pub struct Network {
+pub struct SimNetwork {
     pub weather: Weather,
     pub coverage: Coverage,
     /// Directed links that drop everything, with the shape of the partition to which they belong.
-    cut: BTreeMap<(Place, Place), Seen>,
+    cut: BTreeMap<(Endpoint, Endpoint), Seen>,
     /// Directed links whose packets wait until they are released.
-    held: BTreeSet<(Place, Place)>,
+    held: BTreeSet<(Endpoint, Endpoint)>,
     /// The packets that wait on held links, as (from, to, packet).
-    pub parked: Vec<(Place, Place, Packet)>,
+    pub parked: Vec<(Endpoint, Endpoint, Packet)>,
     /// The additional delay of all packets to and from an endpoint, in microseconds.
-    slow: BTreeMap<Place, u64>,
+    slow: BTreeMap<Endpoint, u64>,
     /// The additional delay of all packets on a directed link, in microseconds.
-    lag: BTreeMap<(Place, Place), u64>,
+    lag: BTreeMap<(Endpoint, Endpoint), u64>,
     /// For each link, the arrival time of the last packet that preserves order. The next such
     /// packet arrives later.
-    last: BTreeMap<(Place, Place), Time>,
+    last: BTreeMap<(Endpoint, Endpoint), Time>,
     /// For each link, the latest arrival time of any packet.
-    latest: BTreeMap<(Place, Place), Time>,
-    kept_frames: Vec<(Time, Place, Place, Packet)>,
+    latest: BTreeMap<(Endpoint, Endpoint), Time>,
+    kept_frames: Vec<(Time, Endpoint, Endpoint, Packet)>,
 }
 
-impl Network {
-    pub fn new(weather: Weather) -> Network {
-        Network { weather, ..Network::default() }
+impl SimNetwork {
+    pub fn new(weather: Weather) -> SimNetwork {
+        SimNetwork { weather, ..SimNetwork::default() }
     }
 
-    pub fn cut(&mut self, from: Place, to: Place) {
+    pub fn cut(&mut self, from: Endpoint, to: Endpoint) {
         self.cut_as(from, to, Seen::CutLink);
     }
 
-    pub(crate) fn cut_as(&mut self, from: Place, to: Place, shape: Seen) {
+    pub(crate) fn cut_as(&mut self, from: Endpoint, to: Endpoint, shape: Seen) {
         self.cut.insert((from, to), shape);
     }
 
-    pub(crate) fn uncut(&mut self, from: Place, to: Place) {
+    pub(crate) fn uncut(&mut self, from: Endpoint, to: Endpoint) {
         self.cut.remove(&(from, to));
     }
 
@@ -203,7 +203,7 @@ impl Network {
     }
 
     /// Whether the link from `from` to `to` is cut. Counts the dropped packet for the coverage.
-    pub(crate) fn swallows(&mut self, from: Place, to: Place) -> bool {
+    pub(crate) fn drops(&mut self, from: Endpoint, to: Endpoint) -> bool {
         let shape = self.cut.get(&(from, to));
         if let Some(shape) = shape {
             self.coverage.see(*shape);
@@ -211,22 +211,22 @@ impl Network {
         shape.is_some()
     }
 
-    pub(crate) fn slow_down(&mut self, place: Place, by_us: u64) {
-        self.slow.insert(place, by_us);
+    pub(crate) fn slow_down(&mut self, endpoint: Endpoint, by_us: u64) {
+        self.slow.insert(endpoint, by_us);
     }
 
     /// Adds to the delay of a link, up to a total of two seconds.
-    pub(crate) fn lag_behind(&mut self, from: Place, to: Place, by_us: u64) {
+    pub(crate) fn lag_behind(&mut self, from: Endpoint, to: Endpoint, by_us: u64) {
         let lag = self.lag.entry((from, to)).or_default();
         *lag = (*lag + by_us).min(2_000_000);
     }
 
-    pub fn hold(&mut self, from: Place, to: Place) {
+    pub fn hold(&mut self, from: Endpoint, to: Endpoint) {
         self.held.insert((from, to));
     }
 
     /// Stops holding packets back, and returns those that waited, in order.
-    pub fn release(&mut self) -> Vec<(Place, Place, Packet)> {
+    pub fn release(&mut self) -> Vec<(Endpoint, Endpoint, Packet)> {
         self.held.clear();
         std::mem::take(&mut self.parked)
     }
@@ -238,7 +238,11 @@ impl Network {
 
     /// Removes a random packet from those kept for later, and returns it as (from, to, packet), in
     /// the form in which it is delivered.
-    pub(crate) fn kept_frame(&mut self, rng: &mut SplitMix64, now: Time) -> Option<(Place, Place, Packet)> {
+    pub(crate) fn kept_frame(
+        &mut self,
+        rng: &mut SplitMix64,
+        now: Time,
+    ) -> Option<(Endpoint, Endpoint, Packet)> {
         if self.kept_frames.is_empty() {
             return None;
         }
@@ -247,11 +251,11 @@ impl Network {
         let old = now.0 > sent.0 + 1_000_000;
         match packet {
             Packet::Request(_, request) => {
-                self.coverage.see_if(old, Seen::RequestFromThePast);
+                self.coverage.see_if(old, Seen::StaleRequest);
                 Some((from, to, Packet::Late(request)))
             }
             packet => {
-                self.coverage.see_if(old, Seen::FrameFromThePast);
+                self.coverage.see_if(old, Seen::StaleFrame);
                 Some((from, to, packet))
             }
         }
@@ -262,11 +266,11 @@ impl Network {
         &mut self,
         rng: &mut SplitMix64,
         at: Time,
-        from: Place,
-        to: Place,
+        from: Endpoint,
+        to: Endpoint,
         packet: Packet,
     ) -> Vec<(Time, Packet)> {
-        if self.swallows(from, to) {
+        if self.drops(from, to) {
             return Vec::new();
         }
         if self.held.contains(&(from, to)) {

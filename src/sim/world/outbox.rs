@@ -5,15 +5,15 @@ use crate::base::types::{ClientId, NodeId, Time};
 use crate::shard::PeerMessage;
 use crate::shard::drive::Ports;
 use crate::shard::witness::Testimony;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::wal::CommitStats;
 use crate::{paxos, shard};
 
 #[derive(Debug)]
 pub enum Sent {
     Peer(NodeId, PeerMessage),
-    Client(ClientId, Response),
-    Remote(NodeId, Request),
+    Client(ClientId, ShardResponse),
+    Remote(NodeId, ShardRequest),
     Testimony(NodeId, Box<Testimony>),
     Connect(NodeId),
     Paxos(paxos::Event),
@@ -23,7 +23,7 @@ pub enum Sent {
 
 /// An output of a turn.
 #[derive(Debug)]
-pub struct Outgoing {
+pub struct TimedOutput {
     /// The time at which the output leaves the server.
     pub at: Time,
     /// The number of syncs that precede the output in its turn.
@@ -37,7 +37,7 @@ pub struct Outbox {
     pub at: Time,
     sync_us: u64,
     pub syncs: usize,
-    pub outgoing: Vec<Outgoing>,
+    pub outgoing: Vec<TimedOutput>,
 }
 
 impl Outbox {
@@ -46,7 +46,7 @@ impl Outbox {
     }
 
     fn push(&mut self, sent: Sent) {
-        self.outgoing.push(Outgoing { at: self.at, syncs: self.syncs, sent });
+        self.outgoing.push(TimedOutput { at: self.at, syncs: self.syncs, sent });
     }
 }
 
@@ -55,11 +55,11 @@ impl Ports for Outbox {
         self.push(Sent::Peer(to, message.clone()));
     }
 
-    fn client(&mut self, to: ClientId, response: Response) {
+    fn client(&mut self, to: ClientId, response: ShardResponse) {
         self.push(Sent::Client(to, response));
     }
 
-    fn remote(&mut self, to: NodeId, request: Request) {
+    fn remote(&mut self, to: NodeId, request: ShardRequest) {
         self.push(Sent::Remote(to, request));
     }
 

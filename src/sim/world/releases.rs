@@ -13,7 +13,7 @@ use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
 use crate::sim::world::World;
 use crate::sim::world::network::Packet;
-use crate::two_phase::message::{Ask, Request};
+use crate::two_phase::message::{QueryRound, ShardRequest};
 
 /// A rolling upgrade, and configurations that differ between servers. By default, every server
 /// runs the newest release as it ships.
@@ -148,7 +148,7 @@ impl World {
     /// Checks that a server of an older release gets nothing that it cannot decode.
     pub(crate) fn check_understood(&mut self, id: NodeId, packet: &Packet) {
         let level = self.servers[&id].highest_level;
-        if let Packet::Request(_, Request::Submit { blocks, .. }) = packet
+        if let Packet::Request(_, ShardRequest::Submit { blocks, .. }) = packet
             && !Feature::AddedIssuers.is_in(level)
         {
             for session in command::blocks(&blocks.0).flatten().filter_map(|block| block.session()) {
@@ -171,7 +171,7 @@ impl World {
             command::blocks(&value.0).flatten().any(|block| match block {
                 Command::Ledger(_) | Command::Outcome { stamps: [_, ..], .. } => true,
                 Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => true,
-                Command::Transaction { transaction, .. } => {
+                Command::NumberedTransaction { transaction, .. } => {
                     transaction.key.is_some_and(|key| key.intent == Intent::Cancel)
                 }
                 _ => false,
@@ -179,12 +179,12 @@ impl World {
         };
         let is_too_new = match packet {
             Packet::Peer(PeerMessage::Named(_)) => true,
-            Packet::Request(_, Request::Account { .. } | Request::Books { .. }) => true,
+            Packet::Request(_, ShardRequest::Account { .. } | ShardRequest::Books { .. }) => true,
             Packet::Peer(PeerMessage::Paxos(Message::Accept(accept))) => accept.values.iter().any(is_new),
             Packet::Peer(PeerMessage::Paxos(Message::Entries(fetched))) => {
                 fetched.entries.iter().any(|(_, value)| is_new(value))
             }
-            Packet::Request(_, Request::Submit { blocks, .. }) => is_new(blocks),
+            Packet::Request(_, ShardRequest::Submit { blocks, .. }) => is_new(blocks),
             _ => false,
         };
         assert!(!is_too_new, "P4: {id} knows only level {level}, and gets {packet:?}");
@@ -196,10 +196,10 @@ fn needs_replays(packet: &Packet) -> bool {
     let is_replay =
         |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| entry.is_replayed));
     match packet {
-        Packet::Request(_, Request::Books { ask: Ask::Read { query, .. }, .. }) => {
+        Packet::Request(_, ShardRequest::Books { ask: QueryRound::Read { query, .. }, .. }) => {
             query.feature().level() > LEVEL_OF_0_4
         }
-        Packet::Request(_, Request::Submit { blocks, .. }) => {
+        Packet::Request(_, ShardRequest::Submit { blocks, .. }) => {
             command::blocks(&blocks.0).flatten().any(is_replay)
         }
         _ => false,
@@ -214,13 +214,17 @@ fn needs_level_6(packet: &Packet) -> bool {
     match packet {
         Packet::Request(
             _,
-            Request::Account { range_code: 1.., .. } | Request::Books { range_code: 1.., .. },
+            ShardRequest::Account { range_code: 1.., .. } | ShardRequest::Books { range_code: 1.., .. },
         ) => true,
-        Packet::Request(_, Request::Key { .. } | Request::Books { ask: Ask::Resume { .. }, .. }) => true,
-        Packet::Request(_, Request::Books { ask: Ask::Time(query) | Ask::Read { query, .. }, .. }) => {
-            query.feature().level() > LEVEL_OF_0_3
-        }
-        Packet::Request(_, Request::Submit { blocks, .. }) => {
+        Packet::Request(
+            _,
+            ShardRequest::Key { .. } | ShardRequest::Books { ask: QueryRound::Resume { .. }, .. },
+        ) => true,
+        Packet::Request(
+            _,
+            ShardRequest::Books { ask: QueryRound::Time(query) | QueryRound::Read { query, .. }, .. },
+        ) => query.feature().level() > LEVEL_OF_0_3,
+        Packet::Request(_, ShardRequest::Submit { blocks, .. }) => {
             command::blocks(&blocks.0).flatten().any(is_new)
         }
         _ => false,

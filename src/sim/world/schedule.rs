@@ -3,26 +3,26 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::types::{ClientId, NodeId, Time};
-use crate::sim::world::network::{Packet, Place};
+use crate::sim::world::network::{Endpoint, Packet};
 
 /// The maximum number of events in one run. A run that needs more is in a livelock.
 const EVENTS_LIMIT: u64 = 3_000_000;
 
-pub(crate) enum Event {
+pub(crate) enum WorldEvent {
     Arrive {
-        from: Place,
-        to: Place,
+        from: Endpoint,
+        to: Endpoint,
         /// Boxed, because the schedule moves its events often, so they must be small.
         packet: Box<Packet>,
     },
     /// A server or client takes a turn.
-    Wake(Place),
+    Wake(Endpoint),
     /// The thread that writes a server's journal does its next piece of work.
     Keeper(NodeId),
     /// The thread that reads a server's journal does its next piece of work.
     Reader(NodeId),
     ConnectTimeout {
-        owner: Place,
+        owner: Endpoint,
         server: NodeId,
         connection: ClientId,
     },
@@ -32,34 +32,34 @@ pub(crate) enum Event {
 pub(crate) struct Schedule {
     /// Sorted by time. Events with the same time keep their order. Most new events belong near the
     /// front, where inserting is cheap.
-    events: VecDeque<(Time, Event)>,
+    events: VecDeque<(Time, WorldEvent)>,
     taken: u64,
     /// The time of each endpoint's next turn. `Wake` events with other times are stale.
-    turns: BTreeMap<Place, Option<Time>>,
+    turns: BTreeMap<Endpoint, Option<Time>>,
 }
 
 impl Schedule {
-    pub(crate) fn add(&mut self, at: Time, event: Event) {
+    pub(crate) fn add(&mut self, at: Time, event: WorldEvent) {
         let position = self.events.partition_point(|(other, _)| *other <= at);
         self.events.insert(position, (at, event));
     }
 
     /// Schedules a turn for `endpoint`, unless an earlier turn is due.
-    pub(crate) fn add_turn(&mut self, at: Time, place: Place) {
-        let turn = self.turns.entry(place).or_default();
+    pub(crate) fn add_turn(&mut self, at: Time, endpoint: Endpoint) {
+        let turn = self.turns.entry(endpoint).or_default();
         if turn.is_none_or(|due| at < due) {
             *turn = Some(at);
-            self.add(at, Event::Wake(place));
+            self.add(at, WorldEvent::Wake(endpoint));
         }
     }
 
-    pub(crate) fn cancel_turn(&mut self, place: Place) {
-        self.turns.remove(&place);
+    pub(crate) fn cancel_turn(&mut self, endpoint: Endpoint) {
+        self.turns.remove(&endpoint);
     }
 
     /// Returns whether `endpoint` has its turn at `at`, and if so, marks the turn as taken.
-    pub(crate) fn take_turn(&mut self, at: Time, place: Place) -> bool {
-        self.turns.get_mut(&place).is_some_and(|turn| turn.take_if(|due| *due == at).is_some())
+    pub(crate) fn take_turn(&mut self, at: Time, endpoint: Endpoint) -> bool {
+        self.turns.get_mut(&endpoint).is_some_and(|turn| turn.take_if(|due| *due == at).is_some())
     }
 
     /// The time of the next event.
@@ -68,7 +68,7 @@ impl Schedule {
     }
 
     /// Removes the next event. Panics if the run has had too many.
-    pub(crate) fn take(&mut self) -> Option<(Time, Event)> {
+    pub(crate) fn take(&mut self) -> Option<(Time, WorldEvent)> {
         let next = self.events.pop_front()?;
         self.taken += 1;
         assert!(self.taken < EVENTS_LIMIT, "livelock: more than {EVENTS_LIMIT} events");
@@ -79,11 +79,11 @@ impl Schedule {
     /// to, packet) in the order of their arrival.
     pub(crate) fn remove_packets(
         &mut self,
-        mut is_taken: impl FnMut(Place, Place, &Packet) -> bool,
-    ) -> Vec<(Place, Place, Packet)> {
+        mut is_taken: impl FnMut(Endpoint, Endpoint, &Packet) -> bool,
+    ) -> Vec<(Endpoint, Endpoint, Packet)> {
         let mut removed = Vec::new();
         self.events.retain(|(_, event)| match event {
-            Event::Arrive { from, to, packet } if is_taken(*from, *to, packet) => {
+            WorldEvent::Arrive { from, to, packet } if is_taken(*from, *to, packet) => {
                 removed.push((*from, *to, Packet::clone(packet)));
                 false
             }

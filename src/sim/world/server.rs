@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
-use crate::runner::trace::{ServerTap, What};
+use crate::runner::trace::{ServerTap, TraceEventKind};
 use crate::shard::{Input, Shard};
-use crate::sim::checks::promises::Told;
-use crate::sim::faults::damage::Damage;
-use crate::sim::faults::images::{Image, Rollback};
+use crate::sim::checks::promises::SentPromises;
+use crate::sim::faults::damage::FileDamage;
+use crate::sim::faults::images::{DiskImage, UndetectedRollback};
 use crate::sim::faults::journal_files::JournalFaults;
-use crate::sim::world::clock::Clock;
+use crate::sim::world::clock::SimClock;
 use crate::sim::world::disk::{OverwriteFault, SimDisk};
-use crate::sim::world::journal::Threads;
-use crate::sim::world::network::Place;
+use crate::sim::world::journal::SimJournal;
+use crate::sim::world::network::Endpoint;
 use crate::wal::Wal;
 
 /// Faults that end a server's turn early.
@@ -30,7 +30,7 @@ pub enum Harm {
     Overwriting(OverwriteFault),
 }
 
-impl Running {
+impl RunningServer {
     /// Reads a decided value from the log on disk.
     pub fn value(&self, slot: Slot) -> Option<Value> {
         let entries = self.wal.read(slot, 0).ok()?;
@@ -42,7 +42,7 @@ impl Running {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskFault {
     Wiped,
-    Damaged(Damage),
+    Damaged(FileDamage),
 }
 
 /// A memory fault: a server misreads its log when it starts, which makes its state wrong (P4).
@@ -88,7 +88,7 @@ impl Misreading {
     }
 
     /// Records that the state is wrong after `slot`.
-    pub(crate) fn is_wrong_after(&mut self, slot: Slot) {
+    pub(crate) fn record_wrong_after(&mut self, slot: Slot) {
         self.wrong_at.get_or_insert(slot);
     }
 
@@ -101,35 +101,35 @@ impl Misreading {
 pub struct RemovedDisk {
     pub disk: SimDisk,
     /// The promises and acknowledgements that the server sent while it used this disk.
-    pub told: Told,
+    pub sent_promises: SentPromises,
     /// Whether its files were ever damaged.
-    pub flipped: bool,
+    pub was_damaged: bool,
 }
 
 /// A running server.
-pub struct Running {
+pub struct RunningServer {
     pub shard: Shard,
     pub wal: Wal<SimDisk>,
-    pub journal: Threads,
+    pub journal: SimJournal,
 }
 
 #[derive(Default)]
-pub struct Server {
+pub struct SimServer {
     pub id: NodeId,
     pub disk: SimDisk,
-    pub running: Option<Running>,
+    pub running: Option<RunningServer>,
     /// The network cable is unplugged and the timers are stopped; the memory is kept.
-    pub failed: bool,
+    pub is_unplugged: bool,
     pub inbox: Vec<Input>,
     /// The connections to this server, and the endpoints that opened them.
-    pub clients: BTreeMap<ClientId, Place>,
+    pub clients: BTreeMap<ClientId, Endpoint>,
     /// The time at which the turn and its disk operations end.
     pub busy_until: Time,
     pub dies_before_release: bool,
     pub overwriting: OverwriteFault,
-    pub clock: Clock,
+    pub clock: SimClock,
     /// The wall clock, which counts microseconds since 1970.
-    pub wall_clock: Option<Clock>,
+    pub wall_clock: Option<SimClock>,
     /// The factor by which all disk operations are slowed down.
     pub disk_slowness: u64,
     /// The server was stalled and has not taken a turn since.
@@ -144,31 +144,31 @@ pub struct Server {
     /// The disk was replaced and is not admitted yet.
     pub rejoining: bool,
     /// The log was damaged, and some votes are still in doubt (W2).
-    pub healing: bool,
+    pub is_repairing: bool,
     /// The highest level of rules that the server's release knows, or 0 until its first start.
     pub highest_level: u32,
     /// The number of times that the disk was replaced.
-    pub disks: u64,
+    pub disk_replacements: u64,
     /// The disk that was removed, although it was not lost.
-    pub other: Option<RemovedDisk>,
-    pub image: Option<Image>,
-    pub rollback: Option<Rollback>,
+    pub removed_disk: Option<RemovedDisk>,
+    pub image: Option<DiskImage>,
+    pub rollback: Option<UndetectedRollback>,
     /// Whether another server ever began to send a snapshot to this one.
     pub was_sent_snapshot: bool,
     /// The server has just installed a snapshot from another server.
-    pub installed: bool,
+    pub has_just_installed: bool,
     /// Whether the files were ever damaged.
-    pub flipped: bool,
+    pub was_damaged: bool,
     pub journal_faults: JournalFaults,
     /// The furthest position of the journal that the server has ever written, across restarts.
     pub journal_written: u64,
     /// The server refused or dropped something for lack of space, and has not reported free space
     /// since.
-    pub starved: bool,
+    pub was_out_of_space: bool,
     /// The server has refused to start, and stays down until it gets a new disk.
     pub lost: bool,
     /// The promises and acknowledgements that the server has sent (P1).
-    pub told: Told,
+    pub sent_promises: SentPromises,
     pub misreading: Misreading,
     /// If the server was asked to stop, the deadline for that. It stops earlier once it has
     /// transferred leadership.
@@ -178,9 +178,9 @@ pub struct Server {
     pub tap: Option<ServerTap>,
 }
 
-impl Server {
-    pub fn new(id: NodeId, clock: Clock) -> Server {
-        Server { id, clock, disk_slowness: 1, ..Server::default() }
+impl SimServer {
+    pub fn new(id: NodeId, clock: SimClock) -> SimServer {
+        SimServer { id, clock, disk_slowness: 1, ..SimServer::default() }
     }
 
     /// Replaces the server's disk by `disk`.
@@ -189,7 +189,7 @@ impl Server {
     }
 
     /// Records an event of this server, if a recorder is attached.
-    pub fn record(&self, now: Time, what: What) {
+    pub fn record(&self, now: Time, what: TraceEventKind) {
         if let Some(tap) = &self.tap {
             tap.changed(now, what);
         }
@@ -198,16 +198,20 @@ impl Server {
     /// Whether a majority cannot rely on this server: it is lost, may turn out to be lost, or waits
     /// for readmission or repair.
     pub(crate) fn is_gone(&self) -> bool {
-        self.lost || self.disk_fault.is_some() || self.rejoining || self.healing || self.rollback.is_some()
+        self.lost
+            || self.disk_fault.is_some()
+            || self.rejoining
+            || self.is_repairing
+            || self.rollback.is_some()
     }
 
     pub(crate) fn is_up(&self) -> bool {
-        self.running.is_some() && !self.failed
+        self.running.is_some() && !self.is_unplugged
     }
 
     /// The running state, unless the server is stopped or unplugged.
-    pub(crate) fn running_if_up(&self) -> Option<&Running> {
-        if self.failed { None } else { self.running.as_ref() }
+    pub(crate) fn running_if_up(&self) -> Option<&RunningServer> {
+        if self.is_unplugged { None } else { self.running.as_ref() }
     }
 
     /// Whether the server considers itself the leader.

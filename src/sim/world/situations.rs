@@ -13,38 +13,38 @@ use crate::sim::coverage::Seen;
 use crate::sim::world::World;
 use crate::sim::world::disk::SimDisk;
 use crate::sim::world::outbox::{Outbox, Sent};
-use crate::sim::world::server::Running;
-use crate::two_phase::message::{Refusal, Response};
+use crate::sim::world::server::RunningServer;
+use crate::two_phase::message::{ServerRefusal, ShardResponse};
 use crate::wal::Wal;
 use crate::{shard, two_phase};
 
 /// The state of a server before a turn, from which `see_turn` detects the situations of the turn.
-pub(crate) struct Before {
+pub(crate) struct BeforeTurn {
     in_flight: bool,
     reads: u64,
-    log: Log,
+    log: LogFiles,
 }
 
 /// The snapshot and the log segments on a server's disk.
 #[derive(PartialEq)]
-pub(crate) struct Log {
+pub(crate) struct LogFiles {
     snapshot: Option<SnapshotInfo>,
     oldest: u32,
 }
 
-impl Log {
-    pub(crate) fn of(wal: &Wal<SimDisk>) -> Log {
-        Log { snapshot: wal.snapshot(), oldest: wal.oldest_segment() }
+impl LogFiles {
+    pub(crate) fn of(wal: &Wal<SimDisk>) -> LogFiles {
+        LogFiles { snapshot: wal.snapshot(), oldest: wal.oldest_segment() }
     }
 }
 
-impl Before {
-    pub(crate) fn of(running: &Running, disk: &SimDisk) -> Before {
+impl BeforeTurn {
+    pub(crate) fn of(running: &RunningServer, disk: &SimDisk) -> BeforeTurn {
         let replica = running.shard.replica();
-        Before {
+        BeforeTurn {
             in_flight: replica.is_leader() && replica.position() > replica.decided(),
             reads: disk.reads(),
-            log: Log::of(&running.wal),
+            log: LogFiles::of(&running.wal),
         }
     }
 }
@@ -53,8 +53,8 @@ impl World {
     pub(crate) fn see_turn(
         &mut self,
         id: NodeId,
-        before: &Before,
-        after: &Log,
+        before: &BeforeTurn,
+        after: &LogFiles,
         reads: u64,
         outbox: &Outbox,
         error: Option<&io::Error>,
@@ -69,7 +69,7 @@ impl World {
         let coverage = &mut self.coverage;
         coverage.see_if(std::mem::take(&mut server.stalled) && server.busy_until >= now, Seen::Stalled);
         coverage.see_if(server.disk_slowness > 1 && outbox.syncs > 0, Seen::SlowDisk);
-        coverage.see_if(!server.clock.is_even(), Seen::ClockSkewed);
+        coverage.see_if(!server.clock.has_true_rate(), Seen::ClockSkewed);
         match server.jumped.take() {
             Some(true) => coverage.see(Seen::ClockJumped),
             Some(false) => coverage.see(Seen::ClockStrobed),
@@ -93,7 +93,7 @@ impl World {
     /// Counts the situations of a message that reaches a server.
     pub(crate) fn see_message(&mut self, to: NodeId, message: &PeerMessage) {
         if let PeerMessage::Named(NamedMessage::Indexed { position, has_cold_files: true }) = message {
-            self.hear_of_index(to, *position);
+            self.record_peer_index(to, *position);
         }
         let PeerMessage::Paxos(message) = message else { return };
         if let Message::Snapshot(info) = message {
@@ -101,8 +101,8 @@ impl World {
         }
         let Some(running) = &self.servers[&to].running else { return };
         let replica = running.shard.replica();
-        let asks = matches!(message, Message::PreVote(_) | Message::Prepare(_) | Message::Accept(_));
-        self.coverage.see_if(asks && !replica.votes(), Seen::LearnerAsked);
+        let requests_vote = matches!(message, Message::PreVote(_) | Message::Prepare(_) | Message::Accept(_));
+        self.coverage.see_if(requests_vote && !replica.votes(), Seen::LearnerAsked);
         let Message::Refuse(refuse) = message else { return };
         self.coverage.see(Seen::StaleBallot);
         let campaigns = replica.promised() == refuse.ballot && !replica.is_leader();
@@ -110,11 +110,11 @@ impl World {
     }
 
     /// Counts the refusals for lack of space among a server's answers to clients.
-    pub(crate) fn see_refusal(&mut self, id: NodeId, response: &Response) {
-        if matches!(response, Response::Refused { why: Refusal::StorageFull, .. }) {
+    pub(crate) fn see_refusal(&mut self, id: NodeId, response: &ShardResponse) {
+        if matches!(response, ShardResponse::Refused { why: ServerRefusal::StorageFull, .. }) {
             self.coverage.see(Seen::NewWorkRefused);
             self.coverage.see_if(self.is_crowded_by_events(id), Seen::EventsCrowded);
-            self.server(id).starved = true;
+            self.server(id).was_out_of_space = true;
         }
     }
 
@@ -128,8 +128,8 @@ impl World {
 
     pub(crate) fn see_paxos(&mut self, id: NodeId, event: &paxos::Event) {
         match event {
-            paxos::Event::NoSpace { what: "a proposal" } => self.server(id).starved = true,
-            paxos::Event::SpaceBack if std::mem::take(&mut self.server(id).starved) => {
+            paxos::Event::NoSpace { what: "a proposal" } => self.server(id).was_out_of_space = true,
+            paxos::Event::SpaceBack if std::mem::take(&mut self.server(id).was_out_of_space) => {
                 self.coverage.see(Seen::SpaceBack);
             }
             _ => {}
@@ -171,9 +171,13 @@ impl World {
             }
             shard::Event::Recovery(event) => {
                 let (txn, situation) = match event {
-                    two_phase::Event::Recovered { id, commit: true } => (id, Seen::RecoveryCommits),
-                    two_phase::Event::Recovered { id, commit: false } => (id, Seen::RecoveryAborts),
-                    two_phase::Event::RecoveryDropped { id } => (id, Seen::RecoveryDropped),
+                    two_phase::CoordinatorEvent::Recovered { id, commit: true } => {
+                        (id, Seen::RecoveryCommits)
+                    }
+                    two_phase::CoordinatorEvent::Recovered { id, commit: false } => {
+                        (id, Seen::RecoveryAborts)
+                    }
+                    two_phase::CoordinatorEvent::RecoveryDropped { id } => (id, Seen::RecoveryDropped),
                     _ => return,
                 };
                 self.coverage.see(situation);
@@ -193,14 +197,14 @@ impl World {
             shard::Event::SnapshotMoved { .. } => self.coverage.see(Seen::SnapshotMoved),
             shard::Event::SnapshotInstalled { .. } => {
                 self.coverage.see(Seen::SnapshotInstalled);
-                self.server(id).installed = true;
+                self.server(id).has_just_installed = true;
             }
             shard::Event::SnapshotRefused { from, slot, why } => {
                 panic!("P4: {id} refuses the snapshot of slot {slot} that {from} sent: {why}")
             }
             shard::Event::LogDamaged { slot, why } => {
-                let disk_damaged = self.servers[&id].disk_fault.is_some() || self.servers[&id].flipped;
-                assert!(disk_damaged, "W2: {id} cannot read slot {slot} although its disk is sound: {why}");
+                let disk_damaged = self.servers[&id].disk_fault.is_some() || self.servers[&id].was_damaged;
+                assert!(disk_damaged, "W2: {id} cannot read slot {slot} although its disk is intact: {why}");
                 self.coverage.see(Seen::FoundRunning);
             }
             shard::Event::DigestConfirmed { .. } => self.coverage.see(Seen::DigestConfirmed),

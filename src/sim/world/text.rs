@@ -1,13 +1,13 @@
 //! Short descriptions of messages for logs, with the transactions that they contain.
 
-use crate::bank::command::{self, Command, Range, Span};
-use crate::bank::{BlockResult, Fingerprint, Note, Status};
+use crate::bank::command::{self, Command, SessionSpan, TxnRange};
+use crate::bank::{BlockResult, Fingerprint, TxnStatus, VoteNote};
 use crate::base::config::Rules;
 use crate::base::types::{ShardId, Slot, TxnId, Value, Vote};
 use crate::paxos::Message;
 use crate::shard::{NamedMessage, PeerMessage};
 use crate::two_phase::Detail;
-use crate::two_phase::message::{Refusal, Request, Response};
+use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 
 /// Describes the blocks of a slot's value.
 pub(crate) fn value(value: &Value) -> String {
@@ -18,7 +18,7 @@ pub(crate) fn value(value: &Value) -> String {
     blocks.collect::<Vec<_>>().join(", ")
 }
 
-fn first(range: Range) -> TxnId {
+fn first(range: TxnRange) -> TxnId {
     TxnId { session: range.session, seq: range.first }
 }
 
@@ -29,13 +29,13 @@ fn block(command: Command<'_>) -> String {
     };
     match command {
         Command::Open { has_client_ids: false } => "open".into(),
-        Command::Open { has_client_ids: true } => "open for names".into(),
+        Command::Open { has_client_ids: true } => "open for client-chosen ids".into(),
         Command::Touch { session } => format!("touch {session}"),
         Command::Guards(block) => format!("guard the order from {} on", block.range.id(block.range.first)),
         Command::Mark { session, mark } => format!("mark {session}:{mark}"),
         Command::Transfers { range, records, .. } => format!("transfer {}", list(range, records)),
         Command::Prepare { range, records, .. } => format!("prepare {}", list(range, records)),
-        Command::Transaction { id, transaction, .. } => {
+        Command::NumberedTransaction { id, transaction, .. } => {
             let all: Vec<String> = transaction.transfers().map(|transfer| transfer.to_string()).collect();
             let key = transaction.key.map_or(String::new(), |key| {
                 format!(" {:?} key {} until {}", key.intent, String::from_utf8_lossy(key.text), key.until)
@@ -73,7 +73,7 @@ fn block(command: Command<'_>) -> String {
         Command::Copy { position, bytes } => format!("copy {} bytes from {position}", bytes.len()),
         Command::Grow { total } => format!("{total} accounts"),
         Command::Clock { now, forgotten } => format!("time {now}, keys forgotten before {forgotten}"),
-        Command::Expire { session, expired: Some(Span { first, last }), .. } => {
+        Command::Expire { session, expired: Some(SessionSpan { first, last }), .. } => {
             format!("expire {session}, expired are {first} to {last}")
         }
         Command::Expire { session, live: [], .. } => format!("expire {session}"),
@@ -171,35 +171,35 @@ pub(crate) fn is_chatter(message: &PeerMessage) -> bool {
     )
 }
 
-pub(crate) fn request(request: &Request) -> String {
+pub(crate) fn request(request: &ShardRequest) -> String {
     match request {
-        Request::Submit { blocks, .. } => format!("Submit [{}]", value(blocks)),
-        Request::Read { account, detail: Detail::Balance, .. } => format!("Read {account}"),
-        Request::LocalRead { account, .. } => format!("Read {account} locally"),
-        Request::Status { id, .. } => format!("Status {id}"),
-        Request::Journal { position, .. } => format!("Read the journal from {position}"),
-        Request::Key { key, .. } => format!("Read the key {key:x}"),
-        Request::Books { ask, .. } => format!("{ask:?}"),
-        Request::Account { account, settled: None, .. } => format!("Read {account}"),
-        Request::Account { account, settled: Some(stamp), .. } => {
+        ShardRequest::Submit { blocks, .. } => format!("Submit [{}]", value(blocks)),
+        ShardRequest::Read { account, detail: Detail::Balance, .. } => format!("Read {account}"),
+        ShardRequest::LocalRead { account, .. } => format!("Read {account} locally"),
+        ShardRequest::Status { id, .. } => format!("Status {id}"),
+        ShardRequest::Journal { position, .. } => format!("Read the journal from {position}"),
+        ShardRequest::Key { key, .. } => format!("Read the key {key:x}"),
+        ShardRequest::Books { ask, .. } => format!("{ask:?}"),
+        ShardRequest::Account { account, settled: None, .. } => format!("Read {account}"),
+        ShardRequest::Account { account, settled: Some(stamp), .. } => {
             format!("Settle {account} up to {stamp}")
         }
-        Request::Clock { .. } => "Clock".into(),
-        Request::Read { account, .. } => format!("Read {account} in full"),
-        Request::Statement { account, .. } => format!("Read the transfers of {account}"),
-        Request::Probe { campaign, .. } => format!("Probe{}", if *campaign { " campaign" } else { "" }),
+        ShardRequest::Clock { .. } => "Clock".into(),
+        ShardRequest::Read { account, .. } => format!("Read {account} in full"),
+        ShardRequest::Statement { account, .. } => format!("Read the transfers of {account}"),
+        ShardRequest::Probe { campaign, .. } => format!("Probe{}", if *campaign { " campaign" } else { "" }),
     }
 }
 
-fn status(status: &Status) -> String {
+fn status(status: &TxnStatus) -> String {
     match status {
-        Status::Aborted(reason) => format!("NO {reason}"),
-        Status::Yes => "YES".into(),
+        TxnStatus::Aborted(reason) => format!("NO {reason}"),
+        TxnStatus::Yes => "YES".into(),
         other => format!("{other:?}"),
     }
 }
 
-fn noted(one: &Status, note: Option<Note>) -> String {
+fn noted(one: &TxnStatus, note: Option<VoteNote>) -> String {
     match note {
         Some(note) if let Some(stamp) = note.stamp() => format!("{} {stamp}", status(one)),
         Some(note) if let Some(decline) = note.decline() => format!("NO {}", decline.cause),
@@ -218,50 +218,52 @@ pub(crate) fn result(result: &BlockResult) -> String {
     }
 }
 
-fn found(code: Option<u8>, name: Option<Fingerprint>, participants: Option<&[ShardId]>) -> String {
-    let text = code.and_then(Status::from_code).map_or("nothing".into(), |s| status(&s));
-    let name = name.map_or(String::new(), |name| format!(" {name}"));
-    format!("Status {text}{name} {participants:?}")
+fn found(code: Option<u8>, fingerprint: Option<Fingerprint>, participants: Option<&[ShardId]>) -> String {
+    let text = code.and_then(TxnStatus::from_code).map_or("nothing".into(), |s| status(&s));
+    let fingerprint = fingerprint.map_or(String::new(), |fingerprint| format!(" {fingerprint}"));
+    format!("Status {text}{fingerprint} {participants:?}")
 }
 
-pub(crate) fn response(response: &Response) -> String {
+pub(crate) fn response(response: &ShardResponse) -> String {
     match response {
-        Response::Done { results, .. } => {
+        ShardResponse::Done { results, .. } => {
             format!("Done [{}]", results.iter().map(result).collect::<Vec<_>>().join(", "))
         }
-        Response::Balance { balance: Ok(balance), reserved: Some(reserved), .. } => {
+        ShardResponse::Balance { balance: Ok(balance), reserved: Some(reserved), .. } => {
             format!("Balance {balance}, reserved {reserved}")
         }
-        Response::Balance { balance: Ok(balance), .. } => format!("Balance {balance}"),
-        Response::Balance { balance: Err(reason), .. } => format!("Balance refused: {reason}"),
-        Response::Status { status: code, name, participants, .. } => {
-            found(*code, *name, participants.as_deref())
+        ShardResponse::Balance { balance: Ok(balance), .. } => format!("Balance {balance}"),
+        ShardResponse::Balance { balance: Err(reason), .. } => format!("Balance refused: {reason}"),
+        ShardResponse::Status { status: code, name: fingerprint, participants, .. } => {
+            found(*code, *fingerprint, participants.as_deref())
         }
-        Response::Statement { statement, .. } => format!("{} transfers", statement.movements.len()),
-        Response::Clock { now, is_full, .. } => {
+        ShardResponse::Statement { statement, .. } => format!("{} transfers", statement.movements.len()),
+        ShardResponse::Clock { now, is_full, .. } => {
             format!("Clock {now}{}", if *is_full { ", full" } else { "" })
         }
-        Response::Account { info: Ok(info), .. } => {
+        ShardResponse::Account { info: Ok(info), .. } => {
             format!("Account {}, reserved {}, {}", info.balance, info.reserved, info.state)
         }
-        Response::Journal { position, bytes, .. } => {
+        ShardResponse::Journal { position, bytes, .. } => {
             format!("{} bytes of the journal from {position}", bytes.len())
         }
-        Response::Key { is_used, .. } => format!("the key is {}", if *is_used { "used" } else { "unused" }),
-        Response::Moved { cuts, .. } => format!("Moved by {cuts:?}"),
-        Response::Books { told, .. } => format!("{told:?}"),
-        Response::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
-        Response::Leading { ballot, decided, .. } => {
+        ShardResponse::Key { is_used, .. } => {
+            format!("the key is {}", if *is_used { "used" } else { "unused" })
+        }
+        ShardResponse::Moved { cuts, .. } => format!("Moved by {cuts:?}"),
+        ShardResponse::Books { told, .. } => format!("{told:?}"),
+        ShardResponse::Account { info: Err(reason), .. } => format!("Account refused: {reason}"),
+        ShardResponse::Leading { ballot, decided, .. } => {
             format!("Leading {ballot} decided={decided}")
         }
-        Response::Refused { why, .. } => match why {
-            Refusal::NotLeader(Some(leader)) => format!("Refused, {leader} leads"),
-            Refusal::NotLeader(None) => "Refused, no leader".into(),
-            Refusal::NoQuorum => "Refused, no quorum".into(),
-            Refusal::Busy => "Refused, busy".into(),
-            Refusal::StorageFull => "Refused, no space".into(),
-            Refusal::Malformed(what) => format!("Refused, malformed: {what}"),
+        ShardResponse::Refused { why, .. } => match why {
+            ServerRefusal::NotLeader(Some(leader)) => format!("Refused, {leader} leads"),
+            ServerRefusal::NotLeader(None) => "Refused, no leader".into(),
+            ServerRefusal::NoQuorum => "Refused, no quorum".into(),
+            ServerRefusal::Busy => "Refused, busy".into(),
+            ServerRefusal::StorageFull => "Refused, no space".into(),
+            ServerRefusal::Malformed(what) => format!("Refused, malformed: {what}"),
         },
-        Response::Unsure { .. } => "Unsure".into(),
+        ShardResponse::Unsure { .. } => "Unsure".into(),
     }
 }

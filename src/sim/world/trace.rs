@@ -10,19 +10,19 @@ const RECENT: usize = 400;
 
 /// The destination of the log.
 #[derive(Clone, Debug)]
-pub enum Trace {
+pub enum TraceSink {
     Off,
     /// Kept in [`crate::sim::World::log`].
     Keep,
     /// Passed to a function line by line, so that nothing is lost if the run panics.
-    Tell(fn(&str)),
+    Callback(fn(&str)),
     /// The last lines, stored outside of the world, so that they survive a panic.
     Recent(Rc<RefCell<VecDeque<String>>>),
 }
 
-impl Trace {
+impl TraceSink {
     pub(crate) fn is_off(&self) -> bool {
-        matches!(self, Trace::Off)
+        matches!(self, TraceSink::Off)
     }
 }
 

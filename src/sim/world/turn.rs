@@ -9,16 +9,16 @@ use crate::shard::{self, Input, PeerMessage, drive};
 use crate::sim::checks::checker::Observed;
 use crate::sim::coverage::Seen;
 use crate::sim::world::disk::{FaultyLog, OverwriteFault};
-use crate::sim::world::network::{Packet, Place};
-use crate::sim::world::outbox::{Outbox, Outgoing, Sent};
-use crate::sim::world::server::Server;
-use crate::sim::world::situations::{Before, Log};
+use crate::sim::world::network::{Endpoint, Packet};
+use crate::sim::world::outbox::{Outbox, Sent, TimedOutput};
+use crate::sim::world::server::SimServer;
+use crate::sim::world::situations::{BeforeTurn, LogFiles};
 use crate::sim::world::text;
 use crate::sim::world::{SPIN_LIMIT, World};
 use crate::two_phase;
-use crate::two_phase::message::{Refusal, Response};
+use crate::two_phase::message::{ServerRefusal, ShardResponse};
 
-impl Server {
+impl SimServer {
     /// Takes the inputs of a turn, including a timer that is due. If there is nothing to do, breaks
     /// with the time of the next deadline.
     fn take_inputs(&mut self, now: Time, random: u64) -> ControlFlow<Time, Vec<Input>> {
@@ -70,11 +70,11 @@ impl World {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         if server.busy_until > now {
             let at = server.busy_until;
-            return self.wake(Place::Server(id), at);
+            return self.wake(Endpoint::Server(id), at);
         }
         let mut inputs = match server.take_inputs(now, random) {
             ControlFlow::Continue(inputs) => inputs,
-            ControlFlow::Break(at) => return self.wake(Place::Server(id), at),
+            ControlFlow::Break(at) => return self.wake(Endpoint::Server(id), at),
         };
         inputs.extend(self.read_wall_clock(id));
         let server = self.server(id);
@@ -82,7 +82,7 @@ impl World {
         let sync_us = sync_us * server.disk_slowness;
         let Some(running) = &mut server.running else { return };
         server.disk.inner.set_time(now.0);
-        let before = Before::of(running, &server.disk);
+        let before = BeforeTurn::of(running, &server.disk);
         let mut outbox = Outbox::new(now, sync_us);
         let mut log = FaultyLog::for_turn(&mut running.wal, server.overwriting);
         let shard = &mut running.shard;
@@ -106,10 +106,10 @@ impl World {
         server.busy_until = outbox.at;
         let wake = server.next_turn(now, sync_us).max(outbox.at);
         if let Some(running) = &server.running {
-            let after = Log::of(&running.wal);
+            let after = LogFiles::of(&running.wal);
             self.see_turn(id, &before, &after, reads, &outbox, done.as_ref().err());
         }
-        for Outgoing { at, syncs, sent } in outbox.outgoing {
+        for TimedOutput { at, syncs, sent } in outbox.outgoing {
             if !dies || syncs == 0 {
                 self.dispatch(at, id, sent);
             }
@@ -122,14 +122,14 @@ impl World {
             self.coverage.see(Seen::DiedBeforeRelease);
             self.crash(id);
         } else {
-            self.wake(Place::Server(id), wake);
+            self.wake(Endpoint::Server(id), wake);
         }
     }
 
     /// Compares a server with the checker's state. Returns false if the server has to crash,
     /// because its wrong state is beyond the fault model.
     fn check_turn(&mut self, id: NodeId, durable: bool) -> bool {
-        self.check_guard(id);
+        self.check_rollback_detection(id);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &server.running else { return false };
         let misled = server.misreading.is_present();
@@ -147,7 +147,7 @@ impl World {
         // The misread value may have no effect, or take effect only later, as the amount of a
         // prepared transfer does.
         if misled && self.checker.is_wrong(&running.shard) {
-            server.misreading.is_wrong_after(running.shard.bank().applied());
+            server.misreading.record_wrong_after(running.shard.bank().applied());
         }
         // A leader with a wrong state would give clients wrong answers before any peer can notice.
         !(misled && running.shard.replica().is_leader())
@@ -158,7 +158,7 @@ impl World {
         let by_age = self.options.retention.audit_age.is_some() && random.is_multiple_of(16);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &mut server.running else { return Ok(()) };
-        drive::remember(&mut running.shard, &mut running.wal)?;
+        drive::store_witness_memory(&mut running.shard, &mut running.wal)?;
         running.wal.prepare_ahead()?;
         let oldest = running.wal.oldest_segment();
         if by_age {
@@ -172,15 +172,15 @@ impl World {
     fn see_repairs(&mut self, id: NodeId) {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &server.running else { return };
-        if server.disks > 0 {
+        if server.disk_replacements > 0 {
             let waits = !self.checker.acceptances.may_vote(&running.shard);
             let admitted = std::mem::replace(&mut server.rejoining, waits) && !waits;
             self.coverage.see_if(admitted, Seen::Rejoined);
             let provisional = running.wal.identity().origin == Origin::Provisional;
             self.coverage.see_if(admitted && provisional, Seen::ProvisionalRejoined);
         }
-        if server.healing && !running.shard.replica().is_repairing() {
-            server.healing = false;
+        if server.is_repairing && !running.shard.replica().is_repairing() {
+            server.is_repairing = false;
             self.coverage.see(Seen::Healed);
         }
     }
@@ -191,7 +191,7 @@ impl World {
         assert!(drive::newer_rules(error).is_none(), "P4: {id} stops during an upgrade: {error}");
         self.note(|| format!("{id} stops: {error}"));
         let server = &self.servers[&id];
-        let is_damaged = server.flipped || server.journal_faults.has_occurred;
+        let is_damaged = server.was_damaged || server.journal_faults.has_occurred;
         // The power may be back by the time that a failure of the journal's thread reaches the
         // event loop.
         let is_injected =
@@ -203,7 +203,7 @@ impl World {
             let mut members = topology.roster().cluster_of(id);
             let peer_was_misled = members.any(|m| m != id && self.servers[&m].misreading.has_occurred());
             let misled = self.servers[&id].misreading.is_present();
-            self.checker.stops(divergence, misled, peer_was_misled);
+            self.checker.check_stop(divergence, misled, peer_was_misled);
         }
         self.coverage.see_if(died_overwriting, Seen::DiedOverwriting);
         // A sync point that reverts to an older state would hide undiscovered damage, for which W1
@@ -216,7 +216,7 @@ impl World {
     }
 
     fn dispatch(&mut self, at: Time, id: NodeId, sent: Sent) {
-        let me = Place::Server(id);
+        let me = Endpoint::Server(id);
         match sent {
             Sent::Peer(to, message) => {
                 if self.chatter || !text::is_chatter(&message) {
@@ -225,17 +225,17 @@ impl World {
                 let server = self.server(id);
                 let decided = server.running.as_ref().map_or(Slot::ZERO, |r| r.shard.replica().decided());
                 if let PeerMessage::Paxos(message) = &message {
-                    server.told.note(id, decided, message);
+                    server.sent_promises.record(id, decided, message);
                     self.checker.acceptances.acknowledged(id, message);
                 }
-                self.send(at, me, Place::Server(to), Packet::Peer(message));
+                self.send(at, me, Endpoint::Server(to), Packet::Peer(message));
             }
             Sent::Client(client, response) => {
                 let Some(to) = self.servers[&id].clients.get(&client).copied() else { return };
                 if let Some(running) = &self.servers[&id].running {
-                    self.checker.replied(&running.shard, client, &response);
+                    self.checker.check_response(&running.shard, client, &response);
                 }
-                let busy = matches!(response, Response::Refused { why: Refusal::Busy, .. });
+                let busy = matches!(response, ShardResponse::Refused { why: ServerRefusal::Busy, .. });
                 self.coverage.see_if(busy, Seen::LeaderBusy);
                 self.see_refusal(id, &response);
                 let probe = self.connections.is_probe(client, response.number());
@@ -247,15 +247,15 @@ impl World {
                 self.note(|| format!("{id} → {to}  {}", text::request(&request)));
                 if let Some(connection) = self.connections.open(me, to) {
                     self.remember_probe(connection, &request);
-                    self.send(at, me, Place::Server(to), Packet::Request(connection, request));
+                    self.send(at, me, Endpoint::Server(to), Packet::Request(connection, request));
                 } else {
                     // The event loop does the same: it answers a request that it cannot send by
                     // reporting the lost connection.
-                    self.tell(me, two_phase::Input::Disconnected(to));
+                    self.pass_to_coordinator(me, two_phase::Input::Disconnected(to));
                 }
             }
             Sent::Testimony(to, testimony) => {
-                self.send(at, me, Place::Server(to), Packet::Testimony(testimony))
+                self.send(at, me, Endpoint::Server(to), Packet::Testimony(testimony))
             }
             Sent::Connect(to) => self.connect(me, to),
             Sent::Paxos(event) => {

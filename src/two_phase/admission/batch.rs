@@ -5,24 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::config::BucketMap;
 use crate::base::hash::DenseMap;
 use crate::base::types::{Incidental, ShardId, Transfer};
-use crate::two_phase::admission::readiness::{Readiness, Reserve};
-use crate::two_phase::kinds::{Contents, Txn};
+use crate::two_phase::admission::readiness::{LogReserve, TxnReadiness};
+use crate::two_phase::kinds::{AnyTxn, GroupContents};
 use crate::two_phase::transaction::{Participants, Transaction};
 
 /// Transactions and their tags, in the order of their submission.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Queue<T> {
+struct TaggedQueue<T> {
     tags: Vec<u64>,
     items: Vec<T>,
 }
 
-impl<T> Default for Queue<T> {
-    fn default() -> Queue<T> {
-        Queue { tags: Vec::new(), items: Vec::new() }
+impl<T> Default for TaggedQueue<T> {
+    fn default() -> TaggedQueue<T> {
+        TaggedQueue { tags: Vec::new(), items: Vec::new() }
     }
 }
 
-impl<T> Queue<T> {
+impl<T> TaggedQueue<T> {
     #[inline]
     fn push(&mut self, tag: u64, item: T) {
         self.tags.push(tag);
@@ -31,45 +31,49 @@ impl<T> Queue<T> {
 
     /// Removes up to `limit` transactions from the front, and returns them with their tags. Returns
     /// `None` if that would remove none.
-    fn take(&mut self, most: usize, contents: fn(Vec<T>) -> Contents) -> Option<(Contents, Vec<u64>)> {
-        let count = most.min(self.tags.len());
+    fn take(
+        &mut self,
+        limit: usize,
+        contents: fn(Vec<T>) -> GroupContents,
+    ) -> Option<(GroupContents, Vec<u64>)> {
+        let count = limit.min(self.tags.len());
         if count == 0 {
             return None;
         }
-        let rest = Queue { tags: self.tags.split_off(count), items: self.items.split_off(count) };
-        let Queue { tags, items } = std::mem::replace(self, rest);
+        let rest = TaggedQueue { tags: self.tags.split_off(count), items: self.items.split_off(count) };
+        let TaggedQueue { tags, items } = std::mem::replace(self, rest);
         Some((contents(items), tags))
     }
 }
 
 /// Transactions with the same participants that have no sequence numbers yet.
-pub(crate) trait Batch {
+pub(crate) trait TxnBatch {
     /// Removes up to `limit` transactions for one group, and returns them with their tags. A shard
     /// gets all blocks of a group in one request, so they have to fit into `frame_bytes`.
-    fn take_group(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)>;
+    fn take_group(&mut self, limit: usize, frame_bytes: usize) -> Option<(GroupContents, Vec<u64>)>;
 
     /// Removes all transactions, and returns each with its tag.
-    fn take_all(&mut self, participants: &[ShardId]) -> Vec<(u64, Txn)> {
+    fn take_all(&mut self, participants: &[ShardId]) -> Vec<(u64, AnyTxn)> {
         let Some((contents, tags)) = self.take_group(usize::MAX, usize::MAX) else { return Vec::new() };
         tags.into_iter().enumerate().map(|(i, tag)| (tag, contents.txn(i, participants))).collect()
     }
 }
 
-impl Batch for Queue<Transfer> {
-    fn take_group(&mut self, most: usize, _: usize) -> Option<(Contents, Vec<u64>)> {
-        self.take(most, Contents::plain)
+impl TxnBatch for TaggedQueue<Transfer> {
+    fn take_group(&mut self, limit: usize, _: usize) -> Option<(GroupContents, Vec<u64>)> {
+        self.take(limit, GroupContents::plain)
     }
 }
 
-impl Batch for Queue<Txn> {
-    fn take_group(&mut self, most: usize, frame_bytes: usize) -> Option<(Contents, Vec<u64>)> {
-        self.take(most.min(fitting(&self.items, frame_bytes)), Contents::of)
+impl TxnBatch for TaggedQueue<AnyTxn> {
+    fn take_group(&mut self, limit: usize, frame_bytes: usize) -> Option<(GroupContents, Vec<u64>)> {
+        self.take(limit.min(fitting(&self.items, frame_bytes)), GroupContents::of)
     }
 }
 
 /// Returns how many of the first `txns` fit into `frame_bytes`. The first transaction is always
 /// included.
-fn fitting(txns: &[Txn], frame_bytes: usize) -> usize {
+fn fitting(txns: &[AnyTxn], frame_bytes: usize) -> usize {
     let mut bytes = 0;
     for (count, txn) in txns.iter().enumerate() {
         bytes += txn.block_bytes();
@@ -85,12 +89,12 @@ fn fitting(txns: &[Txn], frame_bytes: usize) -> usize {
 pub(crate) struct Batches {
     /// The batches of plain transfers, which have neither a client-chosen id nor a key. They are
     /// sorted by their [`Participants::Pair`], which is faster to compare than `Participants`.
-    plain: Vec<([ShardId; 2], Queue<Transfer>)>,
+    plain: Vec<([ShardId; 2], TaggedQueue<Transfer>)>,
     /// All other batches. Each shard receives them in this order. A transaction follows all earlier
     /// transactions of its shards. If it has [buckets](TxnReadiness::buckets), it only follows the
     /// earlier transactions of its accounts. A transaction that is not here yet because it waits
     /// for its shard's time may still be overtaken.
-    others: Vec<(Participants, Queue<Txn>)>,
+    others: Vec<(Participants, TaggedQueue<AnyTxn>)>,
     bucket_order: Incidental<BucketOrder>,
 }
 
@@ -111,17 +115,17 @@ impl BucketOrder {
     fn find(&self, participants: &Participants, buckets: &[u16]) -> Option<usize> {
         let earlier = buckets.iter().filter_map(|bucket| self.by_bucket.get(&u32::from(*bucket)));
         let first = earlier.copied().max().unwrap_or(0);
-        let places = self.by_participants.get(participants)?;
-        places.get(places.partition_point(|place| *place < first)).copied()
+        let positions = self.by_participants.get(participants)?;
+        positions.get(positions.partition_point(|position| *position < first)).copied()
     }
 
-    fn note_batch(&mut self, participants: &Participants, place: usize) {
-        self.by_participants.entry(participants.clone()).or_default().push(place);
+    fn note_batch(&mut self, participants: &Participants, position: usize) {
+        self.by_participants.entry(participants.clone()).or_default().push(position);
     }
 
-    fn note_accounts(&mut self, buckets: &[u16], place: usize) {
+    fn note_accounts(&mut self, buckets: &[u16], position: usize) {
         for bucket in buckets {
-            self.by_bucket.insert((*bucket).into(), place);
+            self.by_bucket.insert((*bucket).into(), position);
         }
     }
 }
@@ -132,25 +136,25 @@ impl Batches {
     }
 
     #[inline(always)]
-    pub(crate) fn push(&mut self, tag: u64, txn: Txn) {
+    pub(crate) fn push(&mut self, tag: u64, txn: AnyTxn) {
         let participants = txn.participants();
         if let Some(transfer) = txn.as_plain() {
             return self.push_plain(tag, transfer, participants[0], participants[participants.len() - 1]);
         }
         let order = &mut self.bucket_order.0;
         let end = self.others.len();
-        let place = match txn.buckets() {
-            Some(_) if txn.reserve() == Reserve::Claimed => end,
+        let position = match txn.buckets() {
+            Some(_) if txn.log_reserve() == LogReserve::Claimed => end,
             Some(buckets) => {
-                let place = order.find(participants, buckets).unwrap_or_else(|| {
+                let position = order.find(participants, buckets).unwrap_or_else(|| {
                     order.note_batch(participants, end);
                     end
                 });
-                order.note_accounts(buckets, place);
-                place
+                order.note_accounts(buckets, position);
+                position
             }
             None => {
-                let is_earlier = |(others, queue): &(Participants, Queue<Txn>)| {
+                let is_earlier = |(others, queue): &(Participants, TaggedQueue<AnyTxn>)| {
                     queue.items[0].buckets().is_none()
                         && others.iter().any(|shard| participants.contains(shard))
                 };
@@ -158,15 +162,15 @@ impl Batches {
                 last.filter(|last| self.others[*last].0 == *participants).unwrap_or(end)
             }
         };
-        if place == end {
-            self.others.push((participants.clone(), Queue::default()));
+        if position == end {
+            self.others.push((participants.clone(), TaggedQueue::default()));
         }
-        self.others[place].1.push(tag, txn);
+        self.others[position].1.push(tag, txn);
     }
 
     /// Removes the batches that have a transaction whose tag is in `given_up`, and returns all
     /// their transactions.
-    pub(crate) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Txn)> {
+    pub(crate) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, AnyTxn)> {
         let is_overdue = |tags: &[u64]| tags.iter().any(|tag| given_up.contains(tag));
         let mut overdue = Vec::new();
         for (pair, mut queue) in self.plain.extract_if(.., |(_, queue)| is_overdue(&queue.tags)) {
@@ -175,14 +179,14 @@ impl Batches {
         for (participants, mut queue) in self.others.extract_if(.., |(_, queue)| is_overdue(&queue.tags)) {
             overdue.extend(queue.take_all(&participants));
         }
-        self.list_by_bucket();
+        self.rebuild_bucket_order();
         overdue
     }
 
     /// Rebuilds the batches according to a newer bucket map (G6).
     pub(crate) fn reroute(&mut self, map: &BucketMap) {
         self.bucket_order = Incidental::default();
-        for (_, Queue { tags, items }) in std::mem::take(&mut self.others) {
+        for (_, TaggedQueue { tags, items }) in std::mem::take(&mut self.others) {
             for (tag, mut txn) in tags.into_iter().zip(items) {
                 txn.reroute(map);
                 self.push(tag, txn);
@@ -196,15 +200,15 @@ impl Batches {
     }
 
     /// Rebuilds `bucket_order` after transactions were removed.
-    fn list_by_bucket(&mut self) {
+    fn rebuild_bucket_order(&mut self) {
         let order = &mut self.bucket_order.0;
         order.by_participants.clear();
         order.by_bucket.clear();
-        for (place, (participants, queue)) in self.others.iter().enumerate() {
-            if queue.items[0].buckets().is_some() && queue.items[0].reserve() != Reserve::Claimed {
-                order.note_batch(participants, place);
-                for buckets in queue.items.iter().filter_map(Txn::buckets) {
-                    order.note_accounts(buckets, place);
+        for (position, (participants, queue)) in self.others.iter().enumerate() {
+            if queue.items[0].buckets().is_some() && queue.items[0].log_reserve() != LogReserve::Claimed {
+                order.note_batch(participants, position);
+                for buckets in queue.items.iter().filter_map(AnyTxn::buckets) {
+                    order.note_accounts(buckets, position);
                 }
             }
         }
@@ -214,24 +218,24 @@ impl Batches {
     pub(crate) fn push_plain(&mut self, tag: u64, transfer: Transfer, from: ShardId, to: ShardId) {
         let pair = [from.min(to), from.max(to)];
         let number = |[low, high]: [ShardId; 2]| u32::from(low.0) << 16 | u32::from(high.0);
-        let place = self.plain.partition_point(|(other, _)| number(*other) < number(pair));
-        if self.plain.get(place).is_none_or(|(other, _)| *other != pair) {
-            self.plain.insert(place, (pair, Queue::default()));
+        let position = self.plain.partition_point(|(other, _)| number(*other) < number(pair));
+        if self.plain.get(position).is_none_or(|(other, _)| *other != pair) {
+            self.plain.insert(position, (pair, TaggedQueue::default()));
         }
-        self.plain[place].1.push(tag, transfer);
+        self.plain[position].1.push(tag, transfer);
     }
 
     /// Lets `form` remove transactions from each batch, in order. Its arguments are the
     /// participants, whether the batch may use the space that a full log reserves for urgent
     /// transactions, and the batch.
-    pub(crate) fn offer(&mut self, mut form: impl FnMut(&[ShardId], bool, &mut dyn Batch)) {
+    pub(crate) fn offer(&mut self, mut form: impl FnMut(&[ShardId], bool, &mut dyn TxnBatch)) {
         let waiting = self.count_others();
         self.others.retain_mut(|(participants, queue)| {
-            form(participants, queue.items[0].reserve() == Reserve::Claimed, queue);
+            form(participants, queue.items[0].log_reserve() == LogReserve::Claimed, queue);
             !queue.tags.is_empty()
         });
         if self.count_others() != waiting {
-            self.list_by_bucket();
+            self.rebuild_bucket_order();
         }
         self.plain.retain_mut(|(pair, queue)| {
             form(&Participants::Pair(*pair), false, queue);
@@ -261,7 +265,7 @@ mod tests {
             let [from, to] = [from, to].map(|name| name.parse::<Account>().expect("a name"));
             batches.push(
                 tag,
-                Txn::Named(crate::two_phase::named::transaction::NamedTxn::new(
+                AnyTxn::Named(crate::two_phase::named::transaction::NamedTxn::new(
                     &topology.placement().founding_map(),
                     Request::transfer("k", &from, &to, Amount(1)).into(),
                     "".into(),
@@ -269,7 +273,7 @@ mod tests {
             );
             if tag == 1000 {
                 batches.others.remove(0);
-                batches.list_by_bucket();
+                batches.rebuild_bucket_order();
             }
         }
         let mut last = BTreeMap::new();

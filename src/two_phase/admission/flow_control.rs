@@ -10,13 +10,13 @@ use smallvec::SmallVec;
 
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{ShardId, Time};
-use crate::two_phase::group::Group;
-use crate::two_phase::groups::Groups;
-use crate::two_phase::links::Links;
+use crate::two_phase::group::TxnGroup;
+use crate::two_phase::groups::TxnGroups;
+use crate::two_phase::links::ShardLinks;
 
 /// The load of one shard.
 #[derive(Clone, Copy, Default)]
-struct Window {
+struct ShardLoad {
     /// The size of the groups that were sent to the shard, or are about to be, and that it has not
     /// voted on.
     unvoted_bytes: usize,
@@ -27,8 +27,8 @@ struct Window {
 /// Returns the ids of the groups that were never sent, and have to wait for capacity.
 pub(crate) fn held_groups(
     now: Time,
-    groups: &Groups,
-    links: &Links,
+    groups: &TxnGroups,
+    links: &ShardLinks,
     timeouts: &Timeouts,
     limits: &Limits,
 ) -> BTreeSet<u64> {
@@ -39,8 +39,8 @@ pub(crate) fn held_groups(
     }
     // A group that is not sent to a shard until its predecessors have voted (a shut *gate*) must
     // leave that shard's capacity to those predecessors (O3).
-    let is_asked = |group: &Group, shard: &ShardId| group.shut_gate() != Some(*shard);
-    let mut windows = SmallVec::<[Window; 8]>::from_elem(Window::default(), links.len());
+    let is_asked = |group: &TxnGroup, shard: &ShardId| group.shut_gate() != Some(*shard);
+    let mut loads = SmallVec::<[ShardLoad; 8]>::from_elem(ShardLoad::default(), links.len());
     for (_, group) in executed().filter(|(_, group)| group.first_sent.is_some()) {
         let silent = group
             .participants
@@ -48,16 +48,16 @@ pub(crate) fn held_groups(
             .zip(&group.votes)
             .filter(|(shard, votes)| votes.is_none() && is_asked(group, shard));
         for (shard, _) in silent {
-            windows[shard.index()].unvoted_bytes += group.block_bytes();
+            loads[shard.index()].unvoted_bytes += group.block_bytes();
         }
     }
     for (id, group) in executed().filter(|(_, group)| group.first_sent.is_none()) {
         let shards =
             || group.participants.iter().filter(|shard| is_asked(group, shard)).map(|shard| shard.index());
-        let is_full = |window: Window| window.is_reserved || window.unvoted_bytes >= limits.unvoted_bytes;
-        if shards().all(|index| links[index].leader().is_some() && !is_full(windows[index])) {
+        let is_full = |load: ShardLoad| load.is_reserved || load.unvoted_bytes >= limits.unvoted_bytes;
+        if shards().all(|index| links[index].leader().is_some() && !is_full(loads[index])) {
             for index in shards() {
-                windows[index].unvoted_bytes += group.block_bytes();
+                loads[index].unvoted_bytes += group.block_bytes();
             }
             continue;
         }
@@ -66,7 +66,7 @@ pub(crate) fn held_groups(
         let is_moving = |index: usize| !links[index].has_stalled(now, timeouts);
         let holds_others = shards().all(is_moving);
         for index in shards() {
-            windows[index].is_reserved |= holds_others || !is_moving(index);
+            loads[index].is_reserved |= holds_others || !is_moving(index);
         }
     }
     held

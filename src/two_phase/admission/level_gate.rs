@@ -16,13 +16,13 @@ use std::slice;
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId, Time};
-use crate::two_phase::admission::queue::{Stop, Unsent, Work};
-use crate::two_phase::admission::readiness::{Needs, Readiness};
+use crate::two_phase::admission::queue::{NotAdmitted, Unsent, ValidOp};
+use crate::two_phase::admission::readiness::{Needs, TxnReadiness};
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
-use crate::two_phase::links::servers::Reach;
-use crate::two_phase::message::Request;
+use crate::two_phase::links::servers::ShardReach;
+use crate::two_phase::message::ShardRequest;
 use crate::two_phase::transaction::Transaction;
 
 /// The level of one shard's rules, as far as its leaders have reported it.
@@ -34,7 +34,7 @@ pub(crate) struct KnownLevel {
     /// When the oldest unanswered probe for the level was sent.
     waiting_since: Option<Time>,
     /// The earliest time at which the leader may be probed again.
-    next_question: Time,
+    next_probe_at: Time,
     /// Whether, since its last report, the shard has had no majority or has left an operation's
     /// probes unanswered until the timeout.
     was_unreachable: bool,
@@ -55,14 +55,14 @@ impl KnownLevel {
         self.raise(level);
         self.last_probe = self.last_probe.max(probe);
         self.was_unreachable = false;
-        self.forget_question();
+        self.forget_pending_probe();
     }
 
-    pub(crate) fn unreachable(&mut self) {
+    pub(crate) fn mark_unreachable(&mut self) {
         self.was_unreachable = true;
     }
 
-    pub(crate) fn forget_question(&mut self) {
+    pub(crate) fn forget_pending_probe(&mut self) {
         self.waiting_since = None;
     }
 }
@@ -96,8 +96,8 @@ impl Requirement<'_> {
             });
         }
         let (shards, Needs { feature, preferred, is_everywhere }) = match &unsent.work {
-            Work::Txn(txn) => (&txn.participants()[..], txn.needs()?),
-            Work::Read(read) => (read.shards(), read.needs()?),
+            ValidOp::Txn(txn) => (&txn.participants()[..], txn.needs()?),
+            ValidOp::Read(read) => (read.shards(), read.needs()?),
         };
         Some(Requirement { shards, feature, preferred, is_optional: false, is_everywhere })
     }
@@ -105,7 +105,7 @@ impl Requirement<'_> {
 
 /// Returns the requirement that an operation currently waits for. Once all relevant shards have the
 /// needed feature, this is the operation's preferred feature, if it has one.
-fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Option<Requirement<'a>> {
+fn requirement<'a>(unsent: &'a Unsent, links: &ShardLinks) -> Option<Requirement<'a>> {
     let needed = Requirement::of(unsent)?;
     if let Some(feature) = needed.preferred
         && links_below(needed, links).next().is_none()
@@ -117,7 +117,12 @@ fn requirement<'a>(unsent: &'a Unsent, links: &Links) -> Option<Requirement<'a>>
 
 /// Whether a transaction waits only to find out whether its shards have its preferred feature, and
 /// has waited for less than an election timeout.
-pub(crate) fn awaits_newer_rules(now: Time, unsent: &Unsent, links: &Links, timeouts: &Timeouts) -> bool {
+pub(crate) fn awaits_preferred_feature(
+    now: Time,
+    unsent: &Unsent,
+    links: &ShardLinks,
+    timeouts: &Timeouts,
+) -> bool {
     unsent.work.txn().is_some()
         && now.since(unsent.since) < timeouts.election()
         && unsent.check.is_none()
@@ -127,14 +132,14 @@ pub(crate) fn awaits_newer_rules(now: Time, unsent: &Unsent, links: &Links, time
 /// Returns the links to the shards that are not known to have the level that an operation needs.
 pub(crate) fn links_below_level<'a>(
     unsent: &'a Unsent,
-    links: &'a Links,
+    links: &'a ShardLinks,
 ) -> impl Iterator<Item = &'a ShardLink> + Clone {
     requirement(unsent, links).into_iter().flat_map(|needed| links_below(needed, links))
 }
 
 fn links_below<'a>(
     Requirement { shards, feature, is_everywhere, .. }: Requirement<'_>,
-    links: &'a Links,
+    links: &'a ShardLinks,
 ) -> impl Iterator<Item = &'a ShardLink> + Clone {
     let all = if is_everywhere { links.founders() } else { &[] };
     let is_below = move |link: &&ShardLink| !link.level.has(feature);
@@ -148,10 +153,10 @@ fn links_below<'a>(
 pub(crate) fn await_level(
     now: Time,
     unsent: &Unsent,
-    links: &mut Links,
+    links: &mut ShardLinks,
     timeouts: &Timeouts,
     out: &mut Output,
-) -> Result<(), Stop> {
+) -> Result<(), NotAdmitted> {
     let Some(Requirement { feature, is_optional, is_everywhere, .. }) = requirement(unsent, links) else {
         return Ok(());
     };
@@ -161,7 +166,7 @@ pub(crate) fn await_level(
         // that a shard has no majority, and it would start over with each operation.
         let silent = links.iter_mut().filter(|link| link.level.last_probe < unsent.first_probe);
         for link in silent {
-            link.level.unreachable();
+            link.level.mark_unreachable();
         }
     }
     let below = || links_below_level(unsent, links);
@@ -170,14 +175,14 @@ pub(crate) fn await_level(
         return Ok(());
     }
     if is_current && is_overdue {
-        return Err(Stop::OlderRules);
+        return Err(NotAdmitted::OlderRules);
     }
-    let lost = below().find(|link| link.servers.reach == Reach::NoQuorum);
-    if let (Some(link), Work::Read(read), None) = (lost, &unsent.work, &unsent.check) {
-        return Err(Stop::Answer(read.without_majority(link.shard)));
+    let lost = below().find(|link| link.servers.reach == ShardReach::NoQuorum);
+    if let (Some(link), ValidOp::Read(read), None) = (lost, &unsent.work, &unsent.check) {
+        return Err(NotAdmitted::Answer(read.without_majority(link.shard)));
     }
     if lost.is_some() || is_overdue && unsent.routed_txn().is_some() {
-        return Err(Stop::Answer(unsent.work.unsent(Reason::NoQuorum)));
+        return Err(NotAdmitted::Answer(unsent.work.unsent(Reason::NoQuorum)));
     }
     for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
         // Each operation that needs this level requires a report from after its arrival, so probe
@@ -187,16 +192,16 @@ pub(crate) fn await_level(
             && known.waiting_since.is_none()
             && known.last_probe < unsent.first_probe
         {
-            known.next_question = now;
+            known.next_probe_at = now;
         }
         ask_for_level(now, shard, feature, links, timeouts, out);
     }
-    Err(Stop::NotYet)
+    Err(NotAdmitted::NotYet)
 }
 
 /// Whether an operation requires a level, and all shards below that level have reported theirs in
 /// answer to the request number `probe` or a later one.
-pub(crate) fn lacks_level_since(probe: u64, unsent: &Unsent, links: &Links) -> bool {
+pub(crate) fn lacks_level_since(probe: u64, unsent: &Unsent, links: &ShardLinks) -> bool {
     let Some(needed) = Requirement::of(unsent) else { return false };
     let oldest_report = links_below(needed, links).map(|link| link.level.last_probe).min();
     !needed.is_optional && oldest_report.is_some_and(|oldest| oldest >= probe)
@@ -208,12 +213,12 @@ pub(crate) fn ask_for_level(
     now: Time,
     shard: ShardId,
     feature: Feature,
-    links: &mut Links,
+    links: &mut ShardLinks,
     timeouts: &Timeouts,
     out: &mut Output,
 ) {
     let link = &mut links[shard.index()];
-    if link.level.has(feature) || now < link.level.next_question {
+    if link.level.has(feature) || now < link.level.next_probe_at {
         return;
     }
     let Some(leader) = link.leader() else { return };
@@ -221,14 +226,14 @@ pub(crate) fn ask_for_level(
     if *link.level.waiting_since.get_or_insert(now) + timeouts.unreachable() <= now {
         return links.search(now, shard.index());
     }
-    link.level.next_question = now + timeouts.heartbeat();
-    out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
+    link.level.next_probe_at = now + timeouts.heartbeat();
+    out.send.push((leader, ShardRequest::Probe { request: links.request_number(), campaign: false }));
 }
 
 /// Returns the time of the next probe for the levels that an operation waits for.
-pub(crate) fn next_level_request(unsent: &Unsent, links: &Links) -> Option<Time> {
+pub(crate) fn next_level_request(unsent: &Unsent, links: &ShardLinks) -> Option<Time> {
     links_below_level(unsent, links)
         .filter(|link| link.leader().is_some())
-        .map(|link| link.level.next_question)
+        .map(|link| link.level.next_probe_at)
         .min()
 }

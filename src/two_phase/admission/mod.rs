@@ -19,20 +19,20 @@ pub(crate) mod queue;
 pub(crate) mod readiness;
 
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
-use crate::two_phase::admission::queue::{Stop, Unsent, Wait, Work};
-use crate::two_phase::admission::readiness::{Readiness, Reserve};
+use crate::two_phase::admission::queue::{NotAdmitted, Unsent, ValidOp, Wait};
+use crate::two_phase::admission::readiness::{LogReserve, TxnReadiness};
 use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
 use crate::two_phase::numbered::account_discovery::AccountCheck;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::order::Held;
-use crate::two_phase::reads::Obstacle;
+use crate::two_phase::order::HeldOp;
+use crate::two_phase::reads::RefusalCause;
 use crate::two_phase::transaction::Transaction;
 use crate::two_phase::{prepare, reads};
 
 impl Coordinator {
     /// Accepts an operation, as soon as its accounts are known to exist.
-    pub(super) fn check_accounts_exist(&mut self, now: Time, tag: u64, work: Work, out: &mut Output) {
+    pub(super) fn check_accounts_exist(&mut self, now: Time, tag: u64, work: ValidOp, out: &mut Output) {
         match self.accounts.last_unknown(&self.topology, &work) {
             Some((account, shard)) => {
                 self.await_account(now, Unsent::new(now, tag, work, &self.links), account, shard)
@@ -62,13 +62,13 @@ impl Coordinator {
     }
 
     /// Accepts an operation without asking whether its accounts exist.
-    pub(super) fn accept(&mut self, now: Time, tag: u64, mut work: Work, out: &mut Output) {
+    pub(super) fn accept(&mut self, now: Time, tag: u64, mut work: ValidOp, out: &mut Output) {
         match &mut work {
-            Work::Read(read) if read.needs().is_none() => {
+            ValidOp::Read(read) if read.needs().is_none() => {
                 return self.reads.begin(now, tag, read.clone(), &mut self.links, out);
             }
-            Work::Read(read) => self.find_leaders(now, read.shards()),
-            Work::Txn(txn) => {
+            ValidOp::Read(read) => self.find_leaders(now, read.shards()),
+            ValidOp::Txn(txn) => {
                 if let Some(id) = txn.client_id() {
                     let unsent = Unsent::new(now, tag, work, &self.links);
                     return self.accept_with_client_id(now, id, unsent, out);
@@ -111,7 +111,7 @@ impl Coordinator {
 
     /// Continues a transaction with a client-chosen id whose session is known to exist.
     pub(super) fn execute_with_client_id(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
-        let Unsent { tag, work: Work::Txn(txn), .. } = unsent else { unreachable!("reads have no ids") };
+        let Unsent { tag, work: ValidOp::Txn(txn), .. } = unsent else { unreachable!("reads have no ids") };
         for shard in txn.participants().iter() {
             self.links.search_unless_watched(now, *shard);
         }
@@ -123,17 +123,17 @@ impl Coordinator {
                     self.evaluate(now, group_id, out);
                 }
             }
-            _ => self.admission.push(Unsent::new(now, tag, Work::Txn(txn), &self.links)),
+            _ => self.admission.push(Unsent::new(now, tag, ValidOp::Txn(txn), &self.links)),
         }
     }
 
     /// Advances every queued operation as far as it can go.
     pub(super) fn admit(&mut self, now: Time, out: &mut Output) {
-        self.admission.end_pauses(now);
-        while let Some((tag, txn)) = self.reads.pop_repetition() {
-            self.accept(now, tag, Work::Txn(txn), out);
+        self.admission.end_backoffs(now);
+        while let Some((tag, txn)) = self.reads.pop_duplicate() {
+            self.accept(now, tag, ValidOp::Txn(txn), out);
         }
-        let mut staying = Vec::new();
+        let mut still_waiting = Vec::new();
         // Set once a transaction waits only for a probe of the shards' level. Later transactions
         // that keep the order of their accounts must not overtake it.
         let mut keeps_order = false;
@@ -148,52 +148,54 @@ impl Coordinator {
                 Some(check) => {
                     self.accounts.await_shard(now, &unsent, check, &mut self.links, &self.timeouts, out)
                 }
-                None if unsent.is_held => Err(Stop::NotYet),
+                None if unsent.is_held => Err(NotAdmitted::NotYet),
                 None => self.check_ready(now, &mut unsent, out),
             };
             match result {
                 Ok(()) => self.dispatch(now, unsent, out),
-                Err(Stop::NotYet) => {
-                    keeps_order |= level_gate::awaits_newer_rules(now, &unsent, &self.links, &self.timeouts);
-                    staying.push(unsent);
+                Err(NotAdmitted::NotYet) => {
+                    keeps_order |=
+                        level_gate::awaits_preferred_feature(now, &unsent, &self.links, &self.timeouts);
+                    still_waiting.push(unsent);
                 }
-                Err(Stop::Refused(why)) => match unsent.work {
-                    Work::Txn(txn) => self.refuse(now, unsent.tag, txn, why, out),
+                Err(NotAdmitted::Refused(why)) => match unsent.work {
+                    ValidOp::Txn(txn) => self.refuse(now, unsent.tag, txn, why, out),
                     work => out.answer(unsent.tag, work.unsent(why)),
                 },
-                Err(Stop::OlderRules) => self.refuse_for_older_rules(now, unsent, out),
-                Err(Stop::Answer(outcome)) => out.answer(unsent.tag, outcome),
+                Err(NotAdmitted::OlderRules) => self.refuse_for_older_rules(now, unsent, out),
+                Err(NotAdmitted::Answer(outcome)) => out.answer(unsent.tag, outcome),
             }
         }
-        self.admission.put_back(staying);
+        self.admission.put_back(still_waiting);
     }
 
     /// Checks whether the shards of an operation on known accounts are ready for it, and requests
     /// the first thing that is missing.
-    fn check_ready(&mut self, now: Time, unsent: &mut Unsent, out: &mut Output) -> Result<(), Stop> {
+    fn check_ready(&mut self, now: Time, unsent: &mut Unsent, out: &mut Output) -> Result<(), NotAdmitted> {
         let needs_session = unsent.needs_session();
-        if let Work::Txn(txn) = &mut unsent.work {
+        if let ValidOp::Txn(txn) = &mut unsent.work {
             txn.reroute(self.links.map());
             let obstacle = self.links.obstacle(now, txn.participants());
             let obstacle = obstacle.filter(|why| {
-                *why != Reason::StorageFull || !(txn.claim_reserve() || txn.reserve() == Reserve::Claimed)
+                *why != Reason::StorageFull
+                    || !(txn.claim_reserve() || txn.log_reserve() == LogReserve::Claimed)
             });
             let session_obstacle =
                 if needs_session { self.session.obstacle(now, self.timeouts.read()) } else { None };
             if let Some(why) = obstacle.or(session_obstacle) {
-                return Err(Stop::Refused(why));
+                return Err(NotAdmitted::Refused(why));
             }
         }
         let awaited = level_gate::await_level(now, unsent, &mut self.links, &self.timeouts, out);
         // The operations of a pipeline would otherwise wait for newer rules one after the other.
-        if let Err(Stop::NotYet) = awaited
+        if let Err(NotAdmitted::NotYet) = awaited
             && let Some(probe) = self.pipelines.0.first_probe_of_failed_wait(unsent.tag)
             && level_gate::lacks_level_since(probe, unsent, &self.links)
         {
-            return Err(Stop::OlderRules);
+            return Err(NotAdmitted::OlderRules);
         }
         awaited?;
-        let Work::Txn(txn) = &mut unsent.work else { return Ok(()) };
+        let ValidOp::Txn(txn) = &mut unsent.work else { return Ok(()) };
         txn.await_ready(now, unsent.since, &mut self.links, &self.timeouts, &self.limits, out)
     }
 
@@ -202,11 +204,11 @@ impl Coordinator {
     fn refuse_for_older_rules(&mut self, now: Time, unsent: Unsent, out: &mut Output) {
         self.pipelines.0.note_failed_wait(unsent.tag);
         match unsent.work {
-            Work::Txn(txn)
+            ValidOp::Txn(txn)
                 if txn.needs().is_some_and(|needs| needs.is_everywhere)
                     && reads::can_read_key(&txn, &self.links) =>
             {
-                self.reads.queue_key_check(now, unsent.tag, txn, Obstacle::OlderRules)
+                self.reads.queue_key_check(now, unsent.tag, txn, RefusalCause::OlderRules)
             }
             _ => out.answer(unsent.tag, Outcome::Unsupported),
         }
@@ -218,13 +220,13 @@ impl Coordinator {
             return self.check_account(now, unsent, check, out);
         }
         match unsent.work {
-            Work::Read(read) => self.reads.begin(now, unsent.tag, read, &mut self.links, out),
-            Work::Txn(txn) => match txn.client_id() {
+            ValidOp::Read(read) => self.reads.begin(now, unsent.tag, read, &mut self.links, out),
+            ValidOp::Txn(txn) => match txn.client_id() {
                 Some(id) => {
                     _ = prepare::begin_with_client_id(unsent.tag, id, txn, &mut self.groups, &mut self.links)
                 }
                 None if self.pipelines.0.is_arriving(unsent.tag) => {
-                    self.pipelines.0.hold(unsent.tag, Held::Txn(txn))
+                    self.pipelines.0.hold(unsent.tag, HeldOp::Txn(txn))
                 }
                 None => self.admission.push_ready(unsent.tag, txn),
             },

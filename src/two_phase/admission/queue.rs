@@ -4,26 +4,26 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::base::config::{BucketMap, Timeouts};
 use crate::base::types::{AccountId, Reason, Session, ShardId, Time, Transfer};
-use crate::two_phase::admission::batch::{Batch, Batches};
+use crate::two_phase::admission::batch::{Batches, TxnBatch};
 use crate::two_phase::admission::level_gate;
-use crate::two_phase::admission::readiness::Readiness;
-use crate::two_phase::kinds::Txn;
-use crate::two_phase::links::Links;
+use crate::two_phase::admission::readiness::TxnReadiness;
+use crate::two_phase::kinds::AnyTxn;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::numbered::account_discovery::AccountCheck;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::reads::Read;
+use crate::two_phase::reads::ReadOp;
 use crate::two_phase::transaction::Transaction;
 
 /// A validated operation on accounts: a transaction or a read.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Work {
-    Txn(Txn),
-    Read(Read),
+pub(crate) enum ValidOp {
+    Txn(AnyTxn),
+    Read(ReadOp),
 }
 
-impl Work {
-    pub(crate) fn txn(&self) -> Option<&Txn> {
-        if let Work::Txn(txn) = self { Some(txn) } else { None }
+impl ValidOp {
+    pub(crate) fn txn(&self) -> Option<&AnyTxn> {
+        if let ValidOp::Txn(txn) = self { Some(txn) } else { None }
     }
 
     /// The outcome to report if the operation cannot be sent (T8).
@@ -36,7 +36,7 @@ impl Work {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Unsent {
     pub tag: u64,
-    pub work: Work,
+    pub work: ValidOp,
     pub since: Time,
     /// The number of the next request at the time when the wait began. The answer to a probe with
     /// this or a higher number reports a level that is current enough for this operation.
@@ -50,12 +50,12 @@ pub(crate) struct Unsent {
 
 impl Unsent {
     /// Creates an operation that begins to wait at `now`.
-    pub(crate) fn new(now: Time, tag: u64, work: Work, links: &Links) -> Unsent {
+    pub(crate) fn new(now: Time, tag: u64, work: ValidOp, links: &ShardLinks) -> Unsent {
         Unsent { tag, work, since: now, first_probe: links.next_request(), check: None, is_held: false }
     }
 
     /// The transaction, once its accounts are known to exist.
-    pub(crate) fn routed_txn(&self) -> Option<&Txn> {
+    pub(crate) fn routed_txn(&self) -> Option<&AnyTxn> {
         self.work.txn().filter(|_| self.check.is_none())
     }
 
@@ -69,7 +69,7 @@ impl Unsent {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Wait {
     /// The end of the backoff before a retry.
-    Pause(Time),
+    Backoff(Time),
     /// The answer to a local, possibly stale read of this account. All operations on the account
     /// share that read.
     LocalRead(AccountId),
@@ -87,7 +87,7 @@ impl Wait {
 }
 
 /// The reason why an operation is not admitted in this turn.
-pub(crate) enum Stop {
+pub(crate) enum NotAdmitted {
     /// The operation stays queued, and the next turn checks it again.
     NotYet,
     /// The operation ends with this outcome.
@@ -112,7 +112,7 @@ impl AdmissionQueue {
     pub(crate) fn push(&mut self, unsent: Unsent) {
         match &unsent.work {
             // A plain transfer needs neither a level nor a clock.
-            Work::Txn(txn) if unsent.check.is_none() && txn.as_plain().is_some() => {
+            ValidOp::Txn(txn) if unsent.check.is_none() && txn.as_plain().is_some() => {
                 self.batches.push(unsent.tag, txn.clone());
             }
             _ => self.queue.push_back(unsent),
@@ -134,7 +134,7 @@ impl AdmissionQueue {
 
     /// Removes and returns the transactions whose tags are in `given_up`, and the others of their
     /// batches.
-    pub(crate) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Txn)> {
+    pub(crate) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, AnyTxn)> {
         let mut overdue = self.batches.take_overdue(given_up);
         let mut stays = |unsent: &Unsent| {
             if let Some(txn) = unsent.work.txn()
@@ -153,8 +153,8 @@ impl AdmissionQueue {
     }
 
     /// The end of the earliest backoff.
-    pub(crate) fn next_pause_end(&self) -> Option<Time> {
-        if let Some((Wait::Pause(end), _)) = self.parked.first_key_value() { Some(*end) } else { None }
+    pub(crate) fn next_backoff_end(&self) -> Option<Time> {
+        if let Some((Wait::Backoff(end), _)) = self.parked.first_key_value() { Some(*end) } else { None }
     }
 
     /// Whether `queue`, which is checked in every turn, has any operation.
@@ -169,8 +169,8 @@ impl AdmissionQueue {
     }
 
     /// Whether no operation waits, except parked ones that wait for the answer to a task.
-    pub(crate) fn is_at_rest(&self) -> bool {
-        !self.has_waiting() && self.next_pause_end().is_none()
+    pub(crate) fn is_quiescent(&self) -> bool {
+        !self.has_waiting() && self.next_backoff_end().is_none()
     }
 
     /// Whether a transaction waits that needs the coordinator's own session.
@@ -180,7 +180,7 @@ impl AdmissionQueue {
 
     /// Adds a transaction that needs only a sequence number.
     #[inline(always)]
-    pub(crate) fn push_ready(&mut self, tag: u64, txn: Txn) {
+    pub(crate) fn push_ready(&mut self, tag: u64, txn: AnyTxn) {
         self.batches.push(tag, txn);
     }
 
@@ -197,7 +197,7 @@ impl AdmissionQueue {
     }
 
     /// See [`Batches::offer`].
-    pub(crate) fn offer_batches(&mut self, form: impl FnMut(&[ShardId], bool, &mut dyn Batch)) {
+    pub(crate) fn offer_batches(&mut self, form: impl FnMut(&[ShardId], bool, &mut dyn TxnBatch)) {
         self.batches.offer(form);
     }
 
@@ -212,9 +212,9 @@ impl AdmissionQueue {
     }
 
     /// Queues the retries whose backoff is over.
-    pub(crate) fn end_pauses(&mut self, now: Time) {
-        while let Some(end) = self.next_pause_end().filter(|end| *end <= now) {
-            for unsent in self.release(Wait::Pause(end)) {
+    pub(crate) fn end_backoffs(&mut self, now: Time) {
+        while let Some(end) = self.next_backoff_end().filter(|end| *end <= now) {
+            for unsent in self.release(Wait::Backoff(end)) {
                 self.push(unsent);
             }
         }
@@ -222,15 +222,20 @@ impl AdmissionQueue {
 
     /// The next time at which a waiting operation needs a turn: a backoff ends, a leader is probed
     /// again, or a transaction times out.
-    pub(crate) fn next_deadline(&self, links: &Links, timeouts: &Timeouts) -> Option<Time> {
+    pub(crate) fn next_deadline(&self, links: &ShardLinks, timeouts: &Timeouts) -> Option<Time> {
         let due = |unsent: &Unsent| {
-            let ask = match level_gate::links_below_level(unsent, links).next() {
+            let next_request = match level_gate::links_below_level(unsent, links).next() {
                 Some(_) => level_gate::next_level_request(unsent, links),
-                None => unsent.routed_txn()?.next_question(links),
+                None => unsent.routed_txn()?.next_request_at(links),
             }?;
             let give_up = unsent.routed_txn().map(|_| unsent.since + timeouts.read());
-            Some(give_up.map_or(ask, |give_up| ask.min(give_up)))
+            Some(give_up.map_or(next_request, |give_up| next_request.min(give_up)))
         };
-        self.queue.iter().filter(|unsent| !unsent.is_held).filter_map(due).chain(self.next_pause_end()).min()
+        self.queue
+            .iter()
+            .filter(|unsent| !unsent.is_held)
+            .filter_map(due)
+            .chain(self.next_backoff_end())
+            .min()
     }
 }

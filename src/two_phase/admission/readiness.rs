@@ -4,10 +4,10 @@
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Timeouts};
 use crate::base::types::Time;
-use crate::two_phase::admission::queue::Stop;
+use crate::two_phase::admission::queue::NotAdmitted;
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
-use crate::two_phase::transaction::Retry;
+use crate::two_phase::links::ShardLinks;
+use crate::two_phase::transaction::RetryReason;
 
 /// The features that an operation needs from the rules of its shards.
 #[derive(Clone, Copy)]
@@ -28,7 +28,7 @@ impl Needs {
 /// Whether a transaction may use the disk space that a full log reserves for urgent transactions,
 /// such as freezing an account.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Reserve {
+pub(crate) enum LogReserve {
     Never,
     /// The transaction is urgent. It may claim the space after a full shard has refused it.
     Allowed,
@@ -37,7 +37,7 @@ pub(crate) enum Reserve {
 }
 
 /// A transaction on its way through admission and through its pipeline.
-pub(crate) trait Readiness {
+pub(crate) trait TxnReadiness {
     /// The features that the transaction needs, or `None` if every level supports it.
     fn needs(&self) -> Option<Needs>;
 
@@ -45,7 +45,7 @@ pub(crate) trait Readiness {
     fn key_read_feature(&self) -> Feature;
 
     /// Called when the coordinator accepts the transaction from its client.
-    fn accepted(&mut self, _links: &Links) {}
+    fn accepted(&mut self, _links: &ShardLinks) {}
 
     /// Recomputes the participants if the owners of the transaction's accounts have changed (G6).
     fn reroute(&mut self, _map: &BucketMap) {}
@@ -56,21 +56,21 @@ pub(crate) trait Readiness {
         &mut self,
         _now: Time,
         _since: Time,
-        _links: &mut Links,
+        _links: &mut ShardLinks,
         _timeouts: &Timeouts,
         _limits: &Limits,
         _out: &mut Output,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), NotAdmitted> {
         Ok(())
     }
 
     /// The time at which [`TxnReadiness::await_ready`] would send its next request.
-    fn next_question(&self, _links: &Links) -> Option<Time> {
+    fn next_request_at(&self, _links: &ShardLinks) -> Option<Time> {
         None
     }
 
     /// Called when an attempt was refused and a retry follows.
-    fn retried(&mut self, reason: Option<Retry>);
+    fn retried(&mut self, reason: Option<RetryReason>);
 
     /// The buckets of the transaction's accounts, if it only has to follow earlier transactions in
     /// those buckets. With `None`, it follows all earlier transactions of its shards.
@@ -78,8 +78,8 @@ pub(crate) trait Readiness {
         None
     }
 
-    fn reserve(&self) -> Reserve {
-        Reserve::Never
+    fn log_reserve(&self) -> LogReserve {
+        LogReserve::Never
     }
 
     /// Claims the reserved space of a full log. Returns `false` unless that was
@@ -94,8 +94,8 @@ pub(crate) trait Readiness {
 
     /// Whether the transaction may be sent before its predecessors are answered (O2). `has_gate`
     /// means that it would be withheld from one participant until their votes are known (O3).
-    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &Links, limits: &Limits) -> bool;
+    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &ShardLinks, limits: &Limits) -> bool;
 
     /// Called when the transaction is sent before its predecessors are answered.
-    fn send_ahead(&mut self, _now: Time, _links: &Links, _limits: &Limits) {}
+    fn send_ahead(&mut self, _now: Time, _links: &ShardLinks, _limits: &Limits) {}
 }

@@ -11,49 +11,49 @@
 
 use std::time::Duration;
 
-use crate::bank::{KeyAnswer, Status};
+use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::config::Timeouts;
 use crate::base::types::{ShardId, Time};
-use crate::two_phase::group::Group;
+use crate::two_phase::group::TxnGroup;
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
-use crate::two_phase::message::Request;
+use crate::two_phase::message::ShardRequest;
 
 /// The interval between two probes of a shard that refuses transactions.
-const QUESTION_INTERVAL: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Probes the participants of `group` that have voted *moved*. If a probe is lost, the next attempt
 /// causes another probe.
-pub(crate) fn ask_moved(now: Time, group: &Group, links: &mut Links, out: &mut Output) {
+pub(crate) fn probe_moved(now: Time, group: &TxnGroup, links: &mut ShardLinks, out: &mut Output) {
     for (shard, votes) in group.participants.iter().zip(&group.votes) {
-        if votes.as_ref().is_some_and(|votes| votes.contains(&Status::Keyed(KeyAnswer::Moved))) {
-            ask(now, *shard, QUESTION_INTERVAL, links, out);
+        if votes.as_ref().is_some_and(|votes| votes.contains(&TxnStatus::Keyed(KeyAnswer::Moved))) {
+            probe_leader(now, *shard, PROBE_INTERVAL, links, out);
         }
     }
 }
 
 /// Probes a shard without disk space, if there is a cluster into which it may have split.
-pub(crate) fn ask_full(now: Time, shard: ShardId, links: &mut Links, out: &mut Output) {
+pub(crate) fn probe_full(now: Time, shard: ShardId, links: &mut ShardLinks, out: &mut Output) {
     if may_lack_cuts(links) {
-        ask(now, shard, QUESTION_INTERVAL, links, out);
+        probe_leader(now, shard, PROBE_INTERVAL, links, out);
     }
 }
 
 /// Whether a shard that owns buckets and is in use has no leader, and may have a child that is not
 /// known yet.
-pub(crate) fn may_have_orphans(now: Time, links: &Links, timeouts: &Timeouts) -> bool {
-    let is_missed = |link: &ShardLink| {
+pub(crate) fn may_have_unknown_child(now: Time, links: &ShardLinks, timeouts: &Timeouts) -> bool {
+    let is_unreachable_owner = |link: &ShardLink| {
         link.is_owner
             && !link.was_idle
             && link.leader().is_none()
             && now.since(link.servers.search_since) >= timeouts.heartbeat()
     };
-    may_lack_cuts(links) && links.iter().any(is_missed)
+    may_lack_cuts(links) && links.iter().any(is_unreachable_owner)
 }
 
 /// Probes the added clusters that had no buckets when their leaders last answered.
-pub(crate) fn ask_added(now: Time, links: &mut Links, timeouts: &Timeouts, out: &mut Output) {
+pub(crate) fn probe_added(now: Time, links: &mut ShardLinks, timeouts: &Timeouts, out: &mut Output) {
     for shard in links.shards() {
         let link = &links[shard.index()];
         if link.is_owner || link.leader().is_none() {
@@ -63,23 +63,23 @@ pub(crate) fn ask_added(now: Time, links: &mut Links, timeouts: &Timeouts, out: 
         if now.since(link.servers.search_since) >= timeouts.unreachable() {
             links.search(now, shard.index());
         }
-        ask(now, shard, timeouts.heartbeat(), links, out);
+        probe_leader(now, shard, timeouts.heartbeat(), links, out);
     }
 }
 
 /// Whether there is an added cluster for which no cut is known.
-fn may_lack_cuts(links: &Links) -> bool {
+fn may_lack_cuts(links: &ShardLinks) -> bool {
     links.len() > links.founders().len() + links.map().cuts().len()
 }
 
 /// Probes the leader of `shard` if it is known, at most once per `interval`. The search for an
 /// unknown leader sends probes anyway.
-fn ask(now: Time, shard: ShardId, interval: Duration, links: &mut Links, out: &mut Output) {
+fn probe_leader(now: Time, shard: ShardId, interval: Duration, links: &mut ShardLinks, out: &mut Output) {
     let link = &mut links[shard.index()];
     if let Some(leader) = link.leader()
-        && link.next_cut_question <= now
+        && link.next_cut_probe <= now
     {
-        link.next_cut_question = now + interval;
-        out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
+        link.next_cut_probe = now + interval;
+        out.send.push((leader, ShardRequest::Probe { request: links.request_number(), campaign: false }));
     }
 }

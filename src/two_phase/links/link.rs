@@ -5,20 +5,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::{BlockResult, Note, Status};
+use crate::bank::{BlockResult, TxnStatus, VoteNote};
 use crate::base::config::Timeouts;
 use crate::base::types::{Incidental, NodeId, Session, ShardId, Time};
 use crate::two_phase::admission::level_gate::KnownLevel;
-use crate::two_phase::group::Group;
-use crate::two_phase::links::servers::Servers;
+use crate::two_phase::group::TxnGroup;
+use crate::two_phase::links::servers::ShardServers;
 use crate::two_phase::numbered::clock::ShardClock;
-use crate::two_phase::reads::Question;
+use crate::two_phase::reads::ReadKind;
 
 pub(crate) type TaskId = u64;
 
 /// A task that one shard has to answer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Task {
+pub(crate) struct ShardTask {
     pub kind: TaskKind,
     /// The number of copies that were sent and not refused. While it is above 0, the task may take
     /// effect (T8).
@@ -58,7 +58,7 @@ pub(crate) enum TaskKind {
     Read {
         tag: u64,
         /// The kind of read, with its arguments.
-        question: Question,
+        question: ReadKind,
     },
 }
 
@@ -88,10 +88,10 @@ impl TaskKind {
 pub(crate) struct SentRequest {
     pub to: NodeId,
     /// The time at which the request times out.
-    pub until: Time,
+    pub deadline: Time,
     /// When to check that the server still leads. Only reads have this check, because they may take
     /// long.
-    pub check: Option<Time>,
+    pub leader_check_at: Option<Time>,
     pub tasks: Vec<TaskId>,
     /// The number of blocks with low-water marks, which precede the blocks of the tasks.
     pub marks: usize,
@@ -127,26 +127,27 @@ impl SentRequest {
             if blocks.own == 1 {
                 return Some((*id, results.next()?));
             }
-            let statuses: Vec<Status> = results.by_ref().take(blocks.own).map(|r| only_status(&r)).collect();
+            let statuses: Vec<TxnStatus> =
+                results.by_ref().take(blocks.own).map(|r| only_status(&r)).collect();
             Some((*id, BlockResult::pack(*statuses.first()?, &statuses)))
         })
     }
 }
 
-/// Returns the status in the result of a block with one transaction, and `Status::Invalid` for any
-/// other result.
-fn only_status(result: &BlockResult) -> Status {
-    let BlockResult::Statuses { count: 1, common, bits, rest } = result else { return Status::Invalid };
+/// Returns the status in the result of a block with one transaction, and `TxnStatus::Invalid` for
+/// any other result.
+fn only_status(result: &BlockResult) -> TxnStatus {
+    let BlockResult::Statuses { count: 1, common, bits, rest } = result else { return TxnStatus::Invalid };
     match (&bits[..], common, &rest[..]) {
-        ([1], code, []) | ([0], _, [code]) => Status::from_code(*code).unwrap_or(Status::Invalid),
-        _ => Status::Invalid,
+        ([1], code, []) | ([0], _, [code]) => TxnStatus::from_code(*code).unwrap_or(TxnStatus::Invalid),
+        _ => TxnStatus::Invalid,
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ShardLink {
     pub shard: ShardId,
-    pub servers: Servers,
+    pub servers: ShardServers,
     pub level: KnownLevel,
     pub clock: ShardClock,
     /// The latest stamp that the shard has voted with, or that its next votes have to exceed, in
@@ -157,10 +158,10 @@ pub(crate) struct ShardLink {
     /// Whether the shard is known to own buckets.
     pub is_owner: bool,
     /// The earliest time at which the shard's leader may be probed for cuts again.
-    pub next_cut_question: Time,
+    pub next_cut_probe: Time,
     /// The number of connections to servers of this shard that have been lost.
-    pub losses: u64,
-    pub tasks: BTreeMap<TaskId, Task>,
+    pub lost_connections: u64,
+    pub tasks: BTreeMap<TaskId, ShardTask>,
     /// Tasks that wait to be sent, ordered by kind and then by age.
     pub ready: BTreeSet<(TaskKind, TaskId)>,
     /// The tasks that belong to groups, as (group id, task id).
@@ -176,7 +177,7 @@ pub(crate) struct ShardLink {
     pub late: BTreeMap<u64, SentRequest>,
     /// The end of a backoff, for example after the server was busy. Nothing is sent before this
     /// time.
-    pub pause: Time,
+    pub backoff_until: Time,
     /// Until this time, the shard is assumed to have no disk space for new work.
     pub full_until: Time,
     /// When waiting outcomes are sent even without other tasks (T3).
@@ -202,14 +203,14 @@ impl ShardLink {
     pub(crate) fn new(shard: ShardId, servers: impl Iterator<Item = NodeId>, now: Time) -> ShardLink {
         ShardLink {
             shard,
-            servers: Servers::new(servers, now),
+            servers: ShardServers::new(servers, now),
             level: KnownLevel::default(),
             clock: ShardClock::default(),
             latest_stamp: Incidental(0),
             voted_stamp: Incidental(0),
             is_owner: true,
-            next_cut_question: Time::default(),
-            losses: 0,
+            next_cut_probe: Time::default(),
+            lost_connections: 0,
             tasks: BTreeMap::new(),
             ready: BTreeSet::new(),
             by_group: BTreeSet::new(),
@@ -217,7 +218,7 @@ impl ShardLink {
             sent: BTreeMap::new(),
             sent_reads: BTreeMap::new(),
             late: BTreeMap::new(),
-            pause: Time::default(),
+            backoff_until: Time::default(),
             full_until: Time::default(),
             outcomes_due: None,
             was_idle: true,
@@ -228,7 +229,7 @@ impl ShardLink {
     }
 
     pub(crate) fn add(&mut self, id: TaskId, kind: TaskKind) {
-        self.tasks.insert(id, Task { kind, copies: 0, in_flight: false });
+        self.tasks.insert(id, ShardTask { kind, copies: 0, in_flight: false });
         self.ready.insert((kind, id));
         self.weight += kind.weight();
         self.by_group.extend(kind.group().map(|group| (group, id)));
@@ -242,7 +243,7 @@ impl ShardLink {
     }
 
     /// Removes a task that was answered or that nobody waits for.
-    pub(crate) fn remove(&mut self, id: TaskId) -> Option<Task> {
+    pub(crate) fn remove(&mut self, id: TaskId) -> Option<ShardTask> {
         let task = self.tasks.remove(&id)?;
         self.weight -= task.kind.weight();
         self.ready.remove(&(task.kind, id));
@@ -252,10 +253,10 @@ impl ShardLink {
         Some(task)
     }
 
-    /// Removes every task that `is_over` selects.
-    pub(crate) fn remove_all(&mut self, is_over: impl Fn(TaskKind) -> bool) {
+    /// Removes every task that `should_remove` selects.
+    pub(crate) fn remove_all(&mut self, should_remove: impl Fn(TaskKind) -> bool) {
         let ids: Vec<TaskId> =
-            self.tasks.iter().filter(|(_, task)| is_over(task.kind)).map(|(id, _)| *id).collect();
+            self.tasks.iter().filter(|(_, task)| should_remove(task.kind)).map(|(id, _)| *id).collect();
         for id in ids {
             self.remove(id);
         }
@@ -281,7 +282,7 @@ impl ShardLink {
     }
 
     /// Records the latest stamp in the notes of the shard's votes.
-    pub(crate) fn note_votes(&mut self, notes: &[Option<Note>]) {
+    pub(crate) fn note_votes(&mut self, notes: &[Option<VoteNote>]) {
         let latest = notes.iter().flatten().filter_map(|note| note.nanos()).max();
         self.voted_stamp.0 = self.voted_stamp.0.max(latest.unwrap_or_default());
         self.raise_stamp(latest);
@@ -308,20 +309,20 @@ impl ShardLink {
 
     /// Keeps the low-water mark from passing a group, or the earlier transactions whose votes its
     /// guards read.
-    pub(crate) fn add_unfinished(&mut self, id: u64, group: &Group) {
+    pub(crate) fn add_unfinished(&mut self, id: u64, group: &TxnGroup) {
         self.unfinished.insert((group.range.session, group.range.first), id);
         self.guarded.extend(self.first_guarded(id, group));
     }
 
-    pub(crate) fn remove_unfinished(&mut self, id: u64, group: &Group) {
+    pub(crate) fn remove_unfinished(&mut self, id: u64, group: &TxnGroup) {
         self.unfinished.remove(&(group.range.session, group.range.first));
         if let Some(register) = self.first_guarded(id, group) {
             self.guarded.remove(&register);
         }
     }
 
-    fn first_guarded(&self, id: u64, group: &Group) -> Option<(Session, u64, u64)> {
-        let seq = group.guards.as_ref()?.first_needed(group.index(self.shard));
+    fn first_guarded(&self, id: u64, group: &TxnGroup) -> Option<(Session, u64, u64)> {
+        let seq = group.guards.as_ref()?.first_needed(group.position_of(self.shard));
         (seq < group.range.first).then_some((group.range.session, seq, id))
     }
 
@@ -346,7 +347,7 @@ impl ShardLink {
     }
 
     /// The reads that are in flight.
-    pub(crate) fn sent_questions(&self) -> impl Iterator<Item = Question> {
+    pub(crate) fn reads_in_flight(&self) -> impl Iterator<Item = ReadKind> {
         let tasks = self.sent_reads.values().flat_map(|sent| &sent.tasks).filter_map(|id| self.tasks.get(id));
         tasks.filter_map(
             |task| if let TaskKind::Read { question, .. } = task.kind { Some(question) } else { None },
@@ -356,13 +357,13 @@ impl ShardLink {
     /// Whether a weighted read may wait for locks at the leader. Half of the maximum weight is kept
     /// for reads that have already waited for locks in an earlier, weightless round (Q3).
     pub(crate) fn has_spare_weight(&self) -> bool {
-        self.weight < Question::MAX_WEIGHT / 2
+        self.weight < ReadKind::MAX_WEIGHT / 2
     }
 
     /// Whether the shard has no known leader, or one that has left a request unanswered for an
     /// election timeout.
     pub(crate) fn has_stalled(&self, now: Time, timeouts: &Timeouts) -> bool {
-        let is_old = |sent: &SentRequest| sent.until + timeouts.election() <= now + timeouts.unreachable();
+        let is_old = |sent: &SentRequest| sent.deadline + timeouts.election() <= now + timeouts.unreachable();
         self.leader().is_none() || self.sent.values().next().is_some_and(is_old)
     }
 
@@ -383,7 +384,7 @@ impl ShardLink {
     /// Returns the numbers of all requests in flight to `server`, or, if it is `None`, of the
     /// requests that have timed out.
     pub(crate) fn lost(&self, now: Time, server: Option<NodeId>) -> Vec<u64> {
-        let over = |(request, s): (&u64, &SentRequest)| (s.until <= now).then_some(*request);
+        let if_timed_out = |(request, s): (&u64, &SentRequest)| (s.deadline <= now).then_some(*request);
         match server {
             Some(server) => {
                 let all = self.sent.iter().chain(&self.sent_reads);
@@ -391,7 +392,7 @@ impl ShardLink {
             }
             None => [&self.sent, &self.sent_reads]
                 .into_iter()
-                .flat_map(|sent| sent.iter().map_while(over))
+                .flat_map(|sent| sent.iter().map_while(if_timed_out))
                 .collect(),
         }
     }
@@ -400,7 +401,7 @@ impl ShardLink {
     pub(crate) fn replace(&mut self, id: TaskId, kind: TaskKind) {
         if let Some(task) = self.tasks.get_mut(&id) {
             self.ready.remove(&(task.kind, id));
-            *task = Task { kind, copies: 0, in_flight: false };
+            *task = ShardTask { kind, copies: 0, in_flight: false };
             self.ready.insert((kind, id));
         }
     }
@@ -413,7 +414,7 @@ impl ShardLink {
     /// Starts a search for the leader. `next_request` is the number of the next request.
     pub(crate) fn search(&mut self, now: Time, next_request: u64) {
         self.sent_marks.clear();
-        self.level.forget_question();
+        self.level.forget_pending_probe();
         self.servers.search(now, next_request);
     }
 
@@ -423,7 +424,7 @@ impl ShardLink {
             self.late.retain(|_, sent| sent.to != server);
             self.clock.forget(|_, _| true);
             // A failed attempt to connect is not a loss.
-            self.losses += u64::from(self.servers.is_connected(server));
+            self.lost_connections += u64::from(self.servers.is_connected(server));
         }
         self.servers.connected(server, connected);
     }
@@ -438,7 +439,7 @@ impl ShardLink {
             && self.sent.is_empty()
             && self.sent_reads.is_empty()
             && self.outcomes_due.is_none()
-            && self.pause == Time::default()
+            && self.backoff_until == Time::default()
     }
 
     /// The time at which this link needs a turn even if no input arrives. `idle` links do not
@@ -447,12 +448,13 @@ impl ShardLink {
         let lost = [&self.sent, &self.sent_reads]
             .into_iter()
             .filter_map(|s| s.values().next())
-            .map(|s| s.until)
+            .map(|s| s.deadline)
             .min();
         let probe = if idle { None } else { self.servers.next_probe() };
-        let check = self.sent_reads.values().filter_map(|s| s.check).min();
-        let outcomes = self.outcomes_due.filter(|_| self.leader().is_some()).map(|due| due.max(self.pause));
-        let pause = (self.pause > Time::default()).then_some(self.pause);
+        let check = self.sent_reads.values().filter_map(|s| s.leader_check_at).min();
+        let outcomes =
+            self.outcomes_due.filter(|_| self.leader().is_some()).map(|due| due.max(self.backoff_until));
+        let pause = (self.backoff_until > Time::default()).then_some(self.backoff_until);
         [lost, check, probe, outcomes, pause].into_iter().flatten().min()
     }
 }
@@ -475,7 +477,7 @@ mod tests {
                 1 => link.add(id, TaskKind::Outcome { group }),
                 _ => link.add(
                     id,
-                    TaskKind::Read { tag: id, question: Question::Balance(AccountId(1), Detail::Balance) },
+                    TaskKind::Read { tag: id, question: ReadKind::Balance(AccountId(1), Detail::Balance) },
                 ),
             }
         }

@@ -12,13 +12,13 @@ use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Cut, Roster};
 use crate::base::types::{NodeId, Reason, Session, ShardId, Time};
 use crate::two_phase::links::link::{SentRequest, ShardLink, TaskId, TaskKind};
-use crate::two_phase::links::servers::Reach;
-use crate::two_phase::reads::Question;
+use crate::two_phase::links::servers::ShardReach;
+use crate::two_phase::reads::ReadKind;
 
 /// One link for each shard, indexed by the shard's index. Added clusters have a link even before
 /// they own any buckets.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Links {
+pub(crate) struct ShardLinks {
     all: Vec<ShardLink>,
     /// The clusters whose addresses are known.
     roster: Roster,
@@ -34,7 +34,7 @@ pub(crate) struct Links {
     next_request: u64,
 }
 
-impl Deref for Links {
+impl Deref for ShardLinks {
     type Target = [ShardLink];
 
     fn deref(&self) -> &[ShardLink] {
@@ -42,15 +42,15 @@ impl Deref for Links {
     }
 }
 
-impl DerefMut for Links {
+impl DerefMut for ShardLinks {
     fn deref_mut(&mut self) -> &mut [ShardLink] {
         &mut self.all
     }
 }
 
-impl Links {
-    pub(super) fn new(roster: Roster, map: BucketMap, now: Time) -> Links {
-        let mut links = Links {
+impl ShardLinks {
+    pub(super) fn new(roster: Roster, map: BucketMap, now: Time) -> ShardLinks {
+        let mut links = ShardLinks {
             all: Vec::new(),
             roster,
             map,
@@ -100,8 +100,8 @@ impl Links {
         self.accepts(shard, session.shard()) && (self.is_added(shard) || !self.is_added(session.shard()))
     }
 
-    pub(super) fn into_lazy(self) -> Links {
-        Links { is_lazy: true, ..self }
+    pub(super) fn into_lazy(self) -> ShardLinks {
+        ShardLinks { is_lazy: true, ..self }
     }
 
     pub(super) fn is_lazy(&self) -> bool {
@@ -119,7 +119,7 @@ impl Links {
 
     /// Adds the cuts (splits) that a shard has reported to the bucket map. Returns whether any of
     /// them is new.
-    pub(super) fn learn(&mut self, cuts: &[Cut]) -> bool {
+    pub(super) fn add_cuts(&mut self, cuts: &[Cut]) -> bool {
         if !self.map.learn(cuts) {
             return false;
         }
@@ -132,7 +132,7 @@ impl Links {
             if !std::mem::replace(&mut link.is_owner, true) && link.leader().is_none() {
                 // The cluster may have been stopped while it had no buckets, so the search for its
                 // leader starts over.
-                link.servers.reach = Reach::Searching;
+                link.servers.reach = ShardReach::Searching;
                 link.was_idle = true;
             }
         }
@@ -156,7 +156,7 @@ impl Links {
 
     /// Whether a shard is known to have no majority.
     pub(super) fn lacks_quorum(&self, shard: ShardId) -> bool {
-        self.all[shard.index()].servers.reach == Reach::NoQuorum
+        self.all[shard.index()].servers.reach == ShardReach::NoQuorum
     }
 
     /// Returns the reason why one of `shards` cannot execute anything at present, if there is one.
@@ -168,8 +168,8 @@ impl Links {
     }
 
     /// The number of connections to servers that have been lost.
-    pub(super) fn losses(&self) -> u64 {
-        self.all.iter().map(|link| link.losses).sum()
+    pub(super) fn lost_connections(&self) -> u64 {
+        self.all.iter().map(|link| link.lost_connections).sum()
     }
 
     /// The number that the next request will get.
@@ -194,7 +194,7 @@ impl Links {
     pub(super) fn search_if_idle(&mut self, now: Time, shard: ShardId) {
         let link = &self.all[shard.index()];
         // A search in progress continues, no matter how many operations need the leader.
-        let has_ended = link.was_idle || link.servers.reach == Reach::NoQuorum;
+        let has_ended = link.was_idle || link.servers.reach == ShardReach::NoQuorum;
         if has_ended && link.tasks.is_empty() && link.leader().is_none() {
             self.search(now, shard.index());
         }
@@ -228,27 +228,27 @@ impl Links {
     }
 
     /// Adds a task, and starts a search for the shard's leader if the link was idle.
-    pub(super) fn ask(&mut self, now: Time, shard: ShardId, kind: TaskKind) {
+    pub(super) fn add_task_and_search(&mut self, now: Time, shard: ShardId, kind: TaskKind) {
         self.search_if_idle(now, shard);
         self.add_task(shard, kind);
     }
 
     /// Removes the tasks that `should_remove` selects, at all shards.
-    pub(super) fn cancel(&mut self, is_over: impl Fn(TaskKind) -> bool) {
+    pub(super) fn cancel(&mut self, should_remove: impl Fn(TaskKind) -> bool) {
         for link in &mut self.all {
-            link.remove_all(&is_over);
+            link.remove_all(&should_remove);
         }
     }
 
     /// Adds the task for a read. Returns `false`, and adds nothing, if the shard is known to have
     /// no majority.
-    pub(super) fn add_read(&mut self, now: Time, tag: u64, shard: ShardId, question: Question) -> bool {
+    pub(super) fn add_read(&mut self, now: Time, tag: u64, shard: ShardId, read_kind: ReadKind) -> bool {
         if self.is_lazy() && self.all[shard.index()].tasks.is_empty() && !self.is_watched(shard) {
             self.search_if_idle(now, shard);
         } else if self.lacks_quorum(shard) {
             return false;
         }
-        self.add_task(shard, TaskKind::Read { tag, question });
+        self.add_task(shard, TaskKind::Read { tag, question: read_kind });
         true
     }
 

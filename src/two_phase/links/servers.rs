@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::config::Timeouts;
 use crate::base::types::{Ballot, NodeId, Slot, Time};
-use crate::two_phase::message::Refusal;
+use crate::two_phase::message::ServerRefusal;
 
 /// Whether a shard can be reached at present.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Reach {
+pub enum ShardReach {
     /// Not known yet. The coordinator is probing the servers.
     Searching,
     /// A majority confirmed this leader when it was last asked.
@@ -28,7 +28,7 @@ const SEARCH_LIMIT: u32 = 6;
 
 /// The state of one server in the current search for a leader.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-struct Server {
+struct ProbedServer {
     connected: bool,
     probed: Option<Time>,
     answered: Option<Time>,
@@ -36,11 +36,11 @@ struct Server {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Servers {
-    pub reach: Reach,
+pub(crate) struct ShardServers {
+    pub reach: ShardReach,
     /// The server to contact first. If there is no leader, this server campaigns.
     pub hint: NodeId,
-    servers: BTreeMap<NodeId, Server>,
+    servers: BTreeMap<NodeId, ProbedServer>,
     /// The servers that an operator has reported as down.
     absent: BTreeSet<NodeId>,
     pub search_since: Time,
@@ -50,11 +50,11 @@ pub(crate) struct Servers {
     first_current_probe: u64,
 }
 
-impl Servers {
-    pub(crate) fn new(servers: impl Iterator<Item = NodeId>, now: Time) -> Servers {
-        let servers: BTreeMap<NodeId, Server> = servers.map(|s| (s, Server::default())).collect();
-        Servers {
-            reach: Reach::Searching,
+impl ShardServers {
+    pub(crate) fn new(servers: impl Iterator<Item = NodeId>, now: Time) -> ShardServers {
+        let servers: BTreeMap<NodeId, ProbedServer> = servers.map(|s| (s, ProbedServer::default())).collect();
+        ShardServers {
+            reach: ShardReach::Searching,
             hint: *servers.keys().next().expect("a cluster has servers"),
             servers,
             absent: BTreeSet::new(),
@@ -66,7 +66,7 @@ impl Servers {
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
         match self.reach {
-            Reach::Leader { server, .. } => Some(server),
+            ShardReach::Leader { server, .. } => Some(server),
             _ => None,
         }
     }
@@ -75,11 +75,11 @@ impl Servers {
     /// `next_request` are ignored from then on.
     pub(crate) fn search(&mut self, now: Time, next_request: u64) {
         self.first_current_probe = next_request;
-        self.reach = Reach::Searching;
+        self.reach = ShardReach::Searching;
         self.search_since = now;
         self.probe_due = now;
         for server in self.servers.values_mut() {
-            *server = Server { connected: server.connected, ..Server::default() };
+            *server = ProbedServer { connected: server.connected, ..ProbedServer::default() };
         }
     }
 
@@ -93,7 +93,7 @@ impl Servers {
 
     pub(crate) fn connected(&mut self, server: NodeId, connected: bool) {
         if let Some(s) = self.servers.get_mut(&server) {
-            *s = Server { connected, ..Server::default() };
+            *s = ProbedServer { connected, ..ProbedServer::default() };
             if connected {
                 self.probe_due = Time::default();
             }
@@ -107,23 +107,29 @@ impl Servers {
 
     /// Handles the report of `server` that a majority confirmed it as leader after `request`
     /// arrived. Returns whether the known leader or its ballot has changed.
-    pub(crate) fn found(&mut self, request: u64, server: NodeId, ballot: Ballot, decided: Slot) -> bool {
+    pub(crate) fn record_leader(
+        &mut self,
+        request: u64,
+        server: NodeId,
+        ballot: Ballot,
+        decided: Slot,
+    ) -> bool {
         let newer = match self.reach {
-            Reach::Leader { ballot: known, .. } => ballot > known,
+            ShardReach::Leader { ballot: known, .. } => ballot > known,
             _ => true,
         };
         if request < self.first_current_probe || !self.contains(server) || !newer {
             return false;
         }
-        self.reach = Reach::Leader { server, ballot, decided };
+        self.reach = ShardReach::Leader { server, ballot, decided };
         true
     }
 
     /// Records that a server has answered a probe, and does not lead.
-    pub(crate) fn probe_refused(&mut self, now: Time, server: NodeId, why: &Refusal) {
+    pub(crate) fn probe_refused(&mut self, now: Time, server: NodeId, why: &ServerRefusal) {
         if let Some(s) = self.servers.get_mut(&server) {
             s.answered = Some(now);
-            s.no_quorum = *why == Refusal::NoQuorum;
+            s.no_quorum = *why == ServerRefusal::NoQuorum;
         }
     }
 
@@ -134,7 +140,7 @@ impl Servers {
             return Vec::new();
         }
         let interval = match self.reach {
-            Reach::NoQuorum => timeouts.heartbeat() * 2,
+            ShardReach::NoQuorum => timeouts.heartbeat() * 2,
             _ => timeouts.heartbeat() / 4,
         };
         self.probe_due = now + interval;
@@ -172,7 +178,7 @@ impl Servers {
     /// Whether a majority is reported as down, and the search confirms that: none of these servers
     /// is connected, and all others have answered that they do not lead.
     fn is_majority_absent(&self) -> bool {
-        let agrees = |(id, s): (&NodeId, &Server)| match self.absent.contains(id) {
+        let agrees = |(id, s): (&NodeId, &ProbedServer)| match self.absent.contains(id) {
             true => !s.connected,
             false => s.answered.is_some(),
         };
@@ -181,15 +187,15 @@ impl Servers {
 
     /// Whether the search has shown that the shard cannot have a leader (T8).
     pub(crate) fn lacks_quorum(&self, now: Time, timeouts: &Timeouts) -> bool {
-        if self.reach == Reach::Searching && self.is_majority_absent() {
+        if self.reach == ShardReach::Searching && self.is_majority_absent() {
             return true;
         }
         let waited = now.since(self.search_since);
         // Followers need this long to notice that their leader is gone and to contact each other.
-        if self.reach != Reach::Searching || waited < timeouts.election() * 2 {
+        if self.reach != ShardReach::Searching || waited < timeouts.election() * 2 {
             return false;
         }
-        let negative = |s: &Server| {
+        let negative = |s: &ProbedServer| {
             let silent = now.since(s.answered.unwrap_or(self.search_since)) >= timeouts.unreachable();
             !s.connected || s.no_quorum || silent
         };

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use crate::base::config::BucketMap;
 use crate::base::types::{Reason, ShardId, Time};
 use crate::ledger::{Account, AccountInfo, Stamp, bucket_of};
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::TaskKind;
-use crate::two_phase::message::Request;
+use crate::two_phase::message::ShardRequest;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::reads::Question;
+use crate::two_phase::reads::ReadKind;
 use crate::two_phase::transaction::Participants;
 
 /// A read of a named account that some shards have not answered yet.
@@ -29,9 +29,9 @@ struct AccountRead {
 
 impl AccountRead {
     /// Cancels the read at all shards other than the one that has just answered.
-    fn cancel_others(&self, tag: u64, links: &mut Links) {
+    fn cancel_others(&self, tag: u64, links: &mut ShardLinks) {
         if self.missing > 1 {
-            links.cancel(|kind| kind == TaskKind::Read { tag, question: Question::Account });
+            links.cancel(|kind| kind == TaskKind::Read { tag, question: ReadKind::Account });
         }
     }
 }
@@ -41,9 +41,9 @@ impl AccountRead {
 pub(crate) struct AccountReads(BTreeMap<u64, AccountRead>);
 
 impl AccountReads {
-    pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> Request {
+    pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> ShardRequest {
         let AccountRead { account, change, map, .. } = &self.0[&tag];
-        Request::Account {
+        ShardRequest::Account {
             request,
             account: account.clone(),
             settled: *change,
@@ -57,7 +57,7 @@ impl AccountReads {
         tag: u64,
         account: Account,
         change: Option<Stamp>,
-        links: &mut Links,
+        links: &mut ShardLinks,
     ) -> Option<Outcome> {
         let map = links.map().clone();
         if let Some(stamp) = change.filter(|stamp| is_settled_by_cut(&account, *stamp, &map)) {
@@ -67,7 +67,7 @@ impl AccountReads {
         let read = AccountRead { account, change, map, missing: shards.len(), world: AccountInfo::WORLD };
         self.0.insert(tag, read);
         for shard in shards.iter() {
-            if !links.add_read(now, tag, *shard, Question::Account) {
+            if !links.add_read(now, tag, *shard, ReadKind::Account) {
                 return self.on_answer(now, tag, Err(Reason::NoQuorum), links);
             }
         }
@@ -80,7 +80,7 @@ impl AccountReads {
         now: Time,
         tag: u64,
         answer: Result<AccountInfo, Reason>,
-        links: &mut Links,
+        links: &mut ShardLinks,
     ) -> Option<Outcome> {
         let mut read = self.0.remove(&tag)?;
         let outcome = match (answer, read.change) {

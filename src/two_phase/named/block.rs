@@ -1,35 +1,35 @@
 //! Encodes the transactions of a group on named accounts. They all share one block in the log.
 
-use crate::bank::{Note, Status, command};
+use crate::bank::{TxnStatus, VoteNote, command};
 use crate::base::config::rules::Feature;
 use crate::base::types::ShardId;
-use crate::two_phase::group::Verdict;
-use crate::two_phase::links::Links;
+use crate::two_phase::group::TxnDecision;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::named::transaction::NamedTxn;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::transaction::{Address, Block, Identity, Retry, Transaction, Votes};
+use crate::two_phase::transaction::{BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamedTxns {
     pub txns: Vec<NamedTxn>,
     /// Whether every participant gets all transfers of each transaction (R2).
-    pub is_whole: bool,
+    pub sends_all_transfers: bool,
     /// The range of buckets that is assumed for each participant (G6). Empty while no cut is known.
     range_codes: Vec<u16>,
 }
 
 impl NamedTxns {
     pub(crate) fn new(txns: Vec<NamedTxn>) -> NamedTxns {
-        NamedTxns { txns, is_whole: false, range_codes: Vec::new() }
+        NamedTxns { txns, sends_all_transfers: false, range_codes: Vec::new() }
     }
 }
 
-impl Block for NamedTxns {
+impl TxnBlock for NamedTxns {
     /// Fixes the ranges of buckets, so that all copies state the same ranges even if the
     /// coordinator's map changes later. Otherwise a parent shard would leave an account to a child
     /// that is not a participant (G6).
-    fn seal(&mut self, participants: &[ShardId], links: &Links) {
-        self.is_whole =
+    fn seal(&mut self, participants: &[ShardId], links: &ShardLinks) {
+        self.sends_all_transfers =
             participants.iter().all(|shard| links[shard.index()].level.has(Feature::WholeEntries));
         let map = links.map();
         if !map.cuts().is_empty() {
@@ -41,13 +41,13 @@ impl Block for NamedTxns {
         }
     }
 
-    fn put(&self, address: &Address<'_>, out: &mut Vec<u8>) -> usize {
-        let Address { range, participants, link, topology } = *address;
+    fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
+        let BlockAddress { range, participants, link, topology } = *address;
         let start = out.len();
-        let only = (participants.len() > 1 && !self.is_whole).then_some(link.shard);
+        let only_for_shard = (participants.len() > 1 && !self.sends_all_transfers).then_some(link.shard);
         command::put_ledger(out, range, participants, |out| {
             for txn in &self.txns {
-                txn.put(topology, only, out);
+                txn.put(topology, only_for_shard, out);
             }
         });
         if let Some((_, code)) =
@@ -62,7 +62,7 @@ impl Block for NamedTxns {
         self.txns.iter().map(NamedTxn::block_bytes).sum()
     }
 
-    fn identity(&self, i: usize) -> Identity {
+    fn identity(&self, i: usize) -> RetryIdentity {
         self.txns[i].identity()
     }
 
@@ -71,24 +71,24 @@ impl Block for NamedTxns {
     }
 
     /// The stamp is missing only if another client has used the same id.
-    fn success(&self, note: Option<Note>) -> Outcome {
-        note.and_then(Note::stamp).map_or(Outcome::Unknown, Outcome::Stamped)
+    fn success(&self, note: Option<VoteNote>) -> Outcome {
+        note.and_then(VoteNote::stamp).map_or(Outcome::Unknown, Outcome::Stamped)
     }
 
     /// Returns the cause for which a shard has declined the transaction. Of several causes, the
     /// lowest is reported.
-    fn refusal(&self, _: usize, verdict: Verdict, votes: Votes<'_>) -> Option<Outcome> {
-        if verdict != Verdict::Declined {
+    fn refusal(&self, _: usize, decision: TxnDecision, votes: Votes<'_>) -> Option<Outcome> {
+        if decision != TxnDecision::Declined {
             return None;
         }
-        let causes = votes.notes(|vote| vote == Status::Declined).filter_map(Note::decline);
+        let causes = votes.notes(|vote| vote == TxnStatus::Declined).filter_map(VoteNote::decline);
         causes.min().map(Outcome::Declined)
     }
 
     /// If all shards consent to a dry run, the transaction is submitted again to take effect (L7).
-    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<Retry> {
+    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<RetryReason> {
         let txn = &self.txns[i];
-        let consents = || votes.notes(|_| true).filter(|note| *note == Note::CONSENT).count();
-        (txn.needs_dry_run && consents() == txn.participants().len()).then_some(Retry::Checked)
+        let consents = || votes.notes(|_| true).filter(|note| *note == VoteNote::NO_OBJECTION).count();
+        (txn.needs_dry_run && consents() == txn.participants().len()).then_some(RetryReason::DryRunPassed)
     }
 }

@@ -12,17 +12,17 @@ use std::time::Duration;
 use crate::base::config::BucketMap;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
-use crate::ledger::cost::Cost;
+use crate::ledger::cost::QueryCost;
 use crate::ledger::{Account, Entry, EntryKind, Page, Query, Reading, Selection, Stamp, Subject, Unread};
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
-use crate::two_phase::message::{Ask, Request, Told};
-use crate::two_phase::reads::Question;
+use crate::two_phase::message::{QueryRound, QueryRoundAnswer, ShardRequest};
+use crate::two_phase::reads::ReadKind;
 
 /// A page of a statement that waits for texts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Waiting {
+struct WaitingPage {
     page: Page,
     /// The shard of the statement's account.
     home: ShardId,
@@ -32,13 +32,13 @@ struct Waiting {
 }
 
 /// For this long after a shard has failed to answer, statements skip it unless its leader is known.
-const PAUSE: Duration = Duration::from_secs(30);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The pages that wait for texts. `begin` and `on_answer` return the page once it is as complete as
 /// it can be.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct HeldTexts {
-    by_tag: BTreeMap<u64, Waiting>,
+    by_tag: BTreeMap<u64, WaitingPage>,
     failed_at: BTreeMap<ShardId, Time>,
 }
 
@@ -64,7 +64,7 @@ impl HeldTexts {
         tag: u64,
         page: Page,
         home: ShardId,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) -> Option<Page> {
         let mut keys: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
@@ -75,10 +75,10 @@ impl HeldTexts {
                 keys.entry(shard).or_default().push((payer.clone(), post.key.clone()));
             }
         }
-        let mut asked = BTreeMap::new();
+        let mut queried = BTreeMap::new();
         for (shard, keys) in keys {
             let link = &links[shard.index()];
-            let has_failed = self.failed_at.get(&shard).is_some_and(|at| now.since(*at) < PAUSE);
+            let has_failed = self.failed_at.get(&shard).is_some_and(|at| now.since(*at) < FAILURE_BACKOFF);
             if has_failed && link.leader().is_none() {
                 continue;
             }
@@ -86,20 +86,21 @@ impl HeldTexts {
                 && !link.level.has(Feature::HeldTexts)
             {
                 // The level may have risen since the leader reported it.
-                out.send.push((leader, Request::Probe { request: links.request_number(), campaign: false }));
-            } else if links.add_read(now, tag, shard, Question::Books { cost: Some(Cost::Page) }) {
-                asked.insert(shard, keys);
+                out.send
+                    .push((leader, ShardRequest::Probe { request: links.request_number(), campaign: false }));
+            } else if links.add_read(now, tag, shard, ReadKind::Books { cost: Some(QueryCost::Page) }) {
+                queried.insert(shard, keys);
             }
         }
-        if asked.is_empty() {
+        if queried.is_empty() {
             return Some(page);
         }
-        self.by_tag.insert(tag, Waiting { page, home, map: links.map().clone(), keys: asked });
+        self.by_tag.insert(tag, WaitingPage { page, home, map: links.map().clone(), keys: queried });
         None
     }
 
-    pub(crate) fn request(&self, tag: u64, request: u64, link: &ShardLink) -> Request {
-        let Waiting { map, keys, .. } = &self.by_tag[&tag];
+    pub(crate) fn request(&self, tag: u64, request: u64, link: &ShardLink) -> ShardRequest {
+        let WaitingPage { map, keys, .. } = &self.by_tag[&tag];
         let query = match link.level.has(Feature::HeldTexts) {
             true => Subject::HeldTexts(keys[&link.shard].clone()).into(),
             // An older release cannot decode the query for texts, so it gets a query with an empty
@@ -107,8 +108,8 @@ impl HeldTexts {
             false => Query::Stream { selection: Selection::ALL.count(0), wait_ms: 0 },
         };
         // A `HOLD` precedes the vote on its `POST`, so the shard has nothing to wait for.
-        let ask = Ask::Read { query: Arc::new(query), at: Some(Stamp::ZERO) };
-        Request::Books { request, ask, range_code: map.range_code(link.shard) }
+        let ask = QueryRound::Read { query: Arc::new(query), at: Some(Stamp::ZERO) };
+        ShardRequest::Books { request, ask, range_code: map.range_code(link.shard) }
     }
 
     /// Handles the answer of one shard, or the reason why there is none.
@@ -117,16 +118,16 @@ impl HeldTexts {
         now: Time,
         tag: u64,
         shard: ShardId,
-        told: Result<Told, Unread>,
-        links: &mut Links,
+        answer: Result<QueryRoundAnswer, Unread>,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) -> Option<Page> {
         let waiting = self.by_tag.get_mut(&tag)?;
         waiting.keys.remove(&shard);
-        if told.is_err() {
+        if answer.is_err() {
             self.failed_at.insert(shard, now);
         }
-        if let Ok(Told::Reading(Reading::Page(holds))) = told {
+        if let Ok(QueryRoundAnswer::Reading(Reading::Page(holds))) = answer {
             let holds: BTreeMap<_, _> =
                 holds.entries.iter().map(|hold| ((hold.account.clone(), hold.key.clone()), hold)).collect();
             for post in waiting.page.entries.iter_mut().filter(|entry| may_inherit(entry)) {
@@ -138,7 +139,7 @@ impl HeldTexts {
         if !waiting.keys.is_empty() {
             return None;
         }
-        let Waiting { page, home, map, .. } = self.by_tag.remove(&tag)?;
+        let WaitingPage { page, home, map, .. } = self.by_tag.remove(&tag)?;
         // G7: some payers may have left the shard that was asked.
         if map == *links.map() { Some(page) } else { self.begin(now, tag, page, home, links, out) }
     }

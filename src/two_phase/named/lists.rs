@@ -30,19 +30,19 @@ pub(super) fn is_of_holds(query: &Query) -> bool {
 
 /// Returns the shard that the cursor holds while the items of `owner` are listed. For reservations,
 /// that is the founding shard from which `owner` descends.
-fn turn_of(query: &Query, map: &BucketMap, owner: ShardId) -> ShardId {
+fn cursor_shard_of(query: &Query, map: &BucketMap, owner: ShardId) -> ShardId {
     if is_of_holds(query) { map.home_at(0, || map.buckets(owner).first) } else { owner }
 }
 
 /// Whether the query is for a page of a list to which `owner` contributes nothing.
 pub(super) fn skips(query: &Query, map: &BucketMap, owner: ShardId) -> bool {
-    listed_shard(query).is_some_and(|listed| listed != turn_of(query, map, owner))
+    listed_shard(query).is_some_and(|listed| listed != cursor_shard_of(query, map, owner))
 }
 
 /// The shard at which a list continues after the one in its cursor.
 pub(super) fn next_shard(query: &Query, map: &BucketMap) -> Option<ShardId> {
     let listed = listed_shard(query)?;
-    map.owners().map(|owner| turn_of(query, map, owner)).find(|turn| *turn > listed)
+    map.owners().map(|owner| cursor_shard_of(query, map, owner)).find(|shard| *shard > listed)
 }
 
 /// Joins the parts of a page. `parts` is empty if the cursor holds a shard that does not exist.

@@ -20,23 +20,23 @@ use crate::base::config::BucketMap;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::ledger::{Balances, Books, ListCursor, Page, Query, Reading, Stamp, Subject, Unread};
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::TaskKind;
-use crate::two_phase::message::{Ask, Request, Told};
+use crate::two_phase::message::{QueryRound, QueryRoundAnswer, ShardRequest};
 use crate::two_phase::named::lists;
-use crate::two_phase::reads::Question;
+use crate::two_phase::reads::ReadKind;
 use crate::two_phase::transaction::Participants;
 
 /// A query in progress, with the state of its current round.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct OpenQuery {
+struct PendingQuery {
     query: Arc<Query>,
     map: BucketMap,
     /// The shards that the query concerns, according to `map`.
     shards: Participants,
-    ask: Ask,
+    round: QueryRound,
     /// The number of shards that were queried in this round.
-    asked: usize,
+    queried: usize,
     /// The number of shards that have not answered in this round.
     missing: usize,
     /// The highest shard time and the highest wall-clock time reported so far, in nanoseconds.
@@ -50,12 +50,12 @@ pub(crate) type QueryResult = Result<Reading, Unread>;
 /// The queries in progress, by tag. `begin` and `on_answer` return the result if the query has
 /// ended.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Queries(BTreeMap<u64, OpenQuery>);
+pub(crate) struct Queries(BTreeMap<u64, PendingQuery>);
 
 impl Queries {
-    pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> Request {
-        let OpenQuery { ask, map, .. } = &self.0[&tag];
-        Request::Books { request, ask: ask.clone(), range_code: map.range_code(shard) }
+    pub(crate) fn request(&self, tag: u64, request: u64, shard: ShardId) -> ShardRequest {
+        let PendingQuery { round, map, .. } = &self.0[&tag];
+        ShardRequest::Books { request, ask: round.clone(), range_code: map.range_code(shard) }
     }
 
     pub(crate) fn begin(
@@ -63,51 +63,51 @@ impl Queries {
         now: Time,
         tag: u64,
         query: Arc<Query>,
-        links: &mut Links,
+        links: &mut ShardLinks,
     ) -> Option<QueryResult> {
         let map = links.map().clone();
         let shards = shards_of_query(&query, links);
-        let ask = match *query {
+        let round = match *query {
             _ if has_one_account(&query) && links[shards[0].index()].has_spare_weight() => {
-                Ask::Read { query: query.clone(), at: None }
+                QueryRound::Read { query: query.clone(), at: None }
             }
             Query::Stream { selection, wait_ms: wait_ms @ 1.. } => {
-                Ask::Watch { from: selection.from, wait_ms }
+                QueryRound::Watch { from: selection.from, wait_ms }
             }
-            _ => Ask::Time(query.clone()),
+            _ => QueryRound::Time(query.clone()),
         };
-        let open = OpenQuery {
+        let pending = PendingQuery {
             query,
             map,
             shards: shards.clone(),
-            ask,
-            asked: 0,
+            round,
+            queried: 0,
             missing: 0,
             time: 0,
             wall: 0,
             parts: Vec::new(),
         };
-        self.begin_round(now, tag, open, &shards, links)
+        self.begin_round(now, tag, pending, &shards, links)
     }
 
     fn begin_round(
         &mut self,
         now: Time,
         tag: u64,
-        mut open: OpenQuery,
+        mut pending: PendingQuery,
         shards: &[ShardId],
-        links: &mut Links,
+        links: &mut ShardLinks,
     ) -> Option<QueryResult> {
         if shards.is_empty() {
-            return Some(join(open));
+            return Some(join(pending));
         }
-        open.asked = shards.len();
-        open.missing = shards.len();
-        let reads = matches!(open.ask, Ask::Read { .. } | Ask::Resume { .. });
-        let question = Question::Books { cost: reads.then(|| open.query.cost()) };
-        self.0.insert(tag, open);
+        pending.queried = shards.len();
+        pending.missing = shards.len();
+        let reads = matches!(pending.round, QueryRound::Read { .. } | QueryRound::Resume { .. });
+        let read_kind = ReadKind::Books { cost: reads.then(|| pending.query.cost()) };
+        self.0.insert(tag, pending);
         for shard in shards {
-            if !links.add_read(now, tag, *shard, question) {
+            if !links.add_read(now, tag, *shard, read_kind) {
                 return self.on_answer(now, tag, Err(Unread::NoMajority(*shard)), links);
             }
         }
@@ -119,100 +119,102 @@ impl Queries {
         &mut self,
         now: Time,
         tag: u64,
-        told: Result<Told, Unread>,
-        links: &mut Links,
+        answer: Result<QueryRoundAnswer, Unread>,
+        links: &mut ShardLinks,
     ) -> Option<QueryResult> {
-        let mut open = self.0.remove(&tag)?;
-        open.missing -= 1;
-        if open.missing > 0 && (told.is_err() || matches!(open.ask, Ask::Watch { .. })) {
-            links.cancel(|kind| matches!(kind, TaskKind::Read { tag: other, question: Question::Books { .. } } if other == tag));
-            open.missing = 0;
+        let mut pending = self.0.remove(&tag)?;
+        pending.missing -= 1;
+        if pending.missing > 0 && (answer.is_err() || matches!(pending.round, QueryRound::Watch { .. })) {
+            links.cancel(|kind| matches!(kind, TaskKind::Read { tag: other, question: ReadKind::Books { .. } } if other == tag));
+            pending.missing = 0;
         }
-        match told {
+        match answer {
             // G7: the accounts may have left that shard. A consumer does not wait a second time.
-            Err(why) if why.is_temporary() && open.map != *links.map() => {
-                if let Query::Stream { selection, .. } = *open.query {
-                    open.query = Arc::new(Query::Stream { selection, wait_ms: 0 });
+            Err(why) if why.is_temporary() && pending.map != *links.map() => {
+                if let Query::Stream { selection, .. } = *pending.query {
+                    pending.query = Arc::new(Query::Stream { selection, wait_ms: 0 });
                 }
-                return self.begin(now, tag, open.query, links);
+                return self.begin(now, tag, pending.query, links);
             }
             Err(why) => return Some(Err(why)),
-            Ok(Told::Time { time, wall }) => {
-                open.time = open.time.max(time);
-                open.wall = open.wall.max(wall);
+            Ok(QueryRoundAnswer::Time { time, wall }) => {
+                pending.time = pending.time.max(time);
+                pending.wall = pending.wall.max(wall);
             }
-            Ok(Told::Reading(part)) => open.parts.push(part),
+            Ok(QueryRoundAnswer::Reading(part)) => pending.parts.push(part),
         }
-        match open.ask {
-            _ if open.missing > 0 => {
-                self.0.insert(tag, open);
+        match pending.round {
+            _ if pending.missing > 0 => {
+                self.0.insert(tag, pending);
                 None
             }
-            Ask::Watch { .. } => {
-                let ask = Ask::Time(open.query.clone());
-                let shards = open.shards.clone();
-                self.begin_round(now, tag, OpenQuery { ask, ..open }, &shards, links)
+            QueryRound::Watch { .. } => {
+                let round = QueryRound::Time(pending.query.clone());
+                let shards = pending.shards.clone();
+                self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
             }
-            Ask::Time(_) if has_one_account(&open.query) => {
-                let ask = Ask::Read { query: open.query.clone(), at: None };
-                let shards = open.shards.clone();
-                self.begin_round(now, tag, OpenQuery { ask, ..open }, &shards, links)
+            QueryRound::Time(_) if has_one_account(&pending.query) => {
+                let round = QueryRound::Read { query: pending.query.clone(), at: None };
+                let shards = pending.shards.clone();
+                self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
             }
-            Ask::Time(_) => self.choose_moment(now, tag, open, links),
-            Ask::Read { .. } | Ask::Resume { .. } => Some(join(open)),
+            QueryRound::Time(_) => self.choose_stamp(now, tag, pending, links),
+            QueryRound::Read { .. } | QueryRound::Resume { .. } => Some(join(pending)),
         }
     }
 
     /// Chooses the stamp at which the query is evaluated, and begins the last round. A shard's time
     /// is never raised beyond a time that another shard or a clock has reached. Otherwise a
     /// mistyped year would move the time of the whole bank permanently.
-    fn choose_moment(
+    fn choose_stamp(
         &mut self,
         now: Time,
         tag: u64,
-        mut open: OpenQuery,
-        links: &mut Links,
+        mut pending: PendingQuery,
+        links: &mut ShardLinks,
     ) -> Option<QueryResult> {
-        let end = open.query.end();
-        let is_reached = end.nanos() <= open.time.max(open.wall);
-        if !is_reached && open.query.at().is_some() {
+        let end = pending.query.end();
+        let is_reached = end.nanos() <= pending.time.max(pending.wall);
+        if !is_reached && pending.query.at().is_some() {
             // The stamp may come from a shard whose clock is ahead.
-            let (known, silent): (Vec<ShardId>, _) =
-                open.map.owners().partition(|shard| links[shard.index()].level.has(Feature::NamedAccounts));
+            let (known, silent): (Vec<ShardId>, _) = pending
+                .map
+                .owners()
+                .partition(|shard| links[shard.index()].level.has(Feature::NamedAccounts));
             return match silent.first() {
-                _ if known.len() > open.asked => self.begin_round(now, tag, open, &known, links),
+                _ if known.len() > pending.queried => self.begin_round(now, tag, pending, &known, links),
                 // This shard has not reported its level, so it has had no majority.
                 Some(shard) => Some(Err(Unread::NoMajority(*shard))),
                 None => Some(Err(Unread::Future)),
             };
         }
-        let at = if is_reached { end } else { Stamp::last_of(open.time) };
-        let mut shards = open.shards.to_vec();
-        shards.retain(|shard| !lists::skips(&open.query, &open.map, *shard));
-        let query = open.query.clone();
-        open.ask = match query.cursor().is_some()
+        let at = if is_reached { end } else { Stamp::last_of(pending.time) };
+        let mut shards = pending.shards.to_vec();
+        shards.retain(|shard| !lists::skips(&pending.query, &pending.map, *shard));
+        let query = pending.query.clone();
+        pending.round = match query.cursor().is_some()
             && shards.iter().all(|shard| links[shard.index()].level.has(Feature::ResumedStreams))
         {
-            true => Ask::Resume { query, at },
-            false => Ask::Read { query, at: Some(at) },
+            true => QueryRound::Resume { query, at },
+            false => QueryRound::Read { query, at: Some(at) },
         };
-        self.begin_round(now, tag, open, &shards, links)
+        self.begin_round(now, tag, pending, &shards, links)
     }
 }
 
 /// Returns the shards that get the first round of a query. If the bank has added clusters, a page
 /// of accounts goes to all owners of buckets, because any of them may have a child at which the
 /// list continues (G9).
-pub(crate) fn shards_of_query(query: &Query, links: &Links) -> Participants {
+pub(crate) fn shards_of_query(query: &Query, links: &ShardLinks) -> Participants {
     let map = links.map();
     let has_grown = links.len() > usize::from(map.founders());
-    let asks_few = lists::is_of_holds(query) || query.at().is_some() && !has_grown;
+    let skips_unlisted_shards = lists::is_of_holds(query) || query.at().is_some() && !has_grown;
     let has_account = |shard: &ShardId| {
         query.accounts().is_none_or(|accounts| {
             accounts.iter().any(|account| account.home_in(map).is_none_or(|home| home == *shard))
         })
     };
-    let is_needed = |shard: &ShardId| !(asks_few && lists::skips(query, map, *shard));
+    let is_needed = |shard: &ShardId| !(skips_unlisted_shards && lists::skips(query, map, *shard));
     Participants::among(map.owners().filter(has_account).filter(is_needed))
 }
 
@@ -238,8 +240,8 @@ fn has_one_account(query: &Query) -> bool {
 }
 
 /// Joins the parts that the shards have returned.
-fn join(OpenQuery { query, map, parts, .. }: OpenQuery) -> QueryResult {
-    let whole_hash =
+fn join(PendingQuery { query, map, parts, .. }: PendingQuery) -> QueryResult {
+    let request_hash =
         parts.iter().find_map(|part| if let Reading::Partial(_, hash) = part { Some(*hash) } else { None });
     let mut parts = parts
         .into_iter()
@@ -252,7 +254,7 @@ fn join(OpenQuery { query, map, parts, .. }: OpenQuery) -> QueryResult {
             let others =
                 parts.filter_map(|part| if let Reading::Page(page) = part { Some(page) } else { None });
             let page = Page::merge([first].into_iter().chain(others).collect(), &selection, settled);
-            match (restrict(&query, page), whole_hash) {
+            match (restrict(&query, page), request_hash) {
                 // L8: a recovery from lost disks has dropped some transfers, and a reversal of the
                 // rest would get a different idempotency key.
                 (Reading::Page(page), Some(hash))

@@ -12,11 +12,11 @@ use crate::base::types::{Reason, ShardId, Time};
 use crate::ledger::{Account, Entry, EntryKind, Kind, Query, Reading, Stamp, Unread};
 use crate::two_phase::admission::readiness::Needs;
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
-use crate::two_phase::message::{Request, Response, Told};
+use crate::two_phase::message::{QueryRoundAnswer, ShardRequest, ShardResponse};
 use crate::two_phase::op::Outcome;
-use crate::two_phase::reads::{Question, ShardRead};
+use crate::two_phase::reads::{ReadKind, ShardRead};
 use crate::two_phase::transaction::Participants;
 
 /// A read that has not begun.
@@ -37,7 +37,7 @@ impl NamedRead {
     }
 
     /// The shards that have a part of the answer.
-    pub(crate) fn shards(&self, links: &Links) -> Participants {
+    pub(crate) fn shards(&self, links: &ShardLinks) -> Participants {
         match self {
             NamedRead::Account(account, _) => shards_of_account(account, links.map()),
             NamedRead::Query(query) => shards_of_query(query, links),
@@ -91,7 +91,7 @@ impl NamedReads {
         now: Time,
         tag: u64,
         read: NamedRead,
-        links: &mut Links,
+        links: &mut ShardLinks,
     ) -> Option<Outcome> {
         match read {
             NamedRead::Account(account, settled) => self.accounts.begin(now, tag, account, settled, links),
@@ -102,9 +102,15 @@ impl NamedReads {
     }
 
     /// Builds the request for the read `tag` to the shard of `link`. `request` is its number.
-    pub(crate) fn request(&self, tag: u64, question: Question, request: u64, link: &ShardLink) -> Request {
-        match question {
-            Question::Account => self.accounts.request(tag, request, link.shard),
+    pub(crate) fn request(
+        &self,
+        tag: u64,
+        read_kind: ReadKind,
+        request: u64,
+        link: &ShardLink,
+    ) -> ShardRequest {
+        match read_kind {
+            ReadKind::Account => self.accounts.request(tag, request, link.shard),
             _ if self.held_texts.awaits(tag) => self.held_texts.request(tag, request, link),
             _ => self.queries.request(tag, request, link.shard),
         }
@@ -115,26 +121,28 @@ impl NamedReads {
         &mut self,
         now: Time,
         read: ShardRead,
-        response: Option<Response>,
-        links: &mut Links,
+        response: Option<ShardResponse>,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) -> Option<Outcome> {
-        let ShardRead { shard, tag, question } = read;
+        let ShardRead { shard, tag, read_kind } = read;
         let failure = match response {
-            Some(Response::Account { info, .. }) => {
+            Some(ShardResponse::Account { info, .. }) => {
                 return self.accounts.on_answer(now, tag, info.map(|info| *info), links);
             }
-            Some(Response::Books { told, .. }) => return self.on_query(now, tag, shard, *told, links, out),
+            Some(ShardResponse::Books { told: answer, .. }) => {
+                return self.on_query(now, tag, shard, *answer, links, out);
+            }
             // G7: the read starts over with the new map. It fails only at a child shard that does
             // not have its cut yet.
-            Some(Response::Moved { cuts, .. }) => {
-                links.learn(&cuts);
+            Some(ShardResponse::Moved { cuts, .. }) => {
+                links.add_cuts(&cuts);
                 Unread::Incomplete(shard)
             }
             _ => Unread::NoMajority(shard),
         };
-        match question {
-            Question::Account => self.accounts.on_answer(now, tag, Err(Reason::NoQuorum), links),
+        match read_kind {
+            ReadKind::Account => self.accounts.on_answer(now, tag, Err(Reason::NoQuorum), links),
             _ => self.on_query(now, tag, shard, Err(failure), links, out),
         }
     }
@@ -144,14 +152,14 @@ impl NamedReads {
         now: Time,
         tag: u64,
         shard: ShardId,
-        told: Result<Told, Unread>,
-        links: &mut Links,
+        answer: Result<QueryRoundAnswer, Unread>,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) -> Option<Outcome> {
         let page = if self.held_texts.awaits(tag) {
-            self.held_texts.on_answer(now, tag, shard, told, links, out)?
+            self.held_texts.on_answer(now, tag, shard, answer, links, out)?
         } else {
-            match self.queries.on_answer(now, tag, told, links)? {
+            match self.queries.on_answer(now, tag, answer, links)? {
                 Ok(Reading::Page(page)) => self.held_texts.begin(now, tag, page, shard, links, out)?,
                 result => return Some(Outcome::Read(Box::new(result))),
             }

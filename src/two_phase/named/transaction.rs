@@ -10,9 +10,9 @@ use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Placement, Topology};
 use crate::base::types::{ShardId, Time};
 use crate::ledger::{Account, Kind, NamedTransfer, Request, bucket_of};
-use crate::two_phase::admission::readiness::{Needs, Readiness, Reserve};
-use crate::two_phase::links::Links;
-use crate::two_phase::transaction::{Identity, Participants, Retry, Transaction};
+use crate::two_phase::admission::readiness::{LogReserve, Needs, TxnReadiness};
+use crate::two_phase::links::ShardLinks;
+use crate::two_phase::transaction::{Participants, RetryIdentity, RetryReason, Transaction};
 
 /// A cross-shard transaction whose amounts add up to at least this value begins with a dry run
 /// (L7). Even a full lock table of smaller transactions claims less than half of the largest
@@ -35,7 +35,7 @@ pub(crate) struct NamedTxn {
     block_bytes: usize,
     /// Whether the transaction may use the reserved space of a full log. Only a *restriction* may:
     /// a request that freezes an account or changes its limit.
-    reserve: Reserve,
+    log_reserve: LogReserve,
     pub needs_dry_run: bool,
     /// Whether the transaction is encoded differently for shards with [`Feature::WholeEntries`].
     prefers_newer_rules: bool,
@@ -61,7 +61,7 @@ pub(crate) fn owner_home(map: &BucketMap, request: &Request) -> ShardId {
 }
 
 /// The accounts whose shards take part in a request.
-fn concerned(request: &Request) -> impl Iterator<Item = &Account> {
+fn participating_accounts(request: &Request) -> impl Iterator<Item = &Account> {
     let paying = if request.kind().pays() { request.transfers() } else { &[] };
     let accounts = paying.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
     accounts.filter(|account| !account.is_world()).chain(paying.is_empty().then_some(request.account()))
@@ -69,7 +69,7 @@ fn concerned(request: &Request) -> impl Iterator<Item = &Account> {
 
 /// The shards that take part in a request, in ascending order.
 pub(crate) fn participants(map: &BucketMap, request: &Request) -> Participants {
-    Participants::among(concerned(request).filter_map(|account| account.home_in(map)))
+    Participants::among(participating_accounts(request).filter_map(|account| account.home_in(map)))
 }
 
 /// Whether several shards take part in a request.
@@ -89,7 +89,7 @@ impl NamedTxn {
         let mut buckets = SmallVec::new();
         let mut participants = Participants::of(&[ShardId(1)]);
         if has_several_owners(map) {
-            for account in concerned(&request) {
+            for account in participating_accounts(&request) {
                 buckets.push(bucket_of(account.as_bytes()));
             }
             participants = Participants::among(buckets.iter().map(|bucket| map.home(|| *bucket)));
@@ -100,19 +100,20 @@ impl NamedTxn {
             _ => Some(owner_home(map, &request)),
         };
         let is_restriction = matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
-        let across = if participants.len() > 1 { request.transfers() } else { &[] };
-        let needs_dry_run = across.iter().map(|one| u128::from(one.amount.0)).sum::<u128>() >= DRY_RUN_AMOUNT;
+        let cross_shard_transfers = if participants.len() > 1 { request.transfers() } else { &[] };
+        let needs_dry_run =
+            cross_shard_transfers.iter().map(|one| u128::from(one.amount.0)).sum::<u128>() >= DRY_RUN_AMOUNT;
         let has_labels = !request.labels.is_empty();
         NamedTxn {
             block_bytes: command::ledger_bytes(participants.len(), &request, &user),
-            prefers_newer_rules: has_labels || needs_dry_run || across.len() > 1,
+            prefers_newer_rules: has_labels || needs_dry_run || cross_shard_transfers.len() > 1,
             is_replayed: request.is_replayed,
             request,
             user,
             participants,
             key_home,
             known_cuts: map.cuts().len() as u16,
-            reserve: if is_restriction { Reserve::Allowed } else { Reserve::Never },
+            log_reserve: if is_restriction { LogReserve::Allowed } else { LogReserve::Never },
             needs_dry_run,
             has_labels,
             has_used_key: false,
@@ -156,8 +157,8 @@ impl Transaction for NamedTxn {
         &self.participants
     }
 
-    fn identity(&self) -> Identity {
-        self.key_home.map_or(Identity::Anonymous, Identity::Key)
+    fn identity(&self) -> RetryIdentity {
+        self.key_home.map_or(RetryIdentity::Anonymous, RetryIdentity::Key)
     }
 
     fn block_bytes(&self) -> usize {
@@ -165,7 +166,7 @@ impl Transaction for NamedTxn {
     }
 }
 
-impl Readiness for NamedTxn {
+impl TxnReadiness for NamedTxn {
     /// Unless its key is known to be used, a request waits until all founding shards have the
     /// feature, so that no account is refused merely because of the shard that its name maps to.
     #[inline]
@@ -191,33 +192,33 @@ impl Readiness for NamedTxn {
     fn reroute(&mut self, map: &BucketMap) {
         if !self.is_routed_by(map) {
             *self = NamedTxn {
-                reserve: self.reserve,
+                log_reserve: self.log_reserve,
                 ..NamedTxn::new(map, self.request.clone(), self.user.clone())
             };
         }
     }
 
-    fn retried(&mut self, reason: Option<Retry>) {
-        self.needs_dry_run &= reason != Some(Retry::Checked);
+    fn retried(&mut self, reason: Option<RetryReason>) {
+        self.needs_dry_run &= reason != Some(RetryReason::DryRunPassed);
     }
 
     fn buckets(&self) -> Option<&[u16]> {
         Some(&self.buckets)
     }
 
-    fn reserve(&self) -> Reserve {
-        self.reserve
+    fn log_reserve(&self) -> LogReserve {
+        self.log_reserve
     }
 
     fn claim_reserve(&mut self) -> bool {
-        let is_allowed = self.reserve == Reserve::Allowed;
+        let is_allowed = self.log_reserve == LogReserve::Allowed;
         if is_allowed {
-            self.reserve = Reserve::Claimed;
+            self.log_reserve = LogReserve::Claimed;
         }
         is_allowed
     }
 
-    fn may_send_ahead(&self, _: Time, _: bool, _: &Links, _: &Limits) -> bool {
+    fn may_send_ahead(&self, _: Time, _: bool, _: &ShardLinks, _: &Limits) -> bool {
         !self.needs_dry_run
     }
 }

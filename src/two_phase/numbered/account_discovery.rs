@@ -14,14 +14,14 @@ use std::collections::BTreeMap;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{AccountId, Reason, ShardId, Time};
 use crate::two_phase::admission::level_gate;
-use crate::two_phase::admission::queue::{AdmissionQueue, Stop, Unsent, Wait, Work};
+use crate::two_phase::admission::queue::{AdmissionQueue, NotAdmitted, Unsent, ValidOp, Wait};
 use crate::two_phase::io::Output;
-use crate::two_phase::kinds::Txn;
-use crate::two_phase::links::Links;
+use crate::two_phase::kinds::AnyTxn;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::TaskKind;
 use crate::two_phase::numbered::clock::ClockAges;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::reads::{Question, Reads};
+use crate::two_phase::reads::{PendingReads, ReadKind};
 use crate::two_phase::transaction::Transaction;
 
 /// The check whether one account of an operation exists.
@@ -31,7 +31,7 @@ pub(crate) struct AccountCheck {
     shard: ShardId,
     /// The number of [lost connections](crate::two_phase::links::ShardLinks::lost_connections) to
     /// all shards when the operation was submitted.
-    losses: u64,
+    lost_connections: u64,
     /// Whether the check is complete: the account exists, or it does not and the shards have to
     /// refuse the operation.
     is_answered: bool,
@@ -39,9 +39,10 @@ pub(crate) struct AccountCheck {
 
 impl AccountCheck {
     /// Makes an operation wait for the check of `account`.
-    pub(crate) fn attach(unsent: Unsent, account: AccountId, shard: ShardId, links: &Links) -> Unsent {
-        let losses = unsent.check.map_or(links.losses(), |earlier| earlier.losses);
-        let check = Some(AccountCheck { account, shard, losses, is_answered: false });
+    pub(crate) fn attach(unsent: Unsent, account: AccountId, shard: ShardId, links: &ShardLinks) -> Unsent {
+        let lost_connections =
+            unsent.check.map_or(links.lost_connections(), |earlier| earlier.lost_connections);
+        let check = Some(AccountCheck { account, shard, lost_connections, is_answered: false });
         Unsent { first_probe: links.next_request(), check, ..unsent }
     }
 
@@ -62,14 +63,14 @@ impl AccountCheck {
         &self,
         now: Time,
         unsent: &Unsent,
-        links: &Links,
+        links: &ShardLinks,
         limits: &Limits,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), NotAdmitted> {
         // This machine may have been suspended until the bank forgot the key (B4).
-        let is_old =
-            links.losses() != self.losses || now.since(unsent.since) >= ClockAges::new(limits).usable;
+        let is_old = links.lost_connections() != self.lost_connections
+            || now.since(unsent.since) >= ClockAges::new(limits).usable;
         let has_key = unsent.work.txn().is_some_and(|txn| txn.identity().key_home().is_some());
-        if has_key && is_old { Err(Stop::Answer(Outcome::Unknown)) } else { Ok(()) }
+        if has_key && is_old { Err(NotAdmitted::Answer(Outcome::Unknown)) } else { Ok(()) }
     }
 }
 
@@ -90,16 +91,16 @@ impl KnownAccounts {
     }
 
     /// Returns the highest account of an operation that is not known to exist, and its shard.
-    pub(crate) fn last_unknown(&self, topology: &Topology, work: &Work) -> Option<(AccountId, ShardId)> {
+    pub(crate) fn last_unknown(&self, topology: &Topology, work: &ValidOp) -> Option<(AccountId, ShardId)> {
         let unknown = |account| self.unknown(topology, account);
         match work {
-            Work::Txn(txn) => txn.as_numbered()?.accounts().filter_map(unknown).max(),
-            Work::Read(read) => unknown(read.numbered_account()?),
+            ValidOp::Txn(txn) => txn.as_numbered()?.accounts().filter_map(unknown).max(),
+            ValidOp::Read(read) => unknown(read.numbered_account()?),
         }
     }
 
     /// Whether all accounts of a transaction are known to exist.
-    pub(crate) fn has_all(&self, topology: &Topology, txn: &Txn) -> bool {
+    pub(crate) fn has_all(&self, topology: &Topology, txn: &AnyTxn) -> bool {
         txn.as_numbered()
             .is_none_or(|txn| txn.accounts().all(|account| self.unknown(topology, account).is_none()))
     }
@@ -109,13 +110,13 @@ impl KnownAccounts {
         self.last.get(&shard).is_none_or(|last| account > *last).then_some((account, shard))
     }
 
-    fn learn(&mut self, account: AccountId, shard: ShardId) {
+    fn note_exists(&mut self, account: AccountId, shard: ShardId) {
         let last = self.last.entry(shard).or_insert(account);
         *last = account.max(*last);
     }
 
     /// The outcome of an operation if the shard of its unknown account cannot be reached.
-    fn unreachable(&self, work: &Work) -> Outcome {
+    fn outcome_if_unreachable(&self, work: &ValidOp) -> Outcome {
         if self.is_fixed { Outcome::Aborted(Reason::UnknownAccount) } else { work.unsent(Reason::NoQuorum) }
     }
 
@@ -125,12 +126,12 @@ impl KnownAccounts {
         now: Time,
         unsent: &Unsent,
         check: AccountCheck,
-        links: &mut Links,
+        links: &mut ShardLinks,
         timeouts: &Timeouts,
         out: &mut Output,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), NotAdmitted> {
         if links.lacks_quorum(check.shard) {
-            return Err(Stop::Answer(self.unreachable(&unsent.work)));
+            return Err(NotAdmitted::Answer(self.outcome_if_unreachable(&unsent.work)));
         }
         level_gate::await_level(now, unsent, links, timeouts, out)
     }
@@ -141,8 +142,8 @@ impl KnownAccounts {
         unsent: Unsent,
         check: AccountCheck,
         admission: &mut AdmissionQueue,
-        reads: &mut Reads,
-        links: &mut Links,
+        reads: &mut PendingReads,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         let tag = unsent.tag;
@@ -161,8 +162,8 @@ impl KnownAccounts {
         wait: Wait,
         exists: Option<bool>,
         admission: &mut AdmissionQueue,
-        reads: &mut Reads,
-        links: &mut Links,
+        reads: &mut PendingReads,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         let local = matches!(wait, Wait::LocalRead(_));
@@ -184,25 +185,25 @@ impl KnownAccounts {
         check: AccountCheck,
         exists: Option<bool>,
         admission: &mut AdmissionQueue,
-        reads: &mut Reads,
+        reads: &mut PendingReads,
         out: &mut Output,
     ) {
         let tag = unsent.tag;
         // Nothing of the operation itself was sent.
         reads.forget(tag);
         match exists {
-            Some(true) => self.learn(check.account, check.shard),
+            Some(true) => self.note_exists(check.account, check.shard),
             // T8: the account may exist by the time that another copy arrives. The shards therefore
             // decide, and remember that they refused this id.
             Some(false) if unsent.work.txn().is_some_and(|txn| txn.client_id().is_some()) => {}
             Some(false) => return out.answer(tag, Outcome::Aborted(Reason::UnknownAccount)),
-            None => return out.answer(tag, self.unreachable(&unsent.work)),
+            None => return out.answer(tag, self.outcome_if_unreachable(&unsent.work)),
         }
         admission.push(Unsent { check: Some(AccountCheck { is_answered: true, ..check }), ..unsent });
     }
 }
 
-fn ask_existence(tag: u64, check: AccountCheck, local: bool, links: &mut Links) {
-    let question = Question::Exists { account: check.account, local };
-    links.add_task(check.shard, TaskKind::Read { tag, question });
+fn ask_existence(tag: u64, check: AccountCheck, local: bool, links: &mut ShardLinks) {
+    let read_kind = ReadKind::Exists { account: check.account, local };
+    links.add_task(check.shard, TaskKind::Read { tag, question: read_kind });
 }

@@ -1,22 +1,22 @@
 //! Encodes the transactions of a group on numbered accounts as blocks for the log.
 
 use crate::bank::KeyAnswer;
-use crate::bank::command::{self, Fingerprint, ONLY_KNOWN};
+use crate::bank::command::{self, Fingerprint, LOOKUP_ONLY};
 use crate::base::config::rules::Feature;
 use crate::base::types::Transfer;
-use crate::two_phase::group::Verdict;
+use crate::two_phase::group::TxnDecision;
 use crate::two_phase::numbered::transaction::NumberedTxn;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::transaction::{Address, Block, Identity, Retry, Transaction, Votes};
+use crate::two_phase::transaction::{BlockAddress, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes};
 
 /// Single transfers with neither a client-chosen id nor an idempotency key. They share one block in
 /// the log.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct PlainTransfers(pub Vec<Transfer>);
 
-impl Block for PlainTransfers {
-    fn put(&self, address: &Address<'_>, out: &mut Vec<u8>) -> usize {
-        let Address { range, participants, link, .. } = *address;
+impl TxnBlock for PlainTransfers {
+    fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
+        let BlockAddress { range, participants, link, .. } = *address;
         match *participants {
             _ if link.level.has(Feature::NarrowBlocks) => {
                 command::put_narrow(out, range, participants, &self.0)
@@ -31,8 +31,8 @@ impl Block for PlainTransfers {
         command::transfers_bytes(self.0.len())
     }
 
-    fn identity(&self, _: usize) -> Identity {
-        Identity::Anonymous
+    fn identity(&self, _: usize) -> RetryIdentity {
+        RetryIdentity::Anonymous
     }
 }
 
@@ -41,8 +41,8 @@ impl Block for PlainTransfers {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NumberedTxns(pub Vec<NumberedTxn>);
 
-impl Block for NumberedTxns {
-    fn put(&self, address: &Address<'_>, out: &mut Vec<u8>) -> usize {
+impl TxnBlock for NumberedTxns {
+    fn put(&self, address: &BlockAddress<'_>, out: &mut Vec<u8>) -> usize {
         for (seq, txn) in address.range.seqs().zip(&self.0) {
             txn.put(address.topology, address.range.id(seq), address.link.shard, out);
         }
@@ -53,7 +53,7 @@ impl Block for NumberedTxns {
         self.0.iter().map(NumberedTxn::block_bytes).sum()
     }
 
-    fn identity(&self, i: usize) -> Identity {
+    fn identity(&self, i: usize) -> RetryIdentity {
         self.0[i].identity()
     }
 
@@ -61,16 +61,16 @@ impl Block for NumberedTxns {
         self.0[0].fingerprint()
     }
 
-    fn refusal(&self, i: usize, verdict: Verdict, _: Votes<'_>) -> Option<Outcome> {
-        let only_known = self.0[i].key()?.encoded().until == ONLY_KNOWN;
-        (verdict == Verdict::Keyed(KeyAnswer::Late) && only_known).then_some(Outcome::KeysFull)
+    fn refusal(&self, i: usize, decision: TxnDecision, _: Votes<'_>) -> Option<Outcome> {
+        let only_known = self.0[i].key()?.encoded().until == LOOKUP_ONLY;
+        (decision == TxnDecision::Keyed(KeyAnswer::Late) && only_known).then_some(Outcome::KeysFull)
     }
 
     /// A leader without capacity for another key makes the attempt fail as `Late`, so that answer
     /// is worth a retry.
-    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<Retry> {
-        let may_lack_room =
+    fn retry(&self, i: usize, votes: Votes<'_>) -> Option<RetryReason> {
+        let may_be_full =
             votes.key_answer() == Some(KeyAnswer::Late) && self.0[i].key()?.encoded().may_take_key();
-        may_lack_room.then_some(Retry::NoRoomForKey)
+        may_be_full.then_some(RetryReason::NoCapacityForKey)
     }
 }

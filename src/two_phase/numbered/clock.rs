@@ -44,7 +44,7 @@ pub(crate) struct KnownClock {
 
 impl KnownClock {
     /// Estimates the shard's time at the coordinator's time `now`.
-    pub(crate) fn shows(&self, now: Time) -> ShardTime {
+    pub(crate) fn estimate(&self, now: Time) -> ShardTime {
         self.now + now.since(self.at).as_millis() as ShardTime
     }
 }
@@ -54,8 +54,8 @@ impl KnownClock {
 pub(crate) struct ShardClock {
     known: Option<KnownClock>,
     /// When each unanswered request was sent, by request number.
-    questions: BTreeMap<u64, Time>,
-    next_question: Time,
+    pending_requests: BTreeMap<u64, Time>,
+    next_request_at: Time,
 }
 
 impl ShardClock {
@@ -64,25 +64,25 @@ impl ShardClock {
     }
 
     /// The earliest time at which the leader may be asked again.
-    pub(crate) fn next_question(&self) -> Time {
-        self.next_question
+    pub(crate) fn next_request_at(&self) -> Time {
+        self.next_request_at
     }
 
     /// When the oldest unanswered request was sent.
     pub(crate) fn waiting_since(&self) -> Option<Time> {
-        self.questions.values().next().copied()
+        self.pending_requests.values().next().copied()
     }
 
-    pub(crate) fn asked(&mut self, now: Time, request: u64, pause: Duration) {
-        self.questions.insert(request, now);
-        self.next_question = now + pause;
+    pub(crate) fn note_request(&mut self, now: Time, request: u64, interval: Duration) {
+        self.pending_requests.insert(request, now);
+        self.next_request_at = now + interval;
     }
 
     /// Records an answer. A leader that was suspended answers late and with a stale time. An answer
     /// is therefore as old as its request, and never replaces the answer to a later request.
     pub(crate) fn answered(&mut self, request: u64, from: NodeId, now: ShardTime, is_full: bool) {
-        if let Some(at) = self.questions.remove(&request) {
-            self.questions.retain(|other, _| *other > request);
+        if let Some(at) = self.pending_requests.remove(&request) {
+            self.pending_requests.retain(|other, _| *other > request);
             self.known = Some(KnownClock { now, is_full, at, from });
         }
     }
@@ -90,6 +90,6 @@ impl ShardClock {
     /// Forgets the unanswered requests that `is_lost` selects by their number and the time at which
     /// they were sent.
     pub(crate) fn forget(&mut self, is_lost: impl Fn(u64, Time) -> bool) {
-        self.questions.retain(|request, at| !is_lost(*request, *at));
+        self.pending_requests.retain(|request, at| !is_lost(*request, *at));
     }
 }

@@ -16,24 +16,24 @@
 
 use std::time::Duration;
 
-use crate::bank::command::{Deadline, Intent, Keyed, ONLY_KNOWN, ShardTime, hash_contents};
+use crate::bank::command::{AttemptKey, Deadline, Intent, LOOKUP_ONLY, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{AccountId, KeyText, ShardId, Time, Transfer};
-use crate::two_phase::admission::queue::Stop;
+use crate::two_phase::admission::queue::NotAdmitted;
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
-use crate::two_phase::message::Request;
+use crate::two_phase::message::ShardRequest;
 use crate::two_phase::numbered::clock::{ClockAges, KnownClock};
-use crate::two_phase::numbered::transaction::{Body, NumberedTxn};
+use crate::two_phase::numbered::transaction::{NumberedBody, NumberedTxn};
 use crate::two_phase::op::Outcome;
 
 /// The parts of a request that depend on the time of its key's shard. All attempts have the same
 /// time limit. The deadline of a reservation changes only while the request waits in a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Terms {
+struct AttemptTerms {
     /// The shard's time after which an attempt is refused.
     until: ShardTime,
     intent: Intent<Deadline>,
@@ -41,17 +41,17 @@ struct Terms {
 
 /// An idempotency key, and the state of the attempts with it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Key {
+pub(crate) struct IdempotencyKey {
     account: AccountId,
     home: ShardId,
     text: KeyText,
     /// A hash of the transfers for which the key is used.
     contents: u128,
     /// `None` until the time of the shard is known.
-    terms: Option<Terms>,
+    terms: Option<AttemptTerms>,
     /// [`ShardLink::lost_connections`] of the key's shard when the coordinator accepted the
     /// request.
-    losses: u64,
+    lost_connections: u64,
     /// Whether the shard refused the last attempt as late, for a reason that is not known yet.
     was_late: bool,
     /// Whether the request is a reservation that has waited in a pipeline since it got its
@@ -59,7 +59,7 @@ pub(crate) struct Key {
     has_stale_deadline: bool,
 }
 
-impl Key {
+impl IdempotencyKey {
     /// Creates the key for `transfers`, which must be valid. The key belongs to `owner`, or else to
     /// the payer with the lowest number.
     pub(crate) fn new(
@@ -67,17 +67,17 @@ impl Key {
         owner: Option<AccountId>,
         text: KeyText,
         transfers: &[Transfer],
-    ) -> Key {
+    ) -> IdempotencyKey {
         let account = owner.unwrap_or_else(|| transaction::payer(transfers));
         let contents = hash_contents(transfers);
         let home = topology.placement().home_of(account).expect("the transfers are valid");
-        Key {
+        IdempotencyKey {
             account,
             home,
             text,
             contents,
             terms: None,
-            losses: 0,
+            lost_connections: 0,
             was_late: false,
             has_stale_deadline: false,
         }
@@ -93,15 +93,15 @@ impl Key {
     }
 
     /// Returns the key in the form in which it is sent to its shard.
-    pub(crate) fn encoded(&self) -> Keyed<'_> {
-        let Terms { until, intent } = self.terms.expect("B3: no attempt leaves without its limit");
-        Keyed { account: self.account, text: &self.text, contents: self.contents, until, intent }
+    pub(crate) fn encoded(&self) -> AttemptKey<'_> {
+        let AttemptTerms { until, intent } = self.terms.expect("B3: no attempt leaves without its limit");
+        AttemptKey { account: self.account, text: &self.text, contents: self.contents, until, intent }
     }
 
     /// Records that the coordinator has accepted the request. From now on, a lost connection to the
     /// key's shard may mean that this machine was suspended.
     pub(crate) fn accepted(&mut self, links: &[ShardLink]) {
-        self.losses = links[self.home.index()].losses;
+        self.lost_connections = links[self.home.index()].lost_connections;
     }
 
     /// Records that an attempt was refused, and that a retry follows.
@@ -115,7 +115,7 @@ impl Key {
 
     /// Restarts the TTL of a reservation at `shard_time`. The time limit of its attempts stays
     /// (B4).
-    fn set_deadline(&mut self, body: &Body, shard_time: ShardTime) {
+    fn set_deadline(&mut self, body: &NumberedBody, shard_time: ShardTime) {
         if let Some(terms) = &mut self.terms {
             terms.intent = body.intent(shard_time);
         }
@@ -124,16 +124,24 @@ impl Key {
 
     /// Prepares the next attempt with `clock`, a reading of the shard's time. Fails if the reading
     /// shows that no attempt can succeed.
-    fn learn(&mut self, now: Time, body: &Body, clock: KnownClock, attempt_ms: u64) -> Result<(), Stop> {
+    fn prepare_attempt(
+        &mut self,
+        now: Time,
+        body: &NumberedBody,
+        clock: KnownClock,
+        attempt_ms: u64,
+    ) -> Result<(), NotAdmitted> {
         if self.has_stale_deadline {
-            self.set_deadline(body, clock.shows(now));
+            self.set_deadline(body, clock.estimate(now));
             return Ok(());
         }
-        let Some(Terms { until, intent }) = self.terms else {
-            let intent = body.intent(clock.shows(now));
-            let has_room = !clock.is_full || !intent.takes_key();
-            self.terms =
-                Some(Terms { until: if has_room { clock.now + attempt_ms } else { ONLY_KNOWN }, intent });
+        let Some(AttemptTerms { until, intent }) = self.terms else {
+            let intent = body.intent(clock.estimate(now));
+            let has_capacity = !clock.is_full || !intent.takes_key();
+            self.terms = Some(AttemptTerms {
+                until: if has_capacity { clock.now + attempt_ms } else { LOOKUP_ONLY },
+                intent,
+            });
             return Ok(());
         };
         self.was_late = false;
@@ -141,7 +149,7 @@ impl Key {
         if until <= clock.now || has_ended {
             Err(TOO_LATE)
         } else if clock.is_full {
-            Err(Stop::Answer(Outcome::KeysFull))
+            Err(NotAdmitted::Answer(Outcome::KeysFull))
         } else {
             // The capacity was promised to other attempts, which did not need it.
             Ok(())
@@ -180,7 +188,7 @@ pub(crate) fn exact_clock(now: Time, link: &ShardLink, limits: &Limits) -> Optio
 
 /// The result if the client's request is so old that a new time limit would not be safe. This
 /// attempt is not sent, but an earlier one may still take effect.
-const TOO_LATE: Stop = Stop::Answer(Outcome::Unknown);
+const TOO_LATE: NotAdmitted = NotAdmitted::Answer(Outcome::Unknown);
 
 /// Sets the time limit of an attempt. Requests the shard's time if there is no reading that is
 /// recent enough. `since` is the time at which the transaction began to wait.
@@ -188,30 +196,30 @@ pub(crate) fn await_clock(
     now: Time,
     txn: &mut NumberedTxn,
     since: Time,
-    links: &mut Links,
+    links: &mut ShardLinks,
     timeouts: &Timeouts,
     limits: &Limits,
     out: &mut Output,
-) -> Result<(), Stop> {
+) -> Result<(), NotAdmitted> {
     let Some((key, body)) = txn.key_mut().filter(|(key, _)| key.needs_clock()) else { return Ok(()) };
     let ages = ClockAges::new(limits);
     let home = key.home.index();
     let link = &mut links[home];
     let age = link.clock.known().map_or(Duration::MAX, |clock| now.since(clock.at));
     // A virtual machine does not notice that it was suspended, but it loses its connections.
-    let may_have_slept = key.losses != link.losses;
+    let may_have_slept = key.lost_connections != link.lost_connections;
     let is_old = may_have_slept || now.since(since) >= ages.usable;
-    let is_true = |clock: &KnownClock| !is_old || clock.at <= since;
+    let is_trusted = |clock: &KnownClock| !is_old || clock.at <= since;
     // A reservation's TTL starts now, so it needs a recent reading from the current leader. A
     // shard's time stands still while it stores no keys, and a new leader's time may be behind the
     // old leader's.
-    let is_hold = matches!(body, Body::Hold { .. });
+    let is_hold = matches!(body, NumberedBody::Hold { .. });
     let is_new = |clock: &KnownClock| clock.at >= since;
     let is_exact =
         |clock: &KnownClock| link.leader() == Some(clock.from) && (is_new(clock) || age < ages.exact);
     let known = link.clock.known().filter(|clock| match key.was_late {
         true => is_new(clock),
-        false => age < ages.usable && is_true(clock) && (!is_hold || is_exact(clock)),
+        false => age < ages.usable && is_trusted(clock) && (!is_hold || is_exact(clock)),
     });
     let timeout = timeouts.unreachable();
     if known.is_none()
@@ -224,24 +232,24 @@ pub(crate) fn await_clock(
         links.search(now, home);
     }
     let readiness = match known {
-        Some(clock) => key.learn(now, body, clock, limits.attempt_ms),
+        Some(clock) => key.prepare_attempt(now, body, clock, limits.attempt_ms),
         None if is_old || now.since(since) >= timeouts.read() => Err(TOO_LATE),
-        None => Err(Stop::NotYet),
+        None => Err(NotAdmitted::NotYet),
     };
     let link = &links[home];
-    let is_due = (known.is_none() || age >= ages.refreshed) && link.clock.next_question() <= now;
+    let is_due = (known.is_none() || age >= ages.refreshed) && link.clock.next_request_at() <= now;
     if let Some(leader) = link.leader()
         && is_due
     {
         let request = links.request_number();
-        links[home].clock.asked(now, request, timeouts.heartbeat());
-        out.send.push((leader, Request::Clock { request }));
+        links[home].clock.note_request(now, request, timeouts.heartbeat());
+        out.send.push((leader, ShardRequest::Clock { request }));
     }
     readiness
 }
 
 /// Returns the time of the next request for the time of the key's shard, if one is needed.
-pub(crate) fn next_clock_request(key: &Key, links: &Links) -> Option<Time> {
+pub(crate) fn next_clock_request(key: &IdempotencyKey, links: &ShardLinks) -> Option<Time> {
     let link = &links[key.home.index()];
-    (link.leader().is_some() && key.needs_clock()).then(|| link.clock.next_question())
+    (link.leader().is_some() && key.needs_clock()).then(|| link.clock.next_request_at())
 }

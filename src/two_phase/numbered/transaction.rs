@@ -1,21 +1,21 @@
 //! A transaction of numbered accounts: its effect on the accounts, and its identity.
 
-use crate::bank::command::{self, Deadline, Fingerprint, Intent, Range, ShardTime, Ttl};
+use crate::bank::command::{self, Deadline, Fingerprint, Intent, ShardTime, Ttl, TxnRange};
 use crate::bank::numbered::transaction::{self, validate};
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{AccountId, KeyText, Reason, ShardId, Time, Transfer, Transfers, TxnId};
-use crate::two_phase::admission::queue::Stop;
-use crate::two_phase::admission::readiness::{Needs, Readiness};
+use crate::two_phase::admission::queue::NotAdmitted;
+use crate::two_phase::admission::readiness::{Needs, TxnReadiness};
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::message;
-use crate::two_phase::numbered::keyed::{self, Key};
-use crate::two_phase::transaction::{Identity, Participants, Retry, Transaction};
+use crate::two_phase::numbered::keyed::{self, IdempotencyKey};
+use crate::two_phase::transaction::{Participants, RetryIdentity, RetryReason, Transaction};
 
 /// The effect of a transaction on the accounts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Body {
+pub(crate) enum NumberedBody {
     Transfer(Transfer),
     /// Two or more transfers that take effect atomically.
     Transfers(Transfers),
@@ -34,29 +34,30 @@ pub(crate) enum Body {
     Cancel(Transfer),
 }
 
-impl Body {
-    fn new(transfers: Transfers, intent: Intent) -> Body {
+impl NumberedBody {
+    fn new(transfers: Transfers, intent: Intent) -> NumberedBody {
         match (intent, &transfers[..]) {
-            (Intent::Pay, &[transfer]) => Body::Transfer(transfer),
+            (Intent::Pay, &[transfer]) => NumberedBody::Transfer(transfer),
             (Intent::Pay, all) if (2..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
-                Body::Transfers(transfers)
+                NumberedBody::Transfers(transfers)
             }
-            (Intent::Hold(ttl), &[transfer]) => Body::Hold { transfer, ttl },
+            (Intent::Hold(ttl), &[transfer]) => NumberedBody::Hold { transfer, ttl },
             (Intent::Post, all) if (1..=Transfer::MAX_PER_TRANSACTION).contains(&all.len()) => {
-                Body::Post(transfers)
+                NumberedBody::Post(transfers)
             }
-            (Intent::Cancel, &[transfer]) => Body::Cancel(Transfer { to: transfer.from, ..transfer }),
-            (Intent::Void, &[transfer]) => Body::Void(Transfer { to: transfer.from, ..transfer }),
+            (Intent::Cancel, &[transfer]) => NumberedBody::Cancel(Transfer { to: transfer.from, ..transfer }),
+            (Intent::Void, &[transfer]) => NumberedBody::Void(Transfer { to: transfer.from, ..transfer }),
             (_, all) => panic!("callers limit the number of transfers, but {intent:?} has {}", all.len()),
         }
     }
 
     fn transfers(&self) -> &[Transfer] {
         match self {
-            Body::Transfer(one) | Body::Hold { transfer: one, .. } | Body::Void(one) | Body::Cancel(one) => {
-                std::slice::from_ref(one)
-            }
-            Body::Transfers(all) | Body::Post(all) => all,
+            NumberedBody::Transfer(one)
+            | NumberedBody::Hold { transfer: one, .. }
+            | NumberedBody::Void(one)
+            | NumberedBody::Cancel(one) => std::slice::from_ref(one),
+            NumberedBody::Transfers(all) | NumberedBody::Post(all) => all,
         }
     }
 
@@ -64,11 +65,11 @@ impl Body {
     /// `now`, the time of the payer's shard.
     pub(crate) fn intent(&self, now: ShardTime) -> Intent<Deadline> {
         match self {
-            Body::Transfer(_) | Body::Transfers(_) => Intent::Pay,
-            Body::Hold { ttl, .. } => Intent::Hold(Deadline(now + ttl.0)),
-            Body::Post(_) => Intent::Post,
-            Body::Void(_) => Intent::Void,
-            Body::Cancel(_) => Intent::Cancel,
+            NumberedBody::Transfer(_) | NumberedBody::Transfers(_) => Intent::Pay,
+            NumberedBody::Hold { ttl, .. } => Intent::Hold(Deadline(now + ttl.0)),
+            NumberedBody::Post(_) => Intent::Post,
+            NumberedBody::Void(_) => Intent::Void,
+            NumberedBody::Cancel(_) => Intent::Cancel,
         }
     }
 
@@ -76,12 +77,16 @@ impl Body {
     fn route(&self, topology: &Topology) -> Result<Participants, Reason> {
         let alone = |shard| Participants::of(&[shard]);
         match self {
-            Body::Transfer(one) => validate(topology, one).map(|(from, to)| Participants::pair(from, to)),
-            Body::Transfers(all) | Body::Post(all) => {
+            NumberedBody::Transfer(one) => {
+                validate(topology, one).map(|(from, to)| Participants::pair(from, to))
+            }
+            NumberedBody::Transfers(all) | NumberedBody::Post(all) => {
                 Ok(Participants::of(&transaction::participants(topology, all)?))
             }
-            Body::Hold { transfer, .. } => validate(topology, transfer).map(|(payer, _)| alone(payer)),
-            Body::Void(transfer) | Body::Cancel(transfer) => {
+            NumberedBody::Hold { transfer, .. } => {
+                validate(topology, transfer).map(|(payer, _)| alone(payer))
+            }
+            NumberedBody::Void(transfer) | NumberedBody::Cancel(transfer) => {
                 topology.placement().home_of(transfer.from).map(alone).ok_or(Reason::UnknownAccount)
             }
         }
@@ -90,17 +95,17 @@ impl Body {
 
 /// The identity that a client gives a transaction, so that it can submit it again.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-enum Chosen {
+enum ClientIdentity {
     Nothing,
     Id(TxnId),
-    Key(Box<Key>),
+    Key(Box<IdempotencyKey>),
 }
 
 /// A valid transaction of numbered accounts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NumberedTxn {
-    body: Body,
-    chosen: Chosen,
+    body: NumberedBody,
+    client_identity: ClientIdentity,
     participants: Participants,
 }
 
@@ -111,12 +116,16 @@ impl NumberedTxn {
         id: Option<TxnId>,
         transfer: Transfer,
     ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::without_key(topology, id, Body::Transfer(transfer))
+        NumberedTxn::without_key(topology, id, NumberedBody::Transfer(transfer))
     }
 
     /// Wraps a transfer without a client-chosen id or a key that is already known to be valid.
     pub(crate) fn plain(transfer: Transfer, participants: Participants) -> NumberedTxn {
-        NumberedTxn { body: Body::Transfer(transfer), chosen: Chosen::Nothing, participants }
+        NumberedTxn {
+            body: NumberedBody::Transfer(transfer),
+            client_identity: ClientIdentity::Nothing,
+            participants,
+        }
     }
 
     /// Validates one or more transfers that take effect atomically. `id` is their client-chosen id,
@@ -126,12 +135,20 @@ impl NumberedTxn {
         id: Option<TxnId>,
         all: Transfers,
     ) -> Result<NumberedTxn, Reason> {
-        NumberedTxn::without_key(topology, id, Body::new(all, Intent::Pay))
+        NumberedTxn::without_key(topology, id, NumberedBody::new(all, Intent::Pay))
     }
 
-    fn without_key(topology: &Topology, id: Option<TxnId>, body: Body) -> Result<NumberedTxn, Reason> {
+    fn without_key(
+        topology: &Topology,
+        id: Option<TxnId>,
+        body: NumberedBody,
+    ) -> Result<NumberedTxn, Reason> {
         let participants = body.route(topology)?;
-        Ok(NumberedTxn { body, chosen: id.map_or(Chosen::Nothing, Chosen::Id), participants })
+        Ok(NumberedTxn {
+            body,
+            client_identity: id.map_or(ClientIdentity::Nothing, ClientIdentity::Id),
+            participants,
+        })
     }
 
     /// Validates a transaction with an idempotency key. Only such a transaction may concern a
@@ -144,17 +161,17 @@ impl NumberedTxn {
         transfers: Transfers,
         intent: Intent,
     ) -> Result<NumberedTxn, Reason> {
-        let body = Body::new(transfers, intent);
+        let body = NumberedBody::new(transfers, intent);
         let participants = body.route(topology)?;
-        let key = Key::new(topology, owner, key, body.transfers());
-        Ok(NumberedTxn { body, chosen: Chosen::Key(Box::new(key)), participants })
+        let key = IdempotencyKey::new(topology, owner, key, body.transfers());
+        Ok(NumberedTxn { body, client_identity: ClientIdentity::Key(Box::new(key)), participants })
     }
 
     /// Builds the request that asks whether the transaction's key is used. Returns `None` if it has
     /// no key.
-    pub(crate) fn key_question(&self, request: u64) -> Option<message::Request> {
-        let ends_reservation = matches!(self.body, Body::Post(_) | Body::Void(_));
-        Some(message::Request::Key { request, key: self.key()?.hashed(), ends_reservation })
+    pub(crate) fn key_request(&self, request: u64) -> Option<message::ShardRequest> {
+        let ends_reservation = matches!(self.body, NumberedBody::Post(_) | NumberedBody::Void(_));
+        Some(message::ShardRequest::Key { request, key: self.key()?.hashed(), ends_reservation })
     }
 
     /// The numbered accounts that have to exist.
@@ -167,20 +184,20 @@ impl NumberedTxn {
         self.client_id().map(|_| Fingerprint::of(self.body.transfers()))
     }
 
-    pub(crate) fn key(&self) -> Option<&Key> {
-        if let Chosen::Key(key) = &self.chosen { Some(key) } else { None }
+    pub(crate) fn key(&self) -> Option<&IdempotencyKey> {
+        if let ClientIdentity::Key(key) = &self.client_identity { Some(key) } else { None }
     }
 
     /// The key, whose state changes from attempt to attempt, and the body of the transaction.
-    pub(crate) fn key_mut(&mut self) -> Option<(&mut Key, &Body)> {
-        if let Chosen::Key(key) = &mut self.chosen { Some((key, &self.body)) } else { None }
+    pub(crate) fn key_mut(&mut self) -> Option<(&mut IdempotencyKey, &NumberedBody)> {
+        if let ClientIdentity::Key(key) = &mut self.client_identity { Some((key, &self.body)) } else { None }
     }
 
     /// The transfer, if this transaction is *plain*: a single transfer with neither a client-chosen
     /// id nor an idempotency key.
     pub(crate) fn as_plain(&self) -> Option<Transfer> {
-        match (&self.body, &self.chosen) {
-            (Body::Transfer(transfer), Chosen::Nothing) => Some(*transfer),
+        match (&self.body, &self.client_identity) {
+            (NumberedBody::Transfer(transfer), ClientIdentity::Nothing) => Some(*transfer),
             _ => None,
         }
     }
@@ -189,15 +206,15 @@ impl NumberedTxn {
     pub(super) fn put(&self, topology: &Topology, id: TxnId, shard: ShardId, out: &mut Vec<u8>) {
         let shards = &self.participants[..];
         let fingerprint = self.fingerprint();
-        let key = self.key().filter(|key| key.home() == shard).map(Key::encoded);
+        let key = self.key().filter(|key| key.home() == shard).map(IdempotencyKey::encoded);
         match (&self.body, fingerprint, shards) {
-            (Body::Transfer(one), Some(_), &[a, b]) => {
-                command::with_client_id::put_prepare(out, Range::one(id), [a, b], &[*one]);
+            (NumberedBody::Transfer(one), Some(_), &[a, b]) => {
+                command::with_client_id::put_prepare(out, TxnRange::one(id), [a, b], &[*one]);
             }
-            (Body::Transfer(one), Some(_), _) => {
-                command::with_client_id::put_transfers(out, Range::one(id), &[*one])
+            (NumberedBody::Transfer(one), Some(_), _) => {
+                command::with_client_id::put_transfers(out, TxnRange::one(id), &[*one])
             }
-            (Body::Transfers(all) | Body::Post(all), ..) => {
+            (NumberedBody::Transfers(all) | NumberedBody::Post(all), ..) => {
                 let is_own = |account| topology.placement().home_of(account) == Some(shard);
                 let own: Vec<_> = all.iter().copied().filter(|t| is_own(t.from) || is_own(t.to)).collect();
                 command::put_transaction(out, id, shards, &own, fingerprint, key);
@@ -212,11 +229,11 @@ impl Transaction for NumberedTxn {
         &self.participants
     }
 
-    fn identity(&self) -> Identity {
-        match &self.chosen {
-            Chosen::Nothing => Identity::Anonymous,
-            Chosen::Id(id) => Identity::ClientId(*id),
-            Chosen::Key(key) => Identity::Key(key.home()),
+    fn identity(&self) -> RetryIdentity {
+        match &self.client_identity {
+            ClientIdentity::Nothing => RetryIdentity::Anonymous,
+            ClientIdentity::Id(id) => RetryIdentity::ClientId(*id),
+            ClientIdentity::Key(key) => RetryIdentity::Key(key.home()),
         }
     }
 
@@ -225,11 +242,11 @@ impl Transaction for NumberedTxn {
     }
 }
 
-impl Readiness for NumberedTxn {
+impl TxnReadiness for NumberedTxn {
     fn needs(&self) -> Option<Needs> {
-        Some(Needs::only(match (&self.body, &self.chosen) {
-            (body, Chosen::Key(_)) => body.intent(0).feature(body.transfers().len()),
-            (Body::Transfer(_), _) => return None,
+        Some(Needs::only(match (&self.body, &self.client_identity) {
+            (body, ClientIdentity::Key(_)) => body.intent(0).feature(body.transfers().len()),
+            (NumberedBody::Transfer(_), _) => return None,
             _ => Feature::Transactions,
         }))
     }
@@ -238,7 +255,7 @@ impl Readiness for NumberedTxn {
         Feature::KeyReads
     }
 
-    fn accepted(&mut self, links: &Links) {
+    fn accepted(&mut self, links: &ShardLinks) {
         if let Some((key, _)) = self.key_mut() {
             key.accepted(links);
         }
@@ -248,21 +265,21 @@ impl Readiness for NumberedTxn {
         &mut self,
         now: Time,
         since: Time,
-        links: &mut Links,
+        links: &mut ShardLinks,
         timeouts: &Timeouts,
         limits: &Limits,
         out: &mut Output,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), NotAdmitted> {
         keyed::await_clock(now, self, since, links, timeouts, limits, out)
     }
 
-    fn next_question(&self, links: &Links) -> Option<Time> {
+    fn next_request_at(&self, links: &ShardLinks) -> Option<Time> {
         keyed::next_clock_request(self.key()?, links)
     }
 
-    fn retried(&mut self, reason: Option<Retry>) {
+    fn retried(&mut self, reason: Option<RetryReason>) {
         if let Some((key, _)) = self.key_mut() {
-            key.refused(reason == Some(Retry::NoRoomForKey));
+            key.refused(reason == Some(RetryReason::NoCapacityForKey));
         }
     }
 
@@ -272,15 +289,15 @@ impl Readiness for NumberedTxn {
 
     /// The TTL of a reservation starts when it is sent. It must not wait at a gate, which opens at
     /// an unknown time.
-    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &Links, limits: &Limits) -> bool {
+    fn may_send_ahead(&self, now: Time, has_gate: bool, links: &ShardLinks, limits: &Limits) -> bool {
         let home = &links[self.participants[0].index()];
         !self.has_deadline() || !has_gate && keyed::exact_clock(now, home, limits).is_some()
     }
 
-    fn send_ahead(&mut self, now: Time, links: &Links, limits: &Limits) {
+    fn send_ahead(&mut self, now: Time, links: &ShardLinks, limits: &Limits) {
         if self.has_deadline() {
             let clock = keyed::exact_clock(now, &links[self.participants[0].index()], limits);
-            self.restart_ttl(clock.map(|clock| clock.shows(now)));
+            self.restart_ttl(clock.map(|clock| clock.estimate(now)));
         }
     }
 }

@@ -8,15 +8,15 @@
 
 use smallvec::SmallVec;
 
-use crate::bank::command::{Guard, GuardBlock, Range};
-use crate::bank::{Note, Status};
+use crate::bank::command::{Guard, GuardBlock, TxnRange};
+use crate::bank::{TxnStatus, VoteNote};
 use crate::base::types::ShardId;
-use crate::two_phase::group::Group;
-use crate::two_phase::groups::Groups;
-use crate::two_phase::links::Links;
+use crate::two_phase::group::TxnGroup;
+use crate::two_phase::groups::TxnGroups;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
 use crate::two_phase::order::Reason;
-use crate::two_phase::transaction::Block;
+use crate::two_phase::transaction::TxnBlock;
 
 /// The maximum number of participants of a guarded transaction.
 pub(super) const MAX_PARTICIPANTS: usize = u32::BITS as usize;
@@ -30,12 +30,12 @@ struct Edge {
     distance: u16,
     /// A bit for each participant that checks this dependency, by its position in the group's
     /// participants.
-    parts: u32,
+    checked_by: u32,
 }
 
 /// A predecessor that keeps the gate shut.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Awaited {
+struct AwaitedPredecessor {
     /// The index of the dependency in `Guards::edges`.
     edge: usize,
     group: u64,
@@ -50,13 +50,13 @@ pub(crate) struct Guards {
     needs_success: bool,
     edges: Vec<Edge>,
     gate: Option<ShardId>,
-    awaited: SmallVec<[Awaited; 2]>,
+    awaited: SmallVec<[AwaitedPredecessor; 2]>,
     /// For each participant, the lowest sequence number whose vote it has to keep for these guards.
     first_needed: SmallVec<[u64; 2]>,
 }
 
 impl Guards {
-    pub(super) fn new(group: &Group, gate: Option<ShardId>, needs_success: bool) -> Guards {
+    pub(super) fn new(group: &TxnGroup, gate: Option<ShardId>, needs_success: bool) -> Guards {
         let first_needed = SmallVec::from_elem(group.range.first, group.participants.len());
         Guards { needs_success, edges: Vec::new(), gate, awaited: SmallVec::new(), first_needed }
     }
@@ -65,27 +65,28 @@ impl Guards {
     /// `earlier_group`. The calls must come in the order of `seq`.
     pub(super) fn add(
         &mut self,
-        group: &Group,
+        group: &TxnGroup,
         seq: u64,
         earlier_group: u64,
         earlier_seq: u64,
-        groups: &Groups,
+        groups: &TxnGroups,
     ) {
-        let mut parts = u32::MAX;
+        let mut checked_by = u32::MAX;
         if earlier_seq < group.range.first {
             let earlier = &groups[&earlier_group];
-            parts = 0;
-            for (part, shard) in group.participants.iter().enumerate() {
+            checked_by = 0;
+            for (participant_index, shard) in group.participants.iter().enumerate() {
                 if earlier.participants.contains(shard) {
-                    parts |= 1 << part;
-                    self.first_needed[part] = self.first_needed[part].min(earlier.range.first);
+                    checked_by |= 1 << participant_index;
+                    self.first_needed[participant_index] =
+                        self.first_needed[participant_index].min(earlier.range.first);
                 }
             }
-            let has_foreign_votes = earlier.participants.len() > parts.count_ones() as usize;
+            let has_foreign_votes = earlier.participants.len() > checked_by.count_ones() as usize;
             assert!(self.gate.is_some() || !has_foreign_votes, "O3: only a gate checks foreign votes");
             if self.gate.is_some() {
                 let index = (earlier_seq - earlier.range.first) as usize;
-                self.awaited.push(Awaited {
+                self.awaited.push(AwaitedPredecessor {
                     edge: self.edges.len(),
                     group: earlier_group,
                     index,
@@ -96,7 +97,7 @@ impl Guards {
         // Wherever a shard checks the guard, the session's window keeps the distance within a
         // `u16`.
         let distance = u16::try_from(seq - earlier_seq).unwrap_or(0);
-        self.edges.push(Edge { index: (seq - group.range.first) as u16, distance, parts });
+        self.edges.push(Edge { index: (seq - group.range.first) as u16, distance, checked_by });
     }
 
     /// The participant that must not get the group yet.
@@ -106,8 +107,8 @@ impl Guards {
 
     /// The sequence number that the low-water mark of the participant at `participant_index` must
     /// not pass.
-    pub(in crate::two_phase) fn first_needed(&self, part: usize) -> u64 {
-        self.first_needed[part]
+    pub(in crate::two_phase) fn first_needed(&self, participant_index: usize) -> u64 {
+        self.first_needed[participant_index]
     }
 
     /// An upper bound for the size of the block of guards.
@@ -117,8 +118,14 @@ impl Guards {
 
     /// Appends the block of guards for one participant. The stamps of its votes have to exceed
     /// `not_before`, in nanoseconds.
-    pub(in crate::two_phase) fn put(&self, range: Range, part: usize, not_before: u64, out: &mut Vec<u8>) {
-        let own = self.edges.iter().filter(|edge| edge.parts & (1 << part) != 0);
+    pub(in crate::two_phase) fn put(
+        &self,
+        range: TxnRange,
+        participant_index: usize,
+        not_before: u64,
+        out: &mut Vec<u8>,
+    ) {
+        let own = self.edges.iter().filter(|edge| edge.checked_by & (1 << participant_index) != 0);
         let guards: SmallVec<[Guard; 8]> = own.map(|edge| Guard::new(edge.index, edge.distance)).collect();
         GuardBlock {
             range,
@@ -133,7 +140,13 @@ impl Guards {
     /// Returns whether the foreign votes on a predecessor are firm, or `None` while the gate has to
     /// wait. `own` are the participants of the guarded group. Also raises the gate's time beyond
     /// the stamps of all earlier transactions.
-    fn check(&self, awaited: Awaited, own: &[ShardId], groups: &Groups, links: &mut Links) -> Option<bool> {
+    fn check(
+        &self,
+        awaited: AwaitedPredecessor,
+        own: &[ShardId],
+        groups: &TxnGroups,
+        links: &mut ShardLinks,
+    ) -> Option<bool> {
         let Some(earlier) = groups.get(&awaited.group).filter(|earlier| !earlier.fencing) else {
             return Some(!awaited.has_foreign_votes);
         };
@@ -144,13 +157,13 @@ impl Guards {
             earlier.participants.iter().zip(&earlier.votes).filter(|(shard, _)| !own.contains(shard));
         let mut are_firm = true;
         let mut latest =
-            earlier.votes_on(awaited.index).commit_time().and_then(Note::nanos).unwrap_or_default();
+            earlier.votes_on(awaited.index).commit_time().and_then(VoteNote::nanos).unwrap_or_default();
         for (shard, votes) in foreign {
             let vote = votes.as_ref()?[awaited.index];
             are_firm &= vote.is_firm(self.needs_success);
             // A refusal or a duplicate has no new stamp, and so hides the stamps of its own
             // predecessors.
-            if earlier.contents.has_notes() && !matches!(vote, Status::Yes | Status::YesCommitted) {
+            if earlier.contents.has_notes() && !matches!(vote, TxnStatus::Yes | TxnStatus::YesCommitted) {
                 let link = &links[shard.index()];
                 if are_firm && link.owes_votes_before(awaited.group) {
                     return None;
@@ -164,15 +177,16 @@ impl Guards {
     }
 }
 
-impl Group {
+impl TxnGroup {
     /// The participant that must not be asked for its votes yet (O3).
     pub(crate) fn shut_gate(&self) -> Option<ShardId> {
         self.guards.as_ref()?.shut_gate()
     }
 
     /// Whether a failed guard may have caused `vote`. The shard has then checked no account or key.
-    pub(crate) fn may_be_put_off(&self, vote: Status) -> bool {
-        self.guards.is_some() && matches!(vote, Status::Contended | Status::Aborted(Reason::LockContention))
+    pub(crate) fn may_be_put_off(&self, vote: TxnStatus) -> bool {
+        self.guards.is_some()
+            && matches!(vote, TxnStatus::Contended | TxnStatus::Aborted(Reason::LockContention))
     }
 
     /// Appends the block of guards for a participant, if it needs one. Returns the number of
@@ -180,7 +194,7 @@ impl Group {
     pub(crate) fn put_guards(&self, link: &ShardLink, out: &mut Vec<u8>) -> usize {
         let not_before = link.latest_stamp.0;
         match &self.guards {
-            Some(guards) => guards.put(self.range, self.index(link.shard), not_before, out),
+            Some(guards) => guards.put(self.range, self.position_of(link.shard), not_before, out),
             // O3: the outcome of a predecessor would raise the time, but a request can get lost.
             None if self.may_raise_time() && link.may_lag() => {
                 GuardBlock {
@@ -217,7 +231,7 @@ impl Group {
         let time_of = |i: usize| {
             if commits[i] { self.votes_on(i).commit_time() } else { self.votes_on(i).first_time() }
         };
-        (0..commits.len()).filter_map(time_of).filter_map(Note::nanos).max()
+        (0..commits.len()).filter_map(time_of).filter_map(VoteNote::nanos).max()
     }
 }
 
@@ -234,9 +248,9 @@ impl Gates {
     }
 
     /// Opens the gates whose foreign votes have arrived.
-    pub(super) fn open(&mut self, groups: &mut Groups, links: &mut Links) {
-        let room = Vec::with_capacity(self.0.len());
-        for (id, earlier) in std::mem::replace(&mut self.0, room) {
+    pub(super) fn open(&mut self, groups: &mut TxnGroups, links: &mut ShardLinks) {
+        let still_shut = Vec::with_capacity(self.0.len());
+        for (id, earlier) in std::mem::replace(&mut self.0, still_shut) {
             // Most groups of a long chain only wait for other gates.
             if earlier.iter().all(|earlier| self.0.binary_search_by_key(earlier, |(id, _)| *id).is_ok()) {
                 self.0.push((id, earlier));
@@ -250,7 +264,7 @@ impl Gates {
 /// Checks the foreign votes that have arrived for the group `id`, and returns its guards. Returns
 /// `None` if the group is gone or fenced. The gate has to vote in any case, so if a foreign vote is
 /// not firm, the gate gets a guard that always fails.
-fn check_votes<'a>(id: u64, groups: &'a mut Groups, links: &mut Links) -> Option<&'a Guards> {
+fn check_votes<'a>(id: u64, groups: &'a mut TxnGroups, links: &mut ShardLinks) -> Option<&'a Guards> {
     let mut guards = groups.get_mut(&id).filter(|group| !group.fencing)?.guards.take()?;
     let own = &groups[&id].participants;
     for awaited in std::mem::take(&mut guards.awaited) {
@@ -258,7 +272,7 @@ fn check_votes<'a>(id: u64, groups: &'a mut Groups, links: &mut Links) -> Option
             None => guards.awaited.push(awaited),
             Some(false) => {
                 let edge = &mut guards.edges[awaited.edge];
-                *edge = Edge { distance: 0, parts: u32::MAX, ..*edge };
+                *edge = Edge { distance: 0, checked_by: u32::MAX, ..*edge };
             }
             Some(true) => {}
         }

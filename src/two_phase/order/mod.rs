@@ -16,25 +16,25 @@ mod send_ahead;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::bank::{KeyAnswer, Status};
+use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::hash::DenseMap;
 use crate::base::types::Reason;
-use crate::two_phase::group::{Group, Told};
-use crate::two_phase::groups::Groups;
-use crate::two_phase::io::{Answer, Event, Output, PipelineId};
-use crate::two_phase::links::Links;
+use crate::two_phase::group::{AnswerState, TxnGroup};
+use crate::two_phase::groups::TxnGroups;
+use crate::two_phase::io::{CoordinatorEvent, OpAnswer, Output, PipelineId};
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::op::{Op, Outcome};
 use crate::two_phase::transaction::Transaction;
 use guards::Gates;
-use pipeline::{Pipeline, State};
+use pipeline::{OpState, Pipeline};
 
 pub(super) use guards::Guards;
-pub(super) use pipeline::Held;
-pub(super) use send_ahead::Sender;
+pub(super) use pipeline::HeldOp;
+pub(super) use send_ahead::SendContext;
 
 /// The position of an operation in a pipeline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Place {
+pub(crate) struct PipelinePosition {
     pipeline: u64,
     number: u64,
 }
@@ -43,9 +43,9 @@ pub(crate) struct Place {
 #[derive(Clone, Default, Debug)]
 struct Agenda {
     /// Operations that do not have to wait for any predecessor.
-    free: VecDeque<Place>,
+    unblocked: VecDeque<PipelinePosition>,
     /// Operations that may be ready to be sent ahead.
-    candidates: VecDeque<Place>,
+    candidates: VecDeque<PipelinePosition>,
 }
 
 /// All pipelines that have unfinished operations.
@@ -53,14 +53,14 @@ struct Agenda {
 pub(super) struct Pipelines {
     all: BTreeMap<u64, Pipeline>,
     /// The positions of the unanswered operations, by tag.
-    places: DenseMap<u64, Place>,
+    positions: DenseMap<u64, PipelinePosition>,
     agenda: Agenda,
     gates: Gates,
     /// The number of reserved positions, whose operations the caller runs itself.
     reserved: usize,
     /// Whether a vote has shown that locks are exclusive, so that a transaction would only meet the
     /// lock of its predecessor.
-    locks_exclude: bool,
+    are_locks_exclusive: bool,
     /// A hash of the times of all turns, which no client can guess. It salts the tables of accounts
     /// in new pipelines.
     salt: u64,
@@ -72,8 +72,8 @@ impl Pipelines {
     }
 
     /// Whether [`Pipelines::next_unblocked`] may have something to do.
-    pub(super) fn has_free(&self) -> bool {
-        !self.agenda.free.is_empty()
+    pub(super) fn has_unblocked(&self) -> bool {
+        !self.agenda.unblocked.is_empty()
     }
 
     /// The number of operations that wait for their predecessors.
@@ -87,8 +87,10 @@ impl Pipelines {
     }
 
     /// Whether the operation `tag` has unanswered predecessors.
-    pub(super) fn is_behind(&self, tag: u64) -> bool {
-        self.places.get(&tag).is_some_and(|place| self.all[&place.pipeline][place.number].awaited > 0)
+    pub(super) fn has_unanswered_predecessors(&self, tag: u64) -> bool {
+        self.positions
+            .get(&tag)
+            .is_some_and(|position| self.all[&position.pipeline][position.number].awaited > 0)
     }
 
     /// Adds an operation. Returns `true` if it may start. Otherwise the caller must either pass it
@@ -96,70 +98,70 @@ impl Pipelines {
     /// coordinator's next request.
     pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op, first_probe: u64) -> bool {
         let pipeline = self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt));
-        let place = pipeline.push(tag, op, first_probe);
-        self.places.insert(tag, place);
-        pipeline[place.number].state == State::Started
+        let position = pipeline.push(tag, op, first_probe);
+        self.positions.insert(tag, position);
+        pipeline[position.number].state == OpState::Started
     }
 
     /// Whether the operation `tag` has yet to be passed to [`Pipelines::hold`].
     pub(super) fn is_arriving(&self, tag: u64) -> bool {
-        self.places
+        self.positions
             .get(&tag)
-            .is_some_and(|place| self.all[&place.pipeline][place.number].state == State::Arriving)
+            .is_some_and(|position| self.all[&position.pipeline][position.number].state == OpState::Arriving)
     }
 
     /// Stores an operation until it may start or be sent ahead.
-    pub(super) fn hold(&mut self, tag: u64, held: Held) {
-        let place = self.places[&tag];
-        pipeline_at(&mut self.all, place).hold(place.number, held, &mut self.agenda);
+    pub(super) fn hold(&mut self, tag: u64, held: HeldOp) {
+        let position = self.positions[&tag];
+        pipeline_at(&mut self.all, position).hold(position.number, held, &mut self.agenda);
     }
 
     /// Reserves a position for an operation that the caller runs itself.
-    pub(super) fn reserve(&mut self, id: PipelineId, op: &Op) -> Place {
+    pub(super) fn reserve(&mut self, id: PipelineId, op: &Op) -> PipelinePosition {
         self.reserved += 1;
         self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt)).push(0, op, 0)
     }
 
-    pub(super) fn stop(&mut self, place: Place) {
-        pipeline_at(&mut self.all, place).stop(&mut self.agenda);
+    pub(super) fn stop(&mut self, position: PipelinePosition) {
+        pipeline_at(&mut self.all, position).stop(&mut self.agenda);
     }
 
     /// Ends a reserved operation.
-    pub(super) fn release(&mut self, place: Place) {
+    pub(super) fn release(&mut self, position: PipelinePosition) {
         self.reserved -= 1;
-        self.end(place);
+        self.end(position);
     }
 
     /// Ends an operation, so that its successors can continue.
-    fn end(&mut self, place: Place) {
-        let pipeline = pipeline_at(&mut self.all, place);
-        pipeline.end(place.number, &mut self.agenda);
+    fn end(&mut self, position: PipelinePosition) {
+        let pipeline = pipeline_at(&mut self.all, position);
+        pipeline.end(position.number, &mut self.agenda);
         if pipeline.is_empty() {
-            self.all.remove(&place.pipeline);
-            self.locks_exclude &= !self.all.is_empty();
+            self.all.remove(&position.pipeline);
+            self.are_locks_exclusive &= !self.all.is_empty();
         }
     }
 
     /// Ends the operations that `answers` belong to. The first answer ends an operation, even if it
     /// is *unknown*.
-    pub(super) fn answered(&mut self, answers: &mut [Answer]) {
-        if self.places.is_empty() {
+    pub(super) fn answered(&mut self, answers: &mut [OpAnswer]) {
+        if self.positions.is_empty() {
             return;
         }
-        for Answer { tag, outcome, .. } in answers {
-            let Some(place) = self.places.remove(tag) else { continue };
-            pipeline_at(&mut self.all, place).judge(place.number, outcome, &mut self.agenda);
-            self.end(place);
+        for OpAnswer { tag, outcome, .. } in answers {
+            let Some(position) = self.positions.remove(tag) else { continue };
+            pipeline_at(&mut self.all, position).check_outcome(position.number, outcome, &mut self.agenda);
+            self.end(position);
         }
     }
 
     /// Removes and returns the next operation whose predecessors are all answered, with its tag.
     /// Operations of stopped pipelines are answered with `Skipped` instead.
-    pub(super) fn next_free(&mut self, out: &mut Output) -> Option<(u64, Held)> {
+    pub(super) fn next_unblocked(&mut self, out: &mut Output) -> Option<(u64, HeldOp)> {
         loop {
-            let place = self.agenda.free.pop_front()?;
-            let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
-            let Some((tag, held)) = pipeline.start(place.number) else { continue };
+            let position = self.agenda.unblocked.pop_front()?;
+            let Some(pipeline) = self.all.get_mut(&position.pipeline) else { continue };
+            let Some((tag, held)) = pipeline.start(position.number) else { continue };
             if !pipeline.is_stopped() {
                 return Some((tag, held));
             }
@@ -169,30 +171,30 @@ impl Pipelines {
 
     /// See [`Pipeline::note_failed_wait`].
     pub(super) fn note_failed_wait(&mut self, tag: u64) {
-        if let Some(&place) = self.places.get(&tag) {
-            pipeline_at(&mut self.all, place).note_failed_wait(place.number);
+        if let Some(&position) = self.positions.get(&tag) {
+            pipeline_at(&mut self.all, position).note_failed_wait(position.number);
         }
     }
 
     /// See [`Pipeline::first_probe_of_failed_wait`].
     pub(super) fn first_probe_of_failed_wait(&self, tag: u64) -> Option<u64> {
-        let place = self.places.get(&tag)?;
-        self.all[&place.pipeline].first_probe_of_failed_wait(place.number)
+        let position = self.positions.get(&tag)?;
+        self.all[&position.pipeline].first_probe_of_failed_wait(position.number)
     }
 
     /// Records the ids of the pipelined transactions in all groups that were added after the group
     /// `after`.
-    pub(super) fn note_groups(&mut self, groups: &mut Groups, after: u64) {
-        if self.places.is_empty() {
+    pub(super) fn note_groups(&mut self, groups: &mut TxnGroups, after: u64) {
+        if self.positions.is_empty() {
             return;
         }
         for (id, group) in groups.after_mut(after).filter(|(_, group)| !group.has_client_id()) {
             for (seq, tag) in group.range.seqs().zip(&group.tags) {
-                let Some(place) = self.places.get(tag) else { continue };
+                let Some(position) = self.positions.get(tag) else { continue };
                 group.is_ordered = true;
-                let pipeline = pipeline_at(&mut self.all, *place);
-                pipeline.set_id(place.number, *id, seq);
-                pipeline.wake_successors(place.number, &mut self.agenda);
+                let pipeline = pipeline_at(&mut self.all, *position);
+                pipeline.set_id(position.number, *id, seq);
+                pipeline.wake_successors(position.number, &mut self.agenda);
             }
         }
     }
@@ -200,31 +202,32 @@ impl Pipelines {
     /// Processes a decided group in which some transactions have not committed. Guarded
     /// transactions with a transient NO return to their pipelines, and are marked as answered in
     /// this group. Duplicates of earlier requests are recorded.
-    pub(super) fn review(&mut self, group: &mut Group, out: &mut Output) {
+    pub(super) fn review(&mut self, group: &mut TxnGroup, out: &mut Output) {
         let mut transfers = 0;
         for i in 0..group.tags.len() {
-            let Some(place) = self.places.get(&group.tags[i]).copied() else { continue };
+            let Some(position) = self.positions.get(&group.tags[i]).copied() else { continue };
             let votes = || group.votes.iter().flatten().map(|votes| votes[i]);
-            if group.guards.is_some() && group.may_retry(i) && votes().any(Status::is_transient) {
-                self.locks_exclude |= votes().any(|vote| vote == Status::Aborted(Reason::LockContention));
+            if group.guards.is_some() && group.may_retry(i) && votes().any(TxnStatus::is_transient) {
+                self.are_locks_exclusive |=
+                    votes().any(|vote| vote == TxnStatus::Aborted(Reason::LockContention));
                 self.put_off(group, i);
                 transfers += 1;
             } else if group.votes_on(i).key_answer() == Some(KeyAnswer::Done) {
-                pipeline_at(&mut self.all, place).note_repeated(place.number);
+                pipeline_at(&mut self.all, position).note_repeated(position.number);
             }
         }
         if transfers > 0 {
-            out.events.push(Event::PutOff { transfers });
+            out.events.push(CoordinatorEvent::PutOff { transfers });
         }
     }
 
     /// Returns the guarded transaction `i`, whose attempt has definitely failed, to its pipeline,
     /// unless its client already has an answer.
-    pub(super) fn put_off(&mut self, group: &mut Group, i: usize) {
-        if group.told[i] == Told::Nothing {
-            group.told[i] = Told::Final;
-            let place = self.places[&group.tags[i]];
-            pipeline_at(&mut self.all, place).take_back(place.number, group.txn(i), &mut self.agenda);
+    pub(super) fn put_off(&mut self, group: &mut TxnGroup, i: usize) {
+        if group.answer_state[i] == AnswerState::Nothing {
+            group.answer_state[i] = AnswerState::Final;
+            let position = self.positions[&group.tags[i]];
+            pipeline_at(&mut self.all, position).take_back(position.number, group.txn(i), &mut self.agenda);
         }
     }
 
@@ -232,19 +235,19 @@ impl Pipelines {
     pub(super) fn give_up(&mut self, given_up: &BTreeSet<u64>, out: &mut Output) {
         for (tag, held) in self.all.values_mut().flat_map(|pipeline| pipeline.take_overdue(given_up)) {
             let outcome = match held {
-                Held::Txn(txn) => txn.unsent(Reason::NoQuorum),
-                Held::Op(op) => op.unsent(),
+                HeldOp::Txn(txn) => txn.unsent(Reason::NoQuorum),
+                HeldOp::Op(op) => op.unsent(),
             };
             out.answer(tag, outcome);
         }
     }
 
     /// Opens the gates whose votes have arrived (O3).
-    pub(super) fn open_gates(&mut self, groups: &mut Groups, links: &mut Links) {
+    pub(super) fn open_gates(&mut self, groups: &mut TxnGroups, links: &mut ShardLinks) {
         self.gates.open(groups, links);
     }
 }
 
-fn pipeline_at(all: &mut BTreeMap<u64, Pipeline>, place: Place) -> &mut Pipeline {
-    all.get_mut(&place.pipeline).expect("O1: a pipeline lasts until its operations have ended")
+fn pipeline_at(all: &mut BTreeMap<u64, Pipeline>, position: PipelinePosition) -> &mut Pipeline {
+    all.get_mut(&position.pipeline).expect("O1: a pipeline lasts until its operations have ended")
 }

@@ -8,11 +8,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Index;
 
 use super::predecessors::{LastUses, Numbers};
-use super::{Agenda, Place};
+use super::{Agenda, PipelinePosition};
 use crate::base::config::BucketMap;
-use crate::two_phase::admission::readiness::Readiness;
+use crate::two_phase::admission::readiness::TxnReadiness;
 use crate::two_phase::io::{PipelineId, PipelineMode};
-use crate::two_phase::kinds::Txn;
+use crate::two_phase::kinds::AnyTxn;
 use crate::two_phase::op::{Op, Outcome};
 
 /// The initial and maximum [budget](Pipeline::budget) of a pipeline.
@@ -20,14 +20,14 @@ const MAX_BUDGET: u32 = 8192;
 
 /// An operation that waits in its pipeline.
 #[derive(Clone, Debug)]
-pub(in crate::two_phase) enum Held {
+pub(in crate::two_phase) enum HeldOp {
     /// A transaction that the coordinator may retry, and therefore send ahead.
-    Txn(Txn),
+    Txn(AnyTxn),
     Op(Op),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum State {
+pub(super) enum OpState {
     /// The operation has predecessors, and has not been passed to [`Pipeline::hold`] yet.
     Arriving,
     /// The pipeline holds the operation until it may start or be sent ahead.
@@ -51,14 +51,14 @@ pub(super) enum State {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub(super) struct PipelineEntry {
     pub tag: u64,
-    pub state: State,
+    pub state: OpState,
     /// The number of predecessors that have not ended.
     pub awaited: u32,
     predecessors: Numbers,
     successors: Numbers,
-    held: Option<Held>,
+    held: Option<HeldOp>,
     /// The number of the first request after the operation arrived. Probes from this number on are
     /// recent enough for it.
     first_probe: u64,
@@ -70,7 +70,7 @@ pub(super) struct Entry {
 pub(super) struct Pipeline {
     id: PipelineId,
     /// The operations from the oldest one that has not ended. That one has the number `first`.
-    entries: VecDeque<Entry>,
+    entries: VecDeque<PipelineEntry>,
     first: u64,
     uses: LastUses,
     /// The number of entries whose operation is stored in `held`.
@@ -88,9 +88,9 @@ pub(super) struct Pipeline {
 }
 
 impl Index<u64> for Pipeline {
-    type Output = Entry;
+    type Output = PipelineEntry;
 
-    fn index(&self, number: u64) -> &Entry {
+    fn index(&self, number: u64) -> &PipelineEntry {
         &self.entries[(number - self.first) as usize]
     }
 }
@@ -145,37 +145,37 @@ impl Pipeline {
         self.first..self.first + self.entries.len() as u64
     }
 
-    fn state(&self, number: u64) -> State {
-        self.entries.get(number.wrapping_sub(self.first) as usize).map_or(State::Ended, |entry| entry.state)
+    fn state(&self, number: u64) -> OpState {
+        self.entries.get(number.wrapping_sub(self.first) as usize).map_or(OpState::Ended, |entry| entry.state)
     }
 
-    fn entry(&mut self, number: u64) -> &mut Entry {
+    fn entry(&mut self, number: u64) -> &mut PipelineEntry {
         &mut self.entries[(number - self.first) as usize]
     }
 
     /// The states of the operation's predecessors that have not ended.
-    pub(super) fn awaited(&self, number: u64) -> impl Iterator<Item = State> {
+    pub(super) fn awaited(&self, number: u64) -> impl Iterator<Item = OpState> {
         self[number]
             .predecessors
             .iter()
             .map(|earlier| self.state(*earlier))
-            .filter(|state| *state != State::Ended)
+            .filter(|state| *state != OpState::Ended)
     }
 
-    pub(super) fn push(&mut self, tag: u64, op: &Op, first_probe: u64) -> Place {
-        let open = self.numbers();
-        let number = open.end;
+    pub(super) fn push(&mut self, tag: u64, op: &Op, first_probe: u64) -> PipelinePosition {
+        let unfinished = self.numbers();
+        let number = unfinished.end;
         let mut predecessors = match self.id.mode {
-            PipelineMode::UntilRefused => self.uses.add_in_sequence(op, open),
-            _ => self.uses.add(op, open),
+            PipelineMode::UntilRefused => self.uses.add_in_sequence(op, unfinished),
+            _ => self.uses.add(op, unfinished),
         };
-        predecessors.retain(|earlier| self.state(*earlier) != State::Ended);
+        predecessors.retain(|earlier| self.state(*earlier) != OpState::Ended);
         for earlier in &predecessors {
             self.entry(*earlier).successors.push(number);
         }
-        self.entries.push_back(Entry {
+        self.entries.push_back(PipelineEntry {
             tag,
-            state: if predecessors.is_empty() { State::Started } else { State::Arriving },
+            state: if predecessors.is_empty() { OpState::Started } else { OpState::Arriving },
             awaited: predecessors.len() as u32,
             predecessors,
             successors: Numbers::new(),
@@ -184,36 +184,36 @@ impl Pipeline {
             is_guarded: false,
             is_repeated: false,
         });
-        Place { pipeline: self.id.number, number }
+        PipelinePosition { pipeline: self.id.number, number }
     }
 
-    pub(super) fn hold(&mut self, number: u64, held: Held, agenda: &mut Agenda) {
-        self.store(number, held, State::Waiting);
+    pub(super) fn hold(&mut self, number: u64, held: HeldOp, agenda: &mut Agenda) {
+        self.store(number, held, OpState::Waiting);
         self.wake(number, agenda);
     }
 
-    fn store(&mut self, number: u64, held: Held, state: State) {
+    fn store(&mut self, number: u64, held: HeldOp, state: OpState) {
         self.waiting += 1;
         let entry = self.entry(number);
         entry.held = Some(held);
         entry.state = state;
     }
 
-    fn take(&mut self, number: u64, state: State) -> (u64, Held) {
+    fn take(&mut self, number: u64, state: OpState) -> (u64, HeldOp) {
         self.waiting -= 1;
         let entry = self.entry(number);
         entry.state = state;
         (entry.tag, entry.held.take().expect("O1: an operation starts once"))
     }
 
-    fn is_free(&self, number: u64) -> bool {
-        self.state(number) == State::Waiting && (self[number].awaited == 0 || self.is_stopped)
+    fn is_unblocked(&self, number: u64) -> bool {
+        self.state(number) == OpState::Waiting && (self[number].awaited == 0 || self.is_stopped)
     }
 
     fn wake(&self, number: u64, agenda: &mut Agenda) {
-        if self.state(number) == State::Waiting {
-            let list = if self.is_free(number) { &mut agenda.free } else { &mut agenda.candidates };
-            list.push_back(Place { pipeline: self.id.number, number });
+        if self.state(number) == OpState::Waiting {
+            let list = if self.is_unblocked(number) { &mut agenda.unblocked } else { &mut agenda.candidates };
+            list.push_back(PipelinePosition { pipeline: self.id.number, number });
         }
     }
 
@@ -224,18 +224,18 @@ impl Pipeline {
     }
 
     /// Removes and returns an operation and its tag, if it does not have to wait any longer.
-    pub(super) fn start(&mut self, number: u64) -> Option<(u64, Held)> {
-        if !self.is_free(number) {
+    pub(super) fn start(&mut self, number: u64) -> Option<(u64, HeldOp)> {
+        if !self.is_unblocked(number) {
             return None;
         }
-        Some(self.take(number, State::Started))
+        Some(self.take(number, OpState::Started))
     }
 
     /// Reroutes the transaction `number` according to `map`, if it is waiting (G6).
     pub(super) fn reroute(&mut self, number: u64, map: &BucketMap) {
         if !map.cuts().is_empty()
-            && self.state(number) == State::Waiting
-            && let Some(Held::Txn(txn)) = &mut self.entry(number).held
+            && self.state(number) == OpState::Waiting
+            && let Some(HeldOp::Txn(txn)) = &mut self.entry(number).held
         {
             txn.reroute(map);
         }
@@ -243,28 +243,28 @@ impl Pipeline {
 
     /// Returns the transaction `number` if it is waiting and the pipeline may send a transaction
     /// ahead.
-    pub(super) fn candidate(&self, number: u64) -> Option<&Txn> {
+    pub(super) fn candidate(&self, number: u64) -> Option<&AnyTxn> {
         let may_send = self.budget > 0 && self.put_off.is_empty() && !self.is_stopped;
-        if !may_send || self.state(number) != State::Waiting {
+        if !may_send || self.state(number) != OpState::Waiting {
             return None;
         }
-        if let Some(Held::Txn(txn)) = &self[number].held { Some(txn) } else { None }
+        if let Some(HeldOp::Txn(txn)) = &self[number].held { Some(txn) } else { None }
     }
 
     /// Removes a [candidate](Pipeline::candidate) to send it ahead in the batch with the index
     /// `batch`. Returns it with its tag.
-    pub(super) fn plan(&mut self, number: u64, batch: usize) -> (u64, Txn) {
+    pub(super) fn plan(&mut self, number: u64, batch: usize) -> (u64, AnyTxn) {
         self.budget -= 1;
         self.guarded += 1;
         self.entry(number).is_guarded = true;
-        let (tag, Held::Txn(txn)) = self.take(number, State::Planned(batch)) else {
+        let (tag, HeldOp::Txn(txn)) = self.take(number, OpState::Planned(batch)) else {
             unreachable!("candidates are transactions")
         };
         (tag, txn)
     }
 
     pub(super) fn set_id(&mut self, number: u64, group: u64, seq: u64) {
-        self.entry(number).state = State::Sent { group, seq };
+        self.entry(number).state = OpState::Sent { group, seq };
     }
 
     pub(super) fn note_repeated(&mut self, number: u64) {
@@ -272,8 +272,8 @@ impl Pipeline {
     }
 
     /// Returns a guarded transaction that was put off to its position.
-    pub(super) fn take_back(&mut self, number: u64, txn: Txn, agenda: &mut Agenda) {
-        self.store(number, Held::Txn(txn), State::PutOff);
+    pub(super) fn take_back(&mut self, number: u64, txn: AnyTxn, agenda: &mut Agenda) {
+        self.store(number, HeldOp::Txn(txn), OpState::PutOff);
         self.put_off.push(number);
         self.end_guarded(number, agenda);
     }
@@ -285,23 +285,23 @@ impl Pipeline {
             return;
         }
         for number in std::mem::take(&mut self.put_off) {
-            if self.state(number) == State::PutOff {
-                self.entry(number).state = State::Waiting;
+            if self.state(number) == OpState::PutOff {
+                self.entry(number).state = OpState::Waiting;
                 self.wake(number, agenda);
             }
         }
     }
 
     /// Removes and returns the waiting operations whose tags are in `given_up`.
-    pub(super) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, Held)> {
+    pub(super) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, HeldOp)> {
         let is_overdue = |number: &u64| self[*number].held.is_some() && given_up.contains(&self[*number].tag);
         let overdue: Vec<u64> = self.numbers().filter(is_overdue).collect();
-        overdue.into_iter().map(|number| self.take(number, State::Started)).collect()
+        overdue.into_iter().map(|number| self.take(number, OpState::Started)).collect()
     }
 
     /// In a mode that can stop, changes the outcome of a duplicate to [`Outcome::Repeated`], and
     /// stops the pipeline at a failure (O4).
-    pub(super) fn judge(&mut self, number: u64, outcome: &mut Outcome, agenda: &mut Agenda) {
+    pub(super) fn check_outcome(&mut self, number: u64, outcome: &mut Outcome, agenda: &mut Agenda) {
         match (self.id.mode, &*outcome) {
             (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}
             (_, Outcome::Stamped(stamp)) if self[number].is_repeated => *outcome = Outcome::Repeated(*stamp),
@@ -326,7 +326,7 @@ impl Pipeline {
             self.end_guarded(number, agenda);
         }
         self.budget = self.budget.max(1);
-        self.entry(number).state = State::Answered;
+        self.entry(number).state = OpState::Answered;
         let mut answered = Numbers::new();
         answered.push(number);
         while let Some(number) = answered.pop() {
@@ -334,17 +334,17 @@ impl Pipeline {
             if entry.awaited > 0 {
                 continue;
             }
-            entry.state = State::Ended;
+            entry.state = OpState::Ended;
             for later in std::mem::take(&mut entry.successors) {
                 let entry = self.entry(later);
                 entry.awaited -= 1;
                 match entry.state {
-                    State::Answered => answered.push(later),
+                    OpState::Answered => answered.push(later),
                     _ => self.wake(later, agenda),
                 }
             }
         }
-        while self.entries.pop_front_if(|entry| entry.state == State::Ended).is_some() {
+        while self.entries.pop_front_if(|entry| entry.state == OpState::Ended).is_some() {
             self.first += 1;
         }
     }

@@ -20,7 +20,7 @@ const MIN_ACCOUNTS: usize = 4096;
 
 /// The numbers of the last operations on one account. 0 means none.
 #[derive(Clone, Default, Debug)]
-struct Uses {
+struct AccountUses {
     write: u64,
     /// The last write in which the account's shard takes part. The shard of a reservation's payee
     /// takes no part in the reservation, so no guard in that shard could refer to it (O2).
@@ -33,7 +33,7 @@ struct Uses {
 pub(super) struct LastUses {
     /// The uses, by a hash of the account or the client-chosen id. Names with the same hash share a
     /// shard, so a collision only adds a predecessor.
-    accounts: DenseMap<u64, Uses>,
+    accounts: DenseMap<u64, AccountUses>,
     /// Keeps a client from choosing accounts that collide in the table.
     salt: u64,
     /// The size of the table when it was last pruned.
@@ -50,14 +50,14 @@ impl LastUses {
     /// Adds the operation with the number `unfinished.end`, and returns its predecessors.
     /// `unfinished` spans the operations of the pipeline from the oldest one that has not ended, so
     /// some of the predecessors may have ended.
-    pub(super) fn add(&mut self, op: &Op, open: Range<u64>) -> Numbers {
+    pub(super) fn add(&mut self, op: &Op, unfinished: Range<u64>) -> Numbers {
         if reads_everything(op) {
-            return self.add_barrier(open);
+            return self.add_barrier(unfinished);
         }
-        self.prune(open.start);
+        self.prune(unfinished.start);
         let mut earlier = Numbers::new();
         let mut follow = |number| {
-            if open.contains(&number) {
+            if unfinished.contains(&number) {
                 earlier.push(number);
             }
         };
@@ -72,18 +72,18 @@ impl LastUses {
                     follow(uses.voted);
                 }
                 if takes_part {
-                    uses.voted = open.end;
+                    uses.voted = unfinished.end;
                 }
-                uses.write = open.end;
+                uses.write = unfinished.end;
                 for read in uses.reads.drain(..) {
                     follow(read);
                 }
                 return;
             }
-            if uses.reads.get(uses.reads.len() / 2).is_some_and(|middle| *middle < open.start) {
-                uses.reads.retain(|read| *read >= open.start);
+            if uses.reads.get(uses.reads.len() / 2).is_some_and(|middle| *middle < unfinished.start) {
+                uses.reads.retain(|read| *read >= unfinished.start);
             }
-            uses.reads.push(open.end);
+            uses.reads.push(unfinished.end);
         });
         earlier.sort_unstable();
         earlier.dedup();
@@ -93,23 +93,23 @@ impl LastUses {
     /// Like [`LastUses::add`], for an operation that also follows the previous operation (O4). The
     /// previous operation alone is not enough, because it may not involve a shard in which the
     /// order of an account matters.
-    pub(super) fn add_in_sequence(&mut self, op: &Op, open: Range<u64>) -> Numbers {
-        let previous = open.clone().next_back();
-        let mut earlier = self.add(op, open);
+    pub(super) fn add_in_sequence(&mut self, op: &Op, unfinished: Range<u64>) -> Numbers {
+        let previous = unfinished.clone().next_back();
+        let mut earlier = self.add(op, unfinished);
         if earlier.last().copied() != previous {
             earlier.extend(previous);
         }
         earlier
     }
 
-    fn add_barrier(&mut self, open: Range<u64>) -> Numbers {
-        let previous = std::mem::replace(&mut self.barrier, open.end);
-        (previous.max(open.start)..open.end).collect()
+    fn add_barrier(&mut self, unfinished: Range<u64>) -> Numbers {
+        let previous = std::mem::replace(&mut self.barrier, unfinished.end);
+        (previous.max(unfinished.start)..unfinished.end).collect()
     }
 
-    fn prune(&mut self, first_open: u64) {
+    fn prune(&mut self, first_unfinished: u64) {
         if self.accounts.len() > 2 * self.pruned_len + MIN_ACCOUNTS {
-            self.accounts.retain(|_, uses| *uses.reads.last().unwrap_or(&uses.write) >= first_open);
+            self.accounts.retain(|_, uses| *uses.reads.last().unwrap_or(&uses.write) >= first_unfinished);
             self.pruned_len = self.accounts.len();
         }
     }

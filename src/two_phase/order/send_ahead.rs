@@ -7,20 +7,20 @@
 //! then takes the ordinary path through admission.
 
 use super::guards::{Guards, MAX_PARTICIPANTS};
-use super::pipeline::{Pipeline, State};
-use super::{Pipelines, Place, pipeline_at};
+use super::pipeline::{OpState, Pipeline};
+use super::{PipelinePosition, Pipelines, pipeline_at};
 use crate::bank::command::{self, GuardBlock};
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts, Topology};
 use crate::base::types::{Session, ShardId, Time};
 use crate::two_phase::admission::level_gate;
-use crate::two_phase::admission::readiness::{Needs, Readiness};
-use crate::two_phase::group::Group;
-use crate::two_phase::groups::Groups;
+use crate::two_phase::admission::readiness::{Needs, TxnReadiness};
+use crate::two_phase::group::TxnGroup;
+use crate::two_phase::groups::TxnGroups;
 use crate::two_phase::io::{Output, PipelineMode};
-use crate::two_phase::kinds::{BlockKind, Contents, Txn};
-use crate::two_phase::links::Links;
+use crate::two_phase::kinds::{AnyTxn, BlockKind, GroupContents};
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::numbered::account_discovery::KnownAccounts;
 use crate::two_phase::prepare;
 use crate::two_phase::sessions::own::OwnSession;
@@ -32,10 +32,10 @@ const MAX_PREDECESSORS: u32 = 32;
 const SEARCHED_BATCHES: usize = 64;
 
 /// The parts of a coordinator that are needed to begin groups.
-pub(in crate::two_phase) struct Sender<'a> {
+pub(in crate::two_phase) struct SendContext<'a> {
     pub session: &'a mut OwnSession,
-    pub groups: &'a mut Groups,
-    pub links: &'a mut Links,
+    pub groups: &'a mut TxnGroups,
+    pub links: &'a mut ShardLinks,
     pub accounts: &'a KnownAccounts,
     pub topology: &'a Topology,
     pub timeouts: &'a Timeouts,
@@ -44,7 +44,7 @@ pub(in crate::two_phase) struct Sender<'a> {
 
 /// The properties that the transactions of a group share.
 #[derive(PartialEq)]
-struct Shape {
+struct GroupShape {
     participants: Participants,
     kind: BlockKind,
     needs_success: bool,
@@ -53,19 +53,19 @@ struct Shape {
 }
 
 /// The transactions of a future group. Batches become groups in their order.
-struct Batch {
-    shape: Shape,
-    places: Vec<Place>,
+struct PlannedBatch {
+    shape: GroupShape,
+    positions: Vec<PipelinePosition>,
     tags: Vec<u64>,
-    contents: Contents,
+    contents: GroupContents,
     bytes: usize,
 }
 
 /// Builds the batches of one turn.
 struct Planner<'a> {
-    sender: Sender<'a>,
+    context: SendContext<'a>,
     session: Session,
-    batches: Vec<Batch>,
+    batches: Vec<PlannedBatch>,
     /// The number of transactions in all batches.
     count: usize,
     /// The number of further sequence numbers that all participants of the batches accept.
@@ -74,41 +74,41 @@ struct Planner<'a> {
 
 impl Pipelines {
     /// Begins guarded groups for the transactions whose predecessors all have ids.
-    pub(in crate::two_phase) fn send_ahead(&mut self, now: Time, sender: Sender<'_>, out: &mut Output) {
+    pub(in crate::two_phase) fn send_ahead(&mut self, now: Time, context: SendContext<'_>, out: &mut Output) {
         self.salt = (self.salt.rotate_left(32) ^ now.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let Some(session) = sender.session.current() else { return self.agenda.candidates.clear() };
-        let mut planner = Planner { sender, session, batches: Vec::new(), count: 0, window: usize::MAX };
-        while let Some(place) = self.agenda.candidates.pop_front() {
-            let Some(pipeline) = self.all.get_mut(&place.pipeline) else { continue };
-            let is_local_only = self.locks_exclude || pipeline.mode() == PipelineMode::LocalOverlap;
-            if planner.plan(now, pipeline, place, is_local_only, out).is_some() {
-                pipeline.wake_successors(place.number, &mut self.agenda);
+        let Some(session) = context.session.current() else { return self.agenda.candidates.clear() };
+        let mut planner = Planner { context, session, batches: Vec::new(), count: 0, window: usize::MAX };
+        while let Some(position) = self.agenda.candidates.pop_front() {
+            let Some(pipeline) = self.all.get_mut(&position.pipeline) else { continue };
+            let is_local_only = self.are_locks_exclusive || pipeline.mode() == PipelineMode::LocalOverlap;
+            if planner.plan(now, pipeline, position, is_local_only, out).is_some() {
+                pipeline.wake_successors(position.number, &mut self.agenda);
             }
         }
         for batch in planner.batches {
-            self.begin_guarded(batch, session, &mut planner.sender);
+            self.begin_guarded(batch, session, &mut planner.context);
         }
     }
 
-    fn begin_guarded(&mut self, batch: Batch, session: Session, sender: &mut Sender<'_>) {
-        let Batch { shape, places, tags, contents, .. } = batch;
-        let range = sender.session.take_range(session, tags.len());
-        let mut group = Group::new(range, shape.participants.to_vec(), contents, tags);
+    fn begin_guarded(&mut self, batch: PlannedBatch, session: Session, context: &mut SendContext<'_>) {
+        let PlannedBatch { shape, positions, tags, contents, .. } = batch;
+        let range = context.session.take_range(session, tags.len());
+        let mut group = TxnGroup::new(range, shape.participants.to_vec(), contents, tags);
         let mut guards = Guards::new(&group, shape.gate.map(|(shard, _)| shard), shape.needs_success);
-        let id = sender.groups.last_id() + 1;
-        for (seq, place) in range.seqs().zip(places) {
-            let pipeline = pipeline_at(&mut self.all, place);
-            pipeline.set_id(place.number, id, seq);
-            for state in pipeline.awaited(place.number) {
-                let State::Sent { group: earlier, seq: earlier_seq } = state else {
+        let id = context.groups.last_id() + 1;
+        for (seq, position) in range.seqs().zip(positions) {
+            let pipeline = pipeline_at(&mut self.all, position);
+            pipeline.set_id(position.number, id, seq);
+            for state in pipeline.awaited(position.number) {
+                let OpState::Sent { group: earlier, seq: earlier_seq } = state else {
                     unreachable!("O2: a predecessor gets its id first")
                 };
-                guards.add(&group, seq, earlier, earlier_seq, sender.groups);
+                guards.add(&group, seq, earlier, earlier_seq, context.groups);
             }
         }
         self.gates.add(id, &guards);
         group.guards = Some(Box::new(guards));
-        prepare::begin_in_own_session(group, sender.groups, sender.links);
+        prepare::begin_in_own_session(group, context.groups, context.links);
     }
 }
 
@@ -119,40 +119,40 @@ impl Planner<'_> {
         &mut self,
         now: Time,
         pipeline: &mut Pipeline,
-        place: Place,
+        position: PipelinePosition,
         is_local_only: bool,
         out: &mut Output,
     ) -> Option<()> {
-        pipeline.reroute(place.number, self.sender.links.map());
-        let txn = pipeline.candidate(place.number)?;
-        let awaited = pipeline[place.number].awaited;
+        pipeline.reroute(position.number, self.context.links.map());
+        let txn = pipeline.candidate(position.number)?;
+        let awaited = pipeline[position.number].awaited;
         let is_plain = txn.as_plain().is_some();
         let own_bytes = if is_plain { size_of::<command::TransferRecord>() } else { txn.block_bytes() };
         let bytes = own_bytes + awaited as usize * size_of::<command::Guard>();
-        let is_fit = awaited <= MAX_PREDECESSORS
+        let qualifies = awaited <= MAX_PREDECESSORS
             && bytes <= VALUE_BYTES / 2
             && self.count < self.window
             && self.has_level_of(txn)
-            && self.sender.accounts.has_all(self.sender.topology, txn);
-        if !is_fit {
+            && self.context.accounts.has_all(self.context.topology, txn);
+        if !qualifies {
             return None;
         }
-        let (first_batch, gate) = self.follow(txn, pipeline.awaited(place.number), is_local_only)?;
-        if !txn.may_send_ahead(now, gate.is_some(), self.sender.links, self.sender.limits) {
+        let (first_batch, gate) = self.follow(txn, pipeline.awaited(position.number), is_local_only)?;
+        if !txn.may_send_ahead(now, gate.is_some(), self.context.links, self.context.limits) {
             return None;
         }
-        let shape = Shape {
+        let shape = GroupShape {
             participants: txn.participants().clone(),
             kind: txn.block_kind(),
             needs_success: pipeline.mode() == PipelineMode::UntilRefused,
-            gate: gate.map(|shard| (shard, place.pipeline)),
+            gate: gate.map(|shard| (shard, position.pipeline)),
         };
         let index =
             self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
-        let (tag, mut txn) = pipeline.plan(place.number, index);
-        txn.send_ahead(now, self.sender.links, self.sender.limits);
+        let (tag, mut txn) = pipeline.plan(position.number, index);
+        txn.send_ahead(now, self.context.links, self.context.limits);
         let batch = &mut self.batches[index];
-        batch.places.push(place);
+        batch.positions.push(position);
         batch.tags.push(tag);
         batch.bytes += bytes;
         batch.contents.push(txn);
@@ -162,8 +162,8 @@ impl Planner<'_> {
 
     /// Whether the participants have the feature that `txn` needs. A feature that is not newer than
     /// guards is assumed here, because `add_batch` checks for guards.
-    fn has_level_of(&self, txn: &Txn) -> bool {
-        let has = |shard: &ShardId, feature| self.sender.links[shard.index()].level.has(feature);
+    fn has_level_of(&self, txn: &AnyTxn) -> bool {
+        let has = |shard: &ShardId, feature| self.context.links[shard.index()].level.has(feature);
         txn.needs().is_none_or(|Needs { feature, .. }| {
             feature.is_in(Feature::Guards.level())
                 || txn.participants().iter().all(|shard| has(shard, feature))
@@ -177,8 +177,8 @@ impl Planner<'_> {
     /// therefore been requested, and no lock is held for more than one additional round trip (O3).
     fn follow(
         &self,
-        txn: &Txn,
-        predecessors: impl Iterator<Item = State>,
+        txn: &AnyTxn,
+        predecessors: impl Iterator<Item = OpState>,
         is_local_only: bool,
     ) -> Option<(usize, Option<ShardId>)> {
         let own = &txn.participants()[..];
@@ -187,16 +187,16 @@ impl Planner<'_> {
         let mut new_gate = None;
         for state in predecessors {
             let (shards, gate) = match state {
-                State::Planned(index) => {
+                OpState::Planned(index) => {
                     first_batch = first_batch.max(index);
-                    let Shape { participants, gate, .. } = &self.batches[index].shape;
+                    let GroupShape { participants, gate, .. } = &self.batches[index].shape;
                     (&participants[..], gate.map(|(shard, _)| shard))
                 }
-                State::Sent { group, .. } => {
-                    let is_open = |group: &&Group| {
+                OpState::Sent { group, .. } => {
+                    let is_open = |group: &&TxnGroup| {
                         group.range.session == self.session && !group.fencing && !group.all_voted()
                     };
-                    let group = self.sender.groups.get(&group).map(Box::as_ref).filter(is_open)?;
+                    let group = self.context.groups.get(&group).map(Box::as_ref).filter(is_open)?;
                     (&group.participants[..], group.shut_gate())
                 }
                 _ => return None,
@@ -213,9 +213,9 @@ impl Planner<'_> {
         Some((first_batch, shared_gate.or(new_gate)))
     }
 
-    fn find_batch(&self, first: usize, shape: &Shape, bytes: usize) -> Option<usize> {
-        let Limits { group_max, frame_bytes, .. } = *self.sender.limits;
-        let fits = |batch: &Batch| {
+    fn find_batch(&self, first: usize, shape: &GroupShape, bytes: usize) -> Option<usize> {
+        let Limits { group_max, frame_bytes, .. } = *self.context.limits;
+        let fits = |batch: &PlannedBatch| {
             batch.shape == *shape && batch.tags.len() < group_max && batch.bytes + bytes <= frame_bytes
         };
         let end = self.batches.len();
@@ -224,8 +224,8 @@ impl Planner<'_> {
 
     /// Adds an empty batch and returns its index, if all of its participants are ready for guarded
     /// transactions.
-    fn add_batch(&mut self, now: Time, shape: Shape, out: &mut Output) -> Option<usize> {
-        let Sender { session, links, timeouts, limits, .. } = &mut self.sender;
+    fn add_batch(&mut self, now: Time, shape: GroupShape, out: &mut Output) -> Option<usize> {
+        let SendContext { session, links, timeouts, limits, .. } = &mut self.context;
         let shards = &shape.participants[..];
         for shard in shards {
             level_gate::ask_for_level(now, *shard, Feature::Guards, links, timeouts, out);
@@ -243,9 +243,9 @@ impl Planner<'_> {
             return None;
         }
         self.window = self.window.min(window);
-        let contents = Contents::empty(shape.kind);
+        let contents = GroupContents::empty(shape.kind);
         let bytes = GuardBlock::bytes(0) + command::transfers_bytes(0);
-        self.batches.push(Batch { shape, places: Vec::new(), tags: Vec::new(), contents, bytes });
+        self.batches.push(PlannedBatch { shape, positions: Vec::new(), tags: Vec::new(), contents, bytes });
         Some(self.batches.len() - 1)
     }
 }

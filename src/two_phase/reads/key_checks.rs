@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::base::types::{Reason, Time};
-use crate::two_phase::kinds::Txn;
-use crate::two_phase::message::Request;
+use crate::two_phase::kinds::AnyTxn;
+use crate::two_phase::message::ShardRequest;
 use crate::two_phase::op::Outcome;
 
 /// The maximum number of keys that are read at once.
@@ -18,15 +18,15 @@ const MAX_READS: usize = 64;
 
 /// The reason why a transaction is refused if its key turns out to be unused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(in crate::two_phase) enum Obstacle {
+pub(in crate::two_phase) enum RefusalCause {
     StorageFull,
     OlderRules,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Refused {
-    pub txn: Txn,
-    pub obstacle: Obstacle,
+    pub txn: AnyTxn,
+    pub obstacle: RefusalCause,
 }
 
 /// The refused transactions whose keys are being read, and those that wait for their read.
@@ -37,16 +37,16 @@ pub(super) struct KeyChecks {
     waiting: VecDeque<(u64, Refused, Time)>,
     /// The transactions whose keys are used, with their tags. They are sent after all, because
     /// their shards can report the earlier result.
-    repetitions: VecDeque<(u64, Txn)>,
+    duplicates: VecDeque<(u64, AnyTxn)>,
 }
 
 impl KeyChecks {
     /// Builds the request that reads the key of a numbered account.
-    pub(super) fn request(&self, tag: u64, request: u64) -> Request {
+    pub(super) fn request(&self, tag: u64, request: u64) -> ShardRequest {
         self.reading[&tag]
             .txn
             .as_numbered()
-            .and_then(|txn| txn.key_question(request))
+            .and_then(|txn| txn.key_request(request))
             .expect("B4: only such a key gets this question")
     }
 
@@ -56,19 +56,19 @@ impl KeyChecks {
     pub(super) fn conclude(&mut self, tag: u64, read: Outcome) -> Option<Outcome> {
         let Some(Refused { mut txn, obstacle }) = self.reading.remove(&tag) else { return Some(read) };
         match (txn.is_key_used(&read), obstacle) {
-            (Some(false), Obstacle::StorageFull) => Some(Outcome::Aborted(Reason::StorageFull)),
-            (Some(false), Obstacle::OlderRules) => Some(Outcome::Unsupported),
-            (Some(true), Obstacle::OlderRules) => {
+            (Some(false), RefusalCause::StorageFull) => Some(Outcome::Aborted(Reason::StorageFull)),
+            (Some(false), RefusalCause::OlderRules) => Some(Outcome::Unsupported),
+            (Some(true), RefusalCause::OlderRules) => {
                 txn.note_used_key();
-                self.repetitions.push_back((tag, txn));
+                self.duplicates.push_back((tag, txn));
                 None
             }
             _ => Some(Outcome::Unknown),
         }
     }
 
-    pub(super) fn pop_repetition(&mut self) -> Option<(u64, Txn)> {
-        self.repetitions.pop_front()
+    pub(super) fn pop_duplicate(&mut self) -> Option<(u64, AnyTxn)> {
+        self.duplicates.pop_front()
     }
 
     pub(super) fn queue(&mut self, now: Time, tag: u64, refused: Refused) {

@@ -12,65 +12,65 @@ use std::collections::BTreeMap;
 use crate::base::config::Timeouts;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Time, TxnId};
-use crate::ledger::cost::Cost;
+use crate::ledger::cost::QueryCost;
 use crate::two_phase::Detail;
-use crate::two_phase::admission::readiness::{Needs, Readiness};
-use crate::two_phase::group::{Group, Told, Verdict};
-use crate::two_phase::io::{Answer, Output, Retries};
-use crate::two_phase::kinds::Txn;
-use crate::two_phase::links::Links;
+use crate::two_phase::admission::readiness::{Needs, TxnReadiness};
+use crate::two_phase::group::{AnswerState, TxnDecision, TxnGroup};
+use crate::two_phase::io::{OpAnswer, Output, Retries};
+use crate::two_phase::kinds::AnyTxn;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 use crate::two_phase::named::reads::{NamedRead, NamedReads};
 use crate::two_phase::op::Outcome;
 use crate::two_phase::reads::key_checks::{KeyChecks, Refused};
-use crate::two_phase::reads::lookup::{Lookups, Remembered};
+use crate::two_phase::reads::lookup::{LookupAnswer, Lookups};
 use crate::two_phase::transaction::{Participants, Transaction};
 
-pub(super) use key_checks::Obstacle;
+pub(super) use key_checks::RefusalCause;
 
 /// A read that waits for admission.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Read {
-    Numbered { account: AccountId, shard: ShardId, question: Question },
+pub(crate) enum ReadOp {
+    Numbered { account: AccountId, shard: ShardId, read_kind: ReadKind },
     Named { read: NamedRead, shards: Participants },
 }
 
-impl Read {
+impl ReadOp {
     pub(crate) fn shards(&self) -> &[ShardId] {
         match self {
-            Read::Numbered { shard, .. } => std::slice::from_ref(shard),
-            Read::Named { shards, .. } => shards,
+            ReadOp::Numbered { shard, .. } => std::slice::from_ref(shard),
+            ReadOp::Named { shards, .. } => shards,
         }
     }
 
     /// The features that the read needs, or `None` if every level supports it.
     pub(crate) fn needs(&self) -> Option<Needs> {
         match self {
-            Read::Numbered { question: Question::Statement(..), .. } => {
+            ReadOp::Numbered { read_kind: ReadKind::Statement(..), .. } => {
                 Some(Needs::only(Feature::Statements))
             }
-            Read::Numbered { .. } => None,
-            Read::Named { read, .. } => Some(read.needs()),
+            ReadOp::Numbered { .. } => None,
+            ReadOp::Named { read, .. } => Some(read.needs()),
         }
     }
 
     pub(crate) fn numbered_account(&self) -> Option<AccountId> {
-        if let Read::Numbered { account, .. } = self { Some(*account) } else { None }
+        if let ReadOp::Numbered { account, .. } = self { Some(*account) } else { None }
     }
 
     /// The outcome of the read if `shard` has no majority.
     pub(crate) fn without_majority(&self, shard: ShardId) -> Outcome {
         match self {
-            Read::Numbered { .. } => Outcome::Aborted(Reason::NoQuorum),
-            Read::Named { read, .. } => read.without_majority(shard),
+            ReadOp::Numbered { .. } => Outcome::Aborted(Reason::NoQuorum),
+            ReadOp::Named { read, .. } => read.without_majority(shard),
         }
     }
 }
 
 /// The kind of a read that is sent to one shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Question {
+pub(crate) enum ReadKind {
     Balance(AccountId, Detail),
     /// Whether `account` exists. A `local` read waits for nothing, but may be stale.
     Exists {
@@ -91,11 +91,11 @@ pub(crate) enum Question {
     Books {
         /// The work for the shard's journal reader, if there is any. The answer may then fill a
         /// frame.
-        cost: Option<Cost>,
+        cost: Option<QueryCost>,
     },
 }
 
-impl Question {
+impl ReadKind {
     /// The maximum total [weight](Self::weight) of the reads that a coordinator has in flight to
     /// one leader. The leader produces one answer after the other, and all of them have to fit into
     /// the connection's buffer.
@@ -110,8 +110,8 @@ impl Question {
     /// from memory.
     pub(crate) fn weight(self) -> usize {
         match self {
-            Question::Statement(..) => 3,
-            Question::Books { cost } => cost.is_some().into(),
+            ReadKind::Statement(..) => 3,
+            ReadKind::Books { cost } => cost.is_some().into(),
             _ => 0,
         }
     }
@@ -123,7 +123,7 @@ pub(crate) struct ShardRead {
     pub shard: ShardId,
     /// The caller's tag for the operation.
     pub tag: u64,
-    pub question: Question,
+    pub read_kind: ReadKind,
 }
 
 /// Counts the reads for one leader against the limits in [`ReadKind`] (Q3). Each count is `None`
@@ -138,32 +138,32 @@ pub(crate) struct Quota {
 impl Quota {
     /// Counts a task, and returns whether it may be sent.
     pub(crate) fn admits(&mut self, kind: TaskKind, link: &ShardLink) -> bool {
-        let TaskKind::Read { question, .. } = kind else { return true };
-        let limited = match question {
-            Question::Books { cost: Some(Cost::List) } => Some((&mut self.lists, Question::MAX_LISTS)),
-            Question::Books { cost: Some(Cost::Sum) } => Some((&mut self.sums, Question::MAX_SUMS)),
+        let TaskKind::Read { question: read_kind, .. } = kind else { return true };
+        let limited = match read_kind {
+            ReadKind::Books { cost: Some(QueryCost::List) } => Some((&mut self.lists, ReadKind::MAX_LISTS)),
+            ReadKind::Books { cost: Some(QueryCost::Sum) } => Some((&mut self.sums, ReadKind::MAX_SUMS)),
             _ => None,
         };
-        if let Some((count, most)) = limited {
+        if let Some((count, limit)) = limited {
             let count =
-                count.get_or_insert_with(|| link.sent_questions().filter(|sent| *sent == question).count());
+                count.get_or_insert_with(|| link.reads_in_flight().filter(|sent| *sent == read_kind).count());
             *count += 1;
-            if *count > most {
+            if *count > limit {
                 return false;
             }
         }
-        if question.weight() == 0 {
+        if read_kind.weight() == 0 {
             return true;
         }
-        let weight = self.weight.get_or_insert_with(|| link.sent_questions().map(Question::weight).sum());
-        *weight += question.weight();
-        *weight <= Question::MAX_WEIGHT
+        let weight = self.weight.get_or_insert_with(|| link.reads_in_flight().map(ReadKind::weight).sum());
+        *weight += read_kind.weight();
+        *weight <= ReadKind::MAX_WEIGHT
     }
 }
 
 /// All reads in progress.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Reads {
+pub(crate) struct PendingReads {
     lookups: Lookups,
     named: NamedReads,
     key_checks: KeyChecks,
@@ -171,54 +171,70 @@ pub(crate) struct Reads {
     first_sent: BTreeMap<u64, Time>,
 }
 
-impl Reads {
+impl PendingReads {
     /// Begins a lookup, which asks the founding shards how the transaction `id` ended.
     pub(super) fn begin_lookup(
         &mut self,
         now: Time,
         tag: u64,
         id: TxnId,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         self.lookups.begin(now, tag, id, links, out);
     }
 
     /// Begins a read that has passed admission.
-    pub(super) fn begin(&mut self, now: Time, tag: u64, read: Read, links: &mut Links, out: &mut Output) {
+    pub(super) fn begin(
+        &mut self,
+        now: Time,
+        tag: u64,
+        read: ReadOp,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
         match read {
-            Read::Numbered { shard, question: Question::Statement(account, count), .. }
+            ReadOp::Numbered { shard, read_kind: ReadKind::Statement(account, count), .. }
                 if !links[shard.index()].has_spare_weight() =>
             {
-                begin_numbered(now, tag, shard, Question::Unlocked(account, count), links, out);
+                begin_numbered(now, tag, shard, ReadKind::Unlocked(account, count), links, out);
             }
-            Read::Numbered { shard, question, .. } => begin_numbered(now, tag, shard, question, links, out),
-            Read::Named { read, .. } => self.begin_named(now, tag, read, links, out),
+            ReadOp::Numbered { shard, read_kind, .. } => {
+                begin_numbered(now, tag, shard, read_kind, links, out)
+            }
+            ReadOp::Named { read, .. } => self.begin_named(now, tag, read, links, out),
         }
     }
 
-    fn begin_named(&mut self, now: Time, tag: u64, read: NamedRead, links: &mut Links, out: &mut Output) {
+    fn begin_named(
+        &mut self,
+        now: Time,
+        tag: u64,
+        read: NamedRead,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
         if let Some(outcome) = self.named.begin(now, tag, read, links) {
             self.answer(tag, outcome, out);
         }
     }
 
     /// Queues a refused transaction whose answer depends on whether its idempotency key is used.
-    pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: Txn, obstacle: Obstacle) {
+    pub(super) fn queue_key_check(&mut self, now: Time, tag: u64, txn: AnyTxn, obstacle: RefusalCause) {
         self.key_checks.queue(now, tag, Refused { txn, obstacle });
     }
 
     /// Removes and returns a transaction that continues despite older rules, because its key is
     /// used and it is therefore a duplicate.
-    pub(super) fn pop_repetition(&mut self) -> Option<(u64, Txn)> {
-        self.key_checks.pop_repetition()
+    pub(super) fn pop_duplicate(&mut self) -> Option<(u64, AnyTxn)> {
+        self.key_checks.pop_duplicate()
     }
 
     /// Begins to read the keys of queued transactions, up to the limit of concurrent key reads.
     pub(super) fn begin_key_checks(
         &mut self,
         now: Time,
-        links: &mut Links,
+        links: &mut ShardLinks,
         timeouts: &Timeouts,
         out: &mut Output,
     ) {
@@ -235,7 +251,7 @@ impl Reads {
             self.key_checks.begin(tag, refused);
             match lookup {
                 Some(read) => self.begin_named(now, tag, read, links, out),
-                None if links.add_read(now, tag, home, Question::Key) => {}
+                None if links.add_read(now, tag, home, ReadKind::Key) => {}
                 None => self.answer(tag, Outcome::Unknown, out),
             }
         }
@@ -247,23 +263,23 @@ impl Reads {
     pub(super) fn answer_group(
         &mut self,
         now: Time,
-        group: &mut Group,
-        verdicts: &[Verdict],
-        links: &mut Links,
+        group: &mut TxnGroup,
+        decisions: &[TxnDecision],
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         let mut restrictions = Vec::new();
-        for (i, verdict) in verdicts.iter().enumerate() {
-            match (group.outcome(i, *verdict), group.contents.restricted_account(i)) {
+        for (i, decision) in decisions.iter().enumerate() {
+            match (group.outcome(i, *decision), group.contents.restricted_account(i)) {
                 (Outcome::Stamped(stamp), Some(account)) => {
                     restrictions.push((i, NamedRead::Account(account.clone(), Some(stamp))))
                 }
-                (outcome, _) => group.tell(i, outcome, out),
+                (outcome, _) => group.answer_client(i, outcome, out),
             }
         }
         for (i, read) in restrictions {
             let tag = group.tags[i];
-            if std::mem::replace(&mut group.told[i], Told::Final) != Told::Final {
+            if std::mem::replace(&mut group.answer_state[i], AnswerState::Final) != AnswerState::Final {
                 self.first_sent.extend(group.first_sent.map(|sent| (tag, sent)));
                 self.begin_named(now, tag, read, links, out);
             }
@@ -271,18 +287,26 @@ impl Reads {
     }
 
     /// Builds the request for the read `tag` to the shard of `link`. `request` is its number.
-    pub(super) fn request(&self, tag: u64, question: Question, request: u64, link: &ShardLink) -> Request {
-        match question {
-            Question::Balance(account, detail) => Request::Read { request, account, detail },
-            Question::Exists { account, local: true } => Request::LocalRead { request, account },
-            Question::Exists { account, local: false } => {
-                Request::Read { request, account, detail: Detail::Balance }
+    pub(super) fn request(
+        &self,
+        tag: u64,
+        read_kind: ReadKind,
+        request: u64,
+        link: &ShardLink,
+    ) -> ShardRequest {
+        match read_kind {
+            ReadKind::Balance(account, detail) => ShardRequest::Read { request, account, detail },
+            ReadKind::Exists { account, local: true } => ShardRequest::LocalRead { request, account },
+            ReadKind::Exists { account, local: false } => {
+                ShardRequest::Read { request, account, detail: Detail::Balance }
             }
-            Question::Statement(account, count) => Request::Statement { request, account, count },
-            Question::Unlocked(account, _) => Request::Read { request, account, detail: Detail::Balance },
-            Question::Key => self.key_checks.request(tag, request),
-            Question::Account | Question::Books { .. } => self.named.request(tag, question, request, link),
-            Question::Status(id) => Request::Status { request, id },
+            ReadKind::Statement(account, count) => ShardRequest::Statement { request, account, count },
+            ReadKind::Unlocked(account, _) => {
+                ShardRequest::Read { request, account, detail: Detail::Balance }
+            }
+            ReadKind::Key => self.key_checks.request(tag, request),
+            ReadKind::Account | ReadKind::Books { .. } => self.named.request(tag, read_kind, request, link),
+            ReadKind::Status(id) => ShardRequest::Status { request, id },
         }
     }
 
@@ -300,18 +324,20 @@ impl Reads {
         &mut self,
         now: Time,
         read: ShardRead,
-        response: Response,
-        links: &mut Links,
+        response: ShardResponse,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) -> bool {
-        let ShardRead { shard, tag, question } = read;
+        let ShardRead { shard, tag, read_kind } = read;
         match response {
-            Response::Balance { balance: Ok(_), .. } if let Question::Unlocked(account, count) = question => {
-                links.add_task(shard, TaskKind::Read { tag, question: Question::Statement(account, count) });
+            ShardResponse::Balance { balance: Ok(_), .. }
+                if let ReadKind::Unlocked(account, count) = read_kind =>
+            {
+                links.add_task(shard, TaskKind::Read { tag, question: ReadKind::Statement(account, count) });
             }
-            Response::Key { is_used: true, .. } => self.answer(tag, Outcome::Unknown, out),
-            Response::Key { .. } => self.answer(tag, Outcome::Aborted(Reason::StorageFull), out),
-            Response::Balance { balance, reserved, .. } => {
+            ShardResponse::Key { is_used: true, .. } => self.answer(tag, Outcome::Unknown, out),
+            ShardResponse::Key { .. } => self.answer(tag, Outcome::Aborted(Reason::StorageFull), out),
+            ShardResponse::Balance { balance, reserved, .. } => {
                 let outcome = match (balance, reserved) {
                     (Ok(balance), Some(reserved)) => Outcome::FullBalance { balance, reserved },
                     (Ok(balance), None) => Outcome::Balance(balance),
@@ -319,11 +345,13 @@ impl Reads {
                 };
                 self.answer(tag, outcome, out);
             }
-            Response::Status { status, name, participants, .. } => {
-                self.on_status(tag, shard, Remembered::new(status, name, participants), links, out);
+            ShardResponse::Status { status, name, participants, .. } => {
+                self.on_status(tag, shard, LookupAnswer::new(status, name, participants), links, out);
             }
-            Response::Statement { statement, .. } => self.answer(tag, Outcome::Statement(statement), out),
-            Response::Account { .. } | Response::Books { .. } | Response::Moved { .. } => {
+            ShardResponse::Statement { statement, .. } => {
+                self.answer(tag, Outcome::Statement(statement), out)
+            }
+            ShardResponse::Account { .. } | ShardResponse::Books { .. } | ShardResponse::Moved { .. } => {
                 if let Some(outcome) = self.named.on_response(now, read, Some(response), links, out) {
                     self.answer(tag, outcome, out);
                 }
@@ -334,15 +362,21 @@ impl Reads {
     }
 
     /// Fails a read because one of its shards has no majority.
-    pub(super) fn on_no_quorum(&mut self, now: Time, read: ShardRead, links: &mut Links, out: &mut Output) {
-        let ShardRead { tag, question, .. } = read;
-        match question {
-            Question::Status(_) => {
+    pub(super) fn on_no_quorum(
+        &mut self,
+        now: Time,
+        read: ShardRead,
+        links: &mut ShardLinks,
+        out: &mut Output,
+    ) {
+        let ShardRead { tag, read_kind, .. } = read;
+        match read_kind {
+            ReadKind::Status(_) => {
                 if self.lookups.abandon(tag, links) {
                     self.answer(tag, Outcome::NoAnswer, out);
                 }
             }
-            Question::Account | Question::Books { .. } => {
+            ReadKind::Account | ReadKind::Books { .. } => {
                 if let Some(outcome) = self.named.on_response(now, read, None, links, out) {
                     self.answer(tag, outcome, out);
                 }
@@ -351,7 +385,14 @@ impl Reads {
         }
     }
 
-    fn on_status(&mut self, tag: u64, shard: ShardId, answer: Remembered, links: &Links, out: &mut Output) {
+    fn on_status(
+        &mut self,
+        tag: u64,
+        shard: ShardId,
+        answer: LookupAnswer,
+        links: &ShardLinks,
+        out: &mut Output,
+    ) {
         if let Some(found) = self.lookups.answered(tag, shard, answer, links.map().founders().into()) {
             self.answer(tag, Outcome::Found(found), out);
         }
@@ -362,7 +403,7 @@ impl Reads {
     fn answer(&mut self, tag: u64, outcome: Outcome, out: &mut Output) {
         let first_sent = self.first_sent.remove(&tag);
         let Some(outcome) = self.key_checks.conclude(tag, outcome) else { return };
-        out.answers.push(Answer { tag, outcome, first_sent, retries: Retries::default() });
+        out.answers.push(OpAnswer { tag, outcome, first_sent, retries: Retries::default() });
     }
 }
 
@@ -371,16 +412,16 @@ fn begin_numbered(
     now: Time,
     tag: u64,
     shard: ShardId,
-    question: Question,
-    links: &mut Links,
+    read_kind: ReadKind,
+    links: &mut ShardLinks,
     out: &mut Output,
 ) {
-    if !links.add_read(now, tag, shard, question) {
+    if !links.add_read(now, tag, shard, read_kind) {
         out.answer(tag, Outcome::Aborted(Reason::NoQuorum));
     }
 }
 
 /// Whether the transaction has an idempotency key, and its shard supports reading it.
-pub(super) fn can_read_key(txn: &Txn, links: &Links) -> bool {
+pub(super) fn can_read_key(txn: &AnyTxn, links: &ShardLinks) -> bool {
     txn.identity().key_home().is_some_and(|home| links[home.index()].level.has(txn.key_read_feature()))
 }

@@ -3,9 +3,9 @@
 
 use crate::base::types::Time;
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::ShardLink;
-use crate::two_phase::links::servers::Reach;
+use crate::two_phase::links::servers::ShardReach;
 use crate::two_phase::op::Outcome;
 
 /// The tags of the unanswered operations.
@@ -16,7 +16,7 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
-    pub(crate) fn confirm(&mut self, now: Time, tag: u64, anew: bool, links: &mut Links) {
+    pub(crate) fn confirm(&mut self, now: Time, tag: u64, anew: bool, links: &mut ShardLinks) {
         for shard in links.shards() {
             if anew || !links.lacks_quorum(shard) {
                 links.search(now, shard.index());
@@ -39,14 +39,14 @@ impl Waiters {
 
     /// Answers the operations whose wait is over. `all_sent` means that no operation waits for
     /// admission.
-    pub(crate) fn answer(&mut self, links: &Links, all_sent: bool, out: &mut Output) {
-        if !self.confirms.is_empty() && links.iter().all(|l| l.servers.reach != Reach::Searching) {
-            let reaches: Vec<Reach> = links.iter().map(|l| l.servers.reach).collect();
+    pub(crate) fn answer(&mut self, links: &ShardLinks, all_sent: bool, out: &mut Output) {
+        if !self.confirms.is_empty() && links.iter().all(|l| l.servers.reach != ShardReach::Searching) {
+            let reaches: Vec<ShardReach> = links.iter().map(|l| l.servers.reach).collect();
             for tag in self.confirms.drain(..) {
                 out.answer(tag, Outcome::Confirmed(reaches.clone()));
             }
         }
-        let settled = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == Reach::NoQuorum;
+        let settled = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == ShardReach::NoQuorum;
         if !self.settles.is_empty() && all_sent && links.iter().all(settled) {
             for tag in self.settles.drain(..) {
                 out.answer(tag, Outcome::Settled);

@@ -8,20 +8,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::{BlockResult, Status};
+use crate::bank::{BlockResult, TxnStatus};
 use crate::base::config::Timeouts;
 use crate::base::types::{Reason, Session, ShardId, Time};
 use crate::two_phase::admission::queue::{AdmissionQueue, Unsent, Wait};
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
-use crate::two_phase::links::servers::Reach;
+use crate::two_phase::links::servers::ShardReach;
 use crate::two_phase::op::Outcome;
 
 /// How many times per idle timeout the issuer of a session is told that the session is in use. A
 /// session that was idle for an eighth of the timeout may be expired to free capacity for others,
 /// so a session in use has to be reported more often than that.
-pub(crate) const SIGNS_OF_LIFE: u32 = 16;
+pub(crate) const TOUCHES_PER_IDLE_TIMEOUT: u32 = 16;
 
 /// The maximum number of client sessions that a coordinator remembers as existing. For a session
 /// that it has forgotten, it asks the issuer again.
@@ -46,28 +46,28 @@ impl ClientSessions {
 
     /// Asks a shard to open a session for a client. Prefers a shard with a known leader, and skips
     /// those that were asked before.
-    pub(crate) fn open(&mut self, now: Time, tag: u64, links: &mut Links, out: &mut Output) {
+    pub(crate) fn open(&mut self, now: Time, tag: u64, links: &mut ShardLinks, out: &mut Output) {
         let tried = self.opening.entry(tag).or_default();
         let untried = || links.founders().iter().filter(|link| !tried.contains(&link.shard));
         let usable = |link: &&ShardLink| {
-            let looked_for_anew = links.is_lazy() && link.tasks.is_empty();
-            (link.servers.reach != Reach::NoQuorum || looked_for_anew) && link.full_until <= now
+            let is_searched_again = links.is_lazy() && link.tasks.is_empty();
+            (link.servers.reach != ShardReach::NoQuorum || is_searched_again) && link.full_until <= now
         };
         let shard = untried()
             .find(|link| link.leader().is_some() && usable(link))
             .or_else(|| untried().find(usable))
             .map(|link| link.shard);
         let Some(shard) = shard else {
-            let no_room = self.end_opening(tag);
+            let was_any_tried = self.end_opening(tag);
             let is_full = links.founders().iter().any(|link| link.full_until > now);
-            let why = match (is_full, no_room) {
+            let why = match (is_full, was_any_tried) {
                 (true, _) => Reason::StorageFull,
                 (false, true) => Reason::NoSession,
                 (false, false) => Reason::NoQuorum,
             };
             return out.answer(tag, Outcome::Aborted(why));
         };
-        links.ask(now, shard, TaskKind::OpenFor { tag });
+        links.add_task_and_search(now, shard, TaskKind::OpenFor { tag });
     }
 
     /// Asks another shard for the session, because `shard` has no capacity for it or cannot be
@@ -77,7 +77,7 @@ impl ClientSessions {
         now: Time,
         tag: u64,
         shard: ShardId,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         self.opening.entry(tag).or_default().insert(shard);
@@ -93,7 +93,7 @@ impl ClientSessions {
         shard: ShardId,
         kind: TaskKind,
         admission: &mut AdmissionQueue,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         match kind {
@@ -112,7 +112,7 @@ impl ClientSessions {
         tag: u64,
         session: Session,
         admission: &mut AdmissionQueue,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         self.end_opening(tag);
@@ -131,11 +131,11 @@ impl ClientSessions {
         now: Time,
         session: Session,
         admission: &mut AdmissionQueue,
-        links: &mut Links,
+        links: &mut ShardLinks,
         timeouts: &Timeouts,
         out: &mut Output,
     ) {
-        let interval = timeouts.session_idle().map(|idle| idle / SIGNS_OF_LIFE);
+        let interval = timeouts.session_idle().map(|idle| idle / TOUCHES_PER_IDLE_TIMEOUT);
         let is_due = |touched: &Time| interval.is_some_and(|interval| now.since(*touched) >= interval);
         if self.known.get(&session).is_none_or(is_due) && !self.touching.contains(&session) {
             self.touch(now, session, admission, links, out);
@@ -148,7 +148,7 @@ impl ClientSessions {
         now: Time,
         session: Session,
         admission: &mut AdmissionQueue,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         links[session.shard().index()].remove_all(|kind| kind == TaskKind::Touch { session });
@@ -161,7 +161,7 @@ impl ClientSessions {
         now: Time,
         session: Session,
         admission: &mut AdmissionQueue,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         let shard = session.shard();
@@ -185,12 +185,12 @@ impl ClientSessions {
     ) -> Vec<Unsent> {
         let waiting = self.end_touch(session, admission);
         let status = result.unpack().and_then(|statuses| statuses.first().copied());
-        if status == Some(Status::Done) {
+        if status == Some(TxnStatus::Done) {
             self.remember(now, session);
             return waiting;
         }
         self.known.remove(&session);
-        let outcome = if status == Some(Status::Expired) { Outcome::Forgotten } else { Outcome::Unknown };
+        let outcome = if status == Some(TxnStatus::Expired) { Outcome::Forgotten } else { Outcome::Unknown };
         for unsent in waiting {
             out.answer(unsent.tag, outcome.clone());
         }

@@ -17,11 +17,11 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::command::{self, Span};
-use crate::bank::{BlockResult, Status};
+use crate::bank::command::{self, SessionSpan};
+use crate::bank::{BlockResult, TxnStatus};
 use crate::base::types::{Session, ShardId, Time};
-use crate::two_phase::io::{Event, Output};
-use crate::two_phase::links::Links;
+use crate::two_phase::io::{CoordinatorEvent, Output};
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::TaskKind;
 
 /// The progress of one session's expiry.
@@ -31,7 +31,7 @@ pub(crate) struct Retirement {
     /// is `None`.
     live: Vec<Session>,
     /// A span around the session in which all other sessions have expired.
-    expired_around: Option<Span>,
+    expired_around: Option<SessionSpan>,
     /// The number of clusters that have joined the bank, according to the issuer. The session
     /// reaches no other clusters (G2).
     clusters: u16,
@@ -42,11 +42,11 @@ pub(crate) struct Retirement {
 }
 
 impl Retirement {
-    pub(crate) fn new(live: Vec<Session>, expired_around: Option<Span>, clusters: u16) -> Retirement {
+    pub(crate) fn new(live: Vec<Session>, expired_around: Option<SessionSpan>, clusters: u16) -> Retirement {
         Retirement { live, expired_around, clusters, clean: BTreeSet::new(), expired: BTreeSet::new() }
     }
 
-    pub(crate) fn put_close(&self, session: Session, links: &Links, out: &mut Vec<u8>) {
+    pub(crate) fn put_close(&self, session: Session, links: &ShardLinks, out: &mut Vec<u8>) {
         command::put_close(out, session, self.clusters - links.map().founders());
     }
 
@@ -98,15 +98,15 @@ impl Retirements {
         now: Time,
         session: Session,
         retirement: Retirement,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
-        let Entry::Vacant(place) = self.0.entry(session) else { return };
-        let retirement = place.insert(retirement);
-        out.events.push(Event::Retiring { session });
+        let Entry::Vacant(vacant) = self.0.entry(session) else { return };
+        let retirement = vacant.insert(retirement);
+        out.events.push(CoordinatorEvent::Retiring { session });
         links.extend_to(ShardId(retirement.clusters), now);
         for shard in retirement.shards() {
-            links.ask(now, shard, TaskKind::Close { session });
+            links.add_task_and_search(now, shard, TaskKind::Close { session });
         }
     }
 
@@ -117,14 +117,14 @@ impl Retirements {
         shard: ShardId,
         kind: TaskKind,
         result: &BlockResult,
-        links: &mut Links,
+        links: &mut ShardLinks,
         out: &mut Output,
     ) {
         let Some(retirement) = self.0.get_mut(&session) else { return };
         let status = result.unpack().and_then(|statuses| statuses.first().copied());
-        if !matches!(status, Some(Status::Done | Status::Expired)) {
-            if status == Some(Status::Yes) {
-                out.events.push(Event::RetirementWaits { session, shard });
+        if !matches!(status, Some(TxnStatus::Done | TxnStatus::Expired)) {
+            if status == Some(TxnStatus::Yes) {
+                out.events.push(CoordinatorEvent::RetirementWaits { session, shard });
             }
             return self.abandon(session, links, out);
         }
@@ -133,16 +133,16 @@ impl Retirements {
             _ => (&mut retirement.expired, true),
         };
         done.insert(shard);
-        let counted = usize::from(retirement.clusters);
+        let cluster_count = usize::from(retirement.clusters);
         let done = done.len();
         let issuer = session.shard();
-        if expires && done == counted {
+        if expires && done == cluster_count {
             self.0.remove(&session);
-            out.events.push(Event::SessionExpired { session });
-        } else if expires && done == counted - 1 {
+            out.events.push(CoordinatorEvent::SessionExpired { session });
+        } else if expires && done == cluster_count - 1 {
             // The issuer comes last, so it always knows every session that another shard knows.
             links.add_task(issuer, TaskKind::Expire { session });
-        } else if !expires && done == counted {
+        } else if !expires && done == cluster_count {
             let first = retirement.shards().filter(|shard| *shard != issuer || done == 1);
             for shard in first {
                 links.add_task(shard, TaskKind::Expire { session });
@@ -150,14 +150,14 @@ impl Retirements {
         }
     }
 
-    pub(crate) fn abandon(&mut self, session: Session, links: &mut Links, out: &mut Output) {
+    pub(crate) fn abandon(&mut self, session: Session, links: &mut ShardLinks, out: &mut Output) {
         if self.0.remove(&session).is_some() {
-            out.events.push(Event::RetirementDropped { session });
+            out.events.push(CoordinatorEvent::RetirementDropped { session });
             links.cancel(|kind| [TaskKind::Close { session }, TaskKind::Expire { session }].contains(&kind));
         }
     }
 
-    pub(crate) fn abandon_all(&mut self, links: &mut Links, out: &mut Output) {
+    pub(crate) fn abandon_all(&mut self, links: &mut ShardLinks, out: &mut Output) {
         while let Some(session) = self.0.keys().next().copied() {
             self.abandon(session, links, out);
         }

@@ -1,13 +1,13 @@
 //! Handles the votes of a shard that has closed or expired the coordinator's session (T7).
 
-use crate::bank::Status;
+use crate::bank::TxnStatus;
 use crate::base::types::{Reason, ShardId, Time};
 use crate::two_phase::coordinator::Coordinator;
-use crate::two_phase::group::Group;
-use crate::two_phase::groups::Groups;
+use crate::two_phase::group::TxnGroup;
+use crate::two_phase::groups::TxnGroups;
 use crate::two_phase::io::Output;
-use crate::two_phase::links::Links;
-use crate::two_phase::links::link::{Task, TaskKind};
+use crate::two_phase::links::ShardLinks;
+use crate::two_phase::links::link::{ShardTask, TaskKind};
 use crate::two_phase::retry;
 
 impl Coordinator {
@@ -15,8 +15,9 @@ impl Coordinator {
     /// transactions again. Otherwise they would keep the groups of the next session waiting (Q1)
     /// until that session has expired as well.
     pub(crate) fn withdraw_unsent(&mut self, now: Time) {
-        let is_unsent =
-            |group: &Group| group.first_sent.is_none() && group.home.is_none() && group.may_retry(0);
+        let is_unsent = |group: &TxnGroup| {
+            group.first_sent.is_none() && group.recovery_home.is_none() && group.may_retry(0)
+        };
         let unsent: Vec<u64> =
             self.groups.iter().filter(|(_, group)| is_unsent(group)).map(|(id, _)| *id).collect();
         for id in unsent {
@@ -38,49 +39,51 @@ impl Coordinator {
     pub(crate) fn interpret_votes(
         &mut self,
         group_id: u64,
-        part: usize,
-        task: Task,
-        votes: Vec<Status>,
+        participant_index: usize,
+        task: ShardTask,
+        votes: Vec<TxnStatus>,
         out: &mut Output,
-    ) -> Vec<Status> {
+    ) -> Vec<TxnStatus> {
         let group = &self.groups[&group_id];
-        let usual = |vote: &Status| matches!(vote, Status::Yes | Status::Committed | Status::Aborted(_));
-        if group.home.is_some() || votes.iter().all(usual) {
+        let usual =
+            |vote: &TxnStatus| matches!(vote, TxnStatus::Yes | TxnStatus::Committed | TxnStatus::Aborted(_));
+        if group.recovery_home.is_some() || votes.iter().all(usual) {
             return votes;
         }
         let session = group.range.session;
         let has_client_id = group.has_client_id();
         let only_copy = matches!(task.kind, TaskKind::Execute { .. }) && task.copies == 1 && !has_client_id;
-        let expired = votes.contains(&Status::Expired);
-        if expired || votes.contains(&Status::Closed) {
+        let expired = votes.contains(&TxnStatus::Expired);
+        if expired || votes.contains(&TxnStatus::Closed) {
             self.session.leave(session, expired, out);
         }
         if !expired {
             // No other coordinator sends this transaction, so a decision from before the only copy
             // arrived belongs to another client's transaction with the same id.
-            let foreign = |vote| only_copy && matches!(vote, Status::YesCommitted | Status::YesAborted);
-            let own = |vote| if foreign(vote) { Status::Aborted(Reason::IdReused) } else { vote };
-            return votes.into_iter().map(own).collect();
+            let foreign = |vote| only_copy && matches!(vote, TxnStatus::YesCommitted | TxnStatus::YesAborted);
+            let reinterpret = |vote| if foreign(vote) { TxnStatus::Aborted(Reason::IdReused) } else { vote };
+            return votes.into_iter().map(reinterpret).collect();
         }
         if only_copy {
             // T8: the only copy that this shard ever received arrived too late, so nothing was
             // executed.
-            return vec![Status::Closed; votes.len()];
+            return vec![TxnStatus::Closed; votes.len()];
         }
-        ask_others_again(group_id, part, &mut self.groups, &mut self.links);
+        ask_others_again(group_id, participant_index, &mut self.groups, &mut self.links);
         votes
     }
 }
 
 /// Fences the participants other than the one at `participant_index` again. Only a YES that is
 /// given after the answer *expired* shows how the transaction ended (T7).
-fn ask_others_again(group_id: u64, part: usize, groups: &mut Groups, links: &mut Links) {
+fn ask_others_again(group_id: u64, participant_index: usize, groups: &mut TxnGroups, links: &mut ShardLinks) {
     let Some(group) = groups.get_mut(&group_id) else { return };
     group.fencing = true;
-    let over = |votes: &Option<Vec<Status>>| {
-        votes.as_ref().is_some_and(|votes| votes.iter().all(|vote| *vote != Status::Yes))
+    let has_ended = |votes: &Option<Vec<TxnStatus>>| {
+        votes.as_ref().is_some_and(|votes| votes.iter().all(|vote| *vote != TxnStatus::Yes))
     };
-    let others = (0..group.votes.len()).filter(|other| *other != part && !over(&group.votes[*other]));
+    let others = (0..group.votes.len())
+        .filter(|other| *other != participant_index && !has_ended(&group.votes[*other]));
     let others: Vec<usize> = others.collect();
     for other in &others {
         group.votes[*other] = None;

@@ -7,19 +7,19 @@
 
 use std::time::Duration;
 
-use crate::bank::command::Range;
+use crate::bank::command::TxnRange;
 use crate::base::config::rules::Feature;
 use crate::base::config::{Limits, Timeouts};
 use crate::base::types::{Reason, Session, ShardId, Time};
 use crate::two_phase::admission::level_gate;
-use crate::two_phase::groups::Groups;
-use crate::two_phase::io::{Event, Output};
-use crate::two_phase::links::Links;
+use crate::two_phase::groups::TxnGroups;
+use crate::two_phase::io::{CoordinatorEvent, Output};
+use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
-use crate::two_phase::links::servers::Reach;
+use crate::two_phase::links::servers::ShardReach;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-enum State {
+enum OwnSessionState {
     /// A recoverer has no transactions of its own.
     NotNeeded,
     Missing,
@@ -29,7 +29,7 @@ enum State {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct OwnSession {
-    state: State,
+    state: OwnSessionState,
     /// The next unused sequence number of the session.
     next_seq: u64,
     /// The index of the shard to ask first for a session.
@@ -37,27 +37,27 @@ pub(crate) struct OwnSession {
     /// The earliest time to ask for a session.
     ask_after: Time,
     /// The time since which no shard has had capacity for a session, while transfers wait for one.
-    no_room_since: Option<Time>,
+    no_capacity_since: Option<Time>,
 }
 
 impl OwnSession {
     pub(crate) fn new() -> OwnSession {
         OwnSession {
-            state: State::Missing,
+            state: OwnSessionState::Missing,
             next_seq: 1,
             ask_first: 0,
             ask_after: Time::default(),
-            no_room_since: None,
+            no_capacity_since: None,
         }
     }
 
     pub(crate) fn for_recoverer() -> OwnSession {
-        OwnSession { state: State::NotNeeded, ..OwnSession::new() }
+        OwnSession { state: OwnSessionState::NotNeeded, ..OwnSession::new() }
     }
 
     pub(crate) fn current(&self) -> Option<Session> {
         match self.state {
-            State::Open(session) => Some(session),
+            OwnSessionState::Open(session) => Some(session),
             _ => None,
         }
     }
@@ -67,60 +67,60 @@ impl OwnSession {
     }
 
     /// Allocates the next `count` sequence numbers of the session.
-    pub(crate) fn take_range(&mut self, session: Session, count: usize) -> Range {
-        let range = Range { session, first: self.next_seq, count: count as u32 };
+    pub(crate) fn take_range(&mut self, session: Session, count: usize) -> TxnRange {
+        let range = TxnRange { session, first: self.next_seq, count: count as u32 };
         self.next_seq += u64::from(range.count);
         range
     }
 
     pub(crate) fn opened(&mut self, session: Session) {
-        self.state = State::Open(session);
-        self.no_room_since = None;
+        self.state = OwnSessionState::Open(session);
+        self.no_capacity_since = None;
     }
 
     /// Records that the request for a session was refused. Another shard may be asked at once.
     pub(crate) fn request_failed(&mut self) {
-        self.state = State::Missing;
+        self.state = OwnSessionState::Missing;
     }
 
     /// Records that `shard` cannot be reached. If it was asked for a session, that request has
     /// failed.
     pub(crate) fn shard_lost(&mut self, shard: ShardId) {
-        if self.state == State::Requested(shard) {
-            self.state = State::Missing;
+        if self.state == OwnSessionState::Requested(shard) {
+            self.state = OwnSessionState::Missing;
         }
     }
 
     /// Asks a shard for a session, preferably one with disk space and a known leader.
-    pub(crate) fn open(&mut self, now: Time, links: &mut Links) {
-        if self.state != State::Missing || self.ask_after > now {
+    pub(crate) fn open(&mut self, now: Time, links: &mut ShardLinks) {
+        if self.state != OwnSessionState::Missing || self.ask_after > now {
             return;
         }
-        let (behind, first) = links.split_at(self.ask_first);
-        let usable = first.iter().chain(behind).filter(|link| is_issuer(link, links));
+        let (wrapped, first) = links.split_at(self.ask_first);
+        let usable = first.iter().chain(wrapped).filter(|link| is_issuer(link, links));
         // A full shard can still open a session, in the reserved space of its log.
         let best = usable
             .min_by_key(|link| (links.is_added(link.shard), link.full_until > now, link.leader().is_none()));
         let Some(shard) = best.map(|link| link.shard) else { return };
-        self.state = State::Requested(shard);
-        links.ask(now, shard, TaskKind::Open);
+        self.state = OwnSessionState::Requested(shard);
+        links.add_task_and_search(now, shard, TaskKind::Open);
     }
 
     /// Records that the shard that was asked has no capacity for a session. The next of the
     /// `shard_count` shards is asked after `backoff`.
-    pub(crate) fn no_room(&mut self, now: Time, shards: usize, pause: Duration) {
-        if let State::Requested(shard) = self.state {
-            self.state = State::Missing;
-            self.ask_first = (shard.index() + 1) % shards;
-            self.ask_after = now + pause;
-            self.no_room_since.get_or_insert(now);
+    pub(crate) fn note_no_capacity(&mut self, now: Time, shard_count: usize, backoff: Duration) {
+        if let OwnSessionState::Requested(shard) = self.state {
+            self.state = OwnSessionState::Missing;
+            self.ask_first = (shard.index() + 1) % shard_count;
+            self.ask_after = now + backoff;
+            self.no_capacity_since.get_or_insert(now);
         }
     }
 
     /// Replaces the session because unfinished transactions keep its window from advancing.
     /// Transfers between healthy shards must not wait for those transactions.
-    pub(crate) fn renew(&mut self, now: Time, links: &mut Links, out: &mut Output) {
-        out.events.push(Event::SessionRenewed);
+    pub(crate) fn renew(&mut self, now: Time, links: &mut ShardLinks, out: &mut Output) {
+        out.events.push(CoordinatorEvent::SessionRenewed);
         self.reset();
         self.open(now, links);
     }
@@ -130,28 +130,28 @@ impl OwnSession {
     pub(crate) fn leave(&mut self, session: Session, expired: bool, out: &mut Output) {
         if self.current() == Some(session) {
             self.reset();
-            out.events.push(Event::SessionLost { session, expired });
+            out.events.push(CoordinatorEvent::SessionLost { session, expired });
         }
     }
 
     /// Gives up a session that may be older than a cut (the split of a shard), even if the request
     /// for it is still in flight. It may have expired before its issuer recorded that the child has
     /// joined, and the child would then remember it forever (G2).
-    pub(crate) fn leave_at_cut(&mut self, links: &mut Links) {
-        if self.state != State::NotNeeded {
+    pub(crate) fn leave_at_cut(&mut self, links: &mut ShardLinks) {
+        if self.state != OwnSessionState::NotNeeded {
             links.cancel(|kind| kind == TaskKind::Open);
             self.reset();
         }
     }
 
     /// Whether the current session, if there is one, can be used in all of `shards`.
-    pub(crate) fn is_accepted(&self, shards: &[ShardId], links: &Links) -> bool {
+    pub(crate) fn is_accepted(&self, shards: &[ShardId], links: &ShardLinks) -> bool {
         self.current().is_none_or(|session| shards.iter().all(|shard| links.may_use(*shard, session)))
     }
 
     /// Whether a transaction of `shards` cannot get a session, because no shard that could issue a
     /// usable one has a majority.
-    pub(crate) fn lacks_issuer(&self, shards: &[ShardId], links: &Links) -> bool {
+    pub(crate) fn lacks_issuer(&self, shards: &[ShardId], links: &ShardLinks) -> bool {
         if !links.founders().iter().all(|link| links.lacks_quorum(link.shard)) {
             return false;
         }
@@ -159,10 +159,10 @@ impl OwnSession {
         let has_older_rules =
             |link: &ShardLink| link.leader().is_some() && !link.level.has(Feature::AddedIssuers);
         match self.state {
-            State::Missing => links
+            OwnSessionState::Missing => links
                 .iter()
                 .all(|link| !link.is_owner || links.lacks_quorum(link.shard) || has_older_rules(link)),
-            State::Open(session) if links.is_added(session.shard()) => {
+            OwnSessionState::Open(session) if links.is_added(session.shard()) => {
                 shards.iter().any(|shard| has_older_rules(&links[shard.index()]))
             }
             _ => false,
@@ -171,7 +171,7 @@ impl OwnSession {
 
     /// Gives up the session of an added shard, which some participant does not accept, once a
     /// founding shard can issue another.
-    pub(crate) fn return_to_founder(&mut self, links: &Links) {
+    pub(crate) fn return_to_founder(&mut self, links: &ShardLinks) {
         if links.founders().iter().any(|link| link.leader().is_some()) {
             self.reset();
         }
@@ -183,7 +183,7 @@ impl OwnSession {
     pub(crate) fn ask_for_issuers(
         &self,
         now: Time,
-        links: &mut Links,
+        links: &mut ShardLinks,
         timeouts: &Timeouts,
         out: &mut Output,
     ) {
@@ -200,32 +200,33 @@ impl OwnSession {
 
     /// Gives up the current session. The next one begins with sequence number 1.
     fn reset(&mut self) {
-        self.state = State::Missing;
+        self.state = OwnSessionState::Missing;
         self.next_seq = 1;
     }
 
     /// Returns the reason to refuse transactions once no shard has had capacity for a session for
     /// `timeout`.
     pub(crate) fn obstacle(&self, now: Time, timeout: Duration) -> Option<Reason> {
-        self.no_room_since.is_some_and(|since| since + timeout <= now).then_some(Reason::NoSession)
+        self.no_capacity_since.is_some_and(|since| since + timeout <= now).then_some(Reason::NoSession)
     }
 
     /// Records that no transfer waits for a session any more.
     pub(crate) fn not_wanted(&mut self) {
-        self.no_room_since = None;
+        self.no_capacity_since = None;
     }
 
     /// The next time at which to ask for a session or to give up. It applies only while transfers
     /// wait.
-    pub(crate) fn next_deadline(&self, links: &Links, timeout: Duration) -> Option<Time> {
-        let can_ask = self.state == State::Missing && links.iter().any(|link| is_issuer(link, links));
+    pub(crate) fn next_deadline(&self, links: &ShardLinks, timeout: Duration) -> Option<Time> {
+        let can_ask =
+            self.state == OwnSessionState::Missing && links.iter().any(|link| is_issuer(link, links));
         let ask = can_ask.then_some(self.ask_after);
-        ask.into_iter().chain(self.no_room_since.map(|since| since + timeout)).min()
+        ask.into_iter().chain(self.no_capacity_since.map(|since| since + timeout)).min()
     }
 
     /// The low-water mark of `session` at the shard of link `index`: every transaction below it in
     /// which this shard takes part is finished (T7).
-    pub(crate) fn mark(&self, index: usize, session: Session, links: &Links) -> u64 {
+    pub(crate) fn mark(&self, index: usize, session: Session, links: &ShardLinks) -> u64 {
         links[index].oldest(session).map_or(self.next_seq(), |(first, _)| first)
     }
 
@@ -234,7 +235,7 @@ impl OwnSession {
         &self,
         session: Session,
         participants: &[ShardId],
-        links: &Links,
+        links: &ShardLinks,
         limits: &Limits,
     ) -> usize {
         let end = |p: &ShardId| self.mark(p.index(), session, links) + limits.session_window;
@@ -249,8 +250,8 @@ impl OwnSession {
         &self,
         now: Time,
         session: Session,
-        groups: &Groups,
-        links: &Links,
+        groups: &TxnGroups,
+        links: &ShardLinks,
         timeouts: &Timeouts,
         limits: &Limits,
     ) -> bool {
@@ -268,6 +269,6 @@ impl OwnSession {
 }
 
 /// Whether a shard is worth asking for a session.
-fn is_issuer(link: &ShardLink, links: &Links) -> bool {
-    link.is_owner && link.servers.reach != Reach::NoQuorum && links.accepts(link.shard, link.shard)
+fn is_issuer(link: &ShardLink, links: &ShardLinks) -> bool {
+    link.is_owner && link.servers.reach != ShardReach::NoQuorum && links.accepts(link.shard, link.shard)
 }

@@ -17,12 +17,12 @@ fn client() -> World {
 
 fn answer(out: &Output, is_local: bool, balance: Result<u64, Reason>) -> Input {
     let request = out.send.iter().find_map(|sent| match sent {
-        (S1, Request::LocalRead { request, account: NEW }) if is_local => Some(*request),
-        (S1, Request::Read { request, account: NEW, .. }) if !is_local => Some(*request),
+        (S1, ShardRequest::LocalRead { request, account: NEW }) if is_local => Some(*request),
+        (S1, ShardRequest::Read { request, account: NEW, .. }) if !is_local => Some(*request),
         _ => None,
     });
     let request = request.expect("a question about the account");
-    Input::Response { from: S1, response: Response::Balance { request, balance, reserved: None } }
+    Input::Response { from: S1, response: ShardResponse::Balance { request, balance, reserved: None } }
 }
 
 /// S1 knows no such account. Its local state may be stale, so it has to confirm that (P5).
@@ -59,7 +59,7 @@ fn only_its_shard_tells_whether_an_account_exists() {
 /// Another copy of the transfer may arrive when the bank has grown. Only the shards can refuse it
 /// permanently.
 #[test]
-fn a_transfer_with_a_name_is_refused_by_the_shards() {
+fn a_transfer_with_a_client_id_is_refused_by_the_shards() {
     let mut world = client();
     let op = Op::WithClientId { id: txn(1), transfer: Transfer { from: AccountId(3), to: NEW, amount: 1 } };
     let out = world.turn([Input::Submit { tag: 7, op }]);
@@ -125,7 +125,7 @@ fn without_an_answer_nothing_is_sent() {
     ] {
         let mut world = client();
         if alone {
-            world.coordinator = world.coordinator.alone();
+            world.coordinator = world.coordinator.with_fixed_accounts();
         }
         world.leading.clear();
         world.turn([Input::Disconnected(S1), Input::Disconnected(S2)]);
@@ -145,7 +145,10 @@ fn payments_to_a_new_account_share_one_read_that_waits_for_no_hold() {
     assert_eq!(
         out.send
             .iter()
-            .filter(|(_, request)| matches!(request, Request::Read { .. } | Request::LocalRead { .. }))
+            .filter(|(_, request)| matches!(
+                request,
+                ShardRequest::Read { .. } | ShardRequest::LocalRead { .. }
+            ))
             .count(),
         1
     );

@@ -18,27 +18,27 @@ fn ask(tag: u64, op: Op) -> Input {
     Input::Submit { tag, op }
 }
 
-pub(super) fn refused(sent: &[(NodeId, Request)], from: NodeId, why: Refusal) -> Input {
-    Input::Response { from, response: Response::Refused { request: frame(sent, from).0, why } }
+pub(super) fn refused(sent: &[(NodeId, ShardRequest)], from: NodeId, why: ServerRefusal) -> Input {
+    Input::Response { from, response: ShardResponse::Refused { request: frame(sent, from).0, why } }
 }
 
-fn unsure(sent: &[(NodeId, Request)], from: NodeId) -> Input {
-    Input::Response { from, response: Response::Unsure { request: frame(sent, from).0 } }
+fn unsure(sent: &[(NodeId, ShardRequest)], from: NodeId) -> Input {
+    Input::Response { from, response: ShardResponse::Unsure { request: frame(sent, from).0 } }
 }
 
 /// A server answers the last block of its only request with this status. All other blocks take
 /// effect.
-pub(super) fn answered(sent: &[(NodeId, Request)], from: NodeId, status: Status) -> Input {
-    let mut results = vec![one(Status::Done); kinds(sent, from).len()];
+pub(super) fn answered(sent: &[(NodeId, ShardRequest)], from: NodeId, status: TxnStatus) -> Input {
+    let mut results = vec![one(TxnStatus::Done); kinds(sent, from).len()];
     *results.last_mut().expect("a block") = one(status);
     done(sent, from, results)
 }
 
 /// The number of the only read for `to`.
-fn read_number(sent: &[(NodeId, Request)], to: NodeId) -> u64 {
+fn read_number(sent: &[(NodeId, ShardRequest)], to: NodeId) -> u64 {
     let reads: Vec<u64> = sent
         .iter()
-        .filter(|(server, r)| *server == to && matches!(r, Request::Read { .. }))
+        .filter(|(server, r)| *server == to && matches!(r, ShardRequest::Read { .. }))
         .map(|(_, r)| r.number())
         .collect();
     assert_eq!(reads.len(), 1, "one read for {to} in {sent:?}");
@@ -64,7 +64,7 @@ fn what_no_server_could_execute_is_answered_at_once() {
     };
     assert_eq!(*a, Outcome::Aborted(Reason::InvalidAmount));
     assert_eq!(*b, Outcome::Aborted(Reason::UnknownAccount));
-    assert!(reaches.iter().all(|r| matches!(r, Reach::Leader { .. })), "{reaches:?}");
+    assert!(reaches.iter().all(|r| matches!(r, ShardReach::Leader { .. })), "{reaches:?}");
     assert_eq!(out.send, []);
     assert_eq!(world.coordinator.session(), Some(Session::new(D1, 1)));
 }
@@ -87,9 +87,9 @@ fn a_shard_without_a_majority_is_not_waited_for() {
     let no_quorum = Outcome::Aborted(Reason::NoQuorum);
     assert_eq!(answers[0..2], [(1, no_quorum.clone()), (2, no_quorum.clone())]);
     assert_eq!(answers[2], (4, no_quorum));
-    assert!(matches!(&answers[3], (5, Outcome::Confirmed(r)) if r[1] == Reach::NoQuorum));
+    assert!(matches!(&answers[3], (5, Outcome::Confirmed(r)) if r[1] == ShardReach::NoQuorum));
     assert_eq!(answers.len(), 4, "transfer 3 is not settled: {answers:?}");
-    let out = world.turn([answered(&out.send, S1, Status::Committed)]);
+    let out = world.turn([answered(&out.send, S1, TxnStatus::Committed)]);
     assert_eq!(outcomes(&out), [(3, Outcome::Committed), (6, Outcome::Settled)]);
     // If `anew` is set, the coordinator searches again.
     world.leading.push(S2);
@@ -124,7 +124,7 @@ fn outcomes_go_a_millisecond_after_the_answer() {
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
     assert_eq!(kinds(&sent.send, S1), ["mark", "prepare"]);
-    let votes = [S1, S2].map(|server| answered(&sent.send, server, Status::Yes));
+    let votes = [S1, S2].map(|server| answered(&sent.send, server, TxnStatus::Yes));
     let out = world.turn(votes.into_iter().chain([ask(2, Op::Settle)]));
     assert_eq!(outcomes(&out), [(1, Outcome::Committed)]);
     assert_eq!(out.send, []);
@@ -133,9 +133,9 @@ fn outcomes_go_a_millisecond_after_the_answer() {
     assert_eq!(out.send, []);
     let out = world.later(Duration::from_micros(1), []);
     assert_eq!((kinds(&out.send, S1), kinds(&out.send, S2)), (vec!["outcome"], vec!["outcome"]));
-    let last = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
+    let last = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
     assert_eq!(outcomes(&last), []);
-    let last = world.turn([done(&out.send, S2, vec![one(Status::Done)])]);
+    let last = world.turn([done(&out.send, S2, vec![one(TxnStatus::Done)])]);
     assert_eq!(outcomes(&last), [(2, Outcome::Settled)]);
     // T7: only now may the marks pass the transfer.
     let out = world.turn([submit(3, 1, 2)]);
@@ -150,8 +150,8 @@ fn a_mark_goes_ahead_of_a_read_too() {
     let out = world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     assert_eq!(kinds(&out.send, S1), ["mark"]);
     let request = read_number(&out.send, S1);
-    assert!(matches!(out.send[..], [(_, Request::Submit { .. }), (_, Request::Read { .. })]));
-    let response = Response::Balance { request, balance: Ok(7), reserved: None };
+    assert!(matches!(out.send[..], [(_, ShardRequest::Submit { .. }), (_, ShardRequest::Read { .. })]));
+    let response = ShardResponse::Balance { request, balance: Ok(7), reserved: None };
     let out = world.turn([Input::Response { from: S1, response }]);
     assert_eq!(outcomes(&out), [(1, Outcome::Balance(7))]);
     assert_eq!(out.answers[0].first_sent, Some(world.now));
@@ -165,10 +165,10 @@ fn a_mark_goes_ahead_of_a_read_too() {
 fn what_was_refused_everywhere_is_aborted_and_what_is_on_its_way_is_unknown() {
     let mut world = World::client();
     let sent = world.turn([submit(1, 3, 4)]);
-    let again = world.turn([refused(&sent.send, S2, Refusal::NotLeader(None))]);
+    let again = world.turn([refused(&sent.send, S2, ServerRefusal::NotLeader(None))]);
     assert_eq!(kinds(&again.send, S2).last(), Some(&"transfers"));
     world.leading.retain(|s| *s != S2);
-    let out = world.turn([refused(&again.send, S2, Refusal::NoQuorum)]);
+    let out = world.turn([refused(&again.send, S2, ServerRefusal::NoQuorum)]);
     assert_eq!(outcomes(&out), []);
     world.turn([Input::Disconnected(S2)]);
     let out = world.later(Timeouts::default().election() * 2, []);
@@ -184,7 +184,7 @@ fn what_was_refused_everywhere_is_aborted_and_what_is_on_its_way_is_unknown() {
     world.leading.push(S2);
     let fence = world.turn([Input::Connected(S2)]);
     assert_eq!(kinds(&fence.send, S2).last(), Some(&"fence"));
-    let out = world.turn([answered(&fence.send, S2, Status::Committed)]);
+    let out = world.turn([answered(&fence.send, S2, TxnStatus::Committed)]);
     assert_eq!(outcomes(&out), [(2, Outcome::Committed)], "it had taken effect");
 }
 
@@ -195,15 +195,15 @@ fn half_a_refusal_is_no_abort() {
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
     world.leading.retain(|s| *s != S2);
-    world.turn([refused(&sent.send, S2, Refusal::NotLeader(None)), Input::Disconnected(S2)]);
+    world.turn([refused(&sent.send, S2, ServerRefusal::NotLeader(None)), Input::Disconnected(S2)]);
     let out = world.later(Timeouts::default().election() * 2, []);
     assert_eq!(outcomes(&out), [], "S1 will answer");
-    let out = world.turn([answered(&sent.send, S1, Status::Yes)]);
+    let out = world.turn([answered(&sent.send, S1, TxnStatus::Yes)]);
     assert_eq!(outcomes(&out), [(1, Outcome::Unknown)]);
     world.leading.push(S2);
     let out = world.turn([Input::Connected(S2)]);
     assert_eq!(kinds(&out.send, S2).last(), Some(&"fence"), "it is not executed any more");
-    let out = world.turn([answered(&out.send, S2, Status::Aborted(Reason::NoQuorum))]);
+    let out = world.turn([answered(&out.send, S2, TxnStatus::Aborted(Reason::NoQuorum))]);
     assert_eq!(outcomes(&out), [(1, Outcome::Aborted(Reason::NoQuorum))]);
     let out = world.later(millis(1), []);
     assert_eq!((kinds(&out.send, S1), kinds(&out.send, S2)), (vec!["outcome"], vec!["outcome"]));
@@ -225,14 +225,14 @@ fn an_unsure_or_missing_answer_is_asked_for_again_at_a_confirmed_leader() {
         } else {
             world.turn([unsure(&sent.send, S1)])
         };
-        assert!(out.events.contains(&Event::Retrying { shard: D1, tasks: 1 }));
+        assert!(out.events.contains(&CoordinatorEvent::Retrying { shard: D1, tasks: 1 }));
         assert_eq!(out.send, [], "nobody is known to lead");
         world.leading.push(S1);
         // The first probe of this search was not answered, but the next one is.
         let out = world.later(timeouts.heartbeat() * 2, []);
         assert_eq!(kinds(&out.send, S1).last(), Some(&"transfers"));
         // An unsure server has given its answer. A slow one may still answer.
-        let out = world.turn([done(&sent.send, S1, vec![one(Status::Done), one(Status::Committed)])]);
+        let out = world.turn([done(&sent.send, S1, vec![one(TxnStatus::Done), one(TxnStatus::Committed)])]);
         assert_eq!(outcomes(&out), if lost { vec![(1, Outcome::Committed)] } else { vec![] });
     }
 }
@@ -249,15 +249,15 @@ fn a_server_that_was_lost_is_sent_nothing_until_it_is_found_again() {
 
 #[test]
 fn answers_that_the_protocol_does_not_provide_for_are_reported_and_asked_for_again() {
-    let odd = |event: &Event| matches!(event, Event::Protocol { from: S1, .. });
+    let odd = |event: &CoordinatorEvent| matches!(event, CoordinatorEvent::Protocol { from: S1, .. });
     let timeouts = Timeouts::default();
-    let two = BlockResult::pack(Status::Committed, &[Status::Committed; 2]);
-    let mark = one(Status::Done);
+    let two = BlockResult::pack(TxnStatus::Committed, &[TxnStatus::Committed; 2]);
+    let mark = one(TxnStatus::Done);
     for (results, reported, pause) in [
-        (vec![one(Status::Committed)], true, millis(5)),
+        (vec![one(TxnStatus::Committed)], true, millis(5)),
         (vec![mark.clone(), two], false, millis(5)),
-        (vec![mark.clone(), one(Status::Busy)], false, millis(5)),
-        (vec![mark.clone(), one(Status::Invalid)], false, millis(5)),
+        (vec![mark.clone(), one(TxnStatus::Busy)], false, millis(5)),
+        (vec![mark.clone(), one(TxnStatus::Invalid)], false, millis(5)),
     ] {
         let mut world = World::client();
         let sent = world.turn([submit(1, 1, 2)]);
@@ -271,7 +271,7 @@ fn answers_that_the_protocol_does_not_provide_for_are_reported_and_asked_for_aga
     // A server that reports malformed bytes gets nothing for a longer time.
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 2)]);
-    let out = world.turn([refused(&sent.send, S1, Refusal::Malformed("what".into()))]);
+    let out = world.turn([refused(&sent.send, S1, ServerRefusal::Malformed("what".into()))]);
     assert!(out.events.iter().any(odd));
     assert_eq!(world.later(timeouts.unreachable() - millis(1), []).send, []);
     assert_eq!(kinds(&world.later(millis(1), []).send, S1).last(), Some(&"transfers"));
@@ -283,26 +283,26 @@ fn answers_that_the_protocol_does_not_provide_for_are_reported_and_asked_for_aga
 fn a_shard_that_contradicts_an_outcome_is_reported_and_confirms_nothing() {
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
-    world.turn([S1, S2].map(|server| answered(&sent.send, server, Status::Yes)));
+    world.turn([S1, S2].map(|server| answered(&sent.send, server, TxnStatus::Yes)));
     let sent = world.later(millis(1), []);
     let out = world.turn([
-        done(&sent.send, S1, vec![one(Status::Done)]),
-        done(&sent.send, S2, vec![one(Status::Invalid)]),
+        done(&sent.send, S1, vec![one(TxnStatus::Done)]),
+        done(&sent.send, S2, vec![one(TxnStatus::Invalid)]),
         submit(2, 1, 2),
     ]);
-    assert!(out.events.iter().any(|event| matches!(event, Event::Protocol { from: S2, .. })));
+    assert!(out.events.iter().any(|event| matches!(event, CoordinatorEvent::Protocol { from: S2, .. })));
     assert_eq!(kinds(&out.send, S1), ["open"], "the marks of the old session do not move");
 
     let mut world = World::recoverer();
     let out = world.turn([recover(1)]);
-    let out = world.turn([answered(&out.send, S2, Status::Yes)]);
-    world.turn([answered(&out.send, S1, Status::Yes)]);
+    let out = world.turn([answered(&out.send, S2, TxnStatus::Yes)]);
+    world.turn([answered(&out.send, S1, TxnStatus::Yes)]);
     let out = world.later(millis(1), []);
-    let out = world.turn([answered(&out.send, S2, Status::Invalid)]);
+    let out = world.turn([answered(&out.send, S2, TxnStatus::Invalid)]);
     let reported = &out.events[0];
     let dropped = &out.events[1];
-    assert!(matches!(reported, Event::Protocol { from: S2, .. }));
-    assert_eq!(*dropped, Event::RecoveryDropped { id: txn(1) }, "S1 asks again");
+    assert!(matches!(reported, CoordinatorEvent::Protocol { from: S2, .. }));
+    assert_eq!(*dropped, CoordinatorEvent::RecoveryDropped { id: txn(1) }, "S1 asks again");
 }
 
 // ---- several servers to a shard ----
@@ -321,7 +321,7 @@ fn the_leader_that_a_follower_names_is_preferred() {
     let mut world = of_three();
     let sent = world.turn([submit(1, 1, 2)]);
     world.leading = vec![];
-    world.turn([refused(&sent.send, S1, Refusal::NotLeader(Some(NodeId(3))))]);
+    world.turn([refused(&sent.send, S1, ServerRefusal::NotLeader(Some(NodeId(3))))]);
     assert_eq!(world.coordinator.links[0].servers.hint, NodeId(3));
     world.turn([Input::Hint(S2)]);
     assert_eq!(world.coordinator.links[0].servers.hint, S2);
@@ -340,15 +340,15 @@ fn reads_follow_a_new_leader() {
         let decided = Slot(1);
         Input::Response {
             from: S2,
-            response: Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },
+            response: ShardResponse::Leading { request, ballot, decided, level: 0, cuts: Vec::new() },
         }
     };
     let out = world.turn([found(u64::MAX)]);
     let new = read_number(&out.send, S2);
     assert!(new > old);
-    let response = Response::Balance { request: new, balance: Ok(4), reserved: None };
+    let response = ShardResponse::Balance { request: new, balance: Ok(4), reserved: None };
     assert_eq!(outcomes(&world.turn([Input::Response { from: S2, response }])), [(1, Outcome::Balance(4))]);
-    let response = Response::Balance { request: old, balance: Ok(3), reserved: None };
+    let response = ShardResponse::Balance { request: old, balance: Ok(3), reserved: None };
     assert_eq!(outcomes(&world.turn([Input::Response { from: S1, response }])), [], "answered");
 }
 
@@ -365,11 +365,11 @@ fn outcomes_follow_a_new_leader_ahead_of_other_requests() {
     let out = world.turn([submit(1, 1, 3)]);
     let opened = BlockResult::Opened(Session::new(D1, 1));
     let sent = world.turn([done(&out.send, S1, vec![opened])]);
-    world.turn([answered(&sent.send, S1, Status::Yes)]);
+    world.turn([answered(&sent.send, S1, TxnStatus::Yes)]);
     let lost = world.turn([submit(2, 1, 2)]);
     assert_eq!(kinds(&lost.send, S1), ["transfers"]);
     let late = millis(500);
-    let out = world.later(late, [answered(&sent.send, s4, Status::Yes)]);
+    let out = world.later(late, [answered(&sent.send, s4, TxnStatus::Yes)]);
     assert_eq!(outcomes(&out), [(1, Outcome::Committed)]);
     let out = world.later(millis(1), []);
     assert_eq!(kinds(&out.send, S1), ["outcome"]);
@@ -387,7 +387,7 @@ fn a_read_that_takes_long_makes_sure_of_its_leader_once() {
     let sent = world.turn([ask(1, Op::Read(AccountId(1), Detail::Balance))]);
     read_number(&sent.send, S1);
     assert_eq!(world.later(unreachable - millis(1), []).events, []);
-    let confirmed = Event::LeaderFound { shard: D1, leader: S1, ballot: Ballot::new(1, S1) };
+    let confirmed = CoordinatorEvent::LeaderFound { shard: D1, leader: S1, ballot: Ballot::new(1, S1) };
     let out = world.later(millis(1), []);
     assert_eq!((out.events, out.send), (vec![confirmed], vec![]), "S1 leads, and has the read");
     let out = world.later(unreachable, []);
@@ -403,10 +403,10 @@ fn a_read_that_takes_long_makes_sure_of_its_leader_once() {
 // ---- the window ----
 
 /// The number of transactions in each block for S1, by request.
-fn counts(sent: &[(NodeId, Request)]) -> Vec<u32> {
+fn counts(sent: &[(NodeId, ShardRequest)]) -> Vec<u32> {
     let mut counts = Vec::new();
     for (to, request) in sent {
-        let Request::Submit { blocks, .. } = request else { continue };
+        let ShardRequest::Submit { blocks, .. } = request else { continue };
         assert!(blocks.len() <= VALUE_BYTES, "{} bytes in a frame", blocks.len());
         for block in command::blocks(&blocks.0) {
             if let (S1, Command::Transfers { range, .. }) = (*to, block.expect("blocks of our own")) {
@@ -417,18 +417,18 @@ fn counts(sent: &[(NodeId, Request)]) -> Vec<u32> {
     counts
 }
 
-fn answer_all(sent: &[(NodeId, Request)]) -> Vec<Input> {
-    let answer = |(from, request): &(NodeId, Request)| {
-        let Request::Submit { request, blocks } = request else { panic!("{request:?}") };
+fn answer_all(sent: &[(NodeId, ShardRequest)]) -> Vec<Input> {
+    let answer = |(from, request): &(NodeId, ShardRequest)| {
+        let ShardRequest::Submit { request, blocks } = request else { panic!("{request:?}") };
         let result = |block: Result<Command<'_>, _>| match block.expect("blocks of our own") {
             Command::Transfers { range, .. } => {
-                BlockResult::pack(Status::Committed, &vec![Status::Committed; range.count as usize])
+                BlockResult::pack(TxnStatus::Committed, &vec![TxnStatus::Committed; range.count as usize])
             }
             Command::Open { has_client_ids: false } => BlockResult::Opened(Session::new(D1, 2)),
-            _ => one(Status::Done),
+            _ => one(TxnStatus::Done),
         };
         let results = command::blocks(&blocks.0).map(result).collect();
-        Input::Response { from: *from, response: Response::Done { request: *request, results } }
+        Input::Response { from: *from, response: ShardResponse::Done { request: *request, results } }
     };
     sent.iter().map(answer).collect()
 }
@@ -443,11 +443,11 @@ fn no_more_is_sent_than_the_window_holds() {
     assert_eq!(sent.iter().sum::<u32>(), window);
     assert!(sent.iter().all(|n| transfers_bytes(*n as usize) <= VALUE_BYTES));
     assert_eq!(sent.len(), 9, "full slots: {sent:?}");
-    assert!(!out.events.contains(&Event::SessionRenewed), "it will move");
+    assert!(!out.events.contains(&CoordinatorEvent::SessionRenewed), "it will move");
     let out = world.turn(answer_all(&out.send));
     assert_eq!(out.answers.len(), window as usize);
     assert_eq!(counts(&out.send), [100]);
-    assert!(!out.events.contains(&Event::SessionRenewed));
+    assert!(!out.events.contains(&CoordinatorEvent::SessionRenewed));
     let out = world.turn(answer_all(&out.send));
     assert_eq!(out.answers.len(), 100);
 }
@@ -459,10 +459,10 @@ fn a_window_that_cannot_move_is_left_for_a_new_session() {
     let mut world = World::client();
     let stuck = world.turn([submit(0, 1, 3)]);
     world.lose_s2();
-    world.turn([answered(&stuck.send, S1, Status::Yes)]);
+    world.turn([answered(&stuck.send, S1, TxnStatus::Yes)]);
     let mut out = world.turn((1..=SESSION_WINDOW + 100).map(|tag| submit(tag, 1, 2)));
     assert_eq!(counts(&out.send).iter().sum::<u32>(), SESSION_WINDOW as u32 - 1);
-    assert!(out.events.contains(&Event::SessionRenewed));
+    assert!(out.events.contains(&CoordinatorEvent::SessionRenewed));
     let mut committed = 0;
     for _ in 0..3 {
         out = world.turn(answer_all(&out.send));
@@ -480,10 +480,12 @@ fn an_answer_that_comes_too_late_counts() {
     let patience = Timeouts::default().unreachable();
     let sent = world.turn([submit(1, 1, 2), submit(2, 1, 3)]);
     world.later(patience, []);
-    let results = vec![one(Status::Done), one(Status::Committed), one(Status::Yes)];
+    let results = vec![one(TxnStatus::Done), one(TxnStatus::Committed), one(TxnStatus::Yes)];
     let first = world.later(Duration::from_millis(100), [done(&sent.send, S1, results)]);
     assert_eq!(outcomes(&first), [(1, Outcome::Committed)]);
-    let second = world
-        .later(Duration::from_millis(100), [done(&sent.send, S2, vec![one(Status::Done), one(Status::Yes)])]);
+    let second = world.later(
+        Duration::from_millis(100),
+        [done(&sent.send, S2, vec![one(TxnStatus::Done), one(TxnStatus::Yes)])],
+    );
     assert_eq!(outcomes(&second), [(2, Outcome::Committed)]);
 }

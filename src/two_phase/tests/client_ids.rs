@@ -23,16 +23,20 @@ fn look_up(tag: u64, seq: u64) -> Input {
 
 /// Answers all lookups of ids in `sent`, by server.
 fn statuses(
-    sent: &[(NodeId, Request)],
-    of: impl Fn(NodeId) -> (Option<Status>, Option<Fingerprint>),
+    sent: &[(NodeId, ShardRequest)],
+    of: impl Fn(NodeId) -> (Option<TxnStatus>, Option<Fingerprint>),
 ) -> Vec<Input> {
-    let answer = |(to, request): &(NodeId, Request)| {
-        let Request::Status { request, .. } = request else { return None };
-        let (status, name) = of(*to);
-        let participants = (status == Some(Status::Yes)).then_some([ShardId(1), ShardId(2)]);
-        let status = status.map(Status::code);
-        let response =
-            Response::Status { request: *request, status, name, participants: participants.map(Vec::from) };
+    let answer = |(to, request): &(NodeId, ShardRequest)| {
+        let ShardRequest::Status { request, .. } = request else { return None };
+        let (status, fingerprint) = of(*to);
+        let participants = (status == Some(TxnStatus::Yes)).then_some([ShardId(1), ShardId(2)]);
+        let status = status.map(TxnStatus::code);
+        let response = ShardResponse::Status {
+            request: *request,
+            status,
+            name: fingerprint,
+            participants: participants.map(Vec::from),
+        };
         Some(Input::Response { from: *to, response })
     };
     sent.iter().filter_map(answer).collect()
@@ -46,7 +50,7 @@ fn outcomes(out: &Output) -> Vec<(u64, Outcome)> {
 fn begun(world: &mut World) -> Output {
     let out = world.turn([with_client_id(1, 1)]);
     assert_eq!((kinds(&out.send, S1), out.send.len()), (vec!["touch"], 1), "its issuer hears of it first");
-    let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
+    let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
     assert_eq!((kinds(&out.send, S1), kinds(&out.send, S2)), (vec!["prepare"], vec!["prepare"]));
     out
 }
@@ -57,7 +61,7 @@ fn begun(world: &mut World) -> Output {
 fn a_session_that_was_never_opened_is_not_mentioned() {
     let mut world = world();
     let out = world.turn([with_client_id(1, 1), with_client_id(2, 2)]);
-    let out = world.turn([done(&out.send, S1, vec![one(Status::Expired)])]);
+    let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Expired)])]);
     let forgotten = vec![(1, Outcome::Forgotten), (2, Outcome::Forgotten)];
     assert_eq!((outcomes(&out), out.send), (forgotten, vec![]));
     let nowhere = TxnId { session: Session::new(ShardId(9), 1), seq: 1 };
@@ -79,12 +83,17 @@ fn a_session_that_was_never_opened_is_not_mentioned() {
 fn a_transfer_with_a_client_id_commits_and_is_not_forgotten() {
     let mut world = world();
     let out = begun(&mut world);
-    let out = world
-        .turn([done(&out.send, S1, vec![one(Status::Yes)]), done(&out.send, S2, vec![one(Status::Yes)])]);
+    let out = world.turn([
+        done(&out.send, S1, vec![one(TxnStatus::Yes)]),
+        done(&out.send, S2, vec![one(TxnStatus::Yes)]),
+    ]);
     assert_eq!(outcomes(&out), [(1, Outcome::Committed)]);
     let out = world.later(Duration::from_millis(2), []);
     assert_eq!(kinds(&out.send, S1), ["outcome"]);
-    world.turn([done(&out.send, S1, vec![one(Status::Done)]), done(&out.send, S2, vec![one(Status::Done)])]);
+    world.turn([
+        done(&out.send, S1, vec![one(TxnStatus::Done)]),
+        done(&out.send, S2, vec![one(TxnStatus::Done)]),
+    ]);
     let out = world.turn([with_client_id(2, 2)]);
     assert_eq!(kinds(&out.send, S1), ["prepare"], "the session is known, and no mark is sent");
 }
@@ -99,8 +108,8 @@ fn a_coordinator_rests_unless_something_is_under_way() {
     let read = Input::Submit { tag: 1, op: Op::Read(AccountId(1), Detail::Balance) };
     let out = world.turn([read]);
     assert!(!world.coordinator.dormant);
-    let [(S1, Request::Read { request, .. })] = out.send[..] else { panic!("{:?}", out.send) };
-    let response = Response::Balance { request, balance: Ok(10), reserved: None };
+    let [(S1, ShardRequest::Read { request, .. })] = out.send[..] else { panic!("{:?}", out.send) };
+    let response = ShardResponse::Balance { request, balance: Ok(10), reserved: None };
     assert_eq!(outcomes(&world.turn([Input::Response { from: S1, response }])), [(1, Outcome::Balance(10))]);
     assert!(world.coordinator.dormant);
     world.turn([Input::Disconnected(S1)]);
@@ -114,14 +123,15 @@ fn what_was_never_sent_from_here_is_unknown_and_not_refused() {
     world.lose_s2();
     let out = world.turn([with_client_id(2, 2)]);
     assert_eq!(outcomes(&out), [(2, Outcome::Unknown)]);
-    assert!(!out.send.iter().any(|(_, request)| matches!(request, Request::Submit { .. })));
+    assert!(!out.send.iter().any(|(_, request)| matches!(request, ShardRequest::Submit { .. })));
 }
 
 /// The session was closed before the transfer arrived, which is a final NO. Once the session is
 /// forgotten, nobody can tell.
 #[test]
 fn a_session_that_ended_is_told_apart() {
-    for (status, outcome) in [(Status::Closed, Outcome::Closed), (Status::Expired, Outcome::Forgotten)] {
+    for (status, outcome) in [(TxnStatus::Closed, Outcome::Closed), (TxnStatus::Expired, Outcome::Forgotten)]
+    {
         let mut world = world();
         let mut out = begun(&mut world);
         let mut answers = Vec::new();
@@ -143,7 +153,7 @@ fn a_session_that_ended_is_told_apart() {
 
 #[test]
 fn what_the_shards_say_of_an_id_is_added_up() {
-    use Status::*;
+    use TxnStatus::*;
     let no = Aborted(Reason::LockContention);
     for (one, other, found) in [
         (None, None, Found::NeverSeen),
@@ -178,7 +188,7 @@ fn what_the_shards_say_of_an_id_is_added_up() {
 /// the other.
 #[test]
 fn what_is_said_of_two_transfers_is_not_added_up() {
-    use Status::*;
+    use TxnStatus::*;
     for (one, other, found) in [
         (Yes, Yes, Found::InDoubt),
         (Yes, Aborted(Reason::LockContention), Found::InDoubt),
@@ -187,8 +197,9 @@ fn what_is_said_of_two_transfers_is_not_added_up() {
     ] {
         let mut world = world();
         let out = world.turn([look_up(5, 1)]);
-        let [name, another] = [TRANSFER, Transfer { amount: 2, ..TRANSFER }].map(Fingerprint::from);
-        let of = |server| if server == S1 { (Some(one), Some(name)) } else { (Some(other), Some(another)) };
+        let [fingerprint, another] = [TRANSFER, Transfer { amount: 2, ..TRANSFER }].map(Fingerprint::from);
+        let of =
+            |server| if server == S1 { (Some(one), Some(fingerprint)) } else { (Some(other), Some(another)) };
         let out = world.turn(statuses(&out.send, of));
         assert_eq!(outcomes(&out), [(5, Outcome::Found(found))], "{one:?} {other:?}");
     }
@@ -211,7 +222,7 @@ fn nothing_is_said_of_an_id_while_a_shard_has_no_majority() {
 /// A shard has no capacity for a session, so another shard opens it.
 #[test]
 fn a_session_is_opened_where_there_is_room() {
-    let full = BlockResult::pack(Status::Done, &[Status::Busy]);
+    let full = BlockResult::pack(TxnStatus::Done, &[TxnStatus::Busy]);
     let mut world = world();
     let open = |tag| Input::Submit { tag, op: Op::Open };
     let out = world.turn([open(1)]);
@@ -236,17 +247,17 @@ fn the_issuer_of_a_session_hears_that_it_is_in_use() {
         Input::Submit { tag, op: Op::WithClientId { id: id(seq), transfer } }
     };
     let out = world.turn([elsewhere(1, 1)]);
-    let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
-    world.turn([done(&out.send, S2, vec![one(Status::Committed)])]);
+    let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
+    world.turn([done(&out.send, S2, vec![one(TxnStatus::Committed)])]);
     let pause = Timeouts::default().session_idle().expect("they expire") / 16;
     for (seq, later, hears) in [(2, pause / 2, false), (3, pause, true), (4, pause / 2, false)] {
         let out = world.later(later, [elsewhere(seq, seq)]);
         assert_eq!(kinds(&out.send, S2), ["transfers"], "it does not wait for that");
         assert_eq!(out.send.iter().any(|(to, _)| *to == S1), hears, "{seq}");
-        let mut answers = vec![done(&out.send, S2, vec![one(Status::Committed)])];
+        let mut answers = vec![done(&out.send, S2, vec![one(TxnStatus::Committed)])];
         if hears {
             assert_eq!(kinds(&out.send, S1), ["touch"]);
-            answers.push(done(&out.send, S1, vec![one(Status::Done)]));
+            answers.push(done(&out.send, S1, vec![one(TxnStatus::Done)]));
         }
         world.turn(answers);
     }
@@ -269,8 +280,8 @@ fn nobody_waits_for_a_shard_that_is_known_to_have_no_majority() {
     assert!(outcomes(&out).is_empty());
     world.leading.push(S1);
     let out = world.turn([Input::Connected(S1)]);
-    let opens = |(to, request): &(NodeId, Request)| {
-        let Request::Submit { blocks, .. } = request else { return false };
+    let opens = |(to, request): &(NodeId, ShardRequest)| {
+        let ShardRequest::Submit { blocks, .. } = request else { return false };
         *to == S1
             && matches!(command::blocks(&blocks.0).next(), Some(Ok(Command::Open { has_client_ids: true })))
     };
@@ -284,13 +295,13 @@ fn a_session_that_is_refused_is_opened_elsewhere_and_holds_up_nobody() {
     let mut world = world();
     let open = |tag| Input::Submit { tag, op: Op::Open };
     let out = world.turn([open(1), open(2)]);
-    let [(S1, Request::Submit { request: one, .. }), (S1, Request::Submit { request: two, .. })] =
+    let [(S1, ShardRequest::Submit { request: one, .. }), (S1, ShardRequest::Submit { request: two, .. })] =
         out.send[..]
     else {
         panic!("a request for each: {:?}", out.send)
     };
-    let refused = Response::Refused { request: one, why: Refusal::Busy };
-    let opened = Response::Done { request: two, results: vec![BlockResult::Opened(id(1).session)] };
+    let refused = ShardResponse::Refused { request: one, why: ServerRefusal::Busy };
+    let opened = ShardResponse::Done { request: two, results: vec![BlockResult::Opened(id(1).session)] };
     let out = world.turn([refused, opened].map(|response| Input::Response { from: S1, response }));
     assert_eq!(
         (outcomes(&out), kinds(&out.send, S2)),
@@ -311,7 +322,7 @@ fn a_claimed_session_counts_as_used_from_the_beginning() {
     assert_eq!(kinds(&out.send, S1), ["touch"]);
     let begun = world.turn([with_client_id(2, 1)]);
     assert_eq!(begun.send, [], "it waits for the answer");
-    let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
+    let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
     assert_eq!(kinds(&out.send, S2), ["prepare"]);
 }
 
@@ -326,10 +337,10 @@ fn whoever_guesses_the_number_of_a_session_is_answered() {
         let out = world.turn([done(&open.send, S1, vec![BlockResult::Opened(id(1).session)])]);
         assert_eq!(outcomes(&out), [(2, Outcome::Opened(id(1).session))]);
         let again = claim.map_or(out.send, |claim| world.turn([claim]).send);
-        let out = world.turn([done(&guess.send, S1, vec![one(Status::Expired)]), with_client_id(3, 2)]);
+        let out = world.turn([done(&guess.send, S1, vec![one(TxnStatus::Expired)]), with_client_id(3, 2)]);
         assert_eq!((outcomes(&out), out.send), (vec![], vec![]), "that was true before it was issued");
-        let out = world.turn([done(&again, S1, vec![one(Status::Done)])]);
-        let votes = vec![one(Status::Yes); 2];
+        let out = world.turn([done(&again, S1, vec![one(TxnStatus::Done)])]);
+        let votes = vec![one(TxnStatus::Yes); 2];
         let out = world.turn([done(&out.send, S1, votes.clone()), done(&out.send, S2, votes)]);
         assert_eq!(outcomes(&out), [(1, Outcome::Committed), (3, Outcome::Committed)]);
     }
@@ -340,7 +351,7 @@ fn whoever_guesses_the_number_of_a_session_is_answered() {
 fn a_contended_transfer_is_not_repeated_under_a_clients_own_id() {
     let mut world = world();
     let out = begun(&mut world);
-    let votes = [(S1, Status::Contended), (S2, Status::Yes)];
+    let votes = [(S1, TxnStatus::Contended), (S2, TxnStatus::Yes)];
     let out = world.turn(votes.map(|(server, vote)| done(&out.send, server, vec![one(vote)])));
     assert_eq!(outcomes(&out), [(1, Outcome::Aborted(Reason::LockContention))]);
 }

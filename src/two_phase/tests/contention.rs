@@ -3,10 +3,10 @@
 use super::answers::outcomes;
 use super::*;
 
-fn contended(sent: &[(NodeId, Request)]) -> Vec<Input> {
+fn contended(sent: &[(NodeId, ShardRequest)]) -> Vec<Input> {
     vec![
-        done(sent, S1, vec![one(Status::Done), one(Status::Contended)]),
-        done(sent, S2, vec![one(Status::Done), one(Status::Yes)]),
+        done(sent, S1, vec![one(TxnStatus::Done), one(TxnStatus::Contended)]),
+        done(sent, S2, vec![one(TxnStatus::Done), one(TxnStatus::Yes)]),
     ]
 }
 
@@ -17,7 +17,7 @@ fn what_others_in_progress_prevent_is_repeated_under_another_id() {
     let mut world = World::client();
     let first = world.turn([submit(1, 1, 3)]);
     let out = world.turn(contended(&first.send));
-    assert_eq!((outcomes(&out), out.events), (vec![], vec![Event::Repeating { transfers: 1 }]));
+    assert_eq!((outcomes(&out), out.events), (vec![], vec![CoordinatorEvent::Repeating { transfers: 1 }]));
     let again = world.later(Duration::from_millis(3), []);
     // Both shards receive the outcome of the first transaction before the prepare of the second
     // one.
@@ -36,8 +36,8 @@ fn a_repetition_ends_with_an_answer() {
         attempts += 1;
         let sent = std::mem::take(&mut out.send);
         let marks = kinds(&sent, S1).len() - 1;
-        let mut results = vec![one(Status::Done); marks];
-        results.push(one(Status::Contended));
+        let mut results = vec![one(TxnStatus::Done); marks];
+        results.push(one(TxnStatus::Contended));
         out = world.turn([done(&sent, S1, results)]);
         if outcomes(&out).is_empty() {
             out = world.later(Duration::from_millis(64), []);

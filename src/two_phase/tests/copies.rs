@@ -2,7 +2,7 @@
 //! shard.
 
 use super::*;
-use crate::bank::Effects;
+use crate::bank::SlotEffects;
 use crate::bank::command::{Intent, Ttl};
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Locks, Rules};
@@ -35,26 +35,28 @@ impl Banks {
     }
 
     fn apply(&mut self, index: usize, value: &Value) -> Vec<BlockResult> {
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         let slot = self.0[index].applied().next();
         self.0[index].apply(slot, value, &mut effects);
         effects.results
     }
 
-    fn serve(&mut self, to: NodeId, request: &Request) -> Input {
+    fn serve(&mut self, to: NodeId, request: &ShardRequest) -> Input {
         let index = to.0 as usize - 1;
         let response = match request {
-            Request::Submit { request, blocks } => {
-                Response::Done { request: *request, results: self.apply(index, blocks) }
+            ShardRequest::Submit { request, blocks } => {
+                ShardResponse::Done { request: *request, results: self.apply(index, blocks) }
             }
-            Request::Clock { request } => {
-                Response::Clock { request: *request, now: self.0[index].keys().clock().now, is_full: false }
+            ShardRequest::Clock { request } => ShardResponse::Clock {
+                request: *request,
+                now: self.0[index].keys().clock().now,
+                is_full: false,
+            },
+            ShardRequest::Key { request, key, .. } => {
+                ShardResponse::Key { request: *request, is_used: self.0[index].keys().get(*key).is_some() }
             }
-            Request::Key { request, key, .. } => {
-                Response::Key { request: *request, is_used: self.0[index].keys().get(*key).is_some() }
-            }
-            Request::Read { request, account, .. } | Request::LocalRead { request, account } => {
-                Response::Balance {
+            ShardRequest::Read { request, account, .. } | ShardRequest::LocalRead { request, account } => {
+                ShardResponse::Balance {
                     request: *request,
                     balance: self.0[index].balance(*account).ok_or(Reason::UnknownAccount),
                     reserved: None,
@@ -89,7 +91,7 @@ fn world(level: u32) -> World {
 /// Submits a transfer with a key, and answers the request for the shard's time if there is one.
 fn send_copy(world: &mut World, banks: &mut Banks, input: Input) -> Output {
     let out = world.turn([input]);
-    let question = out.send.iter().find(|(_, request)| matches!(request, Request::Clock { .. }));
+    let question = out.send.iter().find(|(_, request)| matches!(request, ShardRequest::Clock { .. }));
     match question.map(|(to, request)| banks.serve(*to, request)) {
         Some(answer) => world.turn([answer]),
         None => out,
@@ -139,7 +141,7 @@ fn a_fenced_copy_does_not_deny_what_an_earlier_one_did() {
     assert_eq!(banks.0[0].balance(AccountId(1)), Some(5));
     let mut second = gateway(&mut banks);
     let out = send_copy(&mut second, &mut banks, with_key(3, &order));
-    let full = Response::Refused { request: frame(&out.send, S1).0, why: Refusal::StorageFull };
+    let full = ShardResponse::Refused { request: frame(&out.send, S1).0, why: ServerRefusal::StorageFull };
     let at_s2 = out.send.iter().find(|(to, _)| *to == S2).expect("a request");
     let vote = banks.serve(at_s2.0, &at_s2.1);
     let fenced = second.turn([Input::Response { from: S1, response: full }]);
@@ -205,7 +207,7 @@ fn a_question_about_the_time_finds_the_next_leader() {
 /// A transfer with a client-chosen id is refused while its shard has older rules. Then the bank
 /// grows, and another copy of the same request arrives.
 #[test]
-fn a_name_refused_under_old_rules_stays_refused() {
+fn a_client_id_refused_under_old_rules_stays_refused() {
     let mut banks = Banks::new(0);
     let mut first = world(0);
     let Some((1, Outcome::Opened(session))) =
@@ -235,7 +237,7 @@ fn a_key_is_protected_while_an_account_is_looked_for() {
     let order = [transfer(3, 5, 4)];
     let out = first.turn([with_key(2, &order)]);
     let (to, request) =
-        out.send.iter().find(|(_, r)| matches!(r, Request::LocalRead { .. })).expect("a question");
+        out.send.iter().find(|(_, r)| matches!(r, ShardRequest::LocalRead { .. })).expect("a question");
     // The answer waits in the buffer of the socket.
     let exists = banks.serve(*to, request);
     assert_eq!(banks.run(&mut second, vec![with_key(3, &order)]), [(3, Outcome::Committed)]);
@@ -307,8 +309,9 @@ fn unknown_rules_are_not_old_ones() {
     for _ in 0..80 {
         let out = second.later(Duration::from_millis(100), std::mem::take(&mut inputs));
         answers.extend(told(&out));
-        let why = Refusal::NotLeader(None);
-        inputs.push(Input::Response { from: S1, response: Response::Refused { request: u64::MAX, why } });
+        let why = ServerRefusal::NotLeader(None);
+        inputs
+            .push(Input::Response { from: S1, response: ShardResponse::Refused { request: u64::MAX, why } });
     }
     assert_eq!(answers, [(3, Outcome::Unknown)]);
 }

@@ -14,8 +14,8 @@ fn receivers(out: &Output) -> Vec<NodeId> {
 }
 
 /// Answers the last block of the request to a server. Marks may precede it.
-fn vote(out: &Output, from: NodeId, status: Status) -> Input {
-    let mut results = vec![one(Status::Done); kinds(&out.send, from).len() - 1];
+fn vote(out: &Output, from: NodeId, status: TxnStatus) -> Input {
+    let mut results = vec![one(TxnStatus::Done); kinds(&out.send, from).len() - 1];
     results.push(one(status));
     done(&out.send, from, results)
 }
@@ -26,9 +26,9 @@ fn transactions_wait_in_order_until_all_of_their_shards_have_room() {
     let first = world.turn([submit(1, 3, 4)]);
     assert_eq!(world.turn([submit(2, 3, 1)]).send, [], "Q1: D2 is busy");
     assert_eq!(world.turn([submit(3, 1, 2)]).send, [], "it may need the money of the one before");
-    let second = world.turn([vote(&first, S2, Status::Committed)]);
+    let second = world.turn([vote(&first, S2, TxnStatus::Committed)]);
     assert_eq!([S1, S2].map(|to| kinds(&second.send, to).pop()), [Some("prepare"); 2]);
-    assert_eq!(kinds(&world.turn([vote(&second, S1, Status::Yes)]).send, S1), ["transfers"]);
+    assert_eq!(kinds(&world.turn([vote(&second, S1, TxnStatus::Yes)]).send, S1), ["transfers"]);
 }
 
 #[test]
@@ -39,8 +39,8 @@ fn a_stalled_shard_holds_up_neither_the_window_nor_the_session_of_another_one() 
     world.turn([submit(2, 3, 1)]);
     let out = world.later(Timeouts::default().election(), [submit(3, 1, 2)]);
     assert_eq!((receivers(&out), kinds(&out.send, S1).pop()), (vec![S1], Some("transfers")), "Q3");
-    let out = world.turn([vote(&out, S1, Status::Committed), submit(4, 1, 2)]);
-    assert!(out.events.contains(&Event::SessionRenewed), "Q3");
+    let out = world.turn([vote(&out, S1, TxnStatus::Committed), submit(4, 1, 2)]);
+    assert!(out.events.contains(&CoordinatorEvent::SessionRenewed), "Q3");
 }
 
 #[test]
@@ -68,13 +68,13 @@ fn the_backlog_of_a_lost_session_moves_to_the_next_one_without_being_sent() {
     let mut world = narrow_client();
     let first = world.turn([submit(1, 1, 2)]);
     world.turn([submit(2, 2, 1)]);
-    let out = world.turn([vote(&first, S1, Status::Expired)]);
+    let out = world.turn([vote(&first, S1, TxnStatus::Expired)]);
     assert_eq!(kinds(&out.send, S1), ["open"], "Q1");
     let out = world.turn([done(&out.send, S1, vec![BlockResult::Opened(Session::new(ShardId(1), 2))])]);
     let out = world.turn([done(
         &out.send,
         S1,
-        vec![BlockResult::pack(Status::Committed, &[Status::Committed; 2])],
+        vec![BlockResult::pack(TxnStatus::Committed, &[TxnStatus::Committed; 2])],
     )]);
     assert_eq!(out.answers.len(), 2);
 }

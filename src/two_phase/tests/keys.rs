@@ -29,18 +29,18 @@ fn client() -> World {
 
 fn clock(out: &Output, now: u64, is_full: bool) -> Input {
     let request = out.send.iter().find_map(|(to, request)| match request {
-        Request::Clock { request } => Some((*to, *request)),
+        ShardRequest::Clock { request } => Some((*to, *request)),
         _ => None,
     });
     let (from, request) = request.expect("a question for the time");
-    Input::Response { from, response: Response::Clock { request, now, is_full } }
+    Input::Response { from, response: ShardResponse::Clock { request, now, is_full } }
 }
 
 /// The attempt's time limit in the only frame for S1.
 fn until(out: &Output) -> u64 {
     let (_, blocks) = frame(&out.send, S1);
     let mut keys = command::blocks(&blocks.0).filter_map(|block| match block {
-        Ok(Command::Transaction { transaction, .. }) => transaction.key.map(|key| key.until),
+        Ok(Command::NumberedTransaction { transaction, .. }) => transaction.key.map(|key| key.until),
         _ => None,
     });
     keys.next().expect("a transaction with a key")
@@ -48,13 +48,13 @@ fn until(out: &Output) -> u64 {
 
 /// S1 answers the transaction, and whatever else is in the same frame.
 fn answer(out: &Output, status: KeyAnswer) -> Input {
-    answer_with(out, Status::Keyed(status))
+    answer_with(out, TxnStatus::Keyed(status))
 }
 
-fn answer_with(out: &Output, status: Status) -> Input {
+fn answer_with(out: &Output, status: TxnStatus) -> Input {
     let results = kinds(&out.send, S1).into_iter().map(|kind| match kind {
         "transaction" => one(status),
-        _ => one(Status::Done),
+        _ => one(TxnStatus::Done),
     });
     done(&out.send, S1, results.collect())
 }
@@ -87,11 +87,11 @@ fn order(tag: u64, to: u64) -> Input {
 }
 
 /// A server answers the transactions in its only frame with these statuses, in order.
-fn answer_each(out: &Output, server: NodeId, statuses: &[Status]) -> Input {
+fn answer_each(out: &Output, server: NodeId, statuses: &[TxnStatus]) -> Input {
     let mut statuses = statuses.iter();
     let results = kinds(&out.send, server).into_iter().map(|kind| match kind {
-        "transaction" => BlockResult::pack(Status::Yes, &[*statuses.next().expect("a status for each")]),
-        _ => one(Status::Done),
+        "transaction" => BlockResult::pack(TxnStatus::Yes, &[*statuses.next().expect("a status for each")]),
+        _ => one(TxnStatus::Done),
     });
     done(&out.send, server, results.collect())
 }
@@ -107,11 +107,11 @@ fn transactions_of_one_group_have_their_own_verdicts() {
     let out = world.turn([clock(&out, 5_000, false)]);
     assert_eq!(world.coordinator.groups.len(), 1);
     let session = world.coordinator.session().expect("a session");
-    assert_eq!(world.coordinator.tags_of(Range { session, first: 4, count: 1 }), Some(&[3][..]));
+    assert_eq!(world.coordinator.tags_of(TxnRange { session, first: 4, count: 1 }), Some(&[3][..]));
     let poor = Reason::InsufficientBalance;
-    let [done, pending] = [KeyAnswer::Done, KeyAnswer::Pending].map(Status::Keyed);
-    let at_home = answer_each(&out, S1, &[Status::Yes, done, pending, Status::Aborted(poor)]);
-    let out = world.turn([at_home, answer_each(&out, S2, &[Status::Yes; 4])]);
+    let [done, pending] = [KeyAnswer::Done, KeyAnswer::Pending].map(TxnStatus::Keyed);
+    let at_home = answer_each(&out, S1, &[TxnStatus::Yes, done, pending, TxnStatus::Aborted(poor)]);
+    let out = world.turn([at_home, answer_each(&out, S2, &[TxnStatus::Yes; 4])]);
     assert_eq!(
         outcomes(&out),
         [(1, Outcome::Committed), (2, Outcome::Committed), (4, Outcome::Aborted(poor))]
@@ -130,11 +130,11 @@ fn a_group_that_is_turned_away_in_part_is_sent_again_as_it_was() {
     let mut world = client();
     let out = world.turn([order(1, 2), order(2, 2)]);
     let first = world.turn([clock(&out, 5_000, false)]);
-    assert_eq!(world.turn([answer_each(&first, S1, &[Status::Committed, Status::Busy])]).answers, []);
+    assert_eq!(world.turn([answer_each(&first, S1, &[TxnStatus::Committed, TxnStatus::Busy])]).answers, []);
     let again = world.later(Duration::from_millis(5), []);
     assert_eq!(kinds(&again.send, S1), ["transaction"; 2]);
     assert!(frame(&first.send, S1).1.0.ends_with(&frame(&again.send, S1).1.0));
-    let out = world.turn([answer_each(&again, S1, &[Status::Committed; 2])]);
+    let out = world.turn([answer_each(&again, S1, &[TxnStatus::Committed; 2])]);
     assert_eq!(outcomes(&out), [(1, Outcome::Committed), (2, Outcome::Committed)]);
 }
 
@@ -146,7 +146,7 @@ fn a_group_fits_into_one_frame() {
     let out = world.turn([clock(&out, 5_000, false)]);
     let mut attempts = 0;
     for (_, request) in &out.send {
-        let Request::Submit { blocks, .. } = request else { continue };
+        let ShardRequest::Submit { blocks, .. } = request else { continue };
         assert!(blocks.len() <= crate::base::config::limits::VALUE_BYTES, "{} bytes", blocks.len());
         attempts += command::check(&blocks.0).expect("valid blocks").new_keys;
     }
@@ -163,15 +163,16 @@ fn a_group_that_was_never_proposed_is_aborted_only_where_it_has_no_keys() {
     let out =
         world.turn([Input::Submit { tag: 1, op: Op::Transaction { id: None, transfers } }, order(2, 3)]);
     let full = |from| {
-        let response = Response::Refused { request: frame(&out.send, from).0, why: Refusal::StorageFull };
+        let response =
+            ShardResponse::Refused { request: frame(&out.send, from).0, why: ServerRefusal::StorageFull };
         Input::Response { from, response }
     };
     let out = world.turn([busy(&out.send, S1), full(S2)]);
     assert_eq!(outcomes(&out), [(1, Outcome::Aborted(Reason::StorageFull))]);
     let sent = [out.send, world.later(Duration::from_millis(5), []).send].concat();
     let (from, question) =
-        sent.iter().find(|(_, request)| matches!(request, Request::Key { .. })).expect("B4");
-    let response = Response::Key { request: question.number(), is_used: true };
+        sent.iter().find(|(_, request)| matches!(request, ShardRequest::Key { .. })).expect("B4");
+    let response = ShardResponse::Key { request: question.number(), is_used: true };
     assert_eq!(outcomes(&world.turn([Input::Response { from: *from, response }])), [(2, Outcome::Unknown)]);
 }
 
@@ -201,7 +202,7 @@ fn a_reused_id_says_nothing_about_the_key() {
     let mut world = client();
     let out = world.turn([keyed(7)]);
     let out = world.turn([clock(&out, 5_000, false)]);
-    let out = world.turn([answer_with(&out, Status::Yes)]);
+    let out = world.turn([answer_with(&out, TxnStatus::Yes)]);
     assert_eq!(out.answers.iter().map(|a| (a.tag, &a.outcome)).collect::<Vec<_>>(), [(7, &Outcome::Unknown)]);
 }
 
@@ -234,7 +235,7 @@ fn the_time_of_a_reservation_begins_with_the_question() {
 fn a_reservation_is_counted_from_the_time_of_the_present_leader() {
     let mut world = client();
     let earlier = &mut world.coordinator.links[0].clock;
-    earlier.asked(world.now, 0, Duration::ZERO);
+    earlier.note_request(world.now, 0, Duration::ZERO);
     earlier.answered(0, NodeId(9), 50_000, false);
     let out = world.turn([hold(7, 2_000)]);
     let out = world.turn([clock(&out, 5_000, false)]);
@@ -261,7 +262,7 @@ fn only_connections_that_end_may_mean_sleep() {
     let mut world = client();
     let mut losses = |inputs: Vec<Input>| {
         world.turn(inputs);
-        world.coordinator.links[1].losses
+        world.coordinator.links[1].lost_connections
     };
     let lost = || Input::Disconnected(S2);
     assert_eq!([losses(vec![lost()]), losses(vec![lost()])], [1, 1]);
@@ -274,12 +275,12 @@ fn a_read_asks_for_reserved_money_whatever_the_known_rules_are() {
     let mut world = World::client();
     world.leading.clear();
     let out = world.turn([Input::Submit { tag: 7, op: Op::Read(AccountId(1), Detail::WithReserved) }]);
-    let reads = out.send.iter().filter(|(_, request)| !matches!(request, Request::Submit { .. }));
+    let reads = out.send.iter().filter(|(_, request)| !matches!(request, ShardRequest::Submit { .. }));
     let reads: Vec<_> = reads.collect();
     assert!(
         matches!(
             reads[..],
-            [(S1, Request::Read { account: AccountId(1), detail: Detail::WithReserved, .. })]
+            [(S1, ShardRequest::Read { account: AccountId(1), detail: Detail::WithReserved, .. })]
         ),
         "{out:?}"
     );
@@ -288,7 +289,7 @@ fn a_read_asks_for_reserved_money_whatever_the_known_rules_are() {
 /// The known leader may lead no more and keep its connection, or hang.
 #[test]
 fn a_question_about_the_rules_finds_the_next_leader() {
-    let refused = Response::Refused { request: u64::MAX, why: Refusal::NotLeader(None) };
+    let refused = ShardResponse::Refused { request: u64::MAX, why: ServerRefusal::NotLeader(None) };
     let unreachable = Timeouts::default().unreachable();
     for (pause, answer) in
         [(Duration::ZERO, Some(Input::Response { from: S1, response: refused })), (unreachable, None)]
@@ -312,7 +313,7 @@ fn a_shard_gets_transactions_in_the_order_of_their_submission() {
     let out = client().turn([together(1, 4), together(2, 1), together(3, 4)]);
     let (_, blocks) = frame(&out.send, S2);
     let are_local = command::blocks(&blocks.0).filter_map(|block| match block {
-        Ok(Command::Transaction { transaction, .. }) => Some(transaction.is_local()),
+        Ok(Command::NumberedTransaction { transaction, .. }) => Some(transaction.is_local()),
         _ => None,
     });
     assert_eq!(are_local.collect::<Vec<_>>(), [true, false, true]);

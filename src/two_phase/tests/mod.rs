@@ -23,11 +23,11 @@ mod statements;
 
 use std::time::Duration;
 
-use super::message::{Refusal, Request, Response};
+use super::message::{ServerRefusal, ShardRequest, ShardResponse};
 use super::*;
-use crate::bank::command::{self, Command, Range};
+use crate::bank::command::{self, Command, TxnRange};
 use crate::bank::numbered::statement::Statement;
-use crate::bank::{Bank, BlockResult, Status};
+use crate::bank::{Bank, BlockResult, TxnStatus};
 use crate::base::config::limits::RECOVERIES;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::types::{
@@ -67,7 +67,7 @@ impl World {
         let out = world.turn([submit(0, 1, 2)]);
         let opened = BlockResult::Opened(Session::new(ShardId(1), 1));
         let out = world.turn([done(&out.send, S1, vec![opened])]);
-        let out = world.turn([done(&out.send, S1, vec![one(Status::Committed)])]);
+        let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Committed)])]);
         assert_eq!(out.send, []);
         world
     }
@@ -88,14 +88,14 @@ impl World {
             all.events.extend(turn.events);
             for (to, request) in turn.send {
                 match request {
-                    Request::Probe { request, .. } if self.leading.contains(&to) => {
+                    ShardRequest::Probe { request, .. } if self.leading.contains(&to) => {
                         let ballot = Ballot::new(1, to);
                         let decided = Slot(1);
                         let response =
-                            Response::Leading { request, ballot, decided, level: 0, cuts: Vec::new() };
+                            ShardResponse::Leading { request, ballot, decided, level: 0, cuts: Vec::new() };
                         inputs.push(Input::Response { from: to, response });
                     }
-                    Request::Probe { .. } => {}
+                    ShardRequest::Probe { .. } => {}
                     request => all.send.push((to, request)),
                 }
             }
@@ -130,7 +130,7 @@ impl World {
         self.leading.retain(|s| *s != S2);
         let mut all = self.turn([Input::Disconnected(S2)]);
         let out = self.later(Timeouts::default().election() * 2, []);
-        assert!(out.events.contains(&Event::NoQuorum { shard: ShardId(2) }), "{:?}", out.events);
+        assert!(out.events.contains(&CoordinatorEvent::NoQuorum { shard: ShardId(2) }), "{:?}", out.events);
         all.events.extend(out.events);
         all.send.extend(out.send);
         all
@@ -157,11 +157,11 @@ fn recover(seq: u64) -> Input {
 }
 
 /// The blocks of the only request for `to`, and its number.
-fn frame(sent: &[(NodeId, Request)], to: NodeId) -> (u64, &Value) {
+fn frame(sent: &[(NodeId, ShardRequest)], to: NodeId) -> (u64, &Value) {
     let frames: Vec<_> = sent
         .iter()
         .filter_map(|(server, request)| match request {
-            Request::Submit { request, blocks } if *server == to => Some((*request, blocks)),
+            ShardRequest::Submit { request, blocks } if *server == to => Some((*request, blocks)),
             _ => None,
         })
         .collect();
@@ -170,7 +170,7 @@ fn frame(sent: &[(NodeId, Request)], to: NodeId) -> (u64, &Value) {
 }
 
 /// The kinds of blocks in the only request for `to`.
-fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
+fn kinds(sent: &[(NodeId, ShardRequest)], to: NodeId) -> Vec<&'static str> {
     let (_, blocks) = frame(sent, to);
     let kind = |block: Result<Command<'_>, _>| match block.expect("blocks of our own") {
         Command::Open { has_client_ids: false } => "open",
@@ -180,7 +180,7 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
         Command::Guards(_) => "guards",
         Command::Transfers { .. } => "transfers",
         Command::Prepare { .. } => "prepare",
-        Command::Transaction { .. } => "transaction",
+        Command::NumberedTransaction { .. } => "transaction",
         Command::Outcome { .. } => "outcome",
         Command::Fence { .. } => "fence",
         Command::Close { .. } => "close",
@@ -201,16 +201,16 @@ fn kinds(sent: &[(NodeId, Request)], to: NodeId) -> Vec<&'static str> {
     command::blocks(&blocks.0).map(kind).collect()
 }
 
-fn done(sent: &[(NodeId, Request)], from: NodeId, results: Vec<BlockResult>) -> Input {
-    Input::Response { from, response: Response::Done { request: frame(sent, from).0, results } }
+fn done(sent: &[(NodeId, ShardRequest)], from: NodeId, results: Vec<BlockResult>) -> Input {
+    Input::Response { from, response: ShardResponse::Done { request: frame(sent, from).0, results } }
 }
 
-fn busy(sent: &[(NodeId, Request)], from: NodeId) -> Input {
-    let response = Response::Refused { request: frame(sent, from).0, why: Refusal::Busy };
+fn busy(sent: &[(NodeId, ShardRequest)], from: NodeId) -> Input {
+    let response = ShardResponse::Refused { request: frame(sent, from).0, why: ServerRefusal::Busy };
     Input::Response { from, response }
 }
 
-fn one(status: Status) -> BlockResult {
+fn one(status: TxnStatus) -> BlockResult {
     BlockResult::pack(status, &[status])
 }
 
@@ -223,10 +223,10 @@ fn locked_shard() -> Shard {
     let mut shard = Shard::new(S1, TOPOLOGY, timeouts, Time(0), replica, Bank::new(TOPOLOGY, ShardId(1)));
     shard_turn(&mut shard, START, [shard::Input::Timer { random: 1 }]);
     let mut blocks = Vec::new();
-    let range = Range { session: txn(1).session, first: 1, count: 1 };
+    let range = TxnRange { session: txn(1).session, first: 1, count: 1 };
     let transfer = Transfer { from: AccountId(1), to: AccountId(3), amount: 1 };
     command::put_prepare(&mut blocks, range, [ShardId(1), ShardId(2)], &[transfer]);
-    let request = Request::Submit { request: 1, blocks: Value::from_slice(&blocks) };
+    let request = ShardRequest::Submit { request: 1, blocks: Value::from_slice(&blocks) };
     shard_turn(&mut shard, START, [shard::Input::Request { client: ClientId(1), request }]);
     assert!(shard.bank().is_locked(AccountId(1)) && shard.bank().locks().get(&txn(1)).is_some());
     shard
@@ -236,7 +236,7 @@ fn shard_turn(
     shard: &mut Shard,
     now: Time,
     inputs: impl IntoIterator<Item = shard::Input>,
-) -> Vec<(ClientId, Response)> {
+) -> Vec<(ClientId, ShardResponse)> {
     let mut out = shard::Output::default();
     for input in inputs {
         shard.step(now, input, &mut out);
@@ -275,7 +275,7 @@ fn a_read_of_an_account_that_stays_locked_is_sent_once_and_ends() {
         let mut requests = vec![];
         for (to, request) in out.send {
             assert_eq!(to, S1);
-            reads += usize::from(matches!(request, Request::Read { .. }));
+            reads += usize::from(matches!(request, ShardRequest::Read { .. }));
             requests.push(shard::Input::Request { client, request });
         }
         if shard.next_deadline() <= world.now {
@@ -323,12 +323,12 @@ fn recoveries_are_begun_up_to_a_limit_and_others_when_those_are_over() {
     let out = world.turn((1..=many).map(recover));
     assert_eq!(kinds(&out.send, S2).len(), RECOVERIES, "one fence each");
     // Another coordinator has finished the first one: S2 answers YES, and S1 has it decided.
-    let votes = vec![one(Status::Yes); RECOVERIES];
+    let votes = vec![one(TxnStatus::Yes); RECOVERIES];
     let out = world.turn([done(&out.send, S2, votes)]);
-    let mut votes = vec![one(Status::Yes); RECOVERIES];
-    votes[0] = one(Status::YesCommitted);
+    let mut votes = vec![one(TxnStatus::Yes); RECOVERIES];
+    votes[0] = one(TxnStatus::YesCommitted);
     let out = world.turn([done(&out.send, S1, votes)]);
-    assert!(out.events.contains(&Event::RecoveryDropped { id: txn(1) }));
+    assert!(out.events.contains(&CoordinatorEvent::RecoveryDropped { id: txn(1) }));
     let out = world.turn([recover(many - 1), recover(many)]);
     assert_eq!(kinds(&out.send, S2).iter().filter(|kind| **kind == "fence").count(), 1, "one place was free");
 }
@@ -346,13 +346,14 @@ fn abandoned_recoveries_leave_nothing_behind() {
         world.coordinator.step(world.now, recover(seq), &mut out);
     }
     let out = world.turn([Input::Abandon]);
-    let dropped: Vec<Event> = (1..=20).map(|seq| Event::RecoveryDropped { id: txn(seq) }).collect();
+    let dropped: Vec<CoordinatorEvent> =
+        (1..=20).map(|seq| CoordinatorEvent::RecoveryDropped { id: txn(seq) }).collect();
     assert_eq!(out.events, dropped);
     assert_eq!(out.send, []);
     assert!(world.coordinator.recoveries.is_empty() && world.coordinator.groups.is_empty());
     assert!(world.coordinator.links.iter().all(|l| l.tasks.is_empty() && l.ready.is_empty()));
     // The answers to earlier requests arrive, and nobody waits for them.
-    let out = world.turn([done(&first.send, S2, vec![one(Status::Yes); 10])]);
+    let out = world.turn([done(&first.send, S2, vec![one(TxnStatus::Yes); 10])]);
     assert_eq!(out.send, []);
     let out = world.turn([recover(1)]);
     assert_eq!(kinds(&out.send, S2), ["fence"], "it may be begun anew");
@@ -365,12 +366,12 @@ fn abandoned_recoveries_leave_nothing_behind() {
 fn a_recovery_asks_its_own_shard_once() {
     let mut world = World::recoverer();
     let out = world.turn([recover(1)]);
-    let home = world.turn([done(&out.send, S2, vec![one(Status::Yes)])]);
+    let home = world.turn([done(&out.send, S2, vec![one(TxnStatus::Yes)])]);
     assert_eq!(kinds(&home.send, S1), ["fence"]);
     let out = world.turn([recover(2)]);
     assert_eq!(kinds(&out.send, S2), ["fence"]);
     let out = world.lose_s2();
-    assert!(out.events.contains(&Event::RecoveryDropped { id: txn(2) }));
+    assert!(out.events.contains(&CoordinatorEvent::RecoveryDropped { id: txn(2) }));
     world.turn([busy(&home.send, S1)]);
     let again = world.later(Duration::from_millis(5), []);
     assert_eq!(kinds(&again.send, S1), ["fence"]);
@@ -386,7 +387,7 @@ fn a_fenced_transfer_that_was_refused_is_not_sent_again_as_a_transfer() {
     assert_eq!(kinds(&sent.send, S1).last(), Some(&"prepare"));
     assert_eq!(kinds(&sent.send, S2).last(), Some(&"prepare"));
     let out = world.lose_s2();
-    assert!(out.events.iter().any(|e| matches!(e, Event::Fencing { .. })), "{:?}", out.events);
+    assert!(out.events.iter().any(|e| matches!(e, CoordinatorEvent::Fencing { .. })), "{:?}", out.events);
     world.leading.push(S2);
     let out = world.turn([Input::Connected(S2)]);
     assert_eq!(kinds(&out.send, S2).last(), Some(&"fence"));
@@ -404,10 +405,10 @@ fn a_fenced_transfer_that_was_beyond_the_window_is_not_sent_again_as_a_transfer(
     let sent = world.turn([submit(1, 1, 3), Input::Submit { tag: 9, op: Op::Settle }]);
     assert_eq!(kinds(&sent.send, S1), ["mark", "prepare"]);
     let out = world.lose_s2();
-    assert!(out.events.iter().any(|event| matches!(event, Event::Fencing { .. })));
-    world.turn([done(&sent.send, S1, vec![one(Status::Done), one(Status::Busy)])]);
+    assert!(out.events.iter().any(|event| matches!(event, CoordinatorEvent::Fencing { .. })));
+    world.turn([done(&sent.send, S1, vec![one(TxnStatus::Done), one(TxnStatus::Busy)])]);
     let again = world.later(Duration::from_millis(5), []);
     assert_eq!(kinds(&again.send, S1), ["fence"]);
-    let out = world.turn([done(&again.send, S1, vec![one(Status::Aborted(Reason::LockContention))])]);
+    let out = world.turn([done(&again.send, S1, vec![one(TxnStatus::Aborted(Reason::LockContention))])]);
     assert!(!out.answers.is_empty(), "its client waits for nothing any more");
 }

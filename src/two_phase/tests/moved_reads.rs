@@ -5,7 +5,7 @@ use super::*;
 use crate::base::config::Cut;
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::ledger::{self, Account, Direction, Query, Selection, Stamp, Unread, bucket_of};
-use crate::two_phase::message::{Ask, Told};
+use crate::two_phase::message::{QueryRound, QueryRoundAnswer};
 
 fn cut() -> Cut {
     let buckets = TOPOLOGY.placement().founding_map().buckets(ShardId(1)).upper_half();
@@ -32,7 +32,7 @@ fn moved(out: &Output) -> Input {
     let (from, question) = out.send.last().expect("a question");
     Input::Response {
         from: *from,
-        response: Response::Moved { request: question.number(), cuts: vec![cut()] },
+        response: ShardResponse::Moved { request: question.number(), cuts: vec![cut()] },
     }
 }
 
@@ -45,12 +45,12 @@ fn a_cut_ends_the_wait_of_an_earlier_freeze_only() {
             .find(|account| bucket_of(account.as_bytes()) < cut().buckets.first);
         let account = if is_settled { moving_account() } else { stays.expect("some name") };
         let sent = world.turn([execute(ledger::Request::freeze(&account, Direction::Out))]).send;
-        let out = world.turn([vote(&sent, S1, stamped(Status::Committed, nanos, 1))]);
+        let out = world.turn([vote(&sent, S1, stamped(TxnStatus::Committed, nanos, 1))]);
         let out = world.turn([moved(&out)]);
         let answer = is_settled.then_some(Outcome::Stamped(Stamp::new(nanos, ShardId(1))));
         assert_eq!(outcomes(&out).pop(), answer, "L6");
         assert_eq!(
-            matches!(out.send.last(), Some((S1, Request::Account { range_code: 1.., .. }))),
+            matches!(out.send.last(), Some((S1, ShardRequest::Account { range_code: 1.., .. }))),
             !is_settled,
             "L6"
         );
@@ -63,18 +63,18 @@ fn an_idle_cluster_does_not_keep_a_cursor_from_being_checked() {
     let selection = Selection::ALL.after(Stamp::new(5, ShardId(1)));
     let out =
         world.turn([Input::Submit { tag: 7, op: Op::Query(Query::Stream { selection, wait_ms: 0 }.into()) }]);
-    let questions = out.send.iter().filter(|(_, request)| matches!(request, Request::Books { .. }));
+    let questions = out.send.iter().filter(|(_, request)| matches!(request, ShardRequest::Books { .. }));
     let out = world.turn(questions.map(|(from, question)| Input::Response {
         from: *from,
-        response: Response::Books {
+        response: ShardResponse::Books {
             request: question.number(),
-            told: Box::new(Ok(Told::Time { time: 9, wall: 0 })),
+            told: Box::new(Ok(QueryRoundAnswer::Time { time: 9, wall: 0 })),
         },
     }));
     let checks = out
         .send
         .iter()
-        .filter(|(_, request)| matches!(request, Request::Books { ask: Ask::Resume { .. }, .. }));
+        .filter(|(_, request)| matches!(request, ShardRequest::Books { ask: QueryRound::Resume { .. }, .. }));
     assert!(checks.map(|(to, _)| *to).eq([S1, S2]), "J5: {out:?}");
 }
 
@@ -102,11 +102,11 @@ fn a_read_that_waits_at_a_dead_parent_turns_to_its_child() {
         let mut world = with_added_shard();
         world.turn([Input::Submit { tag: 7, op }]);
         world.leading = vec![S2, child];
-        world.coordinator.links.learn(&[cut()]);
+        world.coordinator.links.add_cuts(&[cut()]);
         world.turn([Input::Disconnected(S1), Input::Connected(child)]);
         let out = world.later(Timeouts::default().election() * 2, []);
         let asks_child =
-            out.send.iter().any(|(to, request)| *to == child && matches!(request, Request::Account { range_code, .. } | Request::Books { range_code, .. } if *range_code == cut().buckets.end));
+            out.send.iter().any(|(to, request)| *to == child && matches!(request, ShardRequest::Account { range_code, .. } | ShardRequest::Books { range_code, .. } if *range_code == cut().buckets.end));
         assert!(asks_child && out.answers.is_empty(), "G7: {out:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! Transactions and reads of named accounts, with the answers of shards given by hand.
 
 use super::*;
-use crate::bank::{KeyAnswer, Note};
+use crate::bank::{KeyAnswer, VoteNote};
 use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::ledger::{self, Account, AccountInfo, Amount, Cause, Decline, Direction, Stamp};
 
@@ -26,13 +26,13 @@ fn pay() -> Input {
     execute(ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount(1)))
 }
 
-pub(super) fn stamped(status: Status, nanos: u64, shard: u16) -> BlockResult {
-    BlockResult::Noted(vec![(status.code(), Some(Note::from(Stamp::new(nanos, ShardId(shard)))))])
+pub(super) fn stamped(status: TxnStatus, nanos: u64, shard: u16) -> BlockResult {
+    BlockResult::Noted(vec![(status.code(), Some(VoteNote::from(Stamp::new(nanos, ShardId(shard)))))])
 }
 
 /// Answers the last block of the request to a server. Marks may precede it.
-pub(super) fn vote(sent: &[(NodeId, Request)], from: NodeId, result: BlockResult) -> Input {
-    let mut results = vec![one(Status::Done); kinds(sent, from).len() - 1];
+pub(super) fn vote(sent: &[(NodeId, ShardRequest)], from: NodeId, result: BlockResult) -> Input {
+    let mut results = vec![one(TxnStatus::Done); kinds(sent, from).len() - 1];
     results.push(result);
     done(sent, from, results)
 }
@@ -42,7 +42,7 @@ pub(super) fn outcomes(out: &Output) -> Vec<Outcome> {
 }
 
 /// The stamps in the outcomes for a server.
-fn stamps_for(sent: &[(NodeId, Request)], to: NodeId) -> Vec<Stamp> {
+fn stamps_for(sent: &[(NodeId, ShardRequest)], to: NodeId) -> Vec<Stamp> {
     let stamps = |block| match block {
         Command::Outcome { stamps, .. } => stamps.iter().map(|stamp| stamp.get()).collect(),
         _ => Vec::new(),
@@ -55,7 +55,8 @@ fn the_stamp_is_the_highest_vote() {
     for (votes, highest) in [([5, 9], Stamp::new(9, ShardId(2))), ([9, 5], Stamp::new(9, ShardId(1)))] {
         let mut world = client();
         let sent = world.turn([pay()]).send;
-        let out = world.turn([S1, S2].map(|s| vote(&sent, s, stamped(Status::Yes, votes[s.index()], s.0))));
+        let out =
+            world.turn([S1, S2].map(|s| vote(&sent, s, stamped(TxnStatus::Yes, votes[s.index()], s.0))));
         assert_eq!(outcomes(&out), [Outcome::Stamped(highest)]);
         let sent = world.later(Duration::from_millis(2), []).send;
         assert_eq!([S1, S2].map(|server| stamps_for(&sent, server)), [[highest]; 2]);
@@ -66,14 +67,14 @@ fn the_stamp_is_the_highest_vote() {
 fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
     let frozen = Decline::from(Cause::Frozen);
     for (at_home, outcome) in [
-        (stamped(Status::Keyed(KeyAnswer::Done), 3, 2), Outcome::Stamped(Stamp::new(3, ShardId(2)))),
-        (stamped(Status::Yes, 5, 1), Outcome::Declined(frozen)),
-        (one(Status::Contended), Outcome::Declined(frozen)),
-        (one(Status::Aborted(Reason::NoQuorum)), Outcome::Unknown),
+        (stamped(TxnStatus::Keyed(KeyAnswer::Done), 3, 2), Outcome::Stamped(Stamp::new(3, ShardId(2)))),
+        (stamped(TxnStatus::Yes, 5, 1), Outcome::Declined(frozen)),
+        (one(TxnStatus::Contended), Outcome::Declined(frozen)),
+        (one(TxnStatus::Aborted(Reason::NoQuorum)), Outcome::Unknown),
     ] {
         let mut world = client();
         let sent = world.turn([pay()]).send;
-        let declined = BlockResult::Noted(vec![(Status::Declined.code(), Some(Note::from(frozen)))]);
+        let declined = BlockResult::Noted(vec![(TxnStatus::Declined.code(), Some(VoteNote::from(frozen)))]);
         assert_eq!(outcomes(&world.turn([vote(&sent, S1, at_home), vote(&sent, S2, declined)])), [outcome]);
     }
 }
@@ -86,17 +87,18 @@ fn a_freeze_and_its_repetition_are_answered_when_the_account_is_settled() {
         (Err(Reason::LockContention), Outcome::Unknown),
     ];
     for (status, (info, outcome)) in
-        [Status::Keyed(KeyAnswer::Done), Status::Committed].into_iter().zip(answers)
+        [TxnStatus::Keyed(KeyAnswer::Done), TxnStatus::Committed].into_iter().zip(answers)
     {
         let mut world = client();
         let sent =
             world.turn([execute(ledger::Request::freeze(&account_in(1), Direction::Out).key("k"))]).send;
         let out = world.turn([vote(&sent, S1, stamped(status, 5, 1))]);
-        let Some(&(S1, Request::Account { request, settled, .. })) = out.send.last() else {
+        let Some(&(S1, ShardRequest::Account { request, settled, .. })) = out.send.last() else {
             panic!("{out:?}")
         };
         assert_eq!((outcomes(&out), settled), (vec![], Some(stamp)));
-        let out = world.turn([Input::Response { from: S1, response: Response::Account { request, info } }]);
+        let out =
+            world.turn([Input::Response { from: S1, response: ShardResponse::Account { request, info } }]);
         assert_eq!(outcomes(&out), [outcome]);
     }
 }
@@ -112,10 +114,10 @@ fn world_is_the_sum_of_its_parts() {
     ] {
         let mut world = client();
         let sent = world.turn([Input::Submit { tag: 7, op: Op::Account(account_in(1).world()) }]).send;
-        let reads = sent.iter().filter(|(_, request)| matches!(request, Request::Account { .. }));
+        let reads = sent.iter().filter(|(_, request)| matches!(request, ShardRequest::Account { .. }));
         let answers = reads.zip(parts).map(|((from, request), info)| Input::Response {
             from: *from,
-            response: Response::Account { request: request.number(), info },
+            response: ShardResponse::Account { request: request.number(), info },
         });
         assert_eq!(outcomes(&world.turn(answers)), [outcome]);
     }
@@ -145,9 +147,9 @@ fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
     world.leading.push(S2);
     let mut fenced = 0;
     for (_, request) in world.later(Timeouts::default().unreachable(), [Input::Connected(S2)]).send {
-        let Request::Submit { blocks, .. } = request else { continue };
+        let ShardRequest::Submit { blocks, .. } = request else { continue };
         let counts = command::blocks(&blocks.0).flatten().filter_map(|block| block.range()).map(|r| r.count);
-        let note = (Status::Committed.code(), Some(Note::EARLIEST));
+        let note = (TxnStatus::Committed.code(), Some(VoteNote::EARLIEST));
         let results: Vec<_> = counts.map(|count| BlockResult::Noted(vec![note; count as usize])).collect();
         assert!(crate::base::codec::encoded_len(&results) < crate::base::config::limits::CLIENT_FRAME_BYTES);
         fenced += results.iter().map(BlockResult::transactions).sum::<u64>();
@@ -159,9 +161,11 @@ fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
 fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
     let mut world = client();
     let sent = world.turn([submit(7, 1, 3)]).send;
-    let declined =
-        BlockResult::Noted(vec![(Status::Declined.code(), Some(Note::from(Decline::from(Cause::Frozen))))]);
-    let out = world.turn([vote(&sent, S1, declined), vote(&sent, S2, one(Status::Yes))]);
+    let declined = BlockResult::Noted(vec![(
+        TxnStatus::Declined.code(),
+        Some(VoteNote::from(Decline::from(Cause::Frozen))),
+    )]);
+    let out = world.turn([vote(&sent, S1, declined), vote(&sent, S2, one(TxnStatus::Yes))]);
     assert_eq!(outcomes(&out), [Outcome::Aborted(Reason::NoQuorum)]);
     assert_eq!(stamps_for(&world.later(Duration::from_millis(2), []).send, S2), []);
 }
@@ -172,16 +176,16 @@ fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
     for link in world.coordinator.links.iter_mut() {
         link.level.reported(0, LEVEL_OF_0_4);
     }
-    let is_dry_run = |sent: &[(NodeId, Request)]| match command::blocks(&frame(sent, S2).1.0).flatten().last()
-    {
-        Some(Command::Ledger(block)) => block.entries().all(|entry| entry.is_dry_run()),
-        _ => panic!("no transaction was sent"),
-    };
+    let is_dry_run =
+        |sent: &[(NodeId, ShardRequest)]| match command::blocks(&frame(sent, S2).1.0).flatten().last() {
+            Some(Command::Ledger(block)) => block.entries().all(|entry| entry.is_dry_run()),
+            _ => panic!("no transaction was sent"),
+        };
     let huge = ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount(1 << 62));
     let sent = world.turn([execute(huge)]).send;
     assert!(is_dry_run(&sent), "L7");
-    let consent = || BlockResult::Noted(vec![(Status::Contended.code(), Some(Note::CONSENT))]);
-    world.turn([vote(&sent, S1, one(Status::Contended)), vote(&sent, S2, consent())]);
+    let consent = || BlockResult::Noted(vec![(TxnStatus::Contended.code(), Some(VoteNote::NO_OBJECTION))]);
+    world.turn([vote(&sent, S1, one(TxnStatus::Contended)), vote(&sent, S2, consent())]);
     let sent = world.later(Duration::from_millis(20), []).send;
     assert!(is_dry_run(&sent), "L7: undecided credits do not show that the payer can pay");
     let out = world.turn([S1, S2].map(|server| vote(&sent, server, consent())));

@@ -6,7 +6,7 @@ use super::*;
 use crate::bank::KeyAnswer;
 use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
 use crate::ledger::{self, Amount, Entry, EntryKind, Page, Reading, Stamp};
-use crate::two_phase::message::Told;
+use crate::two_phase::message::QueryRoundAnswer;
 
 fn first() -> Stamp {
     Stamp::new(5, ShardId(1))
@@ -29,12 +29,16 @@ fn wait(world: &mut World, inputs: impl IntoIterator<Item = Input>) -> Output {
 /// D1 answers that the key has entries of these kinds.
 pub(super) fn look_up(world: &mut World, out: &Output, kinds: &[EntryKind]) -> Output {
     let entries = kinds.iter().map(|kind| Entry::new(first(), *kind)).collect();
-    tell(world, out, [Told::Reading(Reading::Page(Page { entries, settled: first(), is_cut: false }))])
+    tell(
+        world,
+        out,
+        [QueryRoundAnswer::Reading(Reading::Page(Page { entries, settled: first(), is_cut: false }))],
+    )
 }
 
 /// D1 answers a duplicate with the original stamp.
 fn recognise(world: &mut World, out: &Output) -> Output {
-    world.turn([vote(&out.send, S1, stamped(Status::Keyed(KeyAnswer::Done), first().nanos(), 1))])
+    world.turn([vote(&out.send, S1, stamped(TxnStatus::Keyed(KeyAnswer::Done), first().nanos(), 1))])
 }
 
 /// The first attempt took effect while D2 had no majority.

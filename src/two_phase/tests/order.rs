@@ -108,7 +108,7 @@ fn the_stamps_of_one_account_ascend_although_the_clocks_differ() {
 
 /// The third transfer gets a YES in D1, but needs money that is still locked in D2.
 #[test]
-fn a_transfer_stays_behind_one_that_another_shard_has_put_off() {
+fn a_transfer_does_not_overtake_one_that_another_shard_has_put_off() {
     let mut shards = Shards { silent: Some(NodeId(3)), ..Shards::new(SHIPPED) };
     shards.step(Input::Submit { tag: 100, op: pay(7, 4, 500) });
     shards.round();
@@ -132,7 +132,7 @@ fn contention_wastes_a_bounded_number_of_attempts() {
 }
 
 #[test]
-fn nothing_behind_a_refusal_takes_effect_and_repetitions_are_told() {
+fn nothing_after_a_refusal_takes_effect_and_duplicates_are_reported() {
     for shard in 1..=3 {
         let mut shards = Shards::new(SHIPPED);
         shards.run([payout(0)]);
@@ -206,7 +206,7 @@ fn a_shard_that_is_down_does_not_make_a_pipeline_unsupported() {
 fn a_pipeline_of_numbered_accounts_needs_a_new_report_from_each_shard() {
     let mut world = World::client();
     let out = world.turn([Input::Claim(txn(1).session)]);
-    world.turn([named::vote(&out.send, S2, one(Status::Done))]);
+    world.turn([named::vote(&out.send, S2, one(TxnStatus::Done))]);
     let pipeline = PipelineId { number: 0, mode: PipelineMode::Overlapping };
     let list =
         |id, a, b| Op::Transaction { id, transfers: [transfer(a, b, 1), transfer(b, a, 2)][..].into() };
@@ -342,10 +342,10 @@ fn the_ttl_of_a_reservation_begins_when_it_leaves_its_pipeline() {
     }
 }
 
-fn deadline_in(request: &Request) -> Option<u64> {
-    let Request::Submit { blocks, .. } = request else { return None };
+fn deadline_in(request: &ShardRequest) -> Option<u64> {
+    let ShardRequest::Submit { blocks, .. } = request else { return None };
     command::blocks(&blocks.0).flatten().find_map(|block| match block {
-        Command::Transaction { transaction, .. } => match transaction.key?.intent {
+        Command::NumberedTransaction { transaction, .. } => match transaction.key?.intent {
             Intent::Hold(Deadline(end)) => Some(end),
             _ => None,
         },
@@ -371,7 +371,7 @@ fn with_new_coordinator(payment: &Op) -> Shards {
 }
 
 #[test]
-fn a_request_behind_a_repetition_gets_the_higher_stamp() {
+fn a_request_after_a_duplicate_gets_the_higher_stamp() {
     let payment = from_fast_clock("first", &named(2), 5);
     let mut shards = with_new_coordinator(&payment);
     let repeated = shards.run([payment]);

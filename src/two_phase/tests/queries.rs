@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::named::{account_in, client};
 use super::*;
 use crate::base::config::rules::{LEVEL_OF_0_3, LEVEL_OF_0_4};
-use crate::ledger::cost::Cost;
+use crate::ledger::cost::QueryCost;
 use crate::ledger::labels::Annex;
 use crate::ledger::{
     Amount, Entry, EntryKind, ListCursor, NamedTransfer, Page, Query, Reading, Selection, Stamp, Unread,
 };
-use crate::two_phase::message::{Ask, Told};
+use crate::two_phase::message::{QueryRound, QueryRoundAnswer};
 
 fn ask(query: Query) -> Input {
     Input::Submit { tag: 7, op: Op::Query(Arc::new(query)) }
@@ -23,40 +23,38 @@ fn balances(shards: &[u16], at: Option<u64>) -> Input {
     })
 }
 
-pub(super) fn time(time: u64) -> Told {
-    Told::Time { time, wall: 0 }
+pub(super) fn time(time: u64) -> QueryRoundAnswer {
+    QueryRoundAnswer::Time { time, wall: 0 }
 }
 
 /// The query rounds of a turn, without the marks that precede them.
-fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &Ask)> {
+fn asks(out: &Output) -> impl Iterator<Item = (NodeId, u64, &QueryRound)> {
     out.send.iter().filter_map(|(to, request)| match request {
-        Request::Books { request, ask, .. } => Some((*to, *request, ask)),
+        ShardRequest::Books { request, ask, .. } => Some((*to, *request, ask)),
         _ => None,
     })
 }
 
 /// Answers the first query rounds of a turn.
-pub(super) fn tell<const N: usize>(world: &mut World, out: &Output, told: [Told; N]) -> Output {
+pub(super) fn tell<const N: usize>(world: &mut World, out: &Output, told: [QueryRoundAnswer; N]) -> Output {
     assert!(asks(out).count() >= N, "{out:?}");
     world.turn(asks(out).zip(told).map(|((from, request, _), told)| Input::Response {
         from,
-        response: Response::Books { request, told: Box::new(Ok(told)) },
+        response: ShardResponse::Books { request, told: Box::new(Ok(told)) },
     }))
 }
 
 /// The servers that a turn asks to read, each with the time.
 fn reads(out: &Output) -> Vec<(NodeId, u64)> {
     asks(out)
-        .filter_map(
-            |(to, _, ask)| {
-                if let Ask::Read { at, .. } = ask { Some((to, at.as_ref()?.nanos())) } else { None }
-            },
-        )
+        .filter_map(|(to, _, ask)| {
+            if let QueryRound::Read { at, .. } = ask { Some((to, at.as_ref()?.nanos())) } else { None }
+        })
         .collect()
 }
 
 fn result(out: &Output) -> Result<Reading, Unread> {
-    let [Answer { outcome: Outcome::Read(result), .. }] = &out.answers[..] else { panic!("{out:?}") };
+    let [OpAnswer { outcome: Outcome::Read(result), .. }] = &out.answers[..] else { panic!("{out:?}") };
     (**result).clone()
 }
 
@@ -71,7 +69,7 @@ fn all_shards_answer_for_the_highest_of_their_times() {
 fn a_time_counts_as_past_once_a_clock_or_any_shard_has_reached_it() {
     let mut world = client();
     let out = world.turn([balances(&[1], Some(30))]);
-    assert_eq!(reads(&tell(&mut world, &out, [Told::Time { time: 10, wall: 30 }])), [(S1, 30)]);
+    assert_eq!(reads(&tell(&mut world, &out, [QueryRoundAnswer::Time { time: 10, wall: 30 }])), [(S1, 30)]);
     for other in [30, 29] {
         let mut world = client();
         let out = world.turn([balances(&[1], Some(30))]);
@@ -88,7 +86,7 @@ fn a_time_counts_as_past_once_a_clock_or_any_shard_has_reached_it() {
 fn a_waiting_consumer_reads_as_soon_as_one_shard_has_moved() {
     let mut world = client();
     let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 100 })]);
-    assert!(asks(&out).all(|(.., ask)| matches!(ask, Ask::Watch { .. })));
+    assert!(asks(&out).all(|(.., ask)| matches!(ask, QueryRound::Watch { .. })));
     let out = tell(&mut world, &out, [time(5)]);
     assert_eq!(reads(&tell(&mut world, &out, [time(7), time(0)])), [(S1, 7), (S2, 7)]);
 }
@@ -105,14 +103,14 @@ fn the_stream_names_the_shard_without_a_majority() {
 
 #[test]
 fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut() {
-    let entry = |nanos, places: &[u16]| {
+    let entry = |nanos, indices: &[u16]| {
         let transfer =
             |place: &u16| NamedTransfer::new(&account_in(1), &account_in(2), Amount((*place).into()));
-        let transfers = places.iter().map(transfer).collect();
-        let places = places.to_vec();
+        let transfers = indices.iter().map(transfer).collect();
+        let indices = indices.to_vec();
         Entry {
             transfers,
-            annex: Annex { places, ..Annex::default() },
+            annex: Annex { indices, ..Annex::default() },
             ..Entry::new(Stamp::new(nanos, ShardId(1)), EntryKind::Transfer)
         }
     };
@@ -124,7 +122,7 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
         page(vec![entry(2, &[1, 2]), entry(3, &[0])], true),
         page(vec![entry(1, &[0]), entry(2, &[0, 2]), entry(5, &[0])], false),
     ];
-    let out = tell(&mut world, &out, parts.map(Told::Reading));
+    let out = tell(&mut world, &out, parts.map(QueryRoundAnswer::Reading));
     assert_eq!(result(&out), Ok(page(vec![entry(1, &[0]), entry(2, &[0, 1, 2]), entry(3, &[0])], true)));
 }
 
@@ -144,15 +142,18 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
         crate::ledger::Request::transfer("k", &a, &b, Amount(100)).and_transfer(&b, &b.world(), Amount(10));
     let mut bytes = Vec::new();
     command::put_entry(&mut bytes, &request, "", |_| false);
-    let hash = command::LedgerEntry::decode(&bytes).expect("an entry").contents();
+    let hash = command::LedgerEntry::decode(&bytes).expect("an entry").request_hash();
     let stamp = Stamp::new(5, ShardId(1));
     let part = |count: u16| {
         let entry = Entry {
             transfers: request.transfers[..count.into()].to_vec(),
-            annex: Annex { places: (0..count).collect(), ..Annex::default() },
+            annex: Annex { indices: (0..count).collect(), ..Annex::default() },
             ..Entry::new(stamp, EntryKind::Transfer)
         };
-        Told::Reading(Reading::Partial(Page { entries: vec![entry], settled: stamp, is_cut: false }, hash))
+        QueryRoundAnswer::Reading(Reading::Partial(
+            Page { entries: vec![entry], settled: stamp, is_cut: false },
+            hash,
+        ))
     };
     for count in [1, 2] {
         let mut world = client();
@@ -184,11 +185,11 @@ fn sums_leave_places_for_a_statement() {
             let mut times = Vec::new();
             for (from, request, ask) in asks(&out) {
                 match ask {
-                    Ask::Read { query, .. } if from == S1 => costs.push(query.cost()),
-                    Ask::Read { .. } => {}
+                    QueryRound::Read { query, .. } if from == S1 => costs.push(query.cost()),
+                    QueryRound::Read { .. } => {}
                     _ => times.push(Input::Response {
                         from,
-                        response: Response::Books { request, told: Box::new(Ok(time(5))) },
+                        response: ShardResponse::Books { request, told: Box::new(Ok(time(5))) },
                     }),
                 }
             }
@@ -197,7 +198,7 @@ fn sums_leave_places_for_a_statement() {
         costs
     };
     let submit = |tag, query| Input::Submit { tag, op: Op::Query(Arc::new(query)) };
-    assert!(send((0..48).map(|tag| submit(tag, Query::Books)).collect()).contains(&Cost::Sum));
+    assert!(send((0..48).map(|tag| submit(tag, Query::Books)).collect()).contains(&QueryCost::Sum));
     let statement = Query::Statement { account: account_in(1), selection: Selection::ALL };
-    assert_eq!(send(vec![submit(48, statement)]), [Cost::Page], "Q3");
+    assert_eq!(send(vec![submit(48, statement)]), [QueryCost::Page], "Q3");
 }

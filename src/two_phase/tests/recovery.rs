@@ -4,7 +4,7 @@ use super::*;
 use crate::bank::KeyAnswer;
 
 const S3: NodeId = NodeId(3);
-const NO: Status = Status::Aborted(Reason::InsufficientBalance);
+const NO: TxnStatus = TxnStatus::Aborted(Reason::InsufficientBalance);
 
 /// The recoverer of S1.
 fn recoverer() -> World {
@@ -26,23 +26,23 @@ fn receivers(out: &Output) -> Vec<NodeId> {
 
 /// S1 answers its fence with YES, and S1 and S2 confirm the outcome, which S3 does not get.
 fn finish(world: &mut World, fenced: &Output, seq: u64, commit: bool) {
-    let out = world.turn([done(&fenced.send, S1, vec![one(Status::Yes)])]);
-    assert_eq!(out.events, [Event::Recovered { id: txn(seq), commit }]);
+    let out = world.turn([done(&fenced.send, S1, vec![one(TxnStatus::Yes)])]);
+    assert_eq!(out.events, [CoordinatorEvent::Recovered { id: txn(seq), commit }]);
     let out = world.later(Duration::from_millis(1), []);
     assert_eq!((receivers(&out), kinds(&out.send, S1)), (vec![S1, S2], vec!["outcome"]));
-    world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(Status::Done)])));
+    world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(TxnStatus::Done)])));
     assert!(!world.coordinator.recoveries.contains(txn(seq)));
 }
 
 #[test]
 fn one_answer_that_shows_the_outcome_is_enough() {
-    let refusals = [NO, Status::Closed, Status::Keyed(KeyAnswer::Pending)];
-    let ends = [Status::YesAborted, Status::YesCommitted, Status::Finished, Status::Expired];
+    let refusals = [NO, TxnStatus::Closed, TxnStatus::Keyed(KeyAnswer::Pending)];
+    let ends = [TxnStatus::YesAborted, TxnStatus::YesCommitted, TxnStatus::Finished, TxnStatus::Expired];
     for answer in refusals.into_iter().chain(ends) {
         let mut world = recoverer();
         let out = world.turn([in_doubt(1, &[1, 2, 3])]);
         let out = world.turn([done(&out.send, S2, vec![one(answer)])]);
-        finish(&mut world, &out, 1, answer == Status::YesCommitted);
+        finish(&mut world, &out, 1, answer == TxnStatus::YesCommitted);
         assert!(world.coordinator.links.iter().all(|link| link.tasks.is_empty()), "{answer:?}");
     }
 }
@@ -51,10 +51,10 @@ fn one_answer_that_shows_the_outcome_is_enough() {
 fn an_undecided_yes_is_not_enough() {
     let mut world = recoverer();
     let asked = world.turn([in_doubt(1, &[1, 2, 3])]);
-    assert_eq!(world.turn([done(&asked.send, S2, vec![one(Status::Yes)])]), Output::default());
+    assert_eq!(world.turn([done(&asked.send, S2, vec![one(TxnStatus::Yes)])]), Output::default());
     let out = world.turn([done(&asked.send, S3, vec![one(NO)])]);
-    let out = world.turn([done(&out.send, S1, vec![one(Status::Yes)])]);
-    assert_eq!(out.events, [Event::Recovered { id: txn(1), commit: false }]);
+    let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Yes)])]);
+    assert_eq!(out.events, [CoordinatorEvent::Recovered { id: txn(1), commit: false }]);
 }
 
 /// The coordinator got the vote of S3 before S3 stopped answering, and its outcome reaches only S2.
@@ -62,10 +62,10 @@ fn an_undecided_yes_is_not_enough() {
 fn a_recovery_that_waits_asks_the_other_shards_again() {
     let mut world = recoverer();
     let out = world.turn([in_doubt(1, &[1, 2, 3])]);
-    world.turn([done(&out.send, S2, vec![one(Status::Yes)])]);
+    world.turn([done(&out.send, S2, vec![one(TxnStatus::Yes)])]);
     let out = world.turn([in_doubt(1, &[1, 2, 3])]);
     assert_eq!(receivers(&out), [S2]);
-    let fenced = world.turn([done(&out.send, S2, vec![one(Status::YesCommitted)])]);
+    let fenced = world.turn([done(&out.send, S2, vec![one(TxnStatus::YesCommitted)])]);
     assert_eq!(world.turn([in_doubt(1, &[1, 2, 3])]).send, [], "T7: the own shard answers last");
     finish(&mut world, &fenced, 1, true);
 }
@@ -76,8 +76,8 @@ fn a_recovery_that_waits_asks_the_other_shards_again() {
 fn answers_after_the_own_fence_do_not_count() {
     let mut world = recoverer();
     let asked = world.turn([in_doubt(1, &[1, 2, 3])]);
-    let fenced = world.turn([done(&asked.send, S2, vec![one(Status::YesCommitted)])]);
-    world.turn([done(&asked.send, S3, vec![one(Status::Finished)])]);
+    let fenced = world.turn([done(&asked.send, S2, vec![one(TxnStatus::YesCommitted)])]);
+    world.turn([done(&asked.send, S3, vec![one(TxnStatus::Finished)])]);
     finish(&mut world, &fenced, 1, true);
 }
 
@@ -91,12 +91,12 @@ fn waiting_for_s3() -> World {
 
 #[test]
 fn a_silent_shard_delays_no_recovery_that_can_end_without_it() {
-    for (shards, answer) in [(&[1, 2][..], Status::Yes), (&[1, 2, 3], NO)] {
+    for (shards, answer) in [(&[1, 2][..], TxnStatus::Yes), (&[1, 2, 3], NO)] {
         let mut world = waiting_for_s3();
         let out = world.turn([in_doubt(1, shards)]);
         assert_eq!(receivers(&out), [S2]);
         let out = world.turn([done(&out.send, S2, vec![one(answer)])]);
-        finish(&mut world, &out, 1, answer == Status::Yes);
+        finish(&mut world, &out, 1, answer == TxnStatus::Yes);
     }
 }
 
@@ -104,8 +104,8 @@ fn a_silent_shard_delays_no_recovery_that_can_end_without_it() {
 fn a_recovery_that_lacks_a_vote_and_cannot_ask_for_it_ends() {
     let mut world = waiting_for_s3();
     let out = world.turn([in_doubt(1, &[1, 2, 3])]);
-    let out = world.turn([done(&out.send, S2, vec![one(Status::Yes)])]);
-    assert_eq!((out.send, out.events), (vec![], vec![Event::RecoveryDropped { id: txn(1) }]));
+    let out = world.turn([done(&out.send, S2, vec![one(TxnStatus::Yes)])]);
+    assert_eq!((out.send, out.events), (vec![], vec![CoordinatorEvent::RecoveryDropped { id: txn(1) }]));
     assert_eq!(world.coordinator.groups.len(), RECOVERIES);
 }
 
@@ -128,7 +128,7 @@ fn a_shard_that_loses_its_majority_ends_no_recovery_that_can_end_without_it() {
     world.leading.retain(|server| *server != S3);
     world.turn([Input::Disconnected(S3)]);
     let out = world.later(Timeouts::default().election() * 2, []);
-    assert_eq!(out.events, [Event::NoQuorum { shard: ShardId(3) }]);
+    assert_eq!(out.events, [CoordinatorEvent::NoQuorum { shard: ShardId(3) }]);
     let out = world.turn([done(&asked.send, S2, vec![one(NO)])]);
     finish(&mut world, &out, 1, false);
 }

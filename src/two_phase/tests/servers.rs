@@ -33,7 +33,7 @@ fn after(millis: u64) -> Time {
 }
 
 fn leads(link: &mut ShardLink, request: u64, server: NodeId, round: u64) -> bool {
-    link.servers.found(request, server, Ballot::new(round, server), Slot(1))
+    link.servers.record_leader(request, server, Ballot::new(round, server), Slot(1))
 }
 
 /// The leader from before a search need not lead now, and of two leaders the one with the higher
@@ -65,20 +65,20 @@ fn servers_are_asked_again_when_they_have_answered_or_seem_to_have_missed_it() {
     link.connected(S3, false);
     assert_eq!(link.servers.probes(START, &timeouts), [(S1, true), (S2, true), (S3, false)]);
     assert_eq!(link.next_deadline(false), Some(START + timeouts.heartbeat() / 4));
-    link.servers.probe_refused(after(5), S1, &Refusal::NotLeader(None));
+    link.servers.probe_refused(after(5), S1, &ServerRefusal::NotLeader(None));
     assert_eq!(link.servers.probes(after(12), &timeouts), []);
     assert_eq!(link.servers.probes(after(13), &timeouts), [(S1, true), (S3, false)]);
     assert_eq!(link.servers.probes(after(99), &timeouts), [(S3, false)]);
     assert_eq!(link.servers.probes(after(112), &timeouts), [(S2, true), (S3, false)]);
     // An answer with the same timestamp counts as an answer to this probe.
-    link.servers.probe_refused(after(112), S2, &Refusal::NotLeader(None));
+    link.servers.probe_refused(after(112), S2, &ServerRefusal::NotLeader(None));
     assert_eq!(link.servers.probes(after(125), &timeouts), [(S1, true), (S2, true), (S3, false)]);
     // A new connection is used at once.
     link.connected(S3, true);
     assert_eq!(link.servers.probes(after(126), &timeouts), [(S3, true)]);
     // Without a majority, probes are less frequent.
-    link.servers.reach = Reach::NoQuorum;
-    link.servers.probe_refused(after(126), S1, &Refusal::NoQuorum);
+    link.servers.reach = ShardReach::NoQuorum;
+    link.servers.probe_refused(after(126), S1, &ServerRefusal::NoQuorum);
     assert_eq!(link.servers.probes(after(139), &timeouts), [(S1, true)]);
     assert_eq!(link.next_deadline(false), Some(after(139) + timeouts.heartbeat() * 2));
     assert_eq!(link.next_deadline(true), None, "nobody waits for it");
@@ -106,11 +106,11 @@ fn a_search_ends_when_no_server_has_anything_to_hope_for() {
     let mut link = three();
     link.connected(S1, false);
     assert!(!lacks(&link, 600), "two were not heard yet, which takes longer");
-    link.servers.probe_refused(after(590), S2, &Refusal::NoQuorum);
+    link.servers.probe_refused(after(590), S2, &ServerRefusal::NoQuorum);
     assert!(!lacks(&link, 600));
-    link.servers.probe_refused(after(590), S3, &Refusal::NoQuorum);
+    link.servers.probe_refused(after(590), S3, &ServerRefusal::NoQuorum);
     assert!(!lacks(&link, 599) && lacks(&link, 600));
-    link.servers.probe_refused(after(600), S3, &Refusal::NotLeader(None));
+    link.servers.probe_refused(after(600), S3, &ServerRefusal::NotLeader(None));
     assert!(!lacks(&link, 600) && !lacks(&link, 2099), "S3 hears a majority");
     assert!(lacks(&link, 2100), "but was silent since");
     // Silence from the beginning is measured from the start of the search.
@@ -119,7 +119,7 @@ fn a_search_ends_when_no_server_has_anything_to_hope_for() {
     // These servers keep reporting that a leader will be elected.
     let mut endless = three();
     for server in [S1, S2, S3] {
-        endless.servers.probe_refused(after(8990), server, &Refusal::NotLeader(None));
+        endless.servers.probe_refused(after(8990), server, &ServerRefusal::NotLeader(None));
     }
     assert!(!lacks(&endless, 8999) && lacks(&endless, 9000));
     assert!(leads(&mut endless, 10, S1, 1));
@@ -147,7 +147,7 @@ fn a_search_ends_at_once_if_it_is_lookup_consistent_that_a_majority_is_down() {
             link.connected(*server, false);
         }
         for server in refusing {
-            link.servers.probe_refused(START, *server, &Refusal::NoQuorum);
+            link.servers.probe_refused(START, *server, &ServerRefusal::NoQuorum);
         }
         link.servers.lacks_quorum(START, &Timeouts::default())
     };
@@ -161,7 +161,14 @@ fn a_search_ends_at_once_if_it_is_lookup_consistent_that_a_majority_is_down() {
 fn a_link_wakes_for_whatever_comes_first() {
     let mut link = three();
     assert!(leads(&mut link, 10, S1, 1));
-    let sent = |until, check| SentRequest { to: S1, until, check, tasks: vec![], marks: 0, blocks: vec![] };
+    let sent = |deadline, leader_check_at| SentRequest {
+        to: S1,
+        deadline,
+        leader_check_at,
+        tasks: vec![],
+        marks: 0,
+        blocks: vec![],
+    };
     let due = |link: &ShardLink| link.next_deadline(false);
     link.sent.insert(10, sent(after(70), None));
     link.sent.insert(11, sent(after(80), None));
@@ -170,7 +177,7 @@ fn a_link_wakes_for_whatever_comes_first() {
     assert_eq!(due(&link), Some(after(60)), "whether the leader of a read still leads");
     link.outcomes_due = Some(after(50));
     assert_eq!(due(&link), Some(after(50)));
-    link.pause = after(55);
+    link.backoff_until = after(55);
     assert_eq!(due(&link), Some(after(55)), "outcomes wait for a busy server, too");
     assert_eq!(link.lost(after(70), None), [10]);
     assert_eq!(link.lost(after(95), None), [10, 11, 12]);
@@ -187,11 +194,11 @@ fn the_silence_of_servers_that_nobody_asked_means_nothing() {
     let open = world.turn([submit(1, 1, 3)]);
     let opened = BlockResult::Opened(Session::new(ShardId(1), 1));
     let sent = world.turn([done(&open.send, S1, vec![opened])]);
-    world.turn([done(&sent.send, S2, vec![one(Status::Yes)])]);
+    world.turn([done(&sent.send, S2, vec![one(TxnStatus::Yes)])]);
     world.turn([Input::Disconnected(S2)]);
-    let vote = done(&sent.send, S1, vec![one(Status::Yes)]);
+    let vote = done(&sent.send, S1, vec![one(TxnStatus::Yes)]);
     let out = world.later(timeouts.election() * 3, [vote, submit(2, 3, 4)]);
-    assert!(!out.events.contains(&Event::NoQuorum { shard: ShardId(2) }));
+    assert!(!out.events.contains(&CoordinatorEvent::NoQuorum { shard: ShardId(2) }));
     assert_eq!(out.answers.iter().map(|answer| answer.tag).collect::<Vec<_>>(), [1]);
     let out = world.turn([Input::Connected(S2)]);
     assert_eq!(kinds(&out.send, S2), ["outcome", "transfers"]);

@@ -1,7 +1,7 @@
 //! The end of sessions (T7): how a leader lets one expire, and what its clients are told.
 
 use super::*;
-use crate::bank::command::Span;
+use crate::bank::command::SessionSpan;
 
 fn session(shard: u16, number: u64) -> Session {
     Session::new(ShardId(shard), number)
@@ -17,7 +17,7 @@ fn retire(number: u64, live: &[u64]) -> Input {
 }
 
 fn dropped(out: &Output) -> bool {
-    out.events.iter().any(|event| matches!(event, Event::RetirementDropped { .. }))
+    out.events.iter().any(|event| matches!(event, CoordinatorEvent::RetirementDropped { .. }))
 }
 
 /// No shard may forget a session before every shard has closed it and has nothing of it in doubt.
@@ -28,25 +28,28 @@ fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
     let mut world = World::recoverer();
     let out = world.turn([retire(7, &[2, 5])]);
     assert_eq!((kinds(&out.send, S1), kinds(&out.send, S2)), (vec!["close"], vec!["close"]));
-    let next = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
+    let next = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
     assert_eq!(next.send, [], "S2 has not answered");
-    let next = world.turn([done(&out.send, S2, vec![one(Status::Yes)])]);
-    assert!(next.events.contains(&Event::RetirementWaits { session: session(1, 7), shard: ShardId(2) }));
+    let next = world.turn([done(&out.send, S2, vec![one(TxnStatus::Yes)])]);
+    assert!(
+        next.events
+            .contains(&CoordinatorEvent::RetirementWaits { session: session(1, 7), shard: ShardId(2) })
+    );
     assert!(dropped(&next) && next.send.is_empty(), "something is in doubt there");
 
     let out = world.turn([retire(7, &[2, 5])]);
     assert_eq!(kinds(&out.send, S1), ["close"], "begun anew");
-    let out = world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(Status::Done)])));
+    let out = world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(TxnStatus::Done)])));
     assert_eq!(out.send.len(), 1);
     let (_, blocks) = frame(&out.send, S2);
     let Some(Ok(Command::Expire { live, .. })) = command::blocks(&blocks.0).next() else {
         panic!("an expiry")
     };
     assert_eq!(live.iter().map(|n| n.get()).collect::<Vec<_>>(), [2, 5]);
-    let out = world.turn([done(&out.send, S2, vec![one(Status::Done)])]);
+    let out = world.turn([done(&out.send, S2, vec![one(TxnStatus::Done)])]);
     assert_eq!(kinds(&out.send, S1), ["expire"]);
-    let out = world.turn([done(&out.send, S1, vec![one(Status::Done)])]);
-    assert_eq!(out.events, [Event::SessionExpired { session: session(1, 7) }]);
+    let out = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
+    assert_eq!(out.events, [CoordinatorEvent::SessionExpired { session: session(1, 7) }]);
     assert_eq!(world.coordinator.retirements.len(), 0);
 }
 
@@ -54,9 +57,9 @@ fn a_session_expires_when_every_shard_has_closed_it_and_has_nothing_in_doubt() {
 #[test]
 fn an_expiry_names_a_span_where_all_shards_know_spans() {
     let mut world = World::recoverer();
-    let expired = Some(Span { first: 3, last: 9 });
+    let expired = Some(SessionSpan { first: 3, last: 9 });
     let out = world.turn([Input::Retire { session: session(1, 7), live: Vec::new(), expired, clusters: 2 }]);
-    let out = world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(Status::Done)])));
+    let out = world.turn([S1, S2].map(|server| done(&out.send, server, vec![one(TxnStatus::Done)])));
     let (_, blocks) = frame(&out.send, S2);
     let told = command::blocks(&blocks.0).next();
     assert!(matches!(told, Some(Ok(Command::Expire { live: [], expired: span, .. })) if span == expired));
@@ -85,12 +88,12 @@ fn outcomes(out: &Output) -> Vec<Outcome> {
 }
 
 /// A server answers its only request: marks with `Done`, and everything else with this status.
-fn answer(out: &Output, from: NodeId, status: Status) -> Input {
+fn answer(out: &Output, from: NodeId, status: TxnStatus) -> Input {
     let kinds = kinds(&out.send, from);
     done(
         &out.send,
         from,
-        kinds.iter().map(|kind| one(if *kind == "mark" { Status::Done } else { status })).collect(),
+        kinds.iter().map(|kind| one(if *kind == "mark" { TxnStatus::Done } else { status })).collect(),
     )
 }
 
@@ -101,22 +104,22 @@ fn opened(number: u64) -> BlockResult {
 /// A client returns after a long time. Without this, its first transfer aborts for a reason that
 /// the client cannot understand.
 #[test]
-fn what_was_never_executed_gets_another_name() {
-    for status in [Status::Closed, Status::Expired] {
+fn what_was_never_executed_gets_another_id() {
+    for status in [TxnStatus::Closed, TxnStatus::Expired] {
         let mut world = World::client();
         let sent = world.turn([submit(1, 1, 3)]);
         assert_eq!(kinds(&sent.send, S1), ["mark", "prepare"]);
         let out = world.turn([answer(&sent, S1, status)]);
-        let expired = status == Status::Expired;
+        let expired = status == TxnStatus::Expired;
         assert!(
-            out.events.contains(&Event::SessionLost { session: session(1, 1), expired }),
+            out.events.contains(&CoordinatorEvent::SessionLost { session: session(1, 1), expired }),
             "{:?}",
             out.events
         );
         assert_eq!(outcomes(&out), []);
         // S2 keeps its account locked until it receives the decision. Only then may the transfer
         // come again.
-        let out = world.turn([answer(&sent, S2, Status::Yes)]);
+        let out = world.turn([answer(&sent, S2, TxnStatus::Yes)]);
         assert_eq!(outcomes(&out), []);
         assert!(kinds(&out.send, S1).contains(&"open"));
         let later = world.later(Duration::from_millis(1), []);
@@ -126,7 +129,7 @@ fn what_was_never_executed_gets_another_name() {
         assert!(matches!(abort, Command::Outcome { commits: [0], .. }));
         let results = kinds(&out.send, S1).into_iter().map(|kind| match kind {
             "open" => opened(2),
-            _ => one(Status::Done),
+            _ => one(TxnStatus::Done),
         });
         let out = world.turn([done(&out.send, S1, results.collect())]);
         assert_eq!(kinds(&out.send, S1), ["prepare"]);
@@ -144,9 +147,9 @@ fn what_may_have_been_executed_stays_unknown() {
     let sent = world.turn([submit(1, 1, 2)]);
     let again = world.turn([Input::Disconnected(S1), Input::Connected(S1)]);
     assert_eq!(kinds(&again.send, S1), kinds(&sent.send, S1));
-    let out = world.turn([done(&again.send, S1, vec![one(Status::Expired), one(Status::Expired)])]);
+    let out = world.turn([done(&again.send, S1, vec![one(TxnStatus::Expired), one(TxnStatus::Expired)])]);
     assert_eq!(outcomes(&out), [Outcome::Unknown]);
-    assert!(out.events.iter().any(|event| matches!(event, Event::Forgotten { count: 1, .. })));
+    assert!(out.events.iter().any(|event| matches!(event, CoordinatorEvent::Forgotten { count: 1, .. })));
     assert!(world.coordinator.groups.is_empty() && out.send.is_empty());
 }
 
@@ -156,17 +159,17 @@ fn what_may_have_been_executed_stays_unknown() {
 fn a_yes_from_before_the_expiry_says_nothing() {
     let no = Outcome::Aborted(Reason::NoQuorum);
     for (status, outcome) in [
-        (Status::YesCommitted, Outcome::Committed),
-        (Status::YesAborted, no.clone()),
-        (Status::Yes, no.clone()),
-        (Status::Closed, no),
-        (Status::Expired, Outcome::Unknown),
+        (TxnStatus::YesCommitted, Outcome::Committed),
+        (TxnStatus::YesAborted, no.clone()),
+        (TxnStatus::Yes, no.clone()),
+        (TxnStatus::Closed, no),
+        (TxnStatus::Expired, Outcome::Unknown),
     ] {
         let mut world = World::client();
         let sent = world.turn([submit(1, 1, 3)]);
-        world.turn([answer(&sent, S2, Status::Yes)]);
+        world.turn([answer(&sent, S2, TxnStatus::Yes)]);
         let again = world.turn([Input::Disconnected(S1), Input::Connected(S1)]);
-        let fenced = world.turn([answer(&again, S1, Status::Expired)]);
+        let fenced = world.turn([answer(&again, S1, TxnStatus::Expired)]);
         assert_eq!(outcomes(&fenced), []);
         assert_eq!(kinds(&fenced.send, S2).last(), Some(&"fence"));
         let out = world.turn([answer(&fenced, S2, status)]);
@@ -179,7 +182,7 @@ fn a_yes_from_before_the_expiry_says_nothing() {
 #[test]
 fn a_session_is_looked_for_elsewhere_if_there_is_no_room() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
-    let full = || vec![BlockResult::pack(Status::Done, &[Status::Busy])];
+    let full = || vec![BlockResult::pack(TxnStatus::Done, &[TxnStatus::Busy])];
     let out = world.turn([submit(1, 1, 2)]);
     let out = world.turn([done(&out.send, S1, full())]);
     assert_eq!(out.send, []);
@@ -196,11 +199,11 @@ fn a_session_is_looked_for_elsewhere_if_there_is_no_room() {
 #[test]
 fn nobody_waits_for_ever_for_a_session() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
-    let full = || vec![BlockResult::pack(Status::Done, &[Status::Busy])];
+    let full = || vec![BlockResult::pack(TxnStatus::Done, &[TxnStatus::Busy])];
     let mut out = world.turn([submit(1, 1, 2)]);
     let mut told = Vec::new();
     while told.is_empty() && world.now < START + Timeouts::default().read() * 2 {
-        let asked = out.send.iter().find(|(_, request)| matches!(request, Request::Submit { .. }));
+        let asked = out.send.iter().find(|(_, request)| matches!(request, ShardRequest::Submit { .. }));
         let answer = asked.map(|(to, _)| done(&out.send, *to, full()));
         out = match answer {
             Some(answer) => world.turn([answer]),
@@ -222,13 +225,15 @@ fn nobody_waits_for_ever_for_a_session() {
 /// for the first time, and half of it takes effect.
 #[test]
 fn what_another_client_did_under_the_same_number_is_no_vote() {
-    for status in [Status::Committed, Status::YesCommitted, Status::YesAborted] {
+    for status in [TxnStatus::Committed, TxnStatus::YesCommitted, TxnStatus::YesAborted] {
         let mut world = World::client();
         let sent = world.turn([submit(1, 1, 3)]);
-        let answers = [answer(&sent, S1, status), answer(&sent, S2, Status::Yes)];
+        let answers = [answer(&sent, S1, status), answer(&sent, S2, TxnStatus::Yes)];
         let out = world.turn(answers);
         assert_eq!(outcomes(&out), [Outcome::Aborted(Reason::IdReused)], "{status:?}");
-        assert!(out.events.contains(&Event::SessionLost { session: session(1, 1), expired: false }));
+        assert!(
+            out.events.contains(&CoordinatorEvent::SessionLost { session: session(1, 1), expired: false })
+        );
         // S2 frees its lock at once, and the next transfer gets another session.
         let out = world.turn([submit(2, 1, 2)]);
         assert_eq!(kinds(&out.send, S1).last(), Some(&"open"));
@@ -241,9 +246,9 @@ fn what_another_client_did_under_the_same_number_is_no_vote() {
     // After a retransmission, the register may have the outcome of this very transfer.
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
-    world.turn([answer(&sent, S2, Status::Yes)]);
+    world.turn([answer(&sent, S2, TxnStatus::Yes)]);
     let again = world.turn([Input::Disconnected(S1), Input::Connected(S1)]);
-    let out = world.turn([answer(&again, S1, Status::YesCommitted)]);
+    let out = world.turn([answer(&again, S1, TxnStatus::YesCommitted)]);
     assert_eq!(outcomes(&out), [Outcome::Committed]);
 }
 
@@ -252,8 +257,8 @@ fn what_another_client_did_under_the_same_number_is_no_vote() {
 /// and half of it takes effect.
 #[test]
 fn what_another_client_has_in_doubt_under_the_same_number_is_not_aborted() {
-    let reused = Status::Aborted(Reason::IdReused);
-    for status in [Status::YesCommitted, reused] {
+    let reused = TxnStatus::Aborted(Reason::IdReused);
+    for status in [TxnStatus::YesCommitted, reused] {
         let mut world = World::client();
         let sent = world.turn([submit(1, 1, 3)]);
         let out = world.turn([answer(&sent, S1, status), answer(&sent, S2, reused)]);
@@ -270,15 +275,15 @@ fn what_another_client_has_in_doubt_under_the_same_number_is_not_aborted() {
 fn no_mark_passes_what_is_left_to_a_recovery() {
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3), submit(2, 1, 3)]);
-    let votes = [Status::Aborted(Reason::IdReused), Status::Yes];
-    let votes = done(&sent.send, S1, vec![one(Status::Done), BlockResult::pack(Status::Yes, &votes)]);
-    let both = BlockResult::pack(Status::Yes, &[Status::Yes; 2]);
-    let out = world.turn([votes, done(&sent.send, S2, vec![one(Status::Done), both])]);
+    let votes = [TxnStatus::Aborted(Reason::IdReused), TxnStatus::Yes];
+    let votes = done(&sent.send, S1, vec![one(TxnStatus::Done), BlockResult::pack(TxnStatus::Yes, &votes)]);
+    let both = BlockResult::pack(TxnStatus::Yes, &[TxnStatus::Yes; 2]);
+    let out = world.turn([votes, done(&sent.send, S2, vec![one(TxnStatus::Done), both])]);
     assert_eq!(outcomes(&out), [Outcome::Aborted(Reason::IdReused), Outcome::Committed]);
     let out = world.later(Duration::from_millis(1), []);
     assert_eq!(kinds(&out.send, S2), ["outcome"]);
     assert!(out.send.iter().all(|(to, _)| *to == S2));
-    world.turn([done(&out.send, S2, vec![one(Status::Done)])]);
+    world.turn([done(&out.send, S2, vec![one(TxnStatus::Done)])]);
     assert!(world.coordinator.links.iter().all(|link| link.oldest(session(1, 1)).is_some()));
 }
 
@@ -288,13 +293,13 @@ fn no_mark_passes_what_is_left_to_a_recovery() {
 fn a_closed_session_hides_no_other_reason() {
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
-    let poor = Status::Aborted(Reason::InsufficientBalance);
-    let out = world.turn([answer(&sent, S1, Status::Closed), answer(&sent, S2, poor)]);
+    let poor = TxnStatus::Aborted(Reason::InsufficientBalance);
+    let out = world.turn([answer(&sent, S1, TxnStatus::Closed), answer(&sent, S2, poor)]);
     assert_eq!(outcomes(&out), [Outcome::Aborted(Reason::InsufficientBalance)]);
 
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
-    let out = world.turn([answer(&sent, S1, Status::Closed), answer(&sent, S2, Status::Contended)]);
+    let out = world.turn([answer(&sent, S1, TxnStatus::Closed), answer(&sent, S2, TxnStatus::Contended)]);
     assert_eq!(outcomes(&out), []);
-    assert!(out.events.contains(&Event::Repeating { transfers: 1 }), "{:?}", out.events);
+    assert!(out.events.contains(&CoordinatorEvent::Repeating { transfers: 1 }), "{:?}", out.events);
 }

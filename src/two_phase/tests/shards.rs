@@ -7,7 +7,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::*;
-use crate::bank::Effects;
+use crate::bank::SlotEffects;
 use crate::base::config::rules::HIGHEST_LEVEL;
 use crate::base::config::{Locks, Rules};
 
@@ -19,7 +19,7 @@ pub(super) struct Shards {
     pub journals: Vec<Vec<u8>>,
     pub now: Time,
     pub out: Output,
-    pub under_way: Vec<(NodeId, Request)>,
+    pub under_way: Vec<(NodeId, ShardRequest)>,
     pub answers: BTreeMap<u64, Outcome>,
     pub tags: u64,
     pub rounds: usize,
@@ -64,7 +64,7 @@ impl Shards {
         command::set_wall_time(&mut blocks, self.now.0 * if server == S2 { 2000 } else { 1000 });
         command::check(&blocks).expect("valid blocks");
         let bank = &mut self.banks[server.index()];
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         bank.apply(bank.applied().next(), &Value::from_slice(&blocks), &mut effects);
         self.journals[server.index()].extend(effects.events.bytes());
         effects.results
@@ -95,29 +95,31 @@ impl Shards {
             }
         }
         for event in self.out.events.drain(..) {
-            self.put_off += if let Event::PutOff { transfers } = event { transfers } else { 0 };
+            self.put_off += if let CoordinatorEvent::PutOff { transfers } = event { transfers } else { 0 };
         }
         self.answers.extend(self.out.answers.drain(..).map(|answer| (answer.tag, answer.outcome)));
     }
 
     /// `None` for a read that waits for a lock.
-    pub(super) fn respond(&mut self, server: NodeId, asked: &Request) -> Option<Response> {
+    pub(super) fn respond(&mut self, server: NodeId, asked: &ShardRequest) -> Option<ShardResponse> {
         let bank = &self.banks[server.index()];
         let request = asked.number();
         Some(match asked {
-            Request::Probe { .. } => Response::Leading {
+            ShardRequest::Probe { .. } => ShardResponse::Leading {
                 request,
                 ballot: Ballot::new(1, server),
                 decided: bank.applied(),
                 level: bank.rules().level,
                 cuts: bank.ledger().map().cuts().to_vec(),
             },
-            Request::Clock { .. } => Response::Clock { request, now: self.shard_time, is_full: false },
-            Request::Read { account, .. } if bank.is_locked(*account) => return None,
-            Request::Read { account, .. } => {
-                Response::Balance { request, balance: Ok(bank.balance(*account)?), reserved: None }
+            ShardRequest::Clock { .. } => {
+                ShardResponse::Clock { request, now: self.shard_time, is_full: false }
             }
-            Request::Submit { blocks, .. } => Response::Done {
+            ShardRequest::Read { account, .. } if bank.is_locked(*account) => return None,
+            ShardRequest::Read { account, .. } => {
+                ShardResponse::Balance { request, balance: Ok(bank.balance(*account)?), reserved: None }
+            }
+            ShardRequest::Submit { blocks, .. } => ShardResponse::Done {
                 request,
                 results: self.apply(server, |out| out.extend_from_slice(&blocks.0)),
             },

@@ -13,16 +13,19 @@ const FULL: Outcome = Outcome::Aborted(Reason::StorageFull);
 fn what_finds_no_space_is_aborted_and_reads_go_on() {
     let mut world = World::client();
     let out = world.turn([submit(1, 1, 2)]);
-    let out = world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
+    let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
     assert_eq!(outcomes(&out), [(1, FULL)]);
     let read = Input::Submit { tag: 3, op: Op::Read(AccountId(1), Detail::Balance) };
     let out = world.turn([submit(2, 1, 3), read, submit(4, 3, 4)]);
     assert_eq!(outcomes(&out), [(2, FULL)]);
-    assert!(matches!(&out.send[..], [(S1, Request::Read { .. }), (S2, Request::Submit { .. })]), "{out:?}");
+    assert!(
+        matches!(&out.send[..], [(S1, ShardRequest::Read { .. }), (S2, ShardRequest::Submit { .. })]),
+        "{out:?}"
+    );
     let out = world.later(Duration::from_millis(250), [submit(5, 1, 2)]);
     assert_eq!(kinds(&out.send, S1).last(), Some(&"transfers"));
     assert_eq!(
-        outcomes(&world.turn([answered(&out.send, S1, Status::Committed)])),
+        outcomes(&world.turn([answered(&out.send, S1, TxnStatus::Committed)])),
         [(5, Outcome::Committed)]
     );
 }
@@ -33,11 +36,11 @@ fn what_finds_no_space_is_aborted_and_reads_go_on() {
 fn what_was_taken_elsewhere_is_fenced_where_there_is_no_space() {
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
-    let out = world.turn([refused(&sent.send, S2, Refusal::StorageFull)]);
+    let out = world.turn([refused(&sent.send, S2, ServerRefusal::StorageFull)]);
     assert_eq!((outcomes(&out), kinds(&out.send, S2).last()), (vec![], Some(&"fence")));
-    let later = world.turn([answered(&sent.send, S1, Status::Yes)]);
+    let later = world.turn([answered(&sent.send, S1, TxnStatus::Yes)]);
     assert_eq!(outcomes(&later), []);
-    let out = world.turn([answered(&out.send, S2, Status::Aborted(Reason::NoQuorum))]);
+    let out = world.turn([answered(&out.send, S2, TxnStatus::Aborted(Reason::NoQuorum))]);
     assert_eq!(outcomes(&out), [(1, FULL)], "why it was ruled out is known here");
 }
 
@@ -49,13 +52,13 @@ fn a_copy_that_may_have_been_proposed_leaves_it_unknown() {
     world.turn([submit(1, 1, 2)]);
     world.turn([Input::Disconnected(S1)]);
     let out = world.turn([Input::Connected(S1)]);
-    let out = world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
+    let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
     assert_eq!((outcomes(&out), kinds(&out.send, S1).last()), (vec![], Some(&"fence")));
-    let out = world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
+    let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
     assert_eq!((outcomes(&out), out.send), (vec![(1, Outcome::Unknown)], vec![]));
     let out = world.later(Duration::from_millis(250), []);
     assert_eq!(kinds(&out.send, S1).last(), Some(&"fence"));
-    let out = world.turn([answered(&out.send, S1, Status::Committed)]);
+    let out = world.turn([answered(&out.send, S1, TxnStatus::Committed)]);
     assert_eq!(outcomes(&out), [(1, Outcome::Committed)]);
 }
 
@@ -64,10 +67,10 @@ fn a_copy_that_may_have_been_proposed_leaves_it_unknown() {
 fn an_outcome_does_not_wait_for_space_for_others() {
     let mut world = World::client();
     let sent = world.turn([submit(1, 1, 3)]);
-    world.turn([S1, S2].map(|server| answered(&sent.send, server, Status::Yes)));
+    world.turn([S1, S2].map(|server| answered(&sent.send, server, TxnStatus::Yes)));
     let out = world.turn([submit(2, 1, 2)]);
     assert_eq!(kinds(&out.send, S1), ["outcome", "transfers"]);
-    world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
+    world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
     let out = world.later(Duration::from_millis(1), [submit(3, 1, 2)]);
     assert_eq!((outcomes(&out), kinds(&out.send, S1)), (vec![(3, FULL)], vec!["outcome"]));
 }
@@ -78,7 +81,7 @@ fn a_session_is_opened_elsewhere() {
     let mut world = World::new(Coordinator::new(TOPOLOGY, Timeouts::default(), START));
     let out = world.turn([submit(1, 1, 2), submit(2, 3, 4)]);
     assert_eq!(kinds(&out.send, S1), ["open"]);
-    let out = world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
+    let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
     assert_eq!((outcomes(&out), kinds(&out.send, S2)), (vec![(1, FULL)], vec!["open"]));
 }
 
@@ -86,11 +89,11 @@ fn a_session_is_opened_elsewhere() {
 fn a_client_hears_why_it_gets_no_session() {
     let mut world = World::new(Coordinator::hosted(TOPOLOGY, Timeouts::default(), START));
     let out = world.turn([Input::Submit { tag: 1, op: Op::Open }]);
-    let out = world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
-    let out = world.turn([refused(&out.send, S2, Refusal::StorageFull)]);
+    let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
+    let out = world.turn([refused(&out.send, S2, ServerRefusal::StorageFull)]);
     assert_eq!(outcomes(&out), [(1, FULL)]);
     let transfer = Transfer { from: AccountId(1), to: AccountId(2), amount: 1 };
-    assert_eq!(world.coordinator.trouble(world.now, &Op::Transfer(transfer)), Some(Reason::StorageFull));
+    assert_eq!(world.coordinator.obstacle_for(world.now, &Op::Transfer(transfer)), Some(Reason::StorageFull));
 }
 
 /// The issuer of a session lacks the space even to confirm it. The client of a transfer with a
@@ -104,7 +107,7 @@ fn a_transfer_with_a_client_id_does_not_wait_for_space() {
     };
     let out = world.turn([Input::Submit { tag: 1, op: with_client_id.clone() }]);
     assert_eq!(kinds(&out.send, S1), ["touch"]);
-    let out = world.turn([refused(&out.send, S1, Refusal::StorageFull)]);
+    let out = world.turn([refused(&out.send, S1, ServerRefusal::StorageFull)]);
     assert_eq!((outcomes(&out), out.send), (vec![(1, Outcome::Unknown)], vec![]));
     let out = world.later(Duration::from_millis(250), [Input::Submit { tag: 2, op: with_client_id }]);
     assert_eq!(kinds(&out.send, S1), ["touch"], "it may ask again");

@@ -62,7 +62,7 @@ impl Shards {
     }
 
     fn split(&mut self, server: NodeId, step: SplitStep) -> bool {
-        self.apply(server, |blocks| command::put_split(blocks, step))[0].has(Status::Done)
+        self.apply(server, |blocks| command::put_split(blocks, step))[0].has(TxnStatus::Done)
     }
 
     fn count_child(&mut self) {
@@ -93,7 +93,7 @@ impl Shards {
 
     /// Reports the cut to the coordinator, as a gateway in the parent does.
     fn tell_cut(&mut self) {
-        self.coordinator.learn(self.banks[0].ledger().map().cuts());
+        self.coordinator.add_cuts(self.banks[0].ledger().map().cuts());
     }
 
     fn wait(&mut self, rounds: usize) {
@@ -132,7 +132,7 @@ impl Shards {
     }
 
     fn retire(&mut self, session: Session) {
-        let clusters = self.banks[0].ledger().counted_clusters();
+        let clusters = self.banks[0].ledger().joined_clusters();
         self.step(Input::Retire { session, live: Vec::new(), expired: None, clusters });
         self.wait(10);
     }
@@ -197,7 +197,7 @@ fn a_large_transfer_gets_a_dry_run_once_it_crosses_shards() {
     shards.cut_and_copy();
     assert_committed(&shards.run([pay("k", &x, &y, 1 << 50)]));
     let id = TxnId { session: shards.coordinator.session().expect("a session"), seq: 1 };
-    assert_eq!(shards.banks[1].sessions().status(id), Some(Status::Aborted(Reason::LockContention)), "L7");
+    assert_eq!(shards.banks[1].sessions().status(id), Some(TxnStatus::Aborted(Reason::LockContention)), "L7");
 }
 
 /// The pause passes without a cut, and the transfer then needs money that is still locked.
@@ -242,7 +242,7 @@ fn the_refusal_of_a_payee_does_not_answer_a_repetition_whose_payer_has_moved() {
 
 /// Only the first transfer needs locks, so the pause does not stop the second one.
 #[test]
-fn a_local_transfer_stays_behind_one_that_waits_for_the_pause() {
+fn a_local_transfer_does_not_overtake_one_that_waits_for_the_pause() {
     let (mut shards, [x, y, z]) = bank(2);
     shards.run([pay("locks", &y, &z, 1)]);
     assert!(!shards.try_cut());
@@ -346,7 +346,7 @@ fn a_parent_without_disk_space_tells_its_cuts() {
     let request = shards.out.send.pop().expect("a request").1.number();
     shards.step(Input::Response {
         from: S1,
-        response: Response::Refused { request, why: Refusal::StorageFull },
+        response: ShardResponse::Refused { request, why: ServerRefusal::StorageFull },
     });
     shards.round();
     assert_committed(&shards.run([open(&y)]));
@@ -376,7 +376,7 @@ fn an_owner_without_addresses_counts_as_down() {
 }
 
 #[test]
-fn a_session_that_expired_before_the_child_counted_never_reaches_it() {
+fn a_session_that_expired_before_the_child_joined_never_reaches_it() {
     let (mut shards, [_, y, z]) = bank(1);
     let session = shards.coordinator.session().expect("a session");
     shards.retire(session);
@@ -487,7 +487,7 @@ fn a_shard_with_older_rules_never_hears_of_the_session_of_a_child() {
 #[test]
 fn a_child_issues_no_session_before_its_cut() {
     let (mut shards, _) = bank(1);
-    assert!(shards.apply(S2, command::put_open)[0].has(Status::Busy));
+    assert!(shards.apply(S2, command::put_open)[0].has(TxnStatus::Busy));
 }
 
 /// The backup is older than the child. Later, the restored bank gets a child of the same name.
@@ -503,7 +503,7 @@ fn a_restored_bank_keeps_the_sessions_of_a_lost_child_apart() {
     let (mut copied, _) = bank(1);
     let mut backup = [copied.banks[0].clone()];
     let old = open_in_child(&mut copied);
-    let events = crate::bank::begin_anew(&mut backup, 1000).expect("numbers are left");
+    let events = crate::bank::begin_restored(&mut backup, 1000).expect("numbers are left");
     let (mut restored, _) = bank(1);
     restored.banks[0] = backup[0].clone();
     restored.journals[0].extend(&events[0]);

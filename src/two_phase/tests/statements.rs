@@ -5,7 +5,7 @@ use crate::base::config::rules::HIGHEST_LEVEL;
 
 fn asked(out: &Output) -> Vec<u64> {
     let statements = out.send.iter().filter_map(|(_, request)| match request {
-        Request::Statement { request, .. } => Some(*request),
+        ShardRequest::Statement { request, .. } => Some(*request),
         _ => None,
     });
     statements.collect()
@@ -50,11 +50,14 @@ fn a_leader_gets_a_few_at_a_time() {
     let out = world.turn((0..40).map(|tag| Input::Submit { tag, op: op.clone() }));
     let first = asked(&out);
     assert_eq!(first.len(), 2, "Q3: the others wait for locks without a place");
-    let reads = out.send.iter().filter(|(_, request)| matches!(request, Request::Read { .. }));
-    let balances =
-        reads.map(|(_, read)| Response::Balance { request: read.number(), balance: Ok(1), reserved: None });
+    let reads = out.send.iter().filter(|(_, request)| matches!(request, ShardRequest::Read { .. }));
+    let balances = reads.map(|(_, read)| ShardResponse::Balance {
+        request: read.number(),
+        balance: Ok(1),
+        reserved: None,
+    });
     assert_eq!(asked(&world.turn(balances.map(|response| Input::Response { from: S1, response }))).len(), 2);
-    let response = Response::Statement { request: first[0], statement: Statement::default() };
+    let response = ShardResponse::Statement { request: first[0], statement: Statement::default() };
     let out = world.turn([Input::Response { from: S1, response }]);
     assert_eq!((out.answers.len(), asked(&out).len()), (1, 1));
 }

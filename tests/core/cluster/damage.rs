@@ -9,7 +9,7 @@ use super::world::{S1, S2, S3, TOPOLOGY, World, expected, wal};
 use shardpaxosbank::config::Limits;
 use shardpaxosbank::internal::paxos::Event;
 use shardpaxosbank::internal::shard::drive::{self, ServerConfig};
-use shardpaxosbank::internal::two_phase::message::Response;
+use shardpaxosbank::internal::two_phase::message::ShardResponse;
 use shardpaxosbank::internal::wal::{MemDisk, StorageError, Wal, survey};
 use shardpaxosbank::types::{NodeId, Slot, Time};
 
@@ -41,7 +41,7 @@ fn comes_to_rest(world: &mut World) -> bool {
         let leader =
             world.servers.iter().find(|(_, (shard, _))| shard.replica().is_leader()).map(|(id, _)| *id);
         let Some(leader) = leader else { continue };
-        let answered = matches!(world.open_at(leader)[..], [Response::Done { .. }]);
+        let answered = matches!(world.open_at(leader)[..], [ShardResponse::Done { .. }]);
         world.pass(Duration::from_millis(100));
         let states = world.servers.values().map(|(shard, _)| (shard.bank().applied(), shard.bank().digest()));
         let states: Vec<_> = states.collect();
@@ -62,7 +62,7 @@ fn disks() -> (BTreeMap<NodeId, MemDisk>, Slot) {
     let mut world = start(&disks).expect("they are new");
     world.elect();
     for _ in 0..4 {
-        assert!(matches!(world.open()[..], [Response::Done { .. }]));
+        assert!(matches!(world.open()[..], [ShardResponse::Done { .. }]));
     }
     let decided = world.servers[&S1].0.replica().decided();
     (disks, decided)
@@ -86,7 +86,7 @@ fn judge(
             false
         }
         Ok(mut world) => {
-            assert!(comes_to_rest(&mut world), "{what}: not at rest");
+            assert!(comes_to_rest(&mut world), "{what}: not quiescent");
             assert!(world.stopped.is_empty(), "{what}: {:?}", world.stopped);
             let applied = world.servers[&victim].0.bank().applied();
             assert!(applied > decided, "{what}: {applied} of {decided}");

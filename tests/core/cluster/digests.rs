@@ -8,7 +8,7 @@ use shardpaxosbank::config::{Limits, Timeouts, Topology};
 use shardpaxosbank::internal::bank::Bank;
 use shardpaxosbank::internal::paxos::{DurableState, Replica};
 use shardpaxosbank::internal::shard::{Input, Shard};
-use shardpaxosbank::internal::two_phase::message::{Refusal, Request, Response};
+use shardpaxosbank::internal::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 use shardpaxosbank::internal::wal::MemDisk;
 use shardpaxosbank::types::{AccountId, NodeId, ShardId, Slot, Time};
 
@@ -36,7 +36,7 @@ fn world(up: &[NodeId], wrong: NodeId) -> World {
 fn one_that_differs_from_two_stops_and_the_two_go_on() {
     let mut world = world(&[S1, S2, S3], S3);
     for slot in 3..=10 {
-        assert!(matches!(world.open()[..], [Response::Done { .. }]), "slot {slot}");
+        assert!(matches!(world.open()[..], [ShardResponse::Done { .. }]), "slot {slot}");
         assert_eq!(world.stopped.contains_key(&S3), slot >= 4, "after slot {slot}");
     }
     assert_eq!(world.stopped.len(), 1);
@@ -55,11 +55,13 @@ fn one_that_differs_from_two_stops_and_the_two_go_on() {
 fn two_that_differ_and_hear_no_third_tell_clients_nothing_more_and_stop() {
     let mut world = world(&[S1, S2], S2);
     for slot in 3..=4 {
-        assert!(matches!(world.open()[..], [Response::Done { .. }]), "slot {slot}");
+        assert!(matches!(world.open()[..], [ShardResponse::Done { .. }]), "slot {slot}");
     }
-    let busy = |replies: &[Response]| matches!(replies, [Response::Refused { why: Refusal::Busy, .. }]);
+    let busy = |replies: &[ShardResponse]| {
+        matches!(replies, [ShardResponse::Refused { why: ServerRefusal::Busy, .. }])
+    };
     assert!(busy(&world.open()));
-    let read = Request::LocalRead { request: 99, account: AccountId(1) };
+    let read = ShardRequest::LocalRead { request: 99, account: AccountId(1) };
     world.turn(S2, Input::Request { client: CLIENT, request: read });
     assert!(busy(&world.replies), "{:?}", world.replies);
     assert!(world.stopped.is_empty(), "the third may still come");

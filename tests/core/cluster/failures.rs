@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use shardpaxosbank::config::{Limits, Timeouts, Topology};
 use shardpaxosbank::internal::sim::releases::Releases;
-use shardpaxosbank::internal::sim::{Harm, Options, Trace, Weather, World};
+use shardpaxosbank::internal::sim::{Harm, Options, TraceSink, Weather, World};
 use shardpaxosbank::internal::two_phase::Op;
 use shardpaxosbank::internal::wal::Retention;
 use shardpaxosbank::types::{AccountId, NodeId, Time, Transfer};
@@ -38,7 +38,7 @@ fn world(seed: u64) -> World {
         odd_clocks: false,
         provisional: BTreeSet::new(),
         releases: Releases::default(),
-        trace: Trace::Off,
+        trace: TraceSink::Off,
     })
 }
 
@@ -75,7 +75,7 @@ fn fails_at(victim: NodeId, harm: Harm) -> bool {
             continue;
         }
         let Some(work) = world.unfinished_work() else { break };
-        assert!(world.now.0 < end, "{victim} {harm:?}: not at rest: {work}");
+        assert!(world.now.0 < end, "{victim} {harm:?}: not quiescent: {work}");
     }
     let digests: Vec<u64> =
         world.servers.values().filter_map(|s| Some(s.running.as_ref()?.shard.bank().digest())).collect();

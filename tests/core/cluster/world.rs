@@ -11,8 +11,8 @@ use shardpaxosbank::internal::bank::command;
 use shardpaxosbank::internal::paxos;
 use shardpaxosbank::internal::shard::{Divergence, Input, PeerMessage, Shard, drive};
 use shardpaxosbank::internal::sim::{Outbox, Sent};
-use shardpaxosbank::internal::two_phase::message::{Request, Response};
-use shardpaxosbank::internal::wal::{Expected, Identity, MemDisk, Wal};
+use shardpaxosbank::internal::two_phase::message::{ShardRequest, ShardResponse};
+use shardpaxosbank::internal::wal::{DirectoryIdentity, ExpectedIdentity, MemDisk, Wal};
 use shardpaxosbank::types::{ClientId, NodeId, Origin, Time, Value};
 
 pub const TOPOLOGY: Topology =
@@ -26,22 +26,27 @@ pub const SEGMENT_BYTES: u64 = 8192;
 
 /// Formats a new log for a server, as `bank init` does.
 pub fn wal(disk: &MemDisk, id: NodeId) -> Wal<MemDisk> {
-    let identity =
-        Identity { cluster_id: 1, topology: TOPOLOGY, server: id, incarnation: 1, origin: Origin::Founder };
+    let identity = DirectoryIdentity {
+        cluster_id: 1,
+        topology: TOPOLOGY,
+        server: id,
+        incarnation: 1,
+        origin: Origin::Founder,
+    };
     let wal = Wal::format(disk.clone(), identity, SEGMENT_BYTES).expect("a new disk takes a log");
     wal.record_founding_level(HIGHEST_LEVEL).expect("a sound disk");
     Wal::open(disk.clone(), expected(id)).expect("it was just formatted").0
 }
 
-pub fn expected(id: NodeId) -> Expected {
-    Expected { cluster_id: Some(1), topology: TOPOLOGY, server: id }
+pub fn expected(id: NodeId) -> ExpectedIdentity {
+    ExpectedIdentity { cluster_id: Some(1), topology: TOPOLOGY, server: id }
 }
 
 pub struct World {
     pub now: Time,
     pub servers: BTreeMap<NodeId, (Shard, Wal<MemDisk>)>,
     wire: VecDeque<(NodeId, NodeId, PeerMessage)>,
-    pub replies: Vec<Response>,
+    pub replies: Vec<ShardResponse>,
     pub events: Vec<paxos::Event>,
     pub stopped: BTreeMap<NodeId, io::Error>,
     next: u64,
@@ -62,7 +67,7 @@ impl World {
 
     /// Asks S1 to campaign, which makes it the leader.
     pub fn elect(&mut self) {
-        let request = Request::Probe { request: 0, campaign: true };
+        let request = ShardRequest::Probe { request: 0, campaign: true };
         self.turn(S1, Input::Request { client: CLIENT, request });
         self.pass(Duration::from_millis(200));
         assert!(self.servers[&S1].0.replica().is_leader());
@@ -112,17 +117,17 @@ impl World {
     }
 
     /// Asks a server to open a session, which takes a slot, and waits for the answer.
-    pub fn open_at(&mut self, id: NodeId) -> Vec<Response> {
+    pub fn open_at(&mut self, id: NodeId) -> Vec<ShardResponse> {
         let mut blocks = Vec::new();
         command::put_open(&mut blocks);
         self.next += 1;
-        let request = Request::Submit { request: self.next, blocks: Value::from_slice(&blocks) };
+        let request = ShardRequest::Submit { request: self.next, blocks: Value::from_slice(&blocks) };
         self.turn(id, Input::Request { client: CLIENT, request });
         self.pass(Duration::from_millis(3));
         std::mem::take(&mut self.replies)
     }
 
-    pub fn open(&mut self) -> Vec<Response> {
+    pub fn open(&mut self) -> Vec<ShardResponse> {
         self.open_at(S1)
     }
 

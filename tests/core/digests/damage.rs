@@ -1,6 +1,6 @@
 //! Turns valid input into broken input. `benches/torture/fuzz.rs` uses this file, too.
 
-use shardpaxosbank::internal::bank::Effects;
+use shardpaxosbank::internal::bank::SlotEffects;
 use shardpaxosbank::internal::bank::command::{self, Command};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::types::Value;
@@ -60,7 +60,7 @@ const ATTEMPTS: usize = 8;
 pub fn apply_damaged(log: &Log, random: &mut SplitMix64, mut applied: impl FnMut(&Command<'_>)) {
     let all: Vec<&[u8]> = log.slots().flat_map(|(_, value, _)| command::encoded_blocks(&value.0)).collect();
     let mut bank = log.empty_bank();
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     for (slot, value, _) in log.slots() {
         let mut blocks = Vec::new();
         for block in command::encoded_blocks(&value.0) {

@@ -5,7 +5,7 @@ use std::{fmt, fs};
 
 use serde::{Deserialize, Serialize};
 use shardpaxosbank::config::{Limits, Topology};
-use shardpaxosbank::internal::bank::{Bank, Effects, Incoming};
+use shardpaxosbank::internal::bank::{Bank, IncomingImage, SlotEffects};
 use shardpaxosbank::internal::codec;
 use shardpaxosbank::internal::sim::{Options, Plan, decided_logs};
 use shardpaxosbank::types::{ShardId, Slot, Value};
@@ -26,7 +26,7 @@ pub struct Marks {
 
 impl Marks {
     /// The marks of the slot that a bank has just applied.
-    pub fn of(bank: &Bank, effects: &Effects) -> Marks {
+    pub fn of(bank: &Bank, effects: &SlotEffects) -> Marks {
         let mut results = Vec::new();
         codec::encode(&effects.results, &mut results);
         let has_image = bank.applied().0.is_multiple_of(IMAGE_SLOTS);
@@ -78,7 +78,7 @@ impl Log {
             let slots = Vec::new();
             let mut log = Log { seed, topology, shard, session_window, sessions, more_sessions, slots };
             let mut bank = log.empty_bank();
-            let mut effects = Effects::default();
+            let mut effects = SlotEffects::default();
             for value in values {
                 bank.apply(bank.applied().next(), &value, &mut effects);
                 log.slots.push((value, Marks::of(&bank, &effects)));
@@ -123,7 +123,8 @@ impl Log {
     /// The bank that a server gets from an image of this one.
     pub fn through_image(&self, bank: &Bank) -> Bank {
         let info = bank.image(PIECE_BYTES).info();
-        let mut incoming = Incoming::new(info, &self.topology, self.shard).expect("an image of this shard");
+        let mut incoming =
+            IncomingImage::new(info, &self.topology, self.shard).expect("an image of this shard");
         for piece in pieces(bank) {
             assert!(incoming.push(&piece), "a piece has the announced length");
         }

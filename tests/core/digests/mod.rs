@@ -24,7 +24,7 @@ use std::sync::LazyLock;
 
 use shardpaxosbank::config::rules::HIGHEST_LEVEL;
 use shardpaxosbank::config::{Locks, Rules};
-use shardpaxosbank::internal::bank::{Effects, KeyAnswer, Status};
+use shardpaxosbank::internal::bank::{KeyAnswer, SlotEffects, TxnStatus};
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::Cause;
 use shardpaxosbank::types::Reason;
@@ -69,7 +69,7 @@ fn every_eighth_stored_log_gives_the_same_digests_results_and_images() {
 fn replay<'a>(logs: impl Iterator<Item = &'a Log>) {
     for log in logs {
         let mut bank = log.empty_bank();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         for (slot, value, marks) in log.slots() {
             bank.apply(slot, value, &mut effects);
             assert_eq!(Marks::of(&bank, &effects), *marks, "P4: slot {slot} of {log}");
@@ -82,7 +82,7 @@ fn replay<'a>(logs: impl Iterator<Item = &'a Log>) {
 fn a_bank_from_an_image_continues_in_the_same_way() {
     for log in LOGS.iter() {
         let mut bank = log.empty_bank();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         for (slot, value, marks) in log.slots() {
             bank.apply(slot, value, &mut effects);
             assert_eq!(Marks::of(&bank, &effects), *marks, "P4: slot {slot} of {log}");
@@ -102,7 +102,7 @@ fn stored_logs_have_every_kind_of_block_at_every_level() {
     let later = (1..=HIGHEST_LEVEL)
         .flat_map(|level| [Locks::Exclusive, Locks::Shared].map(|locks| Rules { level, locks }));
     for rules in later.chain([Rules::FIRST]) {
-        let votes = |met: &Situation| met.has_rules(rules) && met.status == Status::Yes.code();
+        let votes = |met: &Situation| met.has_rules(rules) && met.status == TxnStatus::Yes.code();
         assert!(all.iter().any(votes), "no log has a vote of YES under {rules:?}");
     }
     let reasons = [
@@ -121,16 +121,18 @@ fn stored_logs_have_every_kind_of_block_at_every_level() {
         KeyAnswer::Moved,
     ];
     let others = [
-        Status::Committed,
-        Status::YesCommitted,
-        Status::YesAborted,
-        Status::Contended,
-        Status::Finished,
-        Status::Closed,
-        Status::Expired,
-        Status::Busy,
+        TxnStatus::Committed,
+        TxnStatus::YesCommitted,
+        TxnStatus::YesAborted,
+        TxnStatus::Contended,
+        TxnStatus::Finished,
+        TxnStatus::Closed,
+        TxnStatus::Expired,
+        TxnStatus::Busy,
     ];
-    for status in reasons.map(Status::Aborted).into_iter().chain(answers.map(Status::Keyed)).chain(others) {
+    for status in
+        reasons.map(TxnStatus::Aborted).into_iter().chain(answers.map(TxnStatus::Keyed)).chain(others)
+    {
         assert!(all.iter().any(|met| met.status == status.code()), "no log has the result {status:?}");
     }
     for cause in Cause::ALL {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use shardpaxosbank::config::Rules;
 use shardpaxosbank::internal::bank::command::{self, Command, Intent};
-use shardpaxosbank::internal::bank::{Effects, Note, Status};
+use shardpaxosbank::internal::bank::{SlotEffects, TxnStatus, VoteNote};
 use shardpaxosbank::ledger::{Cause, Kind};
 
 use super::log::Log;
@@ -62,7 +62,7 @@ pub const KINDS: [&str; 47] = [
 ];
 
 pub fn kind(block: &Command<'_>) -> &'static str {
-    let by_id = |plain, with_id| if block.name(0).is_some() { with_id } else { plain };
+    let by_id = |plain, with_id| if block.fingerprint(0).is_some() { with_id } else { plain };
     match block {
         Command::Open { has_client_ids: false } => "open",
         Command::Open { has_client_ids: true } => "open for ids",
@@ -76,7 +76,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Outcome { stamps: [_, ..], .. } => "outcome with stamps",
         Command::Outcome { .. } => by_id("outcome", "outcome with ids"),
         Command::Fence { .. } => by_id("fence", "fence with ids"),
-        Command::Transaction { transaction, .. } => {
+        Command::NumberedTransaction { transaction, .. } => {
             match (transaction.key.map(|key| key.intent), transaction.is_local()) {
                 (None, true) => by_id("transaction", "transaction with an id"),
                 (None, false) => by_id("transaction across shards", "transaction across shards with an id"),
@@ -128,7 +128,7 @@ pub struct Situation {
     level: u32,
     excludes: bool,
     pub kind: &'static str,
-    /// The code of a [`Status`].
+    /// The code of a [`TxnStatus`].
     pub status: u8,
     /// Why a request of named accounts was declined.
     pub cause: Option<Cause>,
@@ -143,7 +143,7 @@ impl Situation {
 
 pub fn situations(log: &Log) -> BTreeSet<Situation> {
     let mut bank = log.empty_bank();
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     let mut all = BTreeSet::new();
     for (slot, value, _) in log.slots() {
         let level = bank.rules().level;
@@ -152,10 +152,10 @@ pub fn situations(log: &Log) -> BTreeSet<Situation> {
         for (block, result) in command::blocks(&value.0).zip(&effects.results) {
             let kind = kind(&block.expect("a decided block"));
             // The result of an open is a session, not a status.
-            let statuses = result.unpack().unwrap_or(vec![Status::Done]);
+            let statuses = result.unpack().unwrap_or(vec![TxnStatus::Done]);
             let mut notes = result.notes();
             for status in statuses {
-                let cause = notes.next().flatten().and_then(Note::decline).map(|decline| decline.cause);
+                let cause = notes.next().flatten().and_then(VoteNote::decline).map(|decline| decline.cause);
                 all.insert(Situation { level, excludes, kind, status: status.code(), cause });
             }
         }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::sim::{Plan, ledger_transcript};
-use shardpaxosbank::lab::history::ledger::{Event, Question, Reply, Transcript, Vote, Write};
+use shardpaxosbank::lab::history::ledger::{
+    AnsweredQuery, AppliedEvent, ShardVote, Transcript, Write, WriteReply,
+};
 use shardpaxosbank::ledger::{
     Account, Amount, Cause, Direction, Kind, Limit, Page, Query, Reading, Request, Stamp, Unread,
 };
@@ -20,28 +22,28 @@ fn verdict(requests: &[Request]) -> String {
     let mut writes = Vec::new();
     let mut events = Vec::new();
     let shard = ShardId(1);
-    for (moment, request) in (1..).zip(requests) {
-        let request = request.clone().memo(&moment.to_string());
-        let wall = moment * SECOND;
+    for (decided_at, request) in (1..).zip(requests) {
+        let request = request.clone().memo(&decided_at.to_string());
+        let wall = decided_at * SECOND;
         let until =
             if let Kind::Hold { seconds } = request.kind() { Some(wall + seconds * SECOND) } else { None };
         let stamp = Stamp::new(wall, shard);
         let lines = BTreeMap::new();
-        writes.push(Write { request: request.clone(), invoked: moment, replied: None });
-        events.push(Event {
+        writes.push(Write { request: request.clone(), invoked: decided_at, replied: None });
+        events.push(AppliedEvent {
             shard,
-            moment,
+            decided_at,
             stamp,
-            vote: Vote { stamp, wall },
+            vote: ShardVote { stamp, wall },
             request,
             is_expiry: false,
             until,
             lines,
         });
     }
-    let (reads, questions, accounts) = Default::default();
+    let (reads, queries, accounts) = Default::default();
     let transcript =
-        Transcript { map: topology.placement().founding_map(), writes, reads, questions, events, accounts };
+        Transcript { map: topology.placement().founding_map(), writes, reads, queries, events, accounts };
     transcript.check().expect_err("the last request must not take effect").to_string()
 }
 
@@ -85,14 +87,14 @@ fn acknowledged(run: &Transcript) -> Option<usize> {
     run.writes.iter().position(|write| write.replied.is_some() && took_effect(write))
 }
 
-fn answer(run: &mut Transcript, reply: Reply) -> Option<()> {
+fn answer(run: &mut Transcript, reply: WriteReply) -> Option<()> {
     let at = acknowledged(run)?;
     run.writes[at].replied.as_mut().map(|(_, told)| *told = reply)
 }
 
 /// A page of a statement that has several lines.
 fn statement(run: &mut Transcript) -> Option<&mut Page> {
-    run.questions.iter_mut().find_map(|question| match (&question.query, &mut question.answer) {
+    run.queries.iter_mut().find_map(|question| match (&question.query, &mut question.answer) {
         (Query::Statement { .. }, Ok(Reading::Page(page))) if page.entries.len() > 1 => Some(page),
         _ => None,
     })
@@ -104,8 +106,8 @@ type Falsification = fn(&mut Transcript) -> Option<()>;
 const FALSIFICATIONS: [(&str, Falsification); 14] = [
     ("T2", |run| across(run).map(|at| drop(run.events.remove(at)))),
     ("L3", |run| across(run).map(|at| run.events[at].stamp = run.events[at].vote.stamp)),
-    ("L3", |run| answer(run, Reply::Stamped(Stamp::ZERO))),
-    ("T8", |run| answer(run, Reply::Aborted)),
+    ("L3", |run| answer(run, WriteReply::Stamped(Stamp::ZERO))),
+    ("T8", |run| answer(run, WriteReply::Aborted)),
     ("L2", |run| run.events.last_mut()?.lines.values_mut().next().map(|(_, balance)| *balance += 1)),
     ("L2", |run| run.accounts.values_mut().next().map(|info| info.reserved += 1)),
     ("T6", |run| run.reads.iter_mut().find_map(|read| read.info.as_mut()).map(|info| info.reserved = -1)),
@@ -119,7 +121,7 @@ const FALSIFICATIONS: [(&str, Falsification); 14] = [
     }),
     ("H1", |run| {
         run.writes.iter_mut().find_map(|write| match &mut write.replied {
-            Some((_, Reply::Declined(decline))) if decline.cause == Cause::Exists => {
+            Some((_, WriteReply::Declined(decline))) if decline.cause == Cause::Exists => {
                 decline.cause = Cause::Cancelled;
                 Some(())
             }
@@ -133,13 +135,13 @@ const FALSIFICATIONS: [(&str, Falsification); 14] = [
     ("J4", |run| {
         let last = run.events.iter().map(|event| event.stamp).max()?;
         let is_early =
-            |one: &&mut Question| matches!(&one.answer, Ok(Reading::Books(books)) if books.at < last);
-        run.questions.iter_mut().find(is_early).map(|question| question.invoked = u64::MAX)
+            |one: &&mut AnsweredQuery| matches!(&one.answer, Ok(Reading::Books(books)) if books.at < last);
+        run.queries.iter_mut().find(is_early).map(|question| question.invoked = u64::MAX)
     }),
     ("J4", |run| {
-        let Event { stamp, request, .. } = run.events.first()?;
+        let AppliedEvent { stamp, request, .. } = run.events.first()?;
         let query = Query::Balances { accounts: vec![request.account().clone()], at: Some(*stamp) };
-        run.questions.push(Question { query, invoked: u64::MAX, answer: Err(Unread::Future) });
+        run.queries.push(AnsweredQuery { query, invoked: u64::MAX, answer: Err(Unread::Future) });
         Some(())
     }),
 ];

@@ -1,10 +1,10 @@
 //! The log of one server, and the logs of many side by side.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::cli::output::logs::{self, ClusterLog, Replica};
-use shardpaxosbank::internal::cli::output::tables::Rows;
+use shardpaxosbank::internal::cli::output::logs::{self, ClusterLog, ReplicaLog};
+use shardpaxosbank::internal::cli::output::tables::RowLimit;
 use shardpaxosbank::internal::exit::CommandError;
-use shardpaxosbank::internal::runner::report::{Log, LogLine, Payment, Scope, ServerState};
+use shardpaxosbank::internal::runner::report::{CommittedLog, JournalPayment, LogLine, Scope, ServerState};
 use shardpaxosbank::internal::shard::history::committed_log::{Phase, PhaseEntry};
 use shardpaxosbank::ledger::{Amount, NamedTransfer};
 use shardpaxosbank::testset::Letters;
@@ -20,20 +20,20 @@ fn line(slot: u64, from: u64, to: u64) -> LogLine {
     LogLine { slot: Slot(slot), id, transfer, scope }
 }
 
-fn log(lines: &[LogLine], gaps: &[(u64, u64)]) -> Log {
+fn log(lines: &[LogLine], gaps: &[(u64, u64)]) -> CommittedLog {
     let gaps = gaps.iter().map(|(from, to)| (Slot(*from), Slot(*to))).collect();
-    Log { lines: lines.to_vec(), gaps, ..Log::default() }
+    CommittedLog { lines: lines.to_vec(), gaps, ..CommittedLog::default() }
 }
 
-fn live(server: u16, log: Log) -> Replica {
-    Replica { server: NodeId(server), state: ServerState::Live, log: Ok(log) }
+fn live(server: u16, log: CommittedLog) -> ReplicaLog {
+    ReplicaLog { server: NodeId(server), state: ServerState::Live, log: Ok(log) }
 }
 
-fn cluster_log(shard: ShardId, replicas: &[Replica]) -> ClusterLog {
+fn cluster_log(shard: ShardId, replicas: &[ReplicaLog]) -> ClusterLog {
     ClusterLog::new(shard, replicas, Letters::default())
 }
 
-fn of_one(log: &Log) -> String {
+fn of_one(log: &CommittedLog) -> String {
     logs::one(NodeId(1), log, Letters::default())
 }
 
@@ -58,9 +58,9 @@ slots 1 to 8 are not in its log any more
 #[test]
 fn clusters_stand_side_by_side_with_the_share_of_each_server() {
     let first = [line(3, 1, 2), line(5, 1, 1001), line(7, 2, 3), line(7, 2, 4)];
-    let failed = Replica { state: ServerState::Failed, ..live(2, log(&first[..2], &[])) };
+    let failed = ReplicaLog { state: ServerState::Failed, ..live(2, log(&first[..2], &[])) };
     let one = [live(1, log(&first[1..], &[(1, 4)])), failed, live(3, log(&first, &[]))];
-    let silent = |server, state| Replica {
+    let silent = |server, state| ReplicaLog {
         server: NodeId(server),
         state,
         log: Err(CommandError::failure(format!("S{server}: why"))),
@@ -71,7 +71,7 @@ fn clusters_stand_side_by_side_with_the_share_of_each_server() {
         silent(6, ServerState::Live),
     ];
     assert_text(
-        &logs::many(&[cluster_log(ShardId(1), &one), cluster_log(ShardId(2), &other)], Rows::Abridged),
+        &logs::many(&[cluster_log(ShardId(1), &one), cluster_log(ShardId(2), &other)], RowLimit::Abridged),
         "
 Cluster C1 (shard D1) │ Cluster C2 (shard D2)
 slot transfer         │ slot transfer
@@ -97,7 +97,7 @@ fn a_server_with_another_log_is_named() {
     let usual = [line(3, 1, 2), line(5, 1, 3), line(7, 1, 4)];
     for other in [vec![usual[0], line(5, 1, 9), usual[2]], vec![usual[0], usual[2]]] {
         let cluster = cluster_log(ShardId(1), &[live(1, log(&usual, &[])), live(2, log(&other, &[]))]);
-        let text = plain(&logs::many(&[cluster], Rows::All));
+        let text = plain(&logs::many(&[cluster], RowLimit::All));
         assert!(text.contains("S1 has all 3\nS2 differs at slot 5\n"), "{text}");
     }
 }
@@ -106,13 +106,13 @@ fn a_server_with_another_log_is_named() {
 fn long_logs_show_both_ends_and_many_clusters_continue_below() {
     let lines: Vec<LogLine> = (1..=20_000).map(|slot| line(slot, 1000, 2000)).collect();
     let clusters: Vec<_> = (1..=7).map(|n| cluster_log(ShardId(n), &[live(n, log(&lines, &[]))])).collect();
-    let text = plain(&logs::many(&clusters, Rows::Abridged));
+    let text = plain(&logs::many(&clusters, RowLimit::Abridged));
     assert_fits(&text, 3 * 46 + 2);
     for part in ["… 19960 more", "20000 (1000, 2000, 8) ↔", "\nCluster C4", "S7 has all 20000", "`log --all`"]
     {
         assert!(text.contains(part), "{part} is missing:\n{text}");
     }
-    let whole = logs::many(&clusters[..1], Rows::All);
+    let whole = logs::many(&clusters[..1], RowLimit::All);
     assert!(whole.contains("10000 (1000, 2000, 8)") && !whole.contains("--all"));
 }
 
@@ -129,11 +129,12 @@ fn each_phase_is_listed_and_counted_once_with_its_ballot() {
         entry(7, refused, Phase::Abort),
         entry(8, refused, Phase::Abort),
     ];
-    let short = Log { phases: phases[2..].to_vec(), ..log(&[paid], &[(1, 4)]) };
-    let mut whole = Log { phases, ..log(&[paid], &[]) };
+    let short = CommittedLog { phases: phases[2..].to_vec(), ..log(&[paid], &[(1, 4)]) };
+    let mut whole = CommittedLog { phases, ..log(&[paid], &[]) };
     whole.ballots.push(Slot(1), Ballot::new(1, NodeId(1)));
     whole.ballots.push(Slot(7), Ballot::new(12, NodeId(3)));
-    let text = plain(&logs::many(&[cluster_log(ShardId(1), &[live(1, whole), live(2, short)])], Rows::All));
+    let text =
+        plain(&logs::many(&[cluster_log(ShardId(1), &[live(1, whole), live(2, short)])], RowLimit::All));
     let expected = "slot ballot transfer
    3 1.S1   (1, 1001, 8) ↔ prepare
    5 1.S1   (1, 1001, 8) ↔ commit
@@ -150,13 +151,19 @@ fn a_server_with_another_journal_is_named() {
     let paid = |amount| {
         let [from, to] = ["a/EUR", "b/EUR"].map(|name| name.parse().expect("a name"));
         let transfers = vec![NamedTransfer { from, to, amount: Amount(amount) }];
-        Log {
-            payments: vec![Payment { position: 90, key: "k".into(), transfers, scope: Scope::CrossShard }],
-            ..Log::default()
+        CommittedLog {
+            payments: vec![JournalPayment {
+                position: 90,
+                key: "k".into(),
+                transfers,
+                scope: Scope::CrossShard,
+            }],
+            ..CommittedLog::default()
         }
     };
-    let cluster = cluster_log(ShardId(1), &[live(1, paid(5)), live(2, paid(6)), live(3, Log::default())]);
-    let text = plain(&logs::many(&[cluster], Rows::All));
+    let cluster =
+        cluster_log(ShardId(1), &[live(1, paid(5)), live(2, paid(6)), live(3, CommittedLog::default())]);
+    let text = plain(&logs::many(&[cluster], RowLimit::All));
     assert!(
         text.contains(
             "accounts\n     (a/EUR, b/EUR, 5) ↔\n\nS1 has all 1\nS2 differs in its journal\nS3 has none"

@@ -13,14 +13,14 @@ use std::time::Duration;
 use anstream::adapter::strip_str;
 use serde_json::json;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::cli::output::tables::{self, Rows};
+use shardpaxosbank::internal::cli::output::tables::{self, RowLimit};
 use shardpaxosbank::internal::metrics::{Latencies, ServerMetrics, Summary};
 use shardpaxosbank::internal::print::layout;
-use shardpaxosbank::internal::runner::json::Json;
+use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::*;
-use shardpaxosbank::internal::runner::reshard::Plan;
+use shardpaxosbank::internal::runner::reshard::ReshardPlan;
 use shardpaxosbank::internal::two_phase::Retries;
-use shardpaxosbank::testset::{Action, Command, Keyed, Letters};
+use shardpaxosbank::testset::{Action, Letters, RowKey, SetCommand};
 use shardpaxosbank::types::*;
 
 fn us(us: u64) -> Duration {
@@ -32,9 +32,9 @@ fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
 }
 
 /// A row of the default topology. A `latency_us` of 0 means that there was no reply.
-fn row(n: usize, command: Command, outcome: RowOutcome, latency_us: u64) -> RowReport {
+fn row(n: usize, command: SetCommand, outcome: RowOutcome, latency_us: u64) -> RowReport {
     let scope = match &command {
-        Command::Transfer(t) => {
+        SetCommand::Transfer(t) => {
             Scope::of(t, &Topology::default()).filter(|_| t.to.0 <= Topology::default().accounts)
         }
         _ => None,
@@ -56,7 +56,7 @@ fn server(number: u16, up: ServerState) -> ServerRow {
         server: NodeId(number),
         shard: ShardId(number.div_ceil(3)),
         up,
-        role: if number == 1 { Role::Leader } else { Role::Follower },
+        role: if number == 1 { ServerRole::Leader } else { ServerRole::Follower },
         ballot: Ballot::new(3, NodeId(1)),
         decided: Slot(17),
         applied: Slot(16),
@@ -66,21 +66,21 @@ fn server(number: u16, up: ServerState) -> ServerRow {
 }
 
 fn to_json(report: &SetReport) -> serde_json::Value {
-    serde_json::to_value(Json(report)).expect("a report has a JSON form")
+    serde_json::to_value(SetJson(report)).expect("a report has a JSON form")
 }
 
 /// Every kind of row and outcome.
 fn results() -> Vec<RowReport> {
     use RowOutcome::*;
     vec![
-        row(1, Command::Transfer(transfer(100, 501, 8)), Committed, 412),
-        row(2, Command::Transfer(transfer(100, 1501, 30)), Aborted(Reason::InsufficientBalance), 1_500),
-        row(3, Command::Transfer(transfer(1, 9000, 1)), Aborted(Reason::UnknownAccount), 300),
-        row(4, Command::Transfer(transfer(2, 2500, -5)), Unknown, 0),
-        row(5, Command::Balance(AccountId(1002)), Balance(11), 220),
-        row(6, Command::Balance(AccountId(7)), Aborted(Reason::NoQuorum), 0),
-        row(7, Command::Fail(NodeId(2)), Done, 0),
-        row(8, Command::Recover(NodeId(2)), Done, 0),
+        row(1, SetCommand::Transfer(transfer(100, 501, 8)), Committed, 412),
+        row(2, SetCommand::Transfer(transfer(100, 1501, 30)), Aborted(Reason::InsufficientBalance), 1_500),
+        row(3, SetCommand::Transfer(transfer(1, 9000, 1)), Aborted(Reason::UnknownAccount), 300),
+        row(4, SetCommand::Transfer(transfer(2, 2500, -5)), Unknown, 0),
+        row(5, SetCommand::Balance(AccountId(1002)), Balance(11), 220),
+        row(6, SetCommand::Balance(AccountId(7)), Aborted(Reason::NoQuorum), 0),
+        row(7, SetCommand::Fail(NodeId(2)), Done, 0),
+        row(8, SetCommand::Recover(NodeId(2)), Done, 0),
     ]
 }
 
@@ -166,7 +166,7 @@ fn empty_report() -> SetReport {
 
 fn long_report(rows: usize) -> SetReport {
     let results = (1..=rows)
-        .map(|n| row(n, Command::Transfer(transfer(n as u64, 1, 1)), RowOutcome::Committed, 100))
+        .map(|n| row(n, SetCommand::Transfer(transfer(n as u64, 1, 1)), RowOutcome::Committed, 100))
         .collect();
     SetReport { results, ..empty_report() }
 }
@@ -290,7 +290,7 @@ fn json_says_what_happened_and_nothing_else() {
 #[test]
 #[should_panic(expected = "row 1: Balance(3) cannot end as Committed")]
 fn json_refuses_a_row_that_cannot_be() {
-    let results = vec![row(1, Command::Balance(AccountId(3)), RowOutcome::Committed, 0)];
+    let results = vec![row(1, SetCommand::Balance(AccountId(3)), RowOutcome::Committed, 0)];
     to_json(&SetReport { results, ..empty_report() });
 }
 
@@ -298,18 +298,18 @@ fn json_refuses_a_row_that_cannot_be() {
 #[test]
 fn a_plan_counts_money_that_moved() {
     let keyed = |n, to, amount, key: &str, action| {
-        let keyed = Some(Keyed { key: key.into(), action });
-        RowReport { keyed, ..row(n, Command::Transfer(transfer(1, to, amount)), RowOutcome::Committed, 1) }
+        let keyed = Some(RowKey { key: key.into(), action });
+        RowReport { keyed, ..row(n, SetCommand::Transfer(transfer(1, to, amount)), RowOutcome::Committed, 1) }
     };
     let results = vec![
         keyed(1, 1501, 5, "rent", Action::Pay),
         keyed(2, 1501, 5, "rent", Action::Pay),
         keyed(3, 1502, 5, "table", Action::Hold { seconds: 60 }),
         keyed(4, 1, 0, "table", Action::Void),
-        row(5, Command::Transfer(transfer(1, 2, 1)), RowOutcome::Committed, 1),
+        row(5, SetCommand::Transfer(transfer(1, 2, 1)), RowOutcome::Committed, 1),
     ];
     let topology = Topology::default();
-    let plan = Plan::of(&SetReport { results, ..empty_report() }, &topology, topology.accounts);
+    let plan = ReshardPlan::of(&SetReport { results, ..empty_report() }, &topology, topology.accounts);
     assert_eq!(plan.cross_before, 0.5);
 }
 
@@ -334,7 +334,7 @@ fn assert_text(found: &str, expected: &str) {
 #[test]
 fn results_have_a_line_per_row() {
     assert_text(
-        &tables::results(&report(), Rows::Abridged),
+        &tables::results(&report(), RowLimit::Abridged),
         "
 ┌───┬─────────────────┬─────────────┬───────────────────────────────┬─────────┐
 │ n ┆ transaction     ┆ scope       ┆ outcome                       ┆ latency │
@@ -355,10 +355,10 @@ fn results_have_a_line_per_row() {
 #[test]
 fn long_results_show_both_ends() {
     let lines = |report: &SetReport, rows| tables::results(report, rows).lines().count() - 4;
-    assert_eq!(lines(&long_report(60), Rows::Abridged), 60);
-    assert_eq!(lines(&long_report(61), Rows::Abridged), 41);
-    assert_eq!(lines(&long_report(61), Rows::All), 61);
-    let text = tables::results(&long_report(1000), Rows::Abridged);
+    assert_eq!(lines(&long_report(60), RowLimit::Abridged), 60);
+    assert_eq!(lines(&long_report(61), RowLimit::Abridged), 41);
+    assert_eq!(lines(&long_report(61), RowLimit::All), 61);
+    let text = tables::results(&long_report(1000), RowLimit::Abridged);
     assert!(text.contains("(20, 1, 1)") && !text.contains("(21, 1, 1)"), "{text}");
     assert!(text.contains("960 more"), "{text}");
     assert!(!text.contains("(980, 1, 1)") && text.contains("(981, 1, 1)"), "{text}");
@@ -377,7 +377,7 @@ fn the_summary_is_one_line() {
 #[test]
 fn modified_accounts_stand_beside_the_servers_of_their_cluster() {
     assert_text(
-        &tables::modified(&report(), Rows::All),
+        &tables::modified(&report(), RowLimit::All),
         "
 Cluster C1 (shard D1) │ Cluster C2 (shard D2)
 account  S1   S2  S3  │ account  S4  S5  S6
@@ -386,7 +386,7 @@ account  S1   S2  S3  │ account  S4  S5  S6
 * failed: what the server last had; — crashed
 ",
     );
-    assert!(tables::modified(&empty_report(), Rows::All).contains("No transfer"));
+    assert!(tables::modified(&empty_report(), RowLimit::All).contains("No transfer"));
 }
 
 #[test]
@@ -394,7 +394,7 @@ fn balances_of_live_servers_need_no_legend() {
     let mut report = report();
     report.modified.retain(|account, _| account.0 == 1501);
     assert_text(
-        &tables::balances(&report.modified, &report.performance.servers, Rows::All, report.letters),
+        &tables::balances(&report.modified, &report.performance.servers, RowLimit::All, report.letters),
         "Cluster C2 (shard D2)\naccount  S4  S5  S6\n   1501  10  10  10",
     );
 }
@@ -407,7 +407,7 @@ fn failovers_and_dead_coordinators_are_named_with_their_times() {
     report.performance.coordinator_failures =
         vec![CoordinatorFailure { n: 4, locked: us(1_420_000), waiting: vec![], waited: us(0) }];
     assert!(tables::summary(&report).ends_with(", 12.0 ms, plus 412 ms for 2 failovers"));
-    let text = plain(&tables::results(&report, Rows::All));
+    let text = plain(&tables::results(&report, RowLimit::All));
     for part in [
         "┘\nFailover in C1: the leader S1 failed, and S2 was elected 312 ms later.\n",
         "Failover in C1: it got its majority back, and S2 was elected 100 ms later.\n",
@@ -421,7 +421,7 @@ fn failovers_and_dead_coordinators_are_named_with_their_times() {
 
 #[test]
 fn views_name_cluster_and_shard() {
-    let election = Election {
+    let election = ElectionReport {
         shard: ShardId(2),
         server: NodeId(4),
         ballot: Ballot::new(2, NodeId(4)),
@@ -452,7 +452,7 @@ fn everything_holds_every_part() {
 
 #[test]
 fn colours_tell_outcomes_and_servers_apart() {
-    let results = tables::results(&report(), Rows::All);
+    let results = tables::results(&report(), RowLimit::All);
     let line = |part: &str| results.lines().find(|line| line.contains(part)).expect(part).to_string();
     let colour = |part| {
         line(part).split('\x1b').nth(1).map(|code| code.split('m').next().expect("a code").to_string())
@@ -461,7 +461,7 @@ fn colours_tell_outcomes_and_servers_apart() {
     assert_eq!(colour("aborted"), Some("[38;5;1".into()), "red");
     assert_eq!(colour("unknown "), Some("[38;5;3".into()), "yellow");
     assert_eq!(colour("balance 11"), None);
-    let balances = tables::modified(&report(), Rows::All);
+    let balances = tables::modified(&report(), RowLimit::All);
     let header = balances.lines().nth(1).expect("a header");
     assert!(
         header.contains("\x1b[1mS1") && header.contains("\x1b[2mS2"),
@@ -475,7 +475,7 @@ fn wide_tables_fit_an_ordinary_terminal() {
     let extreme = transfer(u64::MAX, u64::MAX - 1, i64::MIN);
     report.results.push(row(
         9,
-        Command::Transfer(extreme),
+        SetCommand::Transfer(extreme),
         RowOutcome::Aborted(Reason::InsufficientBalance),
         1,
     ));
@@ -514,12 +514,12 @@ fn paragraphs_are_folded_at_spaces() {
 #[test]
 fn pauses_between_attempts_count_as_no_latency() {
     let aborted =
-        row(1, Command::Transfer(transfer(1, 2, 3)), RowOutcome::Aborted(Reason::LockContention), 75_000);
+        row(1, SetCommand::Transfer(transfer(1, 2, 3)), RowOutcome::Aborted(Reason::LockContention), 75_000);
     let aborted = RowReport { retries: Retries { count: 6, paused_us: 74_100 }, ..aborted };
     let mut report = SetReport { results: vec![aborted], ..empty_report() };
     report.performance.count(&report.results[0]);
     assert_eq!(report.performance.intra.latency.summary().max, 900);
-    let text = plain(&tables::results(&report, Rows::All));
+    let text = plain(&tables::results(&report, RowLimit::All));
     assert!(["900 µs", "7 attempts; pauses", "+74.1 ms"].iter().all(|part| text.contains(part)), "{text}");
     assert_eq!(to_json(&report)["results"][0]["latency_us"], 75_000);
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use proptest::prelude::*;
 use shardpaxosbank::internal::cli::output::performance::{Overview, details};
 use shardpaxosbank::internal::runner::report::{
-    Failover, Performance, RowOutcome, ServerRow, ServerState, Work,
+    Failover, Performance, RowOutcome, ServerRow, ServerState, ServerWork,
 };
-use shardpaxosbank::testset::Command;
+use shardpaxosbank::testset::SetCommand;
 use shardpaxosbank::types::{NodeId, ShardId};
 
 use super::{assert_fits, assert_text, plain, report, row, server, transfer, us};
@@ -31,7 +31,7 @@ fn committed(latencies: &[u64]) -> Performance {
     let mut run = Performance::default();
     for (n, latency) in latencies.iter().enumerate() {
         let transfer = transfer(1, if n % 2 == 0 { 2 } else { 1001 }, 1);
-        run.count(&row(n, Command::Transfer(transfer), RowOutcome::Committed, *latency));
+        run.count(&row(n, SetCommand::Transfer(transfer), RowOutcome::Committed, *latency));
     }
     run.span = us(latencies.iter().sum());
     run
@@ -42,7 +42,8 @@ fn the_overview_has_rates_latencies_a_histogram_and_each_server() {
     let mut run = report().performance;
     let last = committed(&[450, 700, 480, 900, 600, 4000]);
     run.merge(&Performance { servers: run.servers[..4].to_vec(), ..last.clone() });
-    run.work = [(1, 7), (2, 2), (4, 3)].map(|(n, commits)| (NodeId(n), Work { commits, syncs: 9 })).into();
+    run.work =
+        [(1, 7), (2, 2), (4, 3)].map(|(n, commits)| (NodeId(n), ServerWork { commits, syncs: 9 })).into();
     run.servers[3].metrics.record_sync(us(150));
     for (row, commits) in run.servers.iter_mut().zip([7, 3, 0, 1]) {
         row.metrics.counts.committed = commits;
@@ -84,7 +85,7 @@ fn gist(overview: Overview<'_>) -> [String; 2] {
 fn commits_of_other_clients_are_named_and_never_divided_by_the_own_work() {
     let mut servers = vec![server(1, ServerState::Live)];
     servers[0].metrics.counts.committed = 70;
-    let work = |commits| [(NodeId(1), Work { commits, syncs: 1 })].into();
+    let work = |commits| [(NodeId(1), ServerWork { commits, syncs: 1 })].into();
     let idle = Performance { servers: servers.clone(), ..Performance::default() };
     let alone = Performance { servers, work: work(1), ..committed(&[5000]) };
     let beside = Performance { work: work(6), ..alone.clone() };
@@ -187,7 +188,7 @@ proptest! {
             row
         };
         run.servers = (1..=9).map(busy).collect();
-        run.work = (1..=9).map(|n| (NodeId(n), Work { commits, syncs: commits / 100 })).collect();
+        run.work = (1..=9).map(|n| (NodeId(n), ServerWork { commits, syncs: commits / 100 })).collect();
         let last = Performance { span: run.span + us(1), ..run.clone() };
         let text = Overview { last_set: Some(&last), ..overview(&run) }.text();
         assert_fits(&text, 22);

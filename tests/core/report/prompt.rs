@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::cli::output::tables::Rows;
+use shardpaxosbank::internal::cli::output::tables::RowLimit;
 use shardpaxosbank::internal::cli::prompt::language::{Language, PromptCommand};
-use shardpaxosbank::internal::cli::request::{MANUAL, Page, Typed};
-use shardpaxosbank::internal::runner::report::Change;
+use shardpaxosbank::internal::cli::request::{MANUAL, ManualPage, TypedRequest};
+use shardpaxosbank::internal::runner::report::ServerChange;
 use shardpaxosbank::types::{AccountId, NodeId};
 
 use super::{assert_fits, plain, transfer};
@@ -30,7 +30,7 @@ fn servers(numbers: &[u16]) -> Vec<NodeId> {
     numbers.iter().copied().map(NodeId).collect()
 }
 
-fn change(change: Change, numbers: &[u16]) -> PromptCommand {
+fn change(change: ServerChange, numbers: &[u16]) -> PromptCommand {
     PromptCommand::Change(change, servers(numbers))
 }
 
@@ -52,11 +52,11 @@ fn explanation(name: &str) -> String {
 
 #[test]
 fn every_spelling_of_a_command_is_understood() {
-    use Change::*;
     use PromptCommand::{
         Balance, Db, FailLeader, Help, History, Log, Next, Performance, Quit, Save, Skip, Status, Transfer,
         Views,
     };
+    use ServerChange::*;
     let moved = || Transfer(transfer(100, 501, 8));
     let cases: Vec<(PromptCommand, &[&str])> = vec![
         (Next, &["next", "  NEXT  ", "next()"]),
@@ -76,7 +76,7 @@ fn every_spelling_of_a_command_is_understood() {
             ],
         ),
         (
-            Log(servers(&[1]), Rows::Abridged),
+            Log(servers(&[1]), RowLimit::Abridged),
             &["log S1", "log 1", "PrintLog(n1)", "PrintLog S1", "PRINTLOG s1"],
         ),
         (History(accounts(&[100])), &["history 100", "History(100)"]),
@@ -140,7 +140,7 @@ fn lists_are_understood_as_people_type_them() {
             ],
         ),
         (
-            change(Change::Fail, &[4, 5, 6]),
+            change(ServerChange::Fail, &[4, 5, 6]),
             &[
                 "fail S4 S5 S6",
                 "fail s4,s5,s6",
@@ -158,21 +158,21 @@ fn lists_are_understood_as_people_type_them() {
             ],
         ),
         (
-            change(Change::Recover, &all),
+            change(ServerChange::Recover, &all),
             &["recover all", "Recover ALL", "R(all)", "recover C1-C3", "recover *"],
         ),
-        (change(Change::Rejoin, &[3, 1]), &["restart S3 S1 --rejoin", "restart --REJOIN S3, S1"]),
-        (Log(servers(&all), Rows::Abridged), &["log", "PrintLog", "log all"]),
+        (change(ServerChange::Rejoin, &[3, 1]), &["restart S3 S1 --rejoin", "restart --REJOIN S3, S1"]),
+        (Log(servers(&all), RowLimit::Abridged), &["log", "PrintLog", "log all"]),
         (
-            Log(servers(&all), Rows::All),
+            Log(servers(&all), RowLimit::All),
             &["log --all", "PrintLog() --ALL", "PrintDatastore", "printdatastore()"],
         ),
-        (Log(servers(&[1]), Rows::All), &["PrintDatastore(S1)"]),
+        (Log(servers(&[1]), RowLimit::All), &["PrintDatastore(S1)"]),
         (
             PromptCommand::Slot(shardpaxosbank::types::Slot(4)),
             &["slot 4", "PrintStatus(4)", "printstatus ( 4 )"],
         ),
-        (Log(servers(&[1, 4]), Rows::All), &["log S1 S4 --all", "log --all [1, 4]"]),
+        (Log(servers(&[1, 4]), RowLimit::All), &["log S1 S4 --all", "log --all [1, 4]"]),
         (AllPerformance, &["performance --all", "Performance ALL", "PrintPerformance(all)"]),
         (Total, &["total", "Total()"]),
         (Clear, &["clear"]),
@@ -181,7 +181,7 @@ fn lists_are_understood_as_people_type_them() {
 
 fn request(words: &[&str]) -> PromptCommand {
     let words: Vec<String> = words.iter().map(|word| word.to_string()).collect();
-    PromptCommand::Request(Typed::parse(&words).expect("a request").expect("a valid one"))
+    PromptCommand::Request(TypedRequest::parse(&words).expect("a request").expect("a valid one"))
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn help_fits_a_screen_and_names_every_command() {
     for name in language().completions("").1 {
         let heads = |line: &str| line.split("  ").any(|cell| cell.trim().split(' ').next() == Some(&name));
         let (_, named) = help.split_once("Named accounts").expect("a heading");
-        let is_listed = Page::of(&name).is_some() && named.split_whitespace().any(|word| word == name);
+        let is_listed = ManualPage::of(&name).is_some() && named.split_whitespace().any(|word| word == name);
         assert!(is_listed || help.lines().any(heads), "{name} is missing:\n{help}");
     }
 }
@@ -322,7 +322,7 @@ fn the_reference_has_the_words_of_the_prompt() {
     };
     let mut offered: Vec<Vec<String>> = language().completions("").1.into_iter().map(words).collect();
     // The requests of the grammar have a list of their own.
-    for usage in MANUAL.iter().map(Page::usage) {
+    for usage in MANUAL.iter().map(ManualPage::usage) {
         assert!(
             include_str!("../../../docs/reference/commands.md").contains(&format!("\n{usage}\n")),
             "{usage}"
@@ -345,7 +345,7 @@ fn only_commands_that_work_are_offered() {
         assert_eq!(elsewhere.hint(name), None);
         assert!(elsewhere.parse(name).expect_err(name).to_string().starts_with(&format!("{name}: the")));
     }
-    assert_eq!(elsewhere.parse("fail S1"), Ok(Some(change(Change::Fail, &[1]))));
+    assert_eq!(elsewhere.parse("fail S1"), Ok(Some(change(ServerChange::Fail, &[1]))));
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::internal::bank::command::{self, Range};
-use shardpaxosbank::internal::bank::{Bank, Effects, Money};
+use shardpaxosbank::internal::bank::command::{self, TxnRange};
+use shardpaxosbank::internal::bank::{Bank, Money, SlotEffects};
 use shardpaxosbank::internal::cli::output::total::{Holding, ShardMoney, Total};
 use shardpaxosbank::internal::exit::CommandError;
 use shardpaxosbank::internal::runner::report::ServerState;
@@ -19,7 +19,7 @@ const RIGHT: &str = "Total: 200 units, as when the bank began.";
 fn apply(bank: &mut Bank, encode: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = Vec::new();
     encode(&mut bytes);
-    bank.apply(bank.applied().next(), &Value::from_slice(&bytes), &mut Effects::default());
+    bank.apply(bank.applied().next(), &Value::from_slice(&bytes), &mut SlotEffects::default());
 }
 
 /// Two shards with a leader each, whose servers answer like this.
@@ -58,7 +58,7 @@ proptest! {
         apply(&mut banks[0], command::put_open);
         for ((is_back, amount, [commits, is_swapped], steps), n) in transfers.into_iter().zip(1..) {
             let transfer = if is_back { transfer(10 + n, n, amount) } else { transfer(n, 10 + n, amount) };
-            let range = Range { session: Session::new(ShardId(1), 1), first: n, count: 1 };
+            let range = TxnRange { session: Session::new(ShardId(1), 1), first: n, count: 1 };
             for step in 0..steps {
                 let bank = &mut banks[(step + usize::from(is_swapped)) % 2];
                 match step {

@@ -1,7 +1,7 @@
 //! Rows whose coordinator dies between the phases.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::model::{self, Outcome};
+use shardpaxosbank::testset::model::{self, ExpectedOutcome};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::{AccountId, Reason};
 
@@ -54,8 +54,8 @@ fn a_row_without_two_phases_is_refused() {
 fn the_transfers_below_it_meet_its_locks_until_another_row_comes() {
     let text = "CF (1, 2700, 8); (1, 2, 3); (1, 2, 2); (1, 2, 9); (2700, 2, 18); (2700); (2700, 2, 18)";
     let sets = model::run(&Topology::default(), &parse_text(text).expect("a good file"), false);
-    let [locked, short] = [Reason::LockContention, Reason::InsufficientBalance].map(Outcome::Aborted);
-    let done = Outcome::Committed;
-    assert_eq!(sets[0].rows, [done, locked, done, short, locked, Outcome::Balance(18), done]);
+    let [locked, short] = [Reason::LockContention, Reason::InsufficientBalance].map(ExpectedOutcome::Aborted);
+    let done = ExpectedOutcome::Committed;
+    assert_eq!(sets[0].rows, [done, locked, done, short, locked, ExpectedOutcome::Balance(18), done]);
     assert_eq!(sets[0].balances[&AccountId(1)], 0);
 }

@@ -1,6 +1,6 @@
 //! Cells with a key.
 
-use shardpaxosbank::testset::{Action, Command, Keyed};
+use shardpaxosbank::testset::{Action, RowKey, SetCommand};
 use shardpaxosbank::types::{AccountId, Transfer};
 
 use super::parse_text;
@@ -39,8 +39,8 @@ fn keys_are_read_however_they_are_written() {
         ("（100，501，8）KEY table–4\u{200b}", t(100, 501, 8), "table–4", pay),
     ] {
         let file = parse_text(&format!("1,{cell},[S1]\n,(7),\n")).unwrap_or_else(|e| panic!("{cell}: {e}"));
-        assert_eq!(file.keyed[&1], Keyed { key: key.into(), action }, "{cell}");
-        assert_eq!(file.sets[0].rows[0].command, Command::Transfer(transfer), "{cell}");
+        assert_eq!(file.keyed[&1], RowKey { key: key.into(), action }, "{cell}");
+        assert_eq!(file.sets[0].rows[0].command, SetCommand::Transfer(transfer), "{cell}");
         assert_eq!((file.sets[0].rows.len(), file.keyed.len(), file.transactions.len()), (2, 1, 0), "{cell}");
     }
     let file = parse_text("1,\"(1, 2, 3) (1, 4, 3) KEY wages\",[S1]\n").expect("two with one key");
@@ -57,7 +57,7 @@ fn a_row_with_a_key_shows_as_it_was_written() {
         "HOLD (1, 2, 3) KEY 'a b' TTL 5",
     ] {
         let file = parse_text(&format!("1,\"{cell}\",[S1]\n")).expect(cell);
-        let Command::Transfer(first) = file.sets[0].rows[0].command else { panic!("{cell}") };
+        let SetCommand::Transfer(first) = file.sets[0].rows[0].command else { panic!("{cell}") };
         let transfers = file.transactions.get(&1).map_or_else(|| vec![first], |all| all.to_vec());
         assert_eq!(file.keyed[&1].written(&transfers, file.letters), cell.replace('\'', "\""));
     }
@@ -66,14 +66,14 @@ fn a_row_with_a_key_shows_as_it_was_written() {
 #[test]
 fn what_lacks_a_part_is_refused() {
     for (cell, part) in [
-        ("HOLD (1, 2, 3) KEY a", "no TTL behind the key in "),
-        ("HOLD (1, 2, 3) TTL 5 KEY a", "no TTL behind the key in "),
+        ("HOLD (1, 2, 3) KEY a", "no TTL after the key in "),
+        ("HOLD (1, 2, 3) TTL 5 KEY a", "no TTL after the key in "),
         ("HOLD (1, 2, 3)", "no KEY in "),
         ("HOLD (1, 2, 3) (1, 3, 3) KEY a TTL 5", "several transfers, "),
         ("POST (1, 2, 3) KEY a TTL 5", "a TTL without HOLD in "),
         ("VOID (1, 2, 3) KEY a", "more or less than an account "),
         ("(1, 2, 3) KEY a b", "which needs quotes if it has spaces, in "),
-        ("(1, 2, 3) KEY 'a", "a quote before the key and none behind it in "),
+        ("(1, 2, 3) KEY 'a", "a quote before the key and none after it in "),
         ("(1, 2, 3) KEY a)", "a key with a single parenthesis, which needs quotes, in "),
         ("(1, 2, 3 KEY a", "a parenthesis that is not closed in "),
         ("(1, 2, 3) KEY a\0", "a key without text, or with a control character in "),

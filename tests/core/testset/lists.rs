@@ -1,12 +1,12 @@
 //! Lists of three numbers, commas between transactions, servers by number, and letters.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{Command, Commas, SetFile, parse_with};
+use shardpaxosbank::testset::{Commas, SetCommand, SetFile, parse_with};
 use shardpaxosbank::types::{AccountId, ShardId};
 
 use super::{parse_text, refusal};
 
-fn rows(file: &SetFile) -> Vec<Command> {
+fn rows(file: &SetFile) -> Vec<SetCommand> {
     file.sets.iter().flat_map(|set| &set.rows).map(|row| row.command).collect()
 }
 

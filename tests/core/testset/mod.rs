@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::lab::workload::{SetFileOptions, SplitMix64, random_set_file};
-use shardpaxosbank::testset::model::{self, Outcome};
-use shardpaxosbank::testset::{Command, Set, SetFile, parse};
+use shardpaxosbank::testset::model::{self, ExpectedOutcome};
+use shardpaxosbank::testset::{Set, SetCommand, SetFile, parse};
 use shardpaxosbank::types::{AccountId, NodeId, Reason, Transfer};
 
 fn parse_text(text: &str) -> Result<SetFile, String> {
@@ -30,15 +30,15 @@ fn refusal(text: &str) -> String {
     error.strip_prefix("t.csv:").unwrap_or_else(|| panic!("no file name: {error}")).to_string()
 }
 
-fn transfer(from: u64, to: u64, amount: i64) -> Command {
-    Command::Transfer(Transfer { from: AccountId(from), to: AccountId(to), amount })
+fn transfer(from: u64, to: u64, amount: i64) -> SetCommand {
+    SetCommand::Transfer(Transfer { from: AccountId(from), to: AccountId(to), amount })
 }
 
 fn servers(numbers: &[u16]) -> Vec<NodeId> {
     numbers.iter().copied().map(NodeId).collect()
 }
 
-fn commands(set: &Set) -> Vec<Command> {
+fn commands(set: &Set) -> Vec<SetCommand> {
     set.rows.iter().map(|r| r.command).collect()
 }
 
@@ -60,7 +60,7 @@ fn shape_with_contacts() {
     assert_eq!(file.sets[0].contacts, servers(&[1, 4, 8]));
     assert_eq!(commands(&file.sets[0]), [transfer(100, 501, 8), transfer(1001, 1650, 2)]);
     assert_eq!(file.sets[1].contacts, []);
-    assert_eq!(commands(&file.sets[1]), [Command::Balance(AccountId(7))]);
+    assert_eq!(commands(&file.sets[1]), [SetCommand::Balance(AccountId(7))]);
     assert_eq!((file.sets[0].line, file.sets[1].line), (1, 3));
 }
 
@@ -73,9 +73,9 @@ fn shape_with_header_and_every_habit() {
     assert_eq!(file.sets[0].live, servers(&[1, 2, 3, 4]));
     let expected = [
         transfer(1, 2, -3),
-        Command::Fail(NodeId(3)),
-        Command::Recover(NodeId(3)),
-        Command::Balance(AccountId(1002)),
+        SetCommand::Fail(NodeId(3)),
+        SetCommand::Recover(NodeId(3)),
+        SetCommand::Balance(AccountId(1002)),
     ];
     assert_eq!(commands(&file.sets[0]), expected);
     assert_eq!(row_lines(&file), [4, 7, 9, 10]);
@@ -102,7 +102,7 @@ fn shape_with_tabs() {
     .unwrap();
     let numbers: Vec<u64> = file.sets.iter().map(|s| s.number).collect();
     assert_eq!(numbers, [1, 2, 1], "a number that comes back is another set");
-    assert_eq!(commands(&file.sets[0]), [transfer(1, 2, 0), Command::Fail(NodeId(1))]);
+    assert_eq!(commands(&file.sets[0]), [transfer(1, 2, 0), SetCommand::Fail(NodeId(1))]);
     assert_eq!(file.sets[1].live, [], "all servers down");
     assert_eq!(row_lines(&file), [1, 2, 3, 4, 5, 6]);
 }
@@ -190,7 +190,7 @@ fn malformed_servers_are_refused() {
         ("1,F(S10),LIVE\n", "1: unknown server \"S10\"", "S1…S9 or n1…n9"),
         ("1,(1),\"[S0]\"\n", "1: unknown server \"S0\"", "S1…S9"),
         ("1,(1),\"[S1, n99999999]\"\n", "1: unknown server \"n99999999\"", "S1…S9"),
-        ("1,(1),\"[S1, n1]\"\n", "1: S1 stands twice in the list of live servers", "each server once"),
+        ("1,(1),\"[S1, n1]\"\n", "1: S1 appears twice in the list of live servers", "each server once"),
         ("1,(1),\"[S1,, S2]\"\n", "1: malformed server \"\"", "S1…S9"),
         ("1,(1),\"S1, S2\"\n", "1: malformed list of live servers \"S1, S2\"", "\"[S1, S2, n3]\""),
         ("1,(1),LIVE,\"[S1, S4, S3]\"\n", "1: the contact servers S1 and S3 are of one cluster", "one of"),
@@ -243,7 +243,7 @@ fn random_files_parse_and_show_everything() {
         for set in model::run(&topology, &file, false) {
             for outcome in &set.rows {
                 kinds.insert(kind_of(outcome));
-                if let Outcome::Aborted(reason) = outcome {
+                if let ExpectedOutcome::Aborted(reason) = outcome {
                     reasons.insert(*reason);
                 }
             }
@@ -273,19 +273,22 @@ fn random_files_without_extras_hold_plain_transfers_only() {
         assert_eq!(file.sets[0].live.len(), 9);
         assert_eq!(file.unknown_accounts(&topology), []);
         for outcome in &model::run(&topology, &file, false)[0].rows {
-            assert!(matches!(outcome, Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance)));
+            assert!(matches!(
+                outcome,
+                ExpectedOutcome::Committed | ExpectedOutcome::Aborted(Reason::InsufficientBalance)
+            ));
         }
     }
 }
 
-fn kind_of(outcome: &Outcome) -> &'static str {
+fn kind_of(outcome: &ExpectedOutcome) -> &'static str {
     match outcome {
-        Outcome::Committed => "committed",
-        Outcome::Aborted(_) => "aborted",
-        Outcome::Balance(_) => "balance",
-        Outcome::NotReserved => "not-reserved",
-        Outcome::Unknown => "unknown",
-        Outcome::Done => "done",
+        ExpectedOutcome::Committed => "committed",
+        ExpectedOutcome::Aborted(_) => "aborted",
+        ExpectedOutcome::Balance(_) => "balance",
+        ExpectedOutcome::NotReserved => "not-reserved",
+        ExpectedOutcome::Unknown => "unknown",
+        ExpectedOutcome::Done => "done",
     }
 }
 

@@ -2,7 +2,7 @@
 //! another shape.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{Command, SetFile, model, shape};
+use shardpaxosbank::testset::{SetCommand, SetFile, model, shape};
 use shardpaxosbank::types::{AccountId, NodeId};
 
 use super::{commands, parse_text, refusal, servers, transfer};
@@ -14,8 +14,12 @@ fn only_warning(file: &SetFile) -> String {
 
 #[test]
 fn semicolons_separate_rows() {
-    let expected =
-        [transfer(11, 12, 6), Command::Fail(NodeId(1)), transfer(13, 14, 50), Command::Recover(NodeId(1))];
+    let expected = [
+        transfer(11, 12, 6),
+        SetCommand::Fail(NodeId(1)),
+        transfer(13, 14, 50),
+        SetCommand::Recover(NodeId(1)),
+    ];
     for line in [
         "4,\"(11, 12, 6);LF;(13, 14, 50);R(S1)\",\"[S1, S2, S3]\"",
         "4,\"(11; 12; 6) ; lf ;\n(13; 14; 50)；R (S1);\",\"[S1, S2, S3]\"",
@@ -46,7 +50,7 @@ fn each_row_of_a_cell_keeps_what_is_its_own() {
     let keys: Vec<&str> = file.keyed.values().map(|keyed| &*keyed.key).collect();
     assert_eq!((keys, file.transactions.len(), file.leader_failures.len()), (vec!["a;(b)", "c;d"], 1, 1));
     let outcomes = model::run(&Topology::default(), &file, false);
-    assert_eq!(outcomes[1].rows, [model::Outcome::Balance(13)]);
+    assert_eq!(outcomes[1].rows, [model::ExpectedOutcome::Balance(13)]);
     assert_eq!((file.comment(&file.sets[1]), Vec::from_iter(file.notes.keys().copied())), ("two", vec![4]));
 }
 
@@ -78,7 +82,7 @@ fn columns_of_others_are_passed_over() {
 
 #[test]
 fn a_bare_list_is_one_set() {
-    let expected = [Command::Fail(NodeId(1)), transfer(21, 22, 5), Command::Balance(AccountId(22))];
+    let expected = [SetCommand::Fail(NodeId(1)), transfer(21, 22, 5), SetCommand::Balance(AccountId(22))];
     for text in [
         "// rent\nLF\n(21, 22, 5)\n\n// (23, 24, 5)\n(22)\n",
         "Transactions\r\nF(S1)\r\n\"(21, 22, 5)\"\r\n-22",

@@ -6,22 +6,22 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::model::{self, Outcome};
+use shardpaxosbank::testset::model::{self, ExpectedOutcome};
 use shardpaxosbank::testset::{SetFile, parse};
 use shardpaxosbank::types::AccountId;
 
 /// Outcomes in short: `+` for committed, the balance of a read, `.` for a change of servers, or
 /// else the reason.
-fn short(outcomes: &[Outcome]) -> String {
+fn short(outcomes: &[ExpectedOutcome]) -> String {
     let words: Vec<String> = outcomes
         .iter()
         .map(|o| match o {
-            Outcome::Committed => "+".to_string(),
-            Outcome::Aborted(reason) => reason.to_string(),
-            Outcome::Balance(balance) => balance.to_string(),
-            Outcome::NotReserved => "not-reserved".to_string(),
-            Outcome::Unknown => "unknown".to_string(),
-            Outcome::Done => ".".to_string(),
+            ExpectedOutcome::Committed => "+".to_string(),
+            ExpectedOutcome::Aborted(reason) => reason.to_string(),
+            ExpectedOutcome::Balance(balance) => balance.to_string(),
+            ExpectedOutcome::NotReserved => "not-reserved".to_string(),
+            ExpectedOutcome::Unknown => "unknown".to_string(),
+            ExpectedOutcome::Done => ".".to_string(),
         })
         .collect();
     words.join(" ")

@@ -2,19 +2,19 @@
 //! expected result.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{Command, Note, SetFile, parse};
+use shardpaxosbank::testset::{ReportNote, SetCommand, SetFile, parse};
 use shardpaxosbank::types::{AccountId, NodeId, ShardId};
 
 use super::{commands, parse_text, refusal, servers, transfer};
 
 const LIVE: &str = "\"[S1, S2, S3]\"";
 
-fn read(account: u64) -> Command {
-    Command::Balance(AccountId(account))
+fn read(account: u64) -> SetCommand {
+    SetCommand::Balance(AccountId(account))
 }
 
 /// The numbers and commands of the sets.
-fn sets(file: &SetFile) -> Vec<(u64, Vec<Command>)> {
+fn sets(file: &SetFile) -> Vec<(u64, Vec<SetCommand>)> {
     file.sets.iter().map(|set| (set.number, commands(set))).collect()
 }
 
@@ -23,7 +23,7 @@ fn warnings(file: &SetFile) -> Vec<String> {
 }
 
 /// Checks that `text` is read as these sets, with one warning for each of these beginnings.
-fn assert_read(text: &str, expected: &[(u64, Vec<Command>)], warned: &[&str]) -> SetFile {
+fn assert_read(text: &str, expected: &[(u64, Vec<SetCommand>)], warned: &[&str]) -> SetFile {
     let file = parse_text(text).unwrap_or_else(|e| panic!("{e}\n{text}"));
     assert_eq!(sets(&file), expected, "{text}");
     let said = warnings(&file);
@@ -115,7 +115,7 @@ fn titles_are_passed_over_but_never_data() {
     let rows = format!("1,(1),{LIVE}\n");
     let expected = [(1, vec![read(1)])];
     assert_read(&format!("{header}\n{rows}"), &expected, &[]);
-    assert_read(&format!("Lab 3,,\n{header}\n{rows}"), &expected, &["1: \"Lab 3\" stands above the header"]);
+    assert_read(&format!("Lab 3,,\n{header}\n{rows}"), &expected, &["1: \"Lab 3\" is above the header"]);
     let file =
         assert_read(&format!(",Lab 3,\n\nBy me,,\n{header}\n-,-,-\n{rows}"), &expected, &["1: \"Lab 3\""]);
     assert_eq!(file.warnings[0].more, 2);
@@ -167,10 +167,13 @@ fn levels_notes_and_other_spellings_of_course_files() {
          ,\"(7, Quorum)\",,Reshard\n,\"(44,)\",\n,\"(a, J, 3)\",\n,'(c),\n"
     );
     let rows = vec![transfer(2002, 1001, 1), read(1001), read(7), read(44), transfer(1, 10, 3), read(3)];
-    let file = assert_read(&text, &[(1, rows)], &["2: the note \"view\" is passed over"]);
-    assert_eq!((file.warnings[0].more, file.notes), (0, [(2, [Note::Reshard].into())].into()));
+    let file = assert_read(&text, &[(1, rows)], &["2: the note \"view\" is skipped"]);
+    assert_eq!((file.warnings[0].more, file.notes), (0, [(2, [ReportNote::Reshard].into())].into()));
     let file = parse_text(&format!("1,(1),{LIVE},,Performance,ｌｏｇ\n,(2),,DB\n")).expect("three notes");
-    assert_eq!(Vec::from_iter(file.notes(&file.sets[0])), [Note::Db, Note::Log, Note::Performance]);
+    assert_eq!(
+        Vec::from_iter(file.notes(&file.sets[0])),
+        [ReportNote::Db, ReportNote::Log, ReportNote::Performance]
+    );
     assert_refused(&format!("1,(1),{LIVE},,,print\n"), "1: unexpected field \"print\"", "reshard and view");
     for bad in ["(1, 2, eventual)", "(eventual)", "(1, strong)", "(K)", "(1, 2,)", "(1,,)", "(AB)"] {
         assert_refused(&format!("1,\"{bad}\",{LIVE}\n"), "1: malformed", "");
@@ -222,7 +225,7 @@ fn a_leader_is_of_the_cluster_that_was_last_at_work() {
     let text = "1,LF,\"[S1, S2, S3, S4, S5, S6, S7, S8]\",[S5]\n,\"(1001, 1, 1)\",\n,lf,\n,(2500),\n,LF,\n,LF,\n\
                 2,LF,[S2]\n3,F(S1),\"[S1, S2, S3]\"\n,LF,\n";
     let file = parse_text(text).unwrap();
-    let fail = |server| Command::Fail(NodeId(server));
+    let fail = |server| SetCommand::Fail(NodeId(server));
     // The contact server is expected to lead, or else the server with the lowest number. Without a
     // majority there is no leader, and the row changes nothing.
     let expected = [
@@ -276,7 +279,7 @@ fn fractions_and_points_that_may_separate_thousands_are_refused() {
 
 #[test]
 fn lists_on_later_rows_may_repeat_the_state() {
-    let rows = vec![read(1), Command::Fail(NodeId(3)), read(2), Command::Recover(NodeId(3)), read(3)];
+    let rows = vec![read(1), SetCommand::Fail(NodeId(3)), read(2), SetCommand::Recover(NodeId(3)), read(3)];
     let all = "[S1, S2, S3]";
     let two = "[S1, S2]";
     for [on_failure, between, on_recovery] in [[all, two, two], [two, two, all], [all, all, all]] {
@@ -285,7 +288,7 @@ fn lists_on_later_rows_may_repeat_the_state() {
         let file = assert_read(&text, &[(1, rows.clone())], &[]);
         assert_eq!(file.sets[0].live, servers(&[1, 2, 3]));
     }
-    let rows = vec![Command::Fail(NodeId(1)), read(1)];
+    let rows = vec![SetCommand::Fail(NodeId(1)), read(1)];
     let warned = ["2: LF fails the server that leads"];
     assert_read(&format!("1,LF,{all}\n1,(1),[S2, S3]"), &[(1, rows)], &warned);
     for text in [

@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{Command, Set, parse};
+use shardpaxosbank::testset::{Set, SetCommand, parse};
 use shardpaxosbank::types::NodeId;
 
 use super::{parse_text, seeded_file, without_lines};
@@ -113,17 +113,17 @@ impl Style {
         format!("[{}]", names.join(self.between))
     }
 
-    fn command(&self, command: &Command) -> String {
+    fn command(&self, command: &SetCommand) -> String {
         match command {
-            Command::Transfer(t) => {
+            SetCommand::Transfer(t) => {
                 format!(
                     "({})",
                     [t.from.to_string(), t.to.to_string(), t.amount.to_string()].join(self.between)
                 )
             }
-            Command::Balance(account) => format!("{}{account}{}", self.read.0, self.read.1),
-            Command::Fail(server) => format!("F({}{})", self.server, server.0),
-            Command::Recover(server) => format!("r ({}{})", self.server, server.0),
+            SetCommand::Balance(account) => format!("{}{account}{}", self.read.0, self.read.1),
+            SetCommand::Fail(server) => format!("F({}{})", self.server, server.0),
+            SetCommand::Recover(server) => format!("r ({}{})", self.server, server.0),
         }
     }
 

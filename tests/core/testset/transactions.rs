@@ -1,6 +1,6 @@
 //! Several transfers in one cell.
 
-use shardpaxosbank::testset::{self, Command};
+use shardpaxosbank::testset::{self, SetCommand};
 use shardpaxosbank::types::{AccountId, Transfer};
 
 use super::parse_text;
@@ -26,7 +26,7 @@ fn transfers_may_stand_side_by_side_however_they_are_written() {
         let file = parse_text(&format!("1,{cell},[S1]\n,(7),\n")).unwrap_or_else(|e| panic!("{cell}: {e}"));
         let rows = &file.sets[0].rows;
         assert_eq!(file.transactions[&1][..], expected, "{cell}");
-        assert_eq!(rows[0].command, Command::Transfer(expected[0]), "{cell}: for older programs");
+        assert_eq!(rows[0].command, SetCommand::Transfer(expected[0]), "{cell}: for older programs");
         assert_eq!((rows.len(), file.transactions.len()), (2, 1), "{cell}");
         assert_eq!(file.accounts(&rows[0]), [100, 501, 100, 1501].map(AccountId));
     }
@@ -35,7 +35,7 @@ fn transfers_may_stand_side_by_side_however_they_are_written() {
 #[test]
 fn nothing_but_transfers_stands_beside_a_transfer() {
     for (cell, part) in [
-        ("(1, 2, 3) (4)", "\"(4)\" stands beside other transactions"),
+        ("(1, 2, 3) (4)", "\"(4)\" appears beside other transactions"),
         ("(1, 2, 3) (4, 5, x)", "malformed amount \"x\""),
         ("(1, 2, 3) F(S1)", "\"(1, 2, 3) F(S1)\" has more than transfers"),
         ("(1, 2, 3) (4, 5, 6", "malformed transaction"),

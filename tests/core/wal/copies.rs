@@ -93,7 +93,8 @@ fn a_copied_mark_or_segment_of_another_life_is_noticed() {
     let other = MemDisk::new();
     sample(&disk);
     let truth = Truth::of(&disk);
-    Wal::format(other.clone(), Identity { incarnation: 100, ..identity() }, SEGMENT).expect("format");
+    Wal::format(other.clone(), DirectoryIdentity { incarnation: 100, ..identity() }, SEGMENT)
+        .expect("format");
     for name in ["identity", "mark", SPARE, "wal-00000001.seg"] {
         let copy = disk.copy();
         copy.overwrite(name, other.contents(name).expect("file"));

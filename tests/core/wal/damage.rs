@@ -388,8 +388,8 @@ fn a_lost_mark_must_be_made_up_for_by_the_log() {
     let without = |at: usize, unreadable: bool| {
         let copy = disk.copy();
         if unreadable {
-            copy.ruin("mark", at as u64);
-            copy.ruin(SPARE, 4096 + at as u64);
+            copy.make_unreadable("mark", at as u64);
+            copy.make_unreadable(SPARE, 4096 + at as u64);
         } else {
             with_copy(&copy, "mark", |bytes| bytes[at + 1] ^= 0xff);
         }
@@ -400,7 +400,7 @@ fn a_lost_mark_must_be_made_up_for_by_the_log() {
         let named = check_honest(&whole_log, &truth);
         assert!(named[0].starts_with(&format!("mark at offset {newer}: damaged")), "{named:?}");
         let text = refusal(without(older, unreadable));
-        assert!(text.contains("one of two marks is lost"), "{text}");
+        assert!(text.contains("one of the two slots of the sync point is lost"), "{text}");
         // The end of the log is damaged, was never written, or cannot be read.
         for harm in 0..3 {
             let copy = without(newer, unreadable);
@@ -413,11 +413,11 @@ fn a_lost_mark_must_be_made_up_for_by_the_log() {
             }
             copy.overwrite(&last, log);
             if harm == 2 {
-                copy.ruin(&last, end as u64);
+                copy.make_unreadable(&last, end as u64);
             }
             for _ in 0..2 {
                 let text = refusal(copy.clone());
-                assert!(text.contains("one of two marks is lost"), "{text}");
+                assert!(text.contains("one of the two slots of the sync point is lost"), "{text}");
             }
         }
     }
@@ -435,7 +435,7 @@ fn an_unreadable_sector_is_named_or_refused() {
         let len = disk.contents(&name).expect("file").len();
         for at in (0..len).step_by(512) {
             let copy = disk.copy();
-            copy.ruin(&name, at as u64);
+            copy.make_unreadable(&name, at as u64);
             assert!(!survey(&copy, |_| {}).expect("formatted").faults.is_empty(), "{name} at {at}");
             match Wal::open(copy.copy(), expected()) {
                 Ok((_, recovered)) => {

@@ -58,24 +58,24 @@ fn room_is_what_can_be_written_without_new_space() {
     for ahead in [false, true] {
         let disk = MemDisk::new();
         let mut wal = format(disk.clone());
-        assert_eq!(wal.room(), blank);
+        assert_eq!(wal.prepared_space(), blank);
         commit(&mut wal, &[accept(1, 1, 1, value_of(600))]);
-        assert_eq!(wal.room(), blank - 600);
+        assert_eq!(wal.prepared_space(), blank - 600);
         if ahead {
             while wal.prepare_ahead().expect("space") {}
-            assert_eq!(wal.room(), 2 * blank - 600);
+            assert_eq!(wal.prepared_space(), 2 * blank - 600);
         }
         disk.set_capacity(Some(used(&disk)));
         // The rest of this segment, and the whole of the next one, which is ready.
         wal.append(&accept(2, 1, 2, value_of(blank - 600)));
-        assert_eq!(wal.room(), if ahead { blank } else { 0 });
+        assert_eq!(wal.prepared_space(), if ahead { blank } else { 0 });
         if ahead {
             wal.append(&accept(3, 1, 3, value_of(80)));
-            assert_eq!(wal.room(), blank - 80);
+            assert_eq!(wal.prepared_space(), blank - 80);
             wal.append(&accept(4, 1, 4, value_of(blank - 80)));
         }
         wal.commit().expect("there was room");
-        assert_eq!(wal.room(), 0);
+        assert_eq!(wal.prepared_space(), 0);
         wal.append(&Record::Promise(ballot(9)));
         assert_eq!(wal.commit().expect_err("full").kind(), std::io::ErrorKind::StorageFull);
     }
@@ -208,24 +208,24 @@ fn a_full_disk_is_left_alone_until_it_is_asked_again() {
     let disk = MemDisk::new();
     let mut wal = format(disk.clone());
     let blank = SEGMENT - BLOCK - HEADER;
-    assert_eq!(wal.secure(blank, false).expect("nothing is asked"), None);
+    assert_eq!(wal.reserve(blank, false).expect("nothing is asked"), None);
     disk.set_capacity(Some(disk.used() + 100));
-    assert_eq!(wal.secure(blank + 1, false).expect("full is no failure"), Some(blank));
+    assert_eq!(wal.reserve(blank + 1, false).expect("full is no failure"), Some(blank));
     let asked = disk.counts();
     commit(&mut wal, &[accept(1, 1, 1, value_of(blank - 400))]);
     assert!(!wal.prepare_ahead().expect("left alone"));
-    assert_eq!(wal.secure(blank, false).expect("left alone"), Some(400));
+    assert_eq!(wal.reserve(blank, false).expect("left alone"), Some(400));
     assert_eq!(disk.counts().writes, asked.writes + 3, "the group, and its mark in both files");
-    assert_eq!(wal.secure(1, true).expect("still full"), Some(400));
+    assert_eq!(wal.reserve(1, true).expect("still full"), Some(400));
     assert_eq!(disk.counts().writes, asked.writes + 4);
     // A restart finds the piece that was begun, and needs no space itself.
     let copy = disk.copy();
     copy.set_capacity(Some(copy.used()));
     copy.kill();
     let (again, recovered) = open(copy);
-    assert_eq!((again.room(), recovered.votes.len()), (400, 1));
+    assert_eq!((again.prepared_space(), recovered.votes.len()), (400, 1));
     disk.set_capacity(None);
-    assert_eq!(wal.secure(1, true).expect("space is back"), None);
+    assert_eq!(wal.reserve(1, true).expect("space is back"), None);
     commit(&mut wal, &[accept(2, 1, 2, value_of(blank))]);
     let before = said(&wal);
     drop(wal);
@@ -239,9 +239,9 @@ fn a_sync_without_space_is_a_failed_sync() {
     let mut wal = format(disk.clone());
     disk.set_capacity(Some(disk.used() + 2 * SEGMENT));
     disk.fail_sync(1);
-    let e = wal.secure(SEGMENT, false).expect_err("a failed sync");
+    let e = wal.reserve(SEGMENT, false).expect_err("a failed sync");
     assert_ne!(e.kind(), std::io::ErrorKind::StorageFull);
-    assert!(wal.secure(0, true).is_err() && wal.commit().is_err(), "for good");
+    assert!(wal.reserve(0, true).is_err() && wal.commit().is_err(), "for good");
 }
 
 /// While groups are large, the next segment is allocated instead of filled. It has to read as zeros
@@ -255,7 +255,7 @@ fn allocated_segments_keep_their_records_and_end_in_zeros() {
         commit(&mut wal, &[accept(slot, 1, slot as u8, VALUE_BYTES - 3)]);
         wal.prepare_ahead().expect("space");
     }
-    assert!(wal.room() > SEGMENT_BYTES, "zeros would still be on their way");
+    assert!(wal.prepared_space() > SEGMENT_BYTES, "zeros would still be on their way");
     let before = said(&wal);
     drop(wal);
     let (wal, recovered) = open(disk);
@@ -271,13 +271,13 @@ fn a_disk_that_fills_up_during_an_allocation_loses_nothing() {
     let mut wal = Wal::format(disk.clone(), identity(), segment).expect("space");
     disk.set_capacity(Some(7 * segment / 2));
     let mut slots = 1..;
-    while wal.secure(value + HEADER, false).expect("not an error").is_none_or(|room| room > value + HEADER) {
+    while wal.reserve(value + HEADER, false).expect("not an error").is_none_or(|room| room > value + HEADER) {
         commit(&mut wal, &[accept(slots.next().expect("a slot"), 1, 1, value as usize)]);
         wal.prepare_ahead().expect("not an error");
     }
     assert!(slots.start > 10 && log_files(&disk).len() > 3, "the fourth segment was begun");
     disk.set_capacity(None);
-    assert_eq!(wal.secure(value, true).expect("space"), None);
+    assert_eq!(wal.reserve(value, true).expect("space"), None);
     for slot in slots.take(6) {
         commit(&mut wal, &[accept(slot, 1, 2, value as usize)]);
     }

@@ -43,7 +43,7 @@ impl Model {
         self.explicit.max(self.hinted)
     }
 
-    fn check(&self, wal: &Wal<MemDisk>, recovered: &Recovered) -> Result<(), TestCaseError> {
+    fn check(&self, wal: &Wal<MemDisk>, recovered: &RecoveredLog) -> Result<(), TestCaseError> {
         prop_assert_eq!(recovered.promised, self.promised);
         prop_assert!(recovered.decided >= self.explicit && recovered.decided <= self.decided());
         let values: Vec<_> = self.values.iter().map(|(s, (b, v))| (*s, *b, v.clone())).collect();

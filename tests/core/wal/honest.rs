@@ -64,8 +64,8 @@ pub fn check_honest(disk: &MemDisk, truth: &Truth) -> Vec<String> {
     recovered.damaged
 }
 
-fn check_recovered(wal: &Wal<MemDisk>, recovered: &Recovered, truth: &Truth) -> Loss {
-    let Recovered { promised, decided, .. } = *recovered;
+fn check_recovered(wal: &Wal<MemDisk>, recovered: &RecoveredLog, truth: &Truth) -> Loss {
+    let RecoveredLog { promised, decided, .. } = *recovered;
     let cast = recovered.votes.iter().cloned().map(|(slot, ballot, value)| (slot, Vote::Cast(ballot, value)));
     let whole = Loss { known: decided, votes: cast.collect(), hidden: Slot::ZERO, gaps: Vec::new() };
     let loss = recovered.loss.clone().unwrap_or(whole);

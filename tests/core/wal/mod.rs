@@ -11,8 +11,8 @@ mod survey;
 
 use shardpaxosbank::config::Topology;
 use shardpaxosbank::internal::wal::{
-    Disk, DiskFile, Expected, FileDisk, Identity, Kept, MemDisk, Recovered, StorageError, Unsynced, Wal,
-    is_formatted, survey as survey_log,
+    DirectoryIdentity, Disk, DiskFile, ExpectedIdentity, FileDisk, Kept, MemDisk, RecoveredLog, StorageError,
+    Unsynced, Wal, is_formatted, survey as survey_log,
 };
 use shardpaxosbank::types::{Ballot, NodeId, Origin, Record, Slot, Value, Vote};
 
@@ -24,8 +24,8 @@ const LIMIT: usize = usize::MAX;
 /// The file with the second copies of `identity` and `mark`.
 const SPARE: &str = "wal-00000000.seg.new";
 
-fn identity() -> Identity {
-    Identity {
+fn identity() -> DirectoryIdentity {
+    DirectoryIdentity {
         cluster_id: 7,
         topology: Topology::default(),
         server: NodeId(2),
@@ -34,8 +34,8 @@ fn identity() -> Identity {
     }
 }
 
-fn expected() -> Expected {
-    Expected { cluster_id: Some(7), topology: Topology::default(), server: NodeId(2) }
+fn expected() -> ExpectedIdentity {
+    ExpectedIdentity { cluster_id: Some(7), topology: Topology::default(), server: NodeId(2) }
 }
 
 fn ballot(round: u64) -> Ballot {
@@ -58,7 +58,7 @@ fn format<D: Disk>(disk: D) -> Wal<D> {
     Wal::format(disk, identity(), SEGMENT).unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn open<D: Disk>(disk: D) -> (Wal<D>, Recovered) {
+fn open<D: Disk>(disk: D) -> (Wal<D>, RecoveredLog) {
     Wal::open(disk, expected()).unwrap_or_else(|e| panic!("{e}"))
 }
 
@@ -222,18 +222,21 @@ fn a_directory_of_somebody_else_is_refused_by_name() {
     drop(format(disk.clone()));
     let t = Topology::default();
     for (expected, words) in [
-        (Expected { cluster_id: Some(8), ..expected() }, "cluster id 0000"),
+        (ExpectedIdentity { cluster_id: Some(8), ..expected() }, "cluster id 0000"),
         (
-            Expected { server: NodeId(3), ..expected() },
+            ExpectedIdentity { server: NodeId(3), ..expected() },
             "server S2, but this server was started for server S3",
         ),
-        (Expected { topology: Topology { clusters: 4, ..t }, ..expected() }, "clusters 3"),
+        (ExpectedIdentity { topology: Topology { clusters: 4, ..t }, ..expected() }, "clusters 3"),
         (
-            Expected { topology: Topology { servers_per_cluster: 5, ..t }, ..expected() },
+            ExpectedIdentity { topology: Topology { servers_per_cluster: 5, ..t }, ..expected() },
             "servers per cluster 3",
         ),
-        (Expected { topology: Topology { accounts: 9, ..t }, ..expected() }, "accounts 3000"),
-        (Expected { topology: Topology { initial_balance: 9, ..t }, ..expected() }, "initial balance 10"),
+        (ExpectedIdentity { topology: Topology { accounts: 9, ..t }, ..expected() }, "accounts 3000"),
+        (
+            ExpectedIdentity { topology: Topology { initial_balance: 9, ..t }, ..expected() },
+            "initial balance 10",
+        ),
     ] {
         let text = Wal::open(disk.clone(), expected).err().map(|e| e.to_string()).unwrap_or_default();
         assert!(
@@ -241,7 +244,7 @@ fn a_directory_of_somebody_else_is_refused_by_name() {
             "{text}"
         );
     }
-    assert!(Wal::open(disk.clone(), Expected { cluster_id: None, ..expected() }).is_ok());
+    assert!(Wal::open(disk.clone(), ExpectedIdentity { cluster_id: None, ..expected() }).is_ok());
 
     with_copy(&disk, "identity", |bytes| bytes[8] = 9);
     let text = refusal(disk);
@@ -509,7 +512,7 @@ fn a_full_disk_is_not_the_end() {
     let e = loop {
         assert!(slot < 100, "the disk never fills");
         slot += 1;
-        let room = wal.room();
+        let room = wal.prepared_space();
         wal.append(&accept(slot, 1, 1, 300));
         match wal.commit() {
             Ok(_) => {}

@@ -64,7 +64,7 @@ pub fn sample_with_snapshots(disk: &MemDisk, audit_bytes: u64) -> Wal<MemDisk> {
 }
 
 /// Checks that a restart knows as much as before, except for values that the snapshot replaces.
-fn check_restart(disk: &MemDisk, slot: u64) -> Recovered {
+fn check_restart(disk: &MemDisk, slot: u64) -> RecoveredLog {
     let (mut wal, recovered) = open(disk.copy());
     assert_eq!(recovered.snapshot, Some(State(slot).info()));
     assert_eq!(recovered.promised, ballot(5));
@@ -212,7 +212,7 @@ fn a_log_with_a_gap_starts_nothing() {
     commit(&mut wal, &[noop(101)]);
     drop(wal);
     let (mut wal, recovered) = open(disk);
-    let Identity { topology, server, .. } = *wal.identity();
+    let DirectoryIdentity { topology, server, .. } = *wal.identity();
     let config = ServerConfig::new(server, topology);
     let error = drive::restore(config, Time(0), 0, &mut wal, recovered).expect_err("a gap");
     let text = error.to_string();
@@ -227,7 +227,7 @@ fn damage_falls_back_to_the_older_snapshot() {
     drop(sample_with_snapshots(&disk, 0));
     let names = snapshots(&disk);
     let bytes = disk.contents(&names[1]).expect("snapshot");
-    let named = |recovered: Recovered| {
+    let named = |recovered: RecoveredLog| {
         assert!(recovered.damaged[0].starts_with(&names[1]), "{:?}", recovered.damaged)
     };
     let with = |bytes: Vec<u8>| {
@@ -558,7 +558,7 @@ fn the_log_comes_before_a_snapshot_in_the_making() {
     }
     assert!(wal.has_work());
     disk.set_capacity(Some(disk.used() + SEGMENT - 60));
-    assert_eq!(wal.secure(1000, false).expect("space"), None, "there is space without it");
+    assert_eq!(wal.reserve(1000, false).expect("space"), None, "there is space without it");
     assert!(!wal.has_work());
 }
 

@@ -2,7 +2,7 @@
 
 use super::damage::older_sync_point;
 use super::*;
-use shardpaxosbank::internal::wal::{DecidedReader, Entry, holds_log, survey};
+use shardpaxosbank::internal::wal::{AuditEntry, DecidedReader, holds_log, survey};
 
 fn history(from: u64, to: u64, more: u16, bytes: &[u8]) -> Record {
     Record::History { from: Slot(from), to: Slot(to), more, bytes: Value::from_slice(bytes) }
@@ -94,7 +94,7 @@ fn verification_looks_at_the_segments_that_a_start_would_take() {
         disk.remove(name).expect("it is there");
         judge(&disk);
     }
-    assert!(judge(&disk).iter().any(|fault| fault.what.contains("newest snapshot")));
+    assert!(judge(&disk).iter().any(|fault| fault.what.contains("newest intact snapshot")));
 }
 
 /// Verification must report such a directory, and check everything else in it.
@@ -206,34 +206,34 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
         &mut wal,
         &[accept(3, 2, 3, 5), accept(4, 2, 4, 5), history(3, 3, 1, b"c"), history(3, 3, 0, b"d")],
     );
-    let said = |entries: Vec<Entry>| -> Vec<(u64, Vec<Value>, Vec<u8>)> {
+    let said = |entries: Vec<AuditEntry>| -> Vec<(u64, Vec<Value>, Vec<u8>)> {
         let run = |entry| match entry {
-            Entry::History { from, values, bytes } => (from.0, values, bytes),
-            Entry::Gap { from, to } => panic!("a gap from {from} to {to}"),
+            AuditEntry::History { from, values, bytes } => (from.0, values, bytes),
+            AuditEntry::Gap { from, to } => panic!("a gap from {from} to {to}"),
         };
         entries.into_iter().map(run).collect()
     };
     let mut audit = wal.audit();
-    let entries = wal.audit_on(&mut audit).expect("sound").expect("something");
+    let entries = wal.advance_audit(&mut audit).expect("sound").expect("something");
     let first = (1, vec![value(1, 5), value(9, 5)], b"ab".to_vec());
     assert_eq!(said(entries), [first, (3, vec![value(3, 5)], b"cd".to_vec())]);
-    assert_eq!((wal.audit_on(&mut audit).expect("sound"), audit.covered()), (None, Slot(3)));
+    assert_eq!((wal.advance_audit(&mut audit).expect("sound"), audit.covered()), (None, Slot(3)));
     // The list continues where it stopped.
     commit(&mut wal, &[history(4, 4, 0, b"e"), accept(5, 2, 5, 900), accept(6, 2, 6, 900)]);
     commit(&mut wal, &[accept(7, 2, 7, 5), history(6, 7, 0, b"f")]);
     let mut entries = Vec::new();
-    while let Some(more) = wal.audit_on(&mut audit).expect("sound") {
+    while let Some(more) = wal.advance_audit(&mut audit).expect("sound") {
         entries.extend(more);
     }
-    let gap = Entry::Gap { from: Slot(5), to: Slot(5) };
+    let gap = AuditEntry::Gap { from: Slot(5), to: Slot(5) };
     assert!(
-        matches!(&entries[..], [Entry::History { .. }, g, Entry::History { .. }] if *g == gap),
+        matches!(&entries[..], [AuditEntry::History { .. }, g, AuditEntry::History { .. }] if *g == gap),
         "{entries:?}"
     );
     // A restart does not know the history of slots 6 and 7, because it follows a gap.
     drop(wal);
     let (wal, recovered) = open(disk.clone());
-    assert_eq!((recovered.noted, recovered.decided), (Slot(4), Slot(7)));
+    assert_eq!((recovered.commits_listed_to, recovered.decided), (Slot(4), Slot(7)));
     drop(wal);
     // Without the first segment, the list begins later.
     disk.remove("wal-00000001.seg").expect("remove");
@@ -242,7 +242,7 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
     while let Some(more) = audit.advance(&disk).expect("sound") {
         entries.extend(more);
     }
-    assert!(matches!(entries.first(), Some(Entry::Gap { from: Slot(1), .. })), "{entries:?}");
+    assert!(matches!(entries.first(), Some(AuditEntry::Gap { from: Slot(1), .. })), "{entries:?}");
     assert_eq!(audit.covered(), Slot(7));
     // A truncated file is reported as damage with its place, not as the end of the log.
     let last = log_files(&disk).pop().expect("a segment");
@@ -274,7 +274,7 @@ fn an_audit_goes_on_behind_damage() {
         let (wal, recovered) = open(disk.copy());
         let mut audit = wal.audit();
         let mut entries = Vec::new();
-        while let Some(more) = wal.audit_on(&mut audit).expect("it goes on") {
+        while let Some(more) = wal.advance_audit(&mut audit).expect("it goes on") {
             entries.extend(more);
         }
         (entries, recovered.damaged.is_empty())
@@ -293,7 +293,7 @@ fn an_audit_goes_on_behind_damage() {
         let (left, sound) = entries(&copy);
         assert!(!sound, "{at}");
         for entry in &left {
-            assert!(whole.contains(entry) || matches!(entry, Entry::Gap { .. }), "{at}: {entry:?}");
+            assert!(whole.contains(entry) || matches!(entry, AuditEntry::Gap { .. }), "{at}: {entry:?}");
         }
         for n in 0..2 {
             without[n] += usize::from(!left.contains(&whole[n]));

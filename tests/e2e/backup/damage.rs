@@ -101,7 +101,7 @@ fn directories_from_the_past_are_named() {
     let to = text(&dir.path().join("past"));
     let past =
         run(&[&["backup", "--to", &to][..], &dirs.each_ref().map(String::as_str)].concat()).with_code(1);
-    assert!(past.err.contains("D2: a copy lacks") && past.err.contains("earlier moment"), "{}", past.err);
+    assert!(past.err.contains("D2: a copy lacks") && past.err.contains("damaged, or stale"), "{}", past.err);
 
     std::fs::remove_dir_all(bank.join("S3")).expect("the old one");
     std::fs::rename(again.join("S3"), bank.join("S3")).expect("the restored one");

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use shardpaxosbank::client::Bank;
-use shardpaxosbank::internal::admin::status::Role;
+use shardpaxosbank::internal::admin::status::ServerRole;
 use shardpaxosbank::internal::journal::Inventory;
 use shardpaxosbank::internal::wal::FileDisk;
 use shardpaxosbank::ledger::{Account, Amount, EntryKind, Limit, NamedTransfer, Request, Selection};
@@ -17,7 +17,7 @@ const FIRST_FILE: &str = "journal-0000000000000000";
 const SERVERS: [usize; 3] = [1, 2, 3];
 
 fn journal_bytes(all: &Processes, server: usize) -> u64 {
-    let inventory = Inventory::of(&FileDisk::look(all.place(server))).expect("a directory");
+    let inventory = Inventory::of(&FileDisk::open_read_only(all.place(server))).expect("a directory");
     inventory.files.iter().map(|file| file.bytes).sum()
 }
 
@@ -39,7 +39,7 @@ fn replace_disks(all: &mut Processes) {
         fs::remove_dir_all(all.place(server)).expect("a directory");
         all.launch_with(server, "--rejoin");
         all.listens(server);
-        let is_back = || all.status(server).is_some_and(|status| status.role != Role::Learner);
+        let is_back = || all.status(server).is_some_and(|status| status.role != ServerRole::Learner);
         eventually("the new disk is complete", || {
             (journal_bytes(all, server) >= bytes && is_back()).then_some(())
         });

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use shardpaxosbank::internal::security::authority::Authority;
-use shardpaxosbank::internal::security::certificate::{Certificate, Subject};
+use shardpaxosbank::internal::security::certificate::{Certificate, CertificateSubject};
 use shardpaxosbank::types::NodeId;
 
 use super::{ABOUT_THE_BANK, PAGES, Recording, Watched};
@@ -50,7 +50,7 @@ fn certificates_near_their_end_are_warnings() {
     Recording::of(&bank).spares(&format!("{ABOUT_THE_BANK},alertname=~\".*Expires\""));
     let end = SystemTime::now() + Duration::from_secs(10 * 86_400);
     let expires = end.duration_since(UNIX_EPOCH).expect("a date").as_secs() as i64;
-    let subject = Subject::Server(NodeId(2));
+    let subject = CertificateSubject::Server(NodeId(2));
     let short = Certificate { subject, hosts: Vec::new(), generation: None, expires, serial: String::new() };
     Authority::open(&dir).and_then(|authority| authority.issue(&dir, &short)).expect("a certificate");
     bank.status_says(0, "Warning at S2: its certificate expires within 10 days");

@@ -1,4 +1,4 @@
-//! Changes of `cluster.toml` while the bank runs: time-outs, addresses, and mistakes.
+//! Changes of `cluster.toml` while the bank runs: timeouts, addresses, and mistakes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
@@ -27,8 +27,8 @@ impl Drop for Raises<'_> {
     }
 }
 
-/// The new heartbeat interval is longer than the old election time-out. The program keeps the old
-/// time-outs.
+/// The new heartbeat interval is longer than the old election timeout. The program keeps the old
+/// timeouts.
 #[cfg_attr(feature = "full", test)]
 fn time_outs_change_by_a_rolling_restart_while_money_crosses_shards() {
     let mut bank = Watched::start(2, "");

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 use shardpaxosbank::client::ClusterConfig;
-use shardpaxosbank::internal::net::Line;
+use shardpaxosbank::internal::net::BlockingConnection;
 use shardpaxosbank::types::NodeId;
 
 use crate::support::LIMIT;
@@ -48,12 +48,13 @@ pub fn encode(request: &str, headers: &[&str]) -> String {
 }
 
 /// One connection.
-pub struct Http(BufReader<Line>);
+pub struct Http(BufReader<BlockingConnection>);
 
 impl Http {
     pub fn to(config: &ClusterConfig, server: usize) -> Http {
         let server = NodeId(server as u16);
-        let line = Line::open(&config.context.addresses[&server].client, server, LIMIT).expect("a server");
+        let line = BlockingConnection::open(&config.context.addresses[&server].client, server, LIMIT)
+            .expect("a server");
         line.set_read_timeout(LIMIT).expect("a socket");
         Http(BufReader::new(line))
     }

@@ -5,7 +5,7 @@ use std::fs::File;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use shardpaxosbank::internal::security::certificate::Subject;
+use shardpaxosbank::internal::security::certificate::CertificateSubject;
 
 use super::client::{DESCRIPTION, Http, operation};
 use super::{hold, payment};
@@ -39,7 +39,7 @@ fn add(all: &Processes, user: &str, password: &str) {
 /// Connects with the certificate of a user.
 pub(super) fn connect(all: &Processes, user: &str) -> Http {
     let mut config = all.config.clone();
-    config.context.act_as(Subject::User(user.into()));
+    config.context.act_as(CertificateSubject::User(user.into()));
     Http::to(&config, 1)
 }
 

@@ -1,13 +1,13 @@
 //! Contact servers lead their clusters.
 
 use shardpaxosbank::config::Timeouts;
-use shardpaxosbank::internal::runner::report::{Role, ServerState, SetReport};
+use shardpaxosbank::internal::runner::report::{ServerRole, ServerState, SetReport};
 
 use super::failures::run_with;
 
 fn leaders(set: &SetReport) -> Vec<u16> {
     let servers = set.performance.servers.iter();
-    let leaders = servers.filter(|row| row.up == ServerState::Live && row.role == Role::Leader);
+    let leaders = servers.filter(|row| row.up == ServerState::Live && row.role == ServerRole::Leader);
     leaders.map(|row| row.server.0).collect()
 }
 

@@ -1,9 +1,9 @@
 //! Coordinators that die between the phases, and the time of failovers.
 
 use shardpaxosbank::config::{Settings, Timeouts, Topology};
-use shardpaxosbank::internal::runner::cluster::{Cluster, DataDir, Fleet};
+use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
 use shardpaxosbank::internal::runner::report::{RowOutcome, SetReport};
-use shardpaxosbank::internal::runner::{Factory, Options, Runner};
+use shardpaxosbank::internal::runner::{Factory, RunOptions, Runner};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId};
 
@@ -13,16 +13,17 @@ use crate::support::{assert_as_model, model_of, put, run, temp};
 pub(super) fn run_with(timeouts: Timeouts, text: &str) -> (Runner, Vec<SetReport>) {
     let settings = Settings { timeouts, ..Settings::default() };
     let factory: Factory = Box::new(move || {
-        Ok(Box::new(Cluster::start(Topology::default(), settings, DataDir::temporary()?)?) as Box<dyn Fleet>)
+        Ok(Box::new(ThreadFleet::start(Topology::default(), settings, DataDir::temporary()?)?)
+            as Box<dyn Fleet>)
     });
-    let options = Options { in_flight: 64, race: false, reset_each_set: false, progress: false };
+    let options = RunOptions { in_flight: 64, race: false, reset_each_set: false, progress: false };
     let mut runner = Runner::new(factory, options, None).expect("a bank");
     let file = parse("sets", text.as_bytes(), &Topology::default()).expect("a good file");
     let reports = file.sets.iter().map(|set| runner.run_set_of(&file, set).expect("it runs")).collect();
     (runner, reports)
 }
 
-/// The time-out is far shorter than the 100 ms for which the second transfer is repeated, so that
+/// The timeout is far shorter than the 100 ms for which the second transfer is repeated, so that
 /// transfer finds the lock only if the servers wait for it.
 #[test]
 fn locks_outlast_their_coordinator_however_slow_the_rows_below_are() {
@@ -58,7 +59,7 @@ fn dying_coordinators_leave_the_outcomes_of_the_model() {
     assert_as_model("dies.csv", &ran.sets(), &model_of(&parsed, &topology, false), &topology);
 }
 
-/// The time-outs last an hour, so the run ends only if nobody waits for one. Leaders fail in a row
+/// The timeouts last an hour, so the run ends only if nobody waits for one. Leaders fail in a row
 /// and between sets, and a leader and a follower each lose their majority and get it back.
 #[cfg_attr(feature = "full", test)]
 fn nobody_waits_for_a_server_that_the_runner_has_disconnected() {

@@ -5,7 +5,7 @@ use std::io::{BufRead, Write};
 use std::sync::Arc;
 
 use shardpaxosbank::client::{AccountId, Error};
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
 use shardpaxosbank::internal::bank::command::{self, Command};
 use shardpaxosbank::internal::relay::Relay;
@@ -34,7 +34,7 @@ fn start(mut all: Processes) -> Processes {
 /// The key and the user of each request for named accounts in the log of S1.
 fn recorded(all: &Processes) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let surveyed = survey(&FileDisk::look(all.place(1)), |seen| {
+    let surveyed = survey(&FileDisk::open_read_only(all.place(1)), |seen| {
         let value = if matches!(seen.kind, "accept" | "learn") { seen.payload } else { &[] };
         for block in command::blocks(value) {
             let Ok(Command::Ledger(block)) = block else { continue };
@@ -154,7 +154,7 @@ fn a_user_who_is_bound_to_names_finds_no_way_to_numbered_accounts() {
 
     let is_answered = |user, question: &AdminCommand| {
         let report = connection::ask(&config_of(&all, user).context, NodeId(1), question).expect("a report");
-        !matches!(report, Report::Failed(why) if why.contains("is bound to names"))
+        !matches!(report, AdminReport::Failed(why) if why.contains("is bound to names"))
     };
     for question in [AdminCommand::Balances(vec![AccountId(1)]), AdminCommand::Activity { after: None }] {
         assert!(is_answered("shop", &question) && !is_answered("app", &question), "{question:?}");

@@ -4,9 +4,9 @@ use std::fs;
 use std::io::{BufRead, Write};
 use std::path::PathBuf;
 
-use shardpaxosbank::internal::admin::command::{AdminCommand, LogDetail, Report};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport, LogDetail};
 use shardpaxosbank::internal::admin::connection;
-use shardpaxosbank::internal::net::Line;
+use shardpaxosbank::internal::net::BlockingConnection;
 use shardpaxosbank::internal::security::certificate;
 use shardpaxosbank::types::NodeId;
 
@@ -68,7 +68,7 @@ impl Machines {
 
     fn connect(&self, server: u16, user: &str) -> Encrypted {
         let address = &config_of(&self.0, user).context.addresses[&NodeId(server)].client;
-        let line = Line::open(address, NodeId(server), LIMIT).expect("a connection");
+        let line = BlockingConnection::open(address, NodeId(server), LIMIT).expect("a connection");
         line.set_read_timeout(LIMIT).expect("a socket");
         Encrypted(std::io::BufReader::new(line))
     }
@@ -158,7 +158,7 @@ fn a_server_with_an_empty_disk_and_an_old_file_serves_no_removed_user() {
         NodeId(1),
         &AdminCommand::Log(LogDetail::Transfers),
     );
-    assert!(matches!(listed, Ok(Report::Failed(why)) if why.contains("no leader")));
+    assert!(matches!(listed, Ok(AdminReport::Failed(why)) if why.contains("no leader")));
 
     all.launch(&[2, 3], "--format");
     eventually("S1 serves users", || (all.pay(1, "operator") == "+OK").then_some(()));

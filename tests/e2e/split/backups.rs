@@ -27,7 +27,10 @@ fn a_backup_follows_a_bank_through_its_split() {
     assert!(made.contains("D2:") && made.contains("8 named accounts"), "{made}");
     bank.run("down", &[]).with_code(0);
     assert!(
-        run(&["backup", &bank.file("S1"), "--to", &plain]).with_code(1).err.contains("D2: the bank counts")
+        run(&["backup", &bank.file("S1"), "--to", &plain])
+            .with_code(1)
+            .err
+            .contains("D2: this added cluster has joined")
     );
 
     run(&["restore", &copy, "--to", &again]).with_code(0);

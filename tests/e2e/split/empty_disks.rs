@@ -1,6 +1,6 @@
 //! Clusters that start on empty directories, before and after a cut.
 
-use shardpaxosbank::internal::admin::command::Report;
+use shardpaxosbank::internal::admin::command::AdminReport;
 use shardpaxosbank::internal::bank::command::{Parent, SplitStep};
 use shardpaxosbank::types::ShardId;
 
@@ -54,7 +54,7 @@ impl Growing {
     fn count_child(&self) {
         let context = config_file::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
         let ask = |server, step| match connection::ask(&context, NodeId(server), &AdminCommand::Split(step)) {
-            Ok(Report::Split(report)) => report.status,
+            Ok(AdminReport::Split(report)) => report.status,
             other => panic!("{other:?}"),
         };
         let own = eventually("a leader", || ask(1, None));

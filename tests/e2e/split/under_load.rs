@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use shardpaxosbank::client::{Bank, config_file};
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection::ask;
 use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Selection, Stamp};
@@ -77,7 +77,7 @@ impl Drop for Ends<'_> {
 impl Growing {
     fn kill_leader(&self, shard: u16) {
         let context = config_file::load(self.file("cluster.toml").as_ref()).expect("a configuration").context;
-        let leads = |server| matches!(ask(&context, server, &AdminCommand::Split(None)), Ok(Report::Split(report)) if report.status.is_some());
+        let leads = |server| matches!(ask(&context, server, &AdminCommand::Split(None)), Ok(AdminReport::Split(report)) if report.status.is_some());
         self.kill(eventually("a leader", || {
             context.roster().servers_of(ShardId(shard)).find(|server| leads(*server))
         }));

@@ -14,9 +14,9 @@ mod server;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shardpaxosbank::internal::bank::Status;
+use shardpaxosbank::internal::bank::TxnStatus;
 use shardpaxosbank::internal::shard::Input;
-use shardpaxosbank::internal::two_phase::message::Response;
+use shardpaxosbank::internal::two_phase::message::ShardResponse;
 use shardpaxosbank::internal::two_phase::{self, Op, Outcome};
 use shardpaxosbank::ledger::{Account, Amount, Limit, Request, Stamp};
 use shardpaxosbank::types::{ClientId, ShardId};
@@ -156,9 +156,9 @@ impl Stamps {
     /// recoverer waits for leads to a slot without a further message.
     fn arrives_at_once(&self, packet: &Packet) -> bool {
         match packet {
-            Packet::Response { to, response: Response::Done { results, .. }, .. } => {
+            Packet::Response { to, response: ShardResponse::Done { results, .. }, .. } => {
                 self.servers.host_of(*to).is_none()
-                    || results.iter().all(|result| result.unpack() == Some(vec![Status::Done]))
+                    || results.iter().all(|result| result.unpack() == Some(vec![TxnStatus::Done]))
             }
             _ => packet.is_probe(),
         }
@@ -184,7 +184,8 @@ impl Stamps {
     fn client_turn(&self, state: &mut State, index: usize, input: two_phase::Input) {
         let mut client = Client::clone(&state.clients[index]);
         let mut out = client.turn(vec![input]);
-        let pauses = out.events.iter().any(|event| matches!(event, two_phase::Event::Repeating { .. }));
+        let pauses =
+            out.events.iter().any(|event| matches!(event, two_phase::CoordinatorEvent::Repeating { .. }));
         if index == 1 && pauses && std::mem::take(&mut state.will_retry) {
             client.wait();
             out.send.extend(client.turn(Vec::new()).send);

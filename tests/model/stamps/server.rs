@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex};
 
-use shardpaxosbank::internal::bank::{Bank, Effects};
+use shardpaxosbank::internal::bank::{Bank, SlotEffects};
 use shardpaxosbank::internal::shard::{Event, Input};
 use shardpaxosbank::internal::sim::Sent;
 use shardpaxosbank::internal::two_phase;
@@ -54,7 +54,7 @@ impl Books {
     fn of(node: &Node) -> Books {
         let mut bank = Bank::new(TOPOLOGY, TOPOLOGY.roster().shard_of(node.shard.id()));
         let mut books = Books::default();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         for slot in (1..=node.shard.bank().applied().0).map(Slot) {
             let settled = bank.ledger().all_settled();
             bank.apply(slot, node.decided_value(slot).expect("P2: the log has its slots"), &mut effects);
@@ -62,7 +62,8 @@ impl Books {
             let account = |name| String::from_utf8_lossy(name).parse().expect("a name");
             for event in effects.events.iter() {
                 books.has_reverted |= event.stamp.nanos() <= settled;
-                let changes = event.named_lines().map(|(name, line)| (account(name), line.change)).collect();
+                let changes =
+                    event.lines_with_accounts().map(|(name, line)| (account(name), line.change)).collect();
                 books.entries.push(Entry {
                     stamp: event.stamp,
                     key: event.entry.expect("no restore").key.into(),
@@ -177,7 +178,7 @@ fn run(node: &mut Node, turn: &Turn) -> (Vec<Packet>, Option<bool>) {
         match sent {
             Sent::Client(to, response) => packets.push(Packet::Response { from: server, to, response }),
             Sent::Remote(to, request) => packets.push(Packet::Request { from: client, to, request }),
-            Sent::Shard(Event::Recovery(two_phase::Event::Recovered { commit, .. })) => {
+            Sent::Shard(Event::Recovery(two_phase::CoordinatorEvent::Recovered { commit, .. })) => {
                 recovered = Some(commit)
             }
             _ => {}

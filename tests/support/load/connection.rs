@@ -17,7 +17,7 @@ impl Connection {
     /// Connects to a server. Reads and writes fail after `timeout`.
     pub fn open(context: &Context, server: NodeId, timeout: Duration) -> io::Result<Connection> {
         let address = &context.addresses[&server].client;
-        let stream = address.first(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT))?;
+        let stream = address.try_each(|address| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;

@@ -4,7 +4,9 @@
 use std::time::Instant;
 
 use crossbeam::channel::RecvTimeoutError;
-use shardpaxosbank::internal::runner::coordinator_thread::{Command, CoordinatorThread, News, Row};
+use shardpaxosbank::internal::runner::coordinator_thread::{
+    CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
+};
 use shardpaxosbank::internal::two_phase::{Detail, Op, Outcome};
 use shardpaxosbank::lab::workload::SplitMix64;
 
@@ -25,23 +27,25 @@ pub fn run(shared: &Shared, mut rng: SplitMix64) -> Record {
         if !is_running && !shared.is_ending() && next_at <= Instant::now() {
             let count = 1 + if rng.one_in(8) { rng.below(MAX_BATCH) } else { rng.below(MAX_BATCH / 8) };
             let rows = (0..count).map(|_| draw_row(shared, &mut rng, &mut record)).collect();
-            client.send(Command::Rows { rows, in_flight: count as usize, race: true });
+            client.send(CoordinatorCommand::Rows { rows, in_flight: count as usize, race: true });
             is_running = true;
             next_at = Instant::now() + shared.interval() * count as u32;
         }
-        match client.news.recv_timeout(POLL) {
-            Ok(News::Row { tag, outcome: Outcome::Unknown, .. }) => {
+        match client.updates.recv_timeout(POLL) {
+            Ok(CoordinatorUpdate::RowAnswered { tag, outcome: Outcome::Unknown, .. }) => {
                 record.entries[tag as usize].was_unknown = true;
                 unresolved += 1;
             }
-            Ok(News::Row { tag, outcome, .. }) => take(shared, &mut record, tag, &outcome, false),
-            Ok(News::Resolved { tag, outcome }) => {
+            Ok(CoordinatorUpdate::RowAnswered { tag, outcome, .. }) => {
+                take(shared, &mut record, tag, &outcome, false)
+            }
+            Ok(CoordinatorUpdate::Resolved { tag, outcome }) => {
                 take(shared, &mut record, tag, &outcome, true);
                 unresolved -= 1;
             }
-            Ok(News::RowsDone(_)) => is_running = false,
-            Ok(News::TurnedAway(why)) => record.complaints.push(why),
-            Ok(News::Op(_)) | Err(RecvTimeoutError::Timeout) => {}
+            Ok(CoordinatorUpdate::RowsDone(_)) => is_running = false,
+            Ok(CoordinatorUpdate::TurnedAway(why)) => record.complaints.push(why),
+            Ok(CoordinatorUpdate::Op(_)) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => panic!("the coordinator's thread has ended"),
         }
     }
@@ -49,7 +53,7 @@ pub fn run(shared: &Shared, mut rng: SplitMix64) -> Record {
 }
 
 /// Adds a request to the record. The tag of its row is its index there.
-fn draw_row(shared: &Shared, rng: &mut SplitMix64, record: &mut Record) -> Row {
+fn draw_row(shared: &Shared, rng: &mut SplitMix64, record: &mut Record) -> TaggedOp {
     let request = draw::plain_request(shared.topology(), rng);
     let op = match &request {
         Request::Read(account) => Op::Read(*account, Detail::Balance),
@@ -57,7 +61,7 @@ fn draw_row(shared: &Shared, rng: &mut SplitMix64, record: &mut Record) -> Row {
         other => unreachable!("{other:?} needs a key"),
     };
     record.entries.push(Entry::new(request, Identity::Anonymous, shared.now()));
-    Row { tag: record.entries.len() as u64 - 1, op }
+    TaggedOp { tag: record.entries.len() as u64 - 1, op }
 }
 
 /// Records the outcome of a row. Each row has one, which comes as a resolution exactly if it was

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shardpaxosbank::internal::admin::command::{AdminCommand, Report};
+use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
 use shardpaxosbank::internal::admin::connection;
-use shardpaxosbank::internal::admin::findings::Kind;
+use shardpaxosbank::internal::admin::findings::FindingKind;
 use shardpaxosbank::internal::admin::status::Status;
 use shardpaxosbank::internal::net::connections::Context;
 use shardpaxosbank::ledger::{Account, Stamp};
@@ -142,7 +142,7 @@ fn named_accounts(records: &[Record]) -> BTreeSet<Account> {
 
 pub fn replica(context: &Context, server: NodeId) -> Result<Replica, String> {
     match connection::ask(context, server, &AdminCommand::Status).map_err(|e| e.to_string())? {
-        Report::Status(status) => {
+        AdminReport::Status(status) => {
             let Status { level, applied, digest, in_doubt, .. } = *status;
             Ok(Replica { server, level, applied, digest, in_doubt, has_journal: has_journal(&status) })
         }
@@ -155,7 +155,7 @@ pub fn has_journal(status: &Status) -> bool {
     !status
         .findings
         .iter()
-        .any(|finding| Kind::is_repair(&finding.kind) || finding.is(Kind::JournalUnchecked))
+        .any(|finding| FindingKind::is_repair(&finding.kind) || finding.is(FindingKind::JournalUnchecked))
 }
 
 fn integer(reply: &str) -> Result<i64, String> {

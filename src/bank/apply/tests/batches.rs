@@ -1,7 +1,7 @@
 //! The fast path for blocks of unused sequence numbers gives the same results as the general path.
 
 use super::*;
-use crate::bank::participant::Tally;
+use crate::bank::participant::SlotTally;
 use crate::base::config::Rules;
 use crate::base::config::rules::LEVEL_OF_0_3;
 
@@ -12,10 +12,10 @@ fn outcome_of(
     shards: &[ShardId],
     transfers: &[Transfer],
 ) -> impl PartialEq + std::fmt::Debug + use<> {
-    let range = Range { session, first: 3, count: transfers.len() as u32 };
+    let range = TxnRange { session, first: 3, count: transfers.len() as u32 };
     let statuses = log.put(|out| command::put_narrow(out, range, shards, transfers));
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
-    let Effects { tally: Tally { prepared, aborted, .. }, commits, .. } = log.effects.clone();
+    let SlotEffects { tally: SlotTally { prepared, aborted, .. }, commits, .. } = log.effects.clone();
     let committed: Vec<_> = log.committed.iter().map(|one| (one.id, one.transfer)).collect();
     let again = log.put(|out| command::put_narrow(out, range, shards, transfers));
     (statuses, again, prepared, aborted, commits, committed, [1, 2, 3, 4].map(|account| log.balance(account)))
@@ -46,7 +46,7 @@ proptest! {
 #[test]
 fn a_batch_that_reaches_beyond_the_window_is_executed_only_inside() {
     let (mut log, session) = Log::new();
-    let range = Range { session, first: SESSION_WINDOW, count: 2 };
+    let range = TxnRange { session, first: SESSION_WINDOW, count: 2 };
     let statuses = log.put(|out| command::put_transfers(out, range, &[t(1, 2, 1); 2]));
-    assert_eq!((statuses, log.balance(1)), (vec![Status::Committed, Status::Busy], 9));
+    assert_eq!((statuses, log.balance(1)), (vec![TxnStatus::Committed, TxnStatus::Busy], 9));
 }

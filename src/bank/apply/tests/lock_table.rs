@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use std::collections::BTreeMap;
 
-use crate::bank::numbered::lock::{GeneralRecord, Leg, NumberedLock, PlainRecord};
+use crate::bank::numbered::lock::{GeneralRecord, NumberedLeg, NumberedLock, PlainRecord};
 use crate::bank::{Lock, LockTable};
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId};
 
@@ -12,7 +12,7 @@ use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId};
 fn lock(amount: i64) -> Lock {
     let transfer = Transfer { from: AccountId(1), to: AccountId(9), amount };
     let participants = [1, 2].map(ShardId);
-    let leg = Leg { index: 0, change: -amount };
+    let leg = NumberedLeg { index: 0, change: -amount };
     if amount % 3 != 0 {
         return NumberedLock::Plain(
             PlainRecord { transfer, participants, has_client_id: amount % 2 == 0 },
@@ -20,14 +20,18 @@ fn lock(amount: i64) -> Lock {
         )
         .into();
     }
-    let record =
-        GeneralRecord { transfers: vec![transfer], participants: participants.into(), name: None, key: None };
+    let record = GeneralRecord {
+        transfers: vec![transfer],
+        participants: participants.into(),
+        fingerprint: None,
+        key: None,
+    };
     NumberedLock::General(record.into(), [leg].into()).into()
 }
 
 /// Clients never reach this sequence number, but a snapshot from another server may claim it.
 #[test]
-fn the_last_sequence_has_none_behind_it() {
+fn the_last_sequence_has_none_after_it() {
     let id = TxnId { session: Session::new(ShardId(1), 1), seq: u64::MAX };
     let mut locks = LockTable::default();
     locks.insert(id, lock(1));

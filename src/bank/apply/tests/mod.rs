@@ -15,11 +15,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::bank::Committed;
-use crate::bank::apply::parts::{AnyTable, Part};
-use crate::bank::numbered::accounts::Account;
+use crate::bank::apply::parts::{AnyTable, ImagePart};
+use crate::bank::numbered::accounts::PackedAccount;
 use crate::bank::participant::session::{Register, register_stem};
 use crate::bank::tables::digest::{
-    BALANCE, CLOSED, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, Shares, share_of,
+    BALANCE, CLOSED, DigestSum, EXPIRED, FLOOR, ISSUED, MARK, MORE_SESSIONS, RULES, contribution_of,
 };
 use crate::base::config::limits::SESSION_WINDOW;
 use crate::base::config::{Limits, Locks, Rules};
@@ -40,10 +40,10 @@ fn t(from: u64, to: u64, amount: i64) -> Transfer {
 impl Bank {
     /// Computes the digest from scratch, from the parts that an image would have.
     fn compute_digest(&self) -> u64 {
-        let parts = self.first_parts().chain(self.last_parts()).map(|part| part.share());
-        let mut shares: Shares = parts.chain([digest_of_balances(self)]).collect();
+        let parts = self.first_parts().chain(self.last_parts()).map(|part| part.contribution());
+        let mut shares: DigestSum = parts.chain([digest_of_balances(self)]).collect();
         for mut table in self.tables().map(AnyTable::snapshot) {
-            while table.pop_parts(1 << 20, &mut |part| shares.add(part.share())).is_some() {}
+            while table.pop_parts(1 << 20, &mut |part| shares.add(part.contribution())).is_some() {}
         }
         shares.sum()
     }
@@ -51,19 +51,19 @@ impl Bank {
 
 struct Log {
     bank: Bank,
-    effects: Effects,
+    effects: SlotEffects,
     committed: Vec<Committed>,
 }
 
 impl Log {
     fn new() -> (Log, Session) {
-        let mut log = Log { bank: bank(), effects: Effects::default(), committed: Vec::new() };
+        let mut log = Log { bank: bank(), effects: SlotEffects::default(), committed: Vec::new() };
         log.put(command::put_open);
         let BlockResult::Opened(session) = log.effects.results[0] else { panic!("an open opens") };
         (log, session)
     }
 
-    fn put(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> Vec<Status> {
+    fn put(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> Vec<TxnStatus> {
         let mut bytes = Vec::new();
         encode(&mut bytes);
         assert_eq!(command::check(&bytes).map(|size| size.blocks), Ok(1));
@@ -74,31 +74,31 @@ impl Log {
         self.effects.results[0].unpack().unwrap_or_default()
     }
 
-    fn transfer(&mut self, session: Session, seq: u64, transfer: Transfer) -> Status {
+    fn transfer(&mut self, session: Session, seq: u64, transfer: Transfer) -> TxnStatus {
         self.put(|out| command::put_transfers(out, one(session, seq), &[transfer]))[0]
     }
 
-    fn prepare(&mut self, session: Session, seq: u64, transfer: Transfer) -> Status {
+    fn prepare(&mut self, session: Session, seq: u64, transfer: Transfer) -> TxnStatus {
         self.put(|out| command::put_prepare(out, one(session, seq), BOTH, &[transfer]))[0]
     }
 
-    fn outcome(&mut self, session: Session, seq: u64, commit: bool) -> Status {
+    fn outcome(&mut self, session: Session, seq: u64, commit: bool) -> TxnStatus {
         self.put(|out| command::put_outcome(out, one(session, seq), &[u8::from(commit)]))[0]
     }
 
-    fn fence(&mut self, session: Session, seq: u64) -> Status {
+    fn fence(&mut self, session: Session, seq: u64) -> TxnStatus {
         self.put(|out| command::put_fence(out, one(session, seq)))[0]
     }
 
-    fn mark(&mut self, session: Session, mark: u64) -> Status {
+    fn mark(&mut self, session: Session, mark: u64) -> TxnStatus {
         self.put(|out| command::put_mark(out, session, mark))[0]
     }
 
-    fn close(&mut self, session: Session) -> Status {
+    fn close(&mut self, session: Session) -> TxnStatus {
         self.put(|out| command::put_close(out, session, 0))[0]
     }
 
-    fn expire(&mut self, session: Session, live: &[Session]) -> Status {
+    fn expire(&mut self, session: Session, live: &[Session]) -> TxnStatus {
         self.put(|out| command::put_expire(out, session, live))[0]
     }
 
@@ -107,8 +107,8 @@ impl Log {
     }
 }
 
-fn one(session: Session, seq: u64) -> Range {
-    Range { session, first: seq, count: 1 }
+fn one(session: Session, seq: u64) -> TxnRange {
+    TxnRange { session, first: seq, count: 1 }
 }
 
 #[test]
@@ -121,22 +121,22 @@ fn reasons_follow_their_precedence() {
         (t(1, 2, 11), Reason::InsufficientBalance),
     ];
     for (seq, (transfer, reason)) in (1..).zip(outcomes) {
-        assert_eq!(log.transfer(s, seq, transfer), Status::Aborted(reason));
+        assert_eq!(log.transfer(s, seq, transfer), TxnStatus::Aborted(reason));
     }
-    assert_eq!(log.prepare(s, 5, t(1, 5, 3)), Status::Yes);
+    assert_eq!(log.prepare(s, 5, t(1, 5, 3)), TxnStatus::Yes);
     // The account is locked and has too little money. Lock contention has precedence.
-    assert_eq!(log.transfer(s, 6, t(1, 2, 11)), Status::Aborted(Reason::LockContention));
-    assert_eq!(log.prepare(s, 7, t(6, 1, 3)), Status::Aborted(Reason::LockContention));
+    assert_eq!(log.transfer(s, 6, t(1, 2, 11)), TxnStatus::Aborted(Reason::LockContention));
+    assert_eq!(log.prepare(s, 7, t(6, 1, 3)), TxnStatus::Aborted(Reason::LockContention));
 }
 
 #[test]
 fn a_duplicate_is_answered_from_its_record() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.transfer(s, 1, t(1, 2, 4)), Status::Committed);
-    assert_eq!(log.transfer(s, 1, t(1, 2, 4)), Status::Committed);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 4)), TxnStatus::Committed);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 4)), TxnStatus::Committed);
     assert_eq!(log.balance(1), 6);
-    assert_eq!(log.mark(s, 2), Status::Done);
-    assert_eq!(log.transfer(s, 1, t(1, 2, 4)), Status::Finished);
+    assert_eq!(log.mark(s, 2), TxnStatus::Done);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 4)), TxnStatus::Finished);
     assert_eq!(log.balance(1), 6);
 }
 
@@ -145,69 +145,69 @@ fn a_duplicate_is_answered_from_its_record() {
 #[test]
 fn an_undecided_yes_answers_only_for_its_own_transfer() {
     let (mut log, session) = Log::new();
-    assert_eq!(log.prepare(session, 1, t(1, 5, 3)), Status::Yes);
-    assert_eq!(log.prepare(session, 1, t(1, 5, 3)), Status::Yes);
-    assert_eq!(log.prepare(session, 1, t(1, 5, 4)), Status::Aborted(Reason::IdReused));
-    assert_eq!(log.outcome(session, 1, true), Status::Done);
+    assert_eq!(log.prepare(session, 1, t(1, 5, 3)), TxnStatus::Yes);
+    assert_eq!(log.prepare(session, 1, t(1, 5, 3)), TxnStatus::Yes);
+    assert_eq!(log.prepare(session, 1, t(1, 5, 4)), TxnStatus::Aborted(Reason::IdReused));
+    assert_eq!(log.outcome(session, 1, true), TxnStatus::Done);
     assert_eq!(log.balance(1), 7);
 }
 
 #[test]
 fn a_fence_beats_a_late_prepare_and_a_late_transfer() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.fence(s, 1), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.prepare(s, 1, t(1, 5, 3)), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.fence(s, 2), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.transfer(s, 2, t(1, 2, 3)), Status::Aborted(Reason::NoQuorum));
+    assert_eq!(log.fence(s, 1), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.prepare(s, 1, t(1, 5, 3)), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.fence(s, 2), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.transfer(s, 2, t(1, 2, 3)), TxnStatus::Aborted(Reason::NoQuorum));
     assert!(!log.bank.is_locked(AccountId(1)));
 }
 
 #[test]
 fn locks_keep_the_balance_until_the_outcome() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.prepare(s, 1, t(1, 5, 3)), Status::Yes);
-    assert_eq!(log.fence(s, 1), Status::Yes);
+    assert_eq!(log.prepare(s, 1, t(1, 5, 3)), TxnStatus::Yes);
+    assert_eq!(log.fence(s, 1), TxnStatus::Yes);
     assert_eq!((log.balance(1), log.bank.locks().len()), (10, 1));
-    assert_eq!(log.outcome(s, 1, true), Status::Done);
-    assert_eq!(log.outcome(s, 1, true), Status::Done);
-    assert_eq!(log.outcome(s, 1, false), Status::Invalid);
+    assert_eq!(log.outcome(s, 1, true), TxnStatus::Done);
+    assert_eq!(log.outcome(s, 1, true), TxnStatus::Done);
+    assert_eq!(log.outcome(s, 1, false), TxnStatus::Invalid);
     assert_eq!((log.balance(1), log.bank.locks().len()), (7, 0));
-    assert_eq!(log.prepare(s, 2, t(5, 1, 3)), Status::Yes);
-    assert_eq!(log.outcome(s, 2, false), Status::Done);
+    assert_eq!(log.prepare(s, 2, t(5, 1, 3)), TxnStatus::Yes);
+    assert_eq!(log.outcome(s, 2, false), TxnStatus::Done);
     assert_eq!(log.balance(1), 7);
     // A commit without this shard's vote is refused and leaves no trace.
-    assert_eq!(log.outcome(s, 3, true), Status::Invalid);
-    assert_eq!(log.prepare(s, 3, t(1, 5, 1)), Status::Yes);
+    assert_eq!(log.outcome(s, 3, true), TxnStatus::Invalid);
+    assert_eq!(log.prepare(s, 3, t(1, 5, 1)), TxnStatus::Yes);
 }
 
 #[test]
 fn the_mark_never_passes_an_undecided_yes() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), Status::Committed);
-    assert_eq!(log.prepare(s, 2, t(1, 5, 3)), Status::Yes);
-    assert_eq!(log.mark(s, 10), Status::Done);
-    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), Status::Finished);
-    assert_eq!(log.fence(s, 2), Status::Yes);
-    assert_eq!(log.outcome(s, 2, true), Status::Done);
-    assert_eq!(log.mark(s, 10), Status::Done);
-    assert_eq!(log.fence(s, 2), Status::Finished);
-    assert_eq!(log.transfer(s, 10, t(3, 4, 1)), Status::Committed);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), TxnStatus::Committed);
+    assert_eq!(log.prepare(s, 2, t(1, 5, 3)), TxnStatus::Yes);
+    assert_eq!(log.mark(s, 10), TxnStatus::Done);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), TxnStatus::Finished);
+    assert_eq!(log.fence(s, 2), TxnStatus::Yes);
+    assert_eq!(log.outcome(s, 2, true), TxnStatus::Done);
+    assert_eq!(log.mark(s, 10), TxnStatus::Done);
+    assert_eq!(log.fence(s, 2), TxnStatus::Finished);
+    assert_eq!(log.transfer(s, 10, t(3, 4, 1)), TxnStatus::Committed);
 }
 
 #[test]
 fn beyond_the_window_only_fences_and_outcomes_leave_a_record() {
     let (mut log, s) = Log::new();
     let far = SESSION_WINDOW + 1;
-    assert_eq!(log.transfer(s, far, t(1, 2, 1)), Status::Busy);
-    assert_eq!(log.prepare(s, far, t(1, 5, 1)), Status::Busy);
-    assert_eq!(log.fence(s, far), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.outcome(s, far + 1, false), Status::Done);
-    assert_eq!(log.mark(s, 5), Status::Done);
+    assert_eq!(log.transfer(s, far, t(1, 2, 1)), TxnStatus::Busy);
+    assert_eq!(log.prepare(s, far, t(1, 5, 1)), TxnStatus::Busy);
+    assert_eq!(log.fence(s, far), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.outcome(s, far + 1, false), TxnStatus::Done);
+    assert_eq!(log.mark(s, 5), TxnStatus::Done);
     // The registers are inside the window now and keep their values.
-    assert_eq!(log.transfer(s, far, t(1, 2, 1)), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.prepare(s, far + 1, t(1, 5, 1)), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.mark(s, 3 * far), Status::Done);
-    assert_eq!(log.fence(s, far), Status::Finished);
+    assert_eq!(log.transfer(s, far, t(1, 2, 1)), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.prepare(s, far + 1, t(1, 5, 1)), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.mark(s, 3 * far), TxnStatus::Done);
+    assert_eq!(log.fence(s, far), TxnStatus::Finished);
 }
 
 /// The memory that one client can take on every server is limited. Existing registers still answer,
@@ -220,18 +220,18 @@ fn registers_beside_the_window_are_no_more_than_it_has() {
     let mut seq = first;
     while left > 0 {
         let count = left.min(command::MAX_COUNT as u32);
-        let fenced = log.put(|out| command::put_fence(out, Range { session, first: seq, count }));
-        assert!(fenced.iter().all(|s| *s == Status::Aborted(Reason::NoQuorum)), "{fenced:?}");
+        let fenced = log.put(|out| command::put_fence(out, TxnRange { session, first: seq, count }));
+        assert!(fenced.iter().all(|s| *s == TxnStatus::Aborted(Reason::NoQuorum)), "{fenced:?}");
         seq += u64::from(count);
         left -= count;
     }
-    assert_eq!(log.fence(session, seq), Status::Busy);
-    assert_eq!(log.outcome(session, seq, false), Status::Busy);
-    assert_eq!(log.fence(session, seq - 1), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.fence(session, 1), Status::Aborted(Reason::NoQuorum), "in the window there is room");
+    assert_eq!(log.fence(session, seq), TxnStatus::Busy);
+    assert_eq!(log.outcome(session, seq, false), TxnStatus::Busy);
+    assert_eq!(log.fence(session, seq - 1), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.fence(session, 1), TxnStatus::Aborted(Reason::NoQuorum), "in the window there is room");
     log.mark(session, 2);
-    assert_eq!(log.fence(session, seq), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.fence(session, seq + 1), Status::Busy);
+    assert_eq!(log.fence(session, seq), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.fence(session, seq + 1), TxnStatus::Busy);
 }
 
 /// A fence of four billion transactions fits in 32 bytes. Without a limit, applying it would stop
@@ -243,7 +243,7 @@ fn a_block_names_no_more_sequences_than_a_slot_has_room_for() {
         [(command::MAX_COUNT as u32, true), (command::MAX_COUNT as u32 + 1, false), (u32::MAX, false)]
     {
         let mut bytes = Vec::new();
-        command::put_fence(&mut bytes, Range { session, first: 1, count });
+        command::put_fence(&mut bytes, TxnRange { session, first: 1, count });
         assert_eq!(command::check(&bytes).is_ok(), fits, "{count}");
     }
 }
@@ -252,10 +252,10 @@ fn a_block_names_no_more_sequences_than_a_slot_has_room_for() {
 fn sessions_of_this_shard_open_through_the_log_alone() {
     let (mut log, s) = Log::new();
     let unissued = Session::new(D1, s.number() + 1);
-    assert_eq!(log.transfer(unissued, 1, t(1, 2, 1)), Status::Expired);
-    assert_eq!(log.fence(unissued, 1), Status::Expired);
+    assert_eq!(log.transfer(unissued, 1, t(1, 2, 1)), TxnStatus::Expired);
+    assert_eq!(log.fence(unissued, 1), TxnStatus::Expired);
     let foreign = Session::new(ShardId(2), 7);
-    assert_eq!(log.fence(foreign, 1), Status::Aborted(Reason::NoQuorum));
+    assert_eq!(log.fence(foreign, 1), TxnStatus::Aborted(Reason::NoQuorum));
 }
 
 /// A session that the other shard issued.
@@ -268,37 +268,37 @@ fn foreign(number: u64) -> Session {
 #[test]
 fn nothing_begins_in_a_closed_session() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), Status::Committed);
-    assert_eq!(log.prepare(s, 2, t(3, 5, 1)), Status::Yes);
-    assert_eq!(log.close(s), Status::Yes, "something is in doubt");
-    assert_eq!(log.transfer(s, 3, t(1, 2, 1)), Status::Closed);
-    assert_eq!(log.prepare(s, 4, t(1, 5, 1)), Status::Closed);
-    assert_eq!(log.prepare(s, SESSION_WINDOW + 9, t(1, 5, 1)), Status::Closed, "not busy: it is over");
-    assert_eq!((log.fence(s, 5), log.outcome(s, 6, false)), (Status::Closed, Status::Done));
-    assert_eq!(log.outcome(s, 7, true), Status::Invalid);
-    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), Status::Committed, "from its record");
-    assert_eq!((log.fence(s, 2), log.outcome(s, 2, true)), (Status::Yes, Status::Done));
-    assert_eq!(log.close(s), Status::Done);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), TxnStatus::Committed);
+    assert_eq!(log.prepare(s, 2, t(3, 5, 1)), TxnStatus::Yes);
+    assert_eq!(log.close(s), TxnStatus::Yes, "something is in doubt");
+    assert_eq!(log.transfer(s, 3, t(1, 2, 1)), TxnStatus::Closed);
+    assert_eq!(log.prepare(s, 4, t(1, 5, 1)), TxnStatus::Closed);
+    assert_eq!(log.prepare(s, SESSION_WINDOW + 9, t(1, 5, 1)), TxnStatus::Closed, "not busy: it is over");
+    assert_eq!((log.fence(s, 5), log.outcome(s, 6, false)), (TxnStatus::Closed, TxnStatus::Done));
+    assert_eq!(log.outcome(s, 7, true), TxnStatus::Invalid);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), TxnStatus::Committed, "from its record");
+    assert_eq!((log.fence(s, 2), log.outcome(s, 2, true)), (TxnStatus::Yes, TxnStatus::Done));
+    assert_eq!(log.close(s), TxnStatus::Done);
     assert_eq!((log.balance(1), log.balance(3)), (9, 9));
 }
 
 #[test]
 fn a_session_expires_only_when_it_is_closed_and_nothing_is_in_doubt() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.prepare(s, 1, t(1, 5, 3)), Status::Yes);
-    assert_eq!(log.expire(s, &[]), Status::Invalid, "it is open");
-    assert_eq!(log.close(s), Status::Yes);
-    assert_eq!(log.expire(s, &[]), Status::Yes, "the register is all that tells whether to commit");
-    assert_eq!(log.fence(s, 1), Status::Yes);
-    assert_eq!(log.outcome(s, 1, true), Status::Done);
-    assert_eq!((log.expire(s, &[]), log.expire(s, &[])), (Status::Done, Status::Done));
+    assert_eq!(log.prepare(s, 1, t(1, 5, 3)), TxnStatus::Yes);
+    assert_eq!(log.expire(s, &[]), TxnStatus::Invalid, "it is open");
+    assert_eq!(log.close(s), TxnStatus::Yes);
+    assert_eq!(log.expire(s, &[]), TxnStatus::Yes, "the register is all that tells whether to commit");
+    assert_eq!(log.fence(s, 1), TxnStatus::Yes);
+    assert_eq!(log.outcome(s, 1, true), TxnStatus::Done);
+    assert_eq!((log.expire(s, &[]), log.expire(s, &[])), (TxnStatus::Done, TxnStatus::Done));
     assert_eq!(log.bank.sessions().count(), 0);
     assert_eq!(
         (log.close(s), log.mark(s, 5), log.fence(s, 1)),
-        (Status::Expired, Status::Expired, Status::Expired)
+        (TxnStatus::Expired, TxnStatus::Expired, TxnStatus::Expired)
     );
-    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), Status::Expired);
-    assert_eq!(log.outcome(s, 1, true), Status::Expired);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 1)), TxnStatus::Expired);
+    assert_eq!(log.outcome(s, 1, true), TxnStatus::Expired);
     assert_eq!(log.balance(1), 7);
     let BlockResult::Opened(next) = ({
         log.put(command::put_open);
@@ -313,65 +313,75 @@ fn a_session_expires_only_when_it_is_closed_and_nothing_is_in_doubt() {
 #[test]
 fn an_open_beyond_the_bound_is_busy_until_another_session_expires() {
     let bank = bank().with_limits(&Limits { sessions: 2, ..Limits::default() });
-    let mut log = Log { bank, effects: Effects::default(), committed: Vec::new() };
+    let mut log = Log { bank, effects: SlotEffects::default(), committed: Vec::new() };
     let open = |log: &mut Log| {
         log.put(command::put_open);
         match &log.effects.results[0] {
             BlockResult::Opened(session) => Some(*session),
             busy => {
-                assert_eq!(busy.unpack(), Some(vec![Status::Busy]));
-                assert!(log.effects.crowded);
+                assert_eq!(busy.unpack(), Some(vec![TxnStatus::Busy]));
+                assert!(log.effects.is_session_table_full);
                 None
             }
         }
     };
     let first = open(&mut log).expect("there is room");
-    assert_eq!(log.effects.used, [first]);
+    assert_eq!(log.effects.used_sessions, [first]);
     assert!(open(&mut log).is_some());
     assert_eq!((open(&mut log), open(&mut log)), (None, None));
-    assert_eq!((log.close(first), log.expire(first, &[])), (Status::Done, Status::Done));
+    assert_eq!((log.close(first), log.expire(first, &[])), (TxnStatus::Done, TxnStatus::Done));
     assert!(open(&mut log).is_some_and(|session| session.number() == 3));
     // There is no capacity for session numbers that the other shard never issued.
-    assert_eq!(log.fence(foreign(7), 1), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.fence(foreign(8), 1), Status::Aborted(Reason::NoQuorum));
-    assert_eq!((log.fence(foreign(9), 1), log.outcome(foreign(9), 1, true)), (Status::Busy, Status::Busy));
+    assert_eq!(log.fence(foreign(7), 1), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.fence(foreign(8), 1), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(
+        (log.fence(foreign(9), 1), log.outcome(foreign(9), 1, true)),
+        (TxnStatus::Busy, TxnStatus::Busy)
+    );
 }
 
 fn digest_of_balances(bank: &Bank) -> u64 {
     let first = *bank.topology.placement().first_accounts(bank.shard).start();
-    let balances = (first..).zip(bank.accounts.numbered.balances.accounts().iter().map(Account::available));
-    balances.map(|(account, balance)| share(BALANCE, account, balance)).fold(0, u64::wrapping_add)
+    let balances =
+        (first..).zip(bank.accounts.numbered.balances.accounts().iter().map(PackedAccount::available));
+    balances.map(|(account, balance)| contribution(BALANCE, account, balance)).fold(0, u64::wrapping_add)
 }
 
 /// The digest computed from scratch, for comparison with the incremental one.
 fn digest_anew(bank: &Bank) -> u64 {
-    let mut shares =
-        vec![share(ISSUED, 0, bank.participant.sessions.next_number()), share(TRAIL, 0, bank.trail)];
+    let mut shares = vec![
+        contribution(ISSUED, 0, bank.participant.sessions.next_number()),
+        contribution(HISTORY_HASH, 0, bank.history_hash),
+    ];
     shares.push(digest_of_balances(bank));
     for (id, lock) in bank.participant.locks.iter() {
-        shares.push(Part::from((id, lock.clone())).share());
+        shares.push(ImagePart::from((id, lock.clone())).contribution());
     }
     if bank.participant.rules.level > 0 {
-        shares.push(share(RULES, bank.participant.rules.level.into(), bank.participant.rules.locks as u64));
+        shares.push(contribution(
+            RULES,
+            bank.participant.rules.level.into(),
+            bank.participant.rules.locks as u64,
+        ));
     }
     for issuer in BOTH.into_iter().filter(|issuer| bank.participant.sessions.floor(*issuer) > 0) {
-        shares.push(share(FLOOR, u64::from(issuer.0), bank.participant.sessions.floor(issuer)));
+        shares.push(contribution(FLOOR, u64::from(issuer.0), bank.participant.sessions.floor(issuer)));
     }
     for (first, last) in bank.participant.sessions.expired().iter() {
-        shares.push(share(EXPIRED, first.0, last.0));
+        shares.push(contribution(EXPIRED, first.0, last.0));
     }
     if bank.participant.sessions.issues_more() {
-        shares.push(share(MORE_SESSIONS, 0, 0));
+        shares.push(contribution(MORE_SESSIONS, 0, 0));
     }
     for (session, state) in bank.participant.sessions.table().iter() {
-        shares.push(share(MARK, session.0, state.mark()));
+        shares.push(contribution(MARK, session.0, state.mark()));
         if state.is_closed() {
-            shares.push(share(CLOSED, session.0, 0));
+            shares.push(contribution(CLOSED, session.0, 0));
         }
         for seq in state.mark()..state.mark() + 64 {
             let register = state.get(seq);
             if register != Register::Empty {
-                shares.push(share_of(register_stem(session, register), seq));
+                shares.push(contribution_of(register_stem(session, register), seq));
             }
         }
     }
@@ -383,13 +393,13 @@ fn digest_anew(bank: &Bank) -> u64 {
 /// more. The second is the sum of the contributions of a small bank, computed by other means.
 #[test]
 fn the_digest_is_the_same_in_every_build() {
-    assert_eq!(share(1, 0, 0), 0x33fe_8bd4_f9c5_7863);
+    assert_eq!(contribution(1, 0, 0), 0x33fe_8bd4_f9c5_7863);
     let (mut log, s) = Log::new();
-    assert_eq!(log.prepare(s, SESSION_WINDOW, t(1, 5, 3)), Status::Yes);
-    assert_eq!(log.transfer(s, 3, t(3, 2, 3)), Status::Committed);
+    assert_eq!(log.prepare(s, SESSION_WINDOW, t(1, 5, 3)), TxnStatus::Yes);
+    assert_eq!(log.transfer(s, 3, t(3, 2, 3)), TxnStatus::Committed);
     assert_eq!(log.bank.digest(), 0x63cb_5b3b_38c1_ada1);
-    assert_eq!(log.outcome(s, SESSION_WINDOW, true), Status::Done);
-    assert_eq!(log.mark(s, SESSION_WINDOW + 1), Status::Done);
+    assert_eq!(log.outcome(s, SESSION_WINDOW, true), TxnStatus::Done);
+    assert_eq!(log.mark(s, SESSION_WINDOW + 1), TxnStatus::Done);
     // The lock and the registers are gone.
     assert_eq!(log.bank.digest(), digest_anew(&log.bank));
 }
@@ -400,8 +410,8 @@ fn the_digest_is_the_same_in_every_build() {
 fn states_that_have_become_equal_again_have_other_digests() {
     let after = |amount, first: u64, second: u64| {
         let (mut log, s) = Log::new();
-        assert_eq!(log.prepare(s, 1, t(1, 5, amount)), Status::Yes);
-        assert_eq!(log.outcome(s, 1, false), Status::Done);
+        assert_eq!(log.prepare(s, 1, t(1, 5, amount)), TxnStatus::Yes);
+        assert_eq!(log.outcome(s, 1, false), TxnStatus::Done);
         log.transfer(s, first, t(2, 3, 4));
         log.transfer(s, second, t(3, 2, 4));
         log.mark(s, 4);
@@ -412,7 +422,7 @@ fn states_that_have_become_equal_again_have_other_digests() {
     let turned = after(1, 3, 2);
     for other in [locked_more, turned] {
         assert_ne!(one.digest(), other.digest());
-        assert_eq!(one, Bank { trail: one.trail, ..other });
+        assert_eq!(one, Bank { history_hash: one.history_hash, ..other });
     }
     assert_eq!(one, after(1, 2, 3));
 }
@@ -420,15 +430,15 @@ fn states_that_have_become_equal_again_have_other_digests() {
 #[test]
 fn exactly_what_is_there_can_be_spent() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.transfer(s, 1, t(1, 2, 10)), Status::Committed);
-    assert_eq!(log.transfer(s, 2, t(1, 2, 1)), Status::Aborted(Reason::InsufficientBalance));
-    assert_eq!(log.prepare(s, 3, t(3, 5, 11)), Status::Aborted(Reason::InsufficientBalance));
-    assert_eq!(log.prepare(s, 4, t(3, 5, 10)), Status::Yes);
-    assert_eq!(log.outcome(s, 4, true), Status::Done);
+    assert_eq!(log.transfer(s, 1, t(1, 2, 10)), TxnStatus::Committed);
+    assert_eq!(log.transfer(s, 2, t(1, 2, 1)), TxnStatus::Aborted(Reason::InsufficientBalance));
+    assert_eq!(log.prepare(s, 3, t(3, 5, 11)), TxnStatus::Aborted(Reason::InsufficientBalance));
+    assert_eq!(log.prepare(s, 4, t(3, 5, 10)), TxnStatus::Yes);
+    assert_eq!(log.outcome(s, 4, true), TxnStatus::Done);
     assert_eq!((log.balance(1), log.balance(2), log.balance(3)), (0, 20, 0));
     // Only the other shard can check the balance of its account.
-    assert_eq!(log.prepare(s, 5, t(5, 3, 10_000)), Status::Yes);
-    assert_eq!(log.outcome(s, 5, true), Status::Done);
+    assert_eq!(log.prepare(s, 5, t(5, 3, 10_000)), TxnStatus::Yes);
+    assert_eq!(log.outcome(s, 5, true), TxnStatus::Done);
     assert_eq!(log.balance(3), 10_000);
 }
 
@@ -439,7 +449,7 @@ fn accounts_of_other_shards_are_unknown_here() {
         assert_eq!(log.bank.balance(AccountId(account)), None);
     }
     for (seq, transfer) in (1..).zip([t(1, 5, 1), t(5, 1, 1), t(5, 6, 1)]) {
-        assert_eq!(log.transfer(s, seq, transfer), Status::Aborted(Reason::UnknownAccount));
+        assert_eq!(log.transfer(s, seq, transfer), TxnStatus::Aborted(Reason::UnknownAccount));
     }
     assert_eq!(log.bank.total(), 40);
 }
@@ -450,27 +460,27 @@ fn accounts_of_other_shards_are_unknown_here() {
 fn a_prepare_names_both_shards_of_its_transfer() {
     let topology = Topology { clusters: 3, servers_per_cluster: 1, accounts: 6, initial_balance: 10 };
     let mut log =
-        Log { bank: Bank::new(topology, ShardId(2)), effects: Effects::default(), committed: Vec::new() };
+        Log { bank: Bank::new(topology, ShardId(2)), effects: SlotEffects::default(), committed: Vec::new() };
     let s = Session::new(D1, 1);
     let mut seq = 0;
     let mut prepare = |shards: [u16; 2], transfer| {
         seq += 1;
         log.put(|out| command::put_prepare(out, one(s, seq), shards.map(ShardId), &[transfer]))[0]
     };
-    let refused = Status::Aborted(Reason::UnknownAccount);
+    let refused = TxnStatus::Aborted(Reason::UnknownAccount);
     assert_eq!(prepare([1, 2], t(3, 4, 1)), refused, "both accounts lie here");
     assert_eq!(prepare([1, 2], t(3, 5, 1)), refused, "the receiver's shard is not listed");
     assert_eq!(prepare([1, 2], t(5, 3, 1)), refused, "the sender's shard is not listed");
     assert_eq!(prepare([1, 3], t(1, 5, 1)), refused, "no account lies here");
-    assert_eq!(prepare([1, 2], t(3, 1, 1)), Status::Yes);
-    assert_eq!(prepare([2, 3], t(5, 4, 1)), Status::Yes);
+    assert_eq!(prepare([1, 2], t(3, 1, 1)), TxnStatus::Yes);
+    assert_eq!(prepare([2, 3], t(5, 4, 1)), TxnStatus::Yes);
 }
 
 #[test]
 fn effects_say_what_this_slot_brought_and_nothing_else() {
     let (mut log, s) = Log::new();
     let id = |seq| TxnId { session: s, seq };
-    let one = |seq| Range::one(id(seq));
+    let one = |seq| TxnRange::one(id(seq));
     log.transfer(s, 1, t(1, 2, 4));
     assert_eq!(log.committed, [Committed { slot: Slot(2), id: id(1), transfer: t(1, 2, 4) }]);
     log.transfer(s, 2, t(1, 2, 99));
@@ -479,10 +489,10 @@ fn effects_say_what_this_slot_brought_and_nothing_else() {
     assert_eq!((&log.committed[..], &log.effects.tally.prepared[..]), (&[][..], &[one(3)][..]));
     log.outcome(s, 3, true);
     assert_eq!(log.committed, [Committed { slot: Slot(5), id: id(3), transfer: t(1, 5, 1) }]);
-    assert_eq!((&log.effects.tally.prepared[..], &log.effects.tally.settled[..]), (&[][..], &[one(3)][..]));
+    assert_eq!((&log.effects.tally.prepared[..], &log.effects.tally.resolved[..]), (&[][..], &[one(3)][..]));
     log.prepare(s, 4, t(1, 5, 1));
     log.outcome(s, 4, false);
-    assert_eq!((&log.committed[..], &log.effects.tally.settled[..]), (&[][..], &[one(4)][..]));
+    assert_eq!((&log.committed[..], &log.effects.tally.resolved[..]), (&[][..], &[one(4)][..]));
 }
 
 #[test]
@@ -533,7 +543,7 @@ proptest! {
                     let here = |account, amount| if log.bank.accounts.numbered.balances.index(account).is_some() { amount } else { 0 };
                     let transfers = log.bank.locks().get(&id).map_or(&[][..], |lock| lock.transfers());
                     let delta: i64 = transfers.iter().map(|t| here(t.to, t.amount) - here(t.from, t.amount)).sum();
-                    if log.outcome(s, seq, amount % 2 == 0) == Status::Done && amount % 2 == 0 {
+                    if log.outcome(s, seq, amount % 2 == 0) == TxnStatus::Done && amount % 2 == 0 {
                         expected += i128::from(delta);
                     }
                 }
@@ -559,7 +569,7 @@ proptest! {
     fn sessions_end_for_good(
         steps in prop::collection::vec((0u8..8, 1u64..6, 1u64..5, any::<bool>()), 1..150)
     ) {
-        let mut log = Log { bank: bank(), effects: Effects::default(), committed: Vec::new() };
+        let mut log = Log { bank: bank(), effects: SlotEffects::default(), committed: Vec::new() };
         let (mut closed, mut expired) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
         let used = (1..6).map(foreign).collect::<Vec<_>>();
         for (kind, number, seq, commit) in steps {
@@ -572,7 +582,7 @@ proptest! {
                 5 => log.mark(session, seq),
                 6 => {
                     let status = log.close(session);
-                    closed.extend((status != Status::Expired).then_some(session));
+                    closed.extend((status != TxnStatus::Expired).then_some(session));
                     status
                 }
                 _ => {
@@ -581,16 +591,16 @@ proptest! {
                     let doubt = log.bank.locks().has(session);
                     let status = log.expire(session, &live);
                     prop_assert_eq!(
-                        status == Status::Done,
+                        status == TxnStatus::Done,
                         expired.contains(&session) || closed.contains(&session) && !doubt
                     );
-                    expired.extend((status == Status::Done).then_some(session));
+                    expired.extend((status == TxnStatus::Done).then_some(session));
                     continue;
                 }
             };
-            prop_assert_eq!(status == Status::Expired, expired.contains(&session));
+            prop_assert_eq!(status == TxnStatus::Expired, expired.contains(&session));
             if kind < 6 && closed.contains(&session) {
-                prop_assert!(!(first && matches!(status, Status::Committed | Status::Yes)), "{:?}", status);
+                prop_assert!(!(first && matches!(status, TxnStatus::Committed | TxnStatus::Yes)), "{:?}", status);
             }
             prop_assert!(log.bank.sessions().count() + expired.len() <= used.len());
             prop_assert_eq!(log.bank.digest(), digest_anew(&log.bank));
@@ -599,8 +609,8 @@ proptest! {
 
     #[test]
     fn results_survive_packing(codes in prop::collection::vec(any::<u8>(), 0..70)) {
-        let statuses: Vec<Status> = codes.into_iter().filter_map(Status::from_code).collect();
-        for common in [Status::Committed, Status::Yes, Status::Done] {
+        let statuses: Vec<TxnStatus> = codes.into_iter().filter_map(TxnStatus::from_code).collect();
+        for common in [TxnStatus::Committed, TxnStatus::Yes, TxnStatus::Done] {
             prop_assert_eq!(BlockResult::pack(common, &statuses).unpack(), Some(statuses.clone()));
         }
     }

@@ -1,14 +1,14 @@
 //! Reservations of numbered accounts.
 
 use super::*;
-use crate::bank::command::{Deadline, Intent, Keyed, hash_contents};
-use crate::bank::{Incoming, KeyAnswer};
+use crate::bank::command::{AttemptKey, Deadline, Intent, hash_contents};
+use crate::bank::{IncomingImage, KeyAnswer};
 use crate::base::config::Rules;
 use crate::base::config::rules::HIGHEST_LEVEL;
 
-const DONE: Status = Status::Keyed(KeyAnswer::Done);
-const TAKEN: Status = Status::Keyed(KeyAnswer::Taken);
-const GONE: Status = Status::Keyed(KeyAnswer::Gone);
+const DONE: TxnStatus = TxnStatus::Keyed(KeyAnswer::Done);
+const TAKEN: TxnStatus = TxnStatus::Keyed(KeyAnswer::Taken);
+const GONE: TxnStatus = TxnStatus::Keyed(KeyAnswer::Gone);
 const HOLD: Intent<Deadline> = Intent::Hold(Deadline(1000));
 const BACK: Transfer = Transfer { from: AccountId(1), to: AccountId(1), amount: 0 };
 
@@ -27,15 +27,15 @@ impl Reserver {
     }
 
     /// Applies one more attempt under the only key.
-    fn attempt(&mut self, intent: Intent<Deadline>, transfer: Transfer) -> Status {
+    fn attempt(&mut self, intent: Intent<Deadline>, transfer: Transfer) -> TxnStatus {
         self.attempt_all(intent, &[transfer])
     }
 
-    fn attempt_all(&mut self, intent: Intent<Deadline>, all: &[Transfer]) -> Status {
+    fn attempt_all(&mut self, intent: Intent<Deadline>, all: &[Transfer]) -> TxnStatus {
         self.seq += 1;
         let account = all[0].from;
         let contents = hash_contents(all);
-        let key = Keyed { account, text: b"a", contents, until: self.until, intent };
+        let key = AttemptKey { account, text: b"a", contents, until: self.until, intent };
         let shards =
             if all.iter().any(|t| t.to.0 > 4) && !intent.is_local() { &BOTH[..] } else { &BOTH[..1] };
         let id = TxnId { session: self.session, seq: self.seq };
@@ -48,7 +48,7 @@ impl Reserver {
     }
 
     fn outcome(&mut self, commit: bool) {
-        assert_eq!(self.log.outcome(self.session, self.seq, commit), Status::Done);
+        assert_eq!(self.log.outcome(self.session, self.seq, commit), TxnStatus::Done);
     }
 
     fn clock(&mut self, now: u64) {
@@ -75,7 +75,7 @@ fn reserved_money_goes_to_the_receiver_or_comes_back() {
         (bank.attempt(Intent::Post, t(1, 2, 8)), bank.attempt(Intent::Post, t(1, 3, 7))),
         (TAKEN, TAKEN)
     );
-    assert_eq!(bank.attempt(Intent::Post, t(1, 2, 5)), Status::Committed);
+    assert_eq!(bank.attempt(Intent::Post, t(1, 2, 5)), TxnStatus::Committed);
     assert_eq!((bank.money(), bank.log.committed[0].transfer), ((5, 15, 0, 40), t(1, 2, 5)));
     assert_eq!((bank.attempt(Intent::Post, t(1, 2, 5)), bank.attempt(Intent::Void, BACK)), (DONE, TAKEN));
     assert_eq!(bank.attempt(HOLD, t(1, 2, 5)), TAKEN, "nothing is reserved");
@@ -83,7 +83,7 @@ fn reserved_money_goes_to_the_receiver_or_comes_back() {
 
     let mut bank = Reserver::new();
     assert_eq!((bank.attempt(Intent::Void, BACK), bank.attempt(Intent::Post, t(1, 2, 7))), (GONE, GONE));
-    assert_eq!(bank.attempt(HOLD, t(1, 2, 11)), Status::Aborted(Reason::InsufficientBalance));
+    assert_eq!(bank.attempt(HOLD, t(1, 2, 11)), TxnStatus::Aborted(Reason::InsufficientBalance));
     assert_eq!((bank.attempt(HOLD, t(1, 2, 10)), bank.attempt(Intent::Void, BACK)), (DONE, DONE));
     assert_eq!((bank.attempt(Intent::Void, BACK), bank.attempt(Intent::Post, t(1, 2, 7))), (DONE, GONE));
     assert_eq!(bank.attempt(HOLD, t(1, 2, 10)), TAKEN, "a late copy");
@@ -98,7 +98,7 @@ fn late_requests_leave_a_new_reservation_alone() {
     bank.clock(500);
     bank.until = 500;
     for (intent, transfer) in [(Intent::Void, BACK), (Intent::Post, t(1, 2, 7))] {
-        assert_eq!(bank.attempt(intent, transfer), Status::Keyed(KeyAnswer::Late));
+        assert_eq!(bank.attempt(intent, transfer), TxnStatus::Keyed(KeyAnswer::Late));
     }
     assert_eq!(bank.money(), (3, 10, 7, 40));
 }
@@ -115,7 +115,7 @@ fn late_requests_learn_nothing() {
     };
     // Servers with older rules decide as they always did.
     assert_eq!(newer(&mut bank, 2), [GONE; 2]);
-    assert_eq!(newer(&mut bank, Feature::AppliesGrowth.level()), [Status::Keyed(KeyAnswer::Late); 2]);
+    assert_eq!(newer(&mut bank, Feature::AppliesGrowth.level()), [TxnStatus::Keyed(KeyAnswer::Late); 2]);
 }
 
 #[test]
@@ -136,11 +136,11 @@ fn an_undecided_transaction_keeps_what_it_spends() {
         let mut bank = Reserver::new();
         assert_eq!(
             (bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))),
-            (DONE, Status::Yes)
+            (DONE, TxnStatus::Yes)
         );
         let post = bank.seq;
         for (intent, transfer) in [(Intent::Void, BACK), (Intent::Post, t(1, 5, 6))] {
-            assert_eq!(bank.attempt(intent, transfer), Status::Keyed(KeyAnswer::Pending));
+            assert_eq!(bank.attempt(intent, transfer), TxnStatus::Keyed(KeyAnswer::Pending));
         }
         bank.clock(5000);
         assert_eq!((bank.money(), bank.log.bank.is_locked(AccountId(1))), ((3, 10, 7, 40), true));
@@ -150,9 +150,12 @@ fn an_undecided_transaction_keeps_what_it_spends() {
     }
     // An abort before the deadline leaves the money reserved.
     let mut bank = Reserver::new();
-    assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))), (DONE, Status::Yes));
+    assert_eq!(
+        (bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 6))),
+        (DONE, TxnStatus::Yes)
+    );
     bank.outcome(false);
-    assert_eq!((bank.money(), bank.attempt(Intent::Post, t(1, 5, 7))), ((3, 10, 7, 40), Status::Yes));
+    assert_eq!((bank.money(), bank.attempt(Intent::Post, t(1, 5, 7))), ((3, 10, 7, 40), TxnStatus::Yes));
 }
 
 /// The client may know already that the money is spent. It must not be told that the money is
@@ -161,10 +164,13 @@ fn an_undecided_transaction_keeps_what_it_spends() {
 fn every_request_waits_while_a_transaction_spends_the_reservation() {
     let mut bank = Reserver::new();
     bank.log.put(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Shared }, ""));
-    assert_eq!((bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 7))), (DONE, Status::Yes));
+    assert_eq!(
+        (bank.attempt(HOLD, t(1, 5, 7)), bank.attempt(Intent::Post, t(1, 5, 7))),
+        (DONE, TxnStatus::Yes)
+    );
     for intent in [HOLD, Intent::Pay, Intent::Post] {
         for amount in [7, 8] {
-            assert_eq!(bank.attempt(intent, t(1, 5, amount)), Status::Keyed(KeyAnswer::Pending));
+            assert_eq!(bank.attempt(intent, t(1, 5, amount)), TxnStatus::Keyed(KeyAnswer::Pending));
         }
     }
 }
@@ -172,7 +178,7 @@ fn every_request_waits_while_a_transaction_spends_the_reservation() {
 #[test]
 fn a_cancelled_key_is_not_used_and_a_used_one_not_cancelled() {
     let mut bank = Reserver::new();
-    assert_eq!(bank.attempt(Intent::Cancel, BACK), Status::Invalid, "these rules do not know it");
+    assert_eq!(bank.attempt(Intent::Cancel, BACK), TxnStatus::Invalid, "these rules do not know it");
     bank.upgrade();
     assert_eq!([0; 2].map(|_| bank.attempt(Intent::Cancel, BACK)), [DONE; 2]);
     assert_eq!([Intent::Pay, HOLD, Intent::Post].map(|intent| bank.attempt(intent, t(1, 2, 1))), [GONE; 3]);
@@ -190,14 +196,15 @@ fn a_post_and_further_transfers_are_one_transaction() {
     let all = [t(1, 5, 4), t(1, 2, 5), t(5, 6, 1)];
     let mut bank = Reserver::new();
     assert_eq!(bank.attempt(HOLD, t(1, 5, 7)), DONE);
-    assert_eq!(bank.attempt_all(Intent::Post, &all), Status::Invalid, "these rules do not know it");
+    assert_eq!(bank.attempt_all(Intent::Post, &all), TxnStatus::Invalid, "these rules do not know it");
     bank.upgrade();
     let too_much = [t(1, 5, 4), t(1, 2, 7)];
-    assert_eq!(bank.attempt_all(Intent::Post, &too_much), Status::Aborted(Reason::InsufficientBalance));
+    assert_eq!(bank.attempt_all(Intent::Post, &too_much), TxnStatus::Aborted(Reason::InsufficientBalance));
     for (commit, money) in [(false, (3, 10, 7, 40)), (true, (1, 15, 0, 36))] {
-        assert_eq!(bank.attempt_all(Intent::Post, &all), Status::Yes);
+        assert_eq!(bank.attempt_all(Intent::Post, &all), TxnStatus::Yes);
         let mut image = bank.log.bank.image(1 << 20);
-        let mut incoming = Incoming::new(image.info(), &bank.log.bank.topology, D1).expect("a likely size");
+        let mut incoming =
+            IncomingImage::new(image.info(), &bank.log.bank.topology, D1).expect("a likely size");
         assert!(incoming.push(&image.next_piece()));
         assert_eq!(incoming.finish().as_ref(), Ok(&bank.log.bank));
         bank.outcome(commit);

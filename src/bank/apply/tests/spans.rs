@@ -2,20 +2,20 @@
 //! level 1, where it has capacity for more sessions.
 
 use super::*;
-use crate::bank::command::Span;
+use crate::bank::command::SessionSpan;
 use crate::base::config::Rules;
-use crate::base::config::limits::SESSION_PLACE_BYTES;
+use crate::base::config::limits::SESSION_UNIT_BYTES;
 
 const SHARED: Rules = Rules { level: 1, locks: Locks::Shared };
 
 fn empty(shard: ShardId, limits: &Limits) -> Log {
     let bank = Bank::new(bank().topology, shard).with_limits(limits);
-    Log { bank, effects: Effects::default(), committed: Vec::new() }
+    Log { bank, effects: SlotEffects::default(), committed: Vec::new() }
 }
 
 fn at_level_1(shard: ShardId, limits: &Limits) -> Log {
     let mut log = empty(shard, limits);
-    assert_eq!(log.put(|out| command::put_level(out, SHARED, "")), [Status::Done]);
+    assert_eq!(log.put(|out| command::put_level(out, SHARED, "")), [TxnStatus::Done]);
     log
 }
 
@@ -28,11 +28,11 @@ impl Log {
         }
     }
 
-    fn expire_span(&mut self, session: Session, first: u64, last: u64) -> Status {
-        self.put(|out| command::put_expire_span(out, session, Span { first, last }))[0]
+    fn expire_span(&mut self, session: Session, first: u64, last: u64) -> TxnStatus {
+        self.put(|out| command::put_expire_span(out, session, SessionSpan { first, last }))[0]
     }
 
-    fn issue_more(&mut self) -> Status {
+    fn issue_more(&mut self) -> TxnStatus {
         self.put(command::put_more_sessions)[0]
     }
 }
@@ -40,25 +40,31 @@ impl Log {
 /// Without this check, a late prepare of an expired session would lock its account forever.
 #[test]
 fn below_the_floor_nothing_unknown_comes_to_life() {
-    let mut log = Log { bank: bank(), effects: Effects::default(), committed: Vec::new() };
-    assert_eq!(log.fence(foreign(2), 1), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.expire(foreign(9), &[]), Status::Invalid, "it was never closed here");
-    assert_eq!(log.close(foreign(9)), Status::Done);
-    assert_eq!(log.expire(foreign(9), &[foreign(2), foreign(4)]), Status::Done);
+    let mut log = Log { bank: bank(), effects: SlotEffects::default(), committed: Vec::new() };
+    assert_eq!(log.fence(foreign(2), 1), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.expire(foreign(9), &[]), TxnStatus::Invalid, "it was never closed here");
+    assert_eq!(log.close(foreign(9)), TxnStatus::Done);
+    assert_eq!(log.expire(foreign(9), &[foreign(2), foreign(4)]), TxnStatus::Done);
     for number in [1, 3, 5, 8, 9] {
-        assert_eq!(log.prepare(foreign(number), 1, t(1, 5, 1)), Status::Expired, "{number}");
+        assert_eq!(log.prepare(foreign(number), 1, t(1, 5, 1)), TxnStatus::Expired, "{number}");
         assert!(log.bank.sessions().is_expired(foreign(number)));
     }
     // A known session, one that the expiry listed as live, and one that was issued later.
     for (number, account) in [(2, 1), (4, 2), (10, 3)] {
-        assert_eq!(log.prepare(foreign(number), 2, t(account, 5, 1)), Status::Yes, "{number}");
+        assert_eq!(log.prepare(foreign(number), 2, t(account, 5, 1)), TxnStatus::Yes, "{number}");
     }
     // A session that an old leader lists as live may have expired since.
-    assert_eq!((log.outcome(foreign(4), 2, false), log.close(foreign(4))), (Status::Done, Status::Done));
-    assert_eq!(log.expire(foreign(4), &[]), Status::Done);
-    assert_eq!((log.close(foreign(10)), log.outcome(foreign(10), 2, false)), (Status::Yes, Status::Done));
-    assert_eq!(log.expire(foreign(10), &[foreign(2), foreign(4)]), Status::Done);
-    assert_eq!((log.bank.sessions().count(), log.fence(foreign(4), 1)), (1, Status::Expired));
+    assert_eq!(
+        (log.outcome(foreign(4), 2, false), log.close(foreign(4))),
+        (TxnStatus::Done, TxnStatus::Done)
+    );
+    assert_eq!(log.expire(foreign(4), &[]), TxnStatus::Done);
+    assert_eq!(
+        (log.close(foreign(10)), log.outcome(foreign(10), 2, false)),
+        (TxnStatus::Yes, TxnStatus::Done)
+    );
+    assert_eq!(log.expire(foreign(10), &[foreign(2), foreign(4)]), TxnStatus::Done);
+    assert_eq!((log.bank.sessions().count(), log.fence(foreign(4), 1)), (1, TxnStatus::Expired));
     assert_eq!(log.bank.digest(), digest_anew(&log.bank));
 }
 
@@ -67,20 +73,20 @@ fn below_the_floor_nothing_unknown_comes_to_life() {
 #[test]
 fn what_lies_in_a_span_never_comes_to_life() {
     let mut log = at_level_1(D1, &Limits::default());
-    assert_eq!(log.fence(foreign(4), 1), Status::Aborted(Reason::NoQuorum));
-    assert_eq!(log.expire_span(foreign(6), 5, 8), Status::Invalid, "it was never closed here");
-    assert_eq!(log.close(foreign(6)), Status::Done);
-    assert_eq!(log.expire_span(foreign(6), 4, 8), Status::Done);
+    assert_eq!(log.fence(foreign(4), 1), TxnStatus::Aborted(Reason::NoQuorum));
+    assert_eq!(log.expire_span(foreign(6), 5, 8), TxnStatus::Invalid, "it was never closed here");
+    assert_eq!(log.close(foreign(6)), TxnStatus::Done);
+    assert_eq!(log.expire_span(foreign(6), 4, 8), TxnStatus::Done);
     for number in 5..=8 {
-        assert_eq!(log.prepare(foreign(number), 1, t(1, 5, 1)), Status::Expired, "{number}");
+        assert_eq!(log.prepare(foreign(number), 1, t(1, 5, 1)), TxnStatus::Expired, "{number}");
         assert!(log.bank.sessions().is_expired(foreign(number)));
     }
     // A known session, and the neighbours of the span.
     for (number, account) in [(3, 1), (4, 2), (9, 3)] {
-        assert_eq!(log.prepare(foreign(number), 2, t(account, 5, 1)), Status::Yes, "{number}");
+        assert_eq!(log.prepare(foreign(number), 2, t(account, 5, 1)), TxnStatus::Yes, "{number}");
     }
     // Duplicate expiries change nothing, whatever their spans are.
-    assert_eq!(log.expire_span(foreign(6), 1, 20), Status::Done);
+    assert_eq!(log.expire_span(foreign(6), 1, 20), TxnStatus::Done);
     assert_eq!((log.bank.participant.sessions.expired().len(), log.bank.sessions().count()), (1, 3));
     assert!(!log.bank.sessions().is_expired(foreign(20)));
     assert_eq!(log.bank.digest(), digest_anew(&log.bank));
@@ -90,17 +96,17 @@ fn what_lies_in_a_span_never_comes_to_life() {
 #[test]
 fn level_0_knows_neither_spans_nor_more_sessions() {
     let mut log = empty(D1, &Limits { sessions: 1, ..Limits::default() });
-    assert_eq!((log.issue_more(), log.close(foreign(6))), (Status::Invalid, Status::Done));
-    assert_eq!(log.expire_span(foreign(6), 6, 6), Status::Invalid);
+    assert_eq!((log.issue_more(), log.close(foreign(6))), (TxnStatus::Invalid, TxnStatus::Done));
+    assert_eq!(log.expire_span(foreign(6), 6, 6), TxnStatus::Invalid);
     assert!(log.open_for_client_ids().is_some() && log.open_for_client_ids().is_none());
-    assert_eq!(log.close(foreign(7)), Status::Busy, "the issuer has one session at most");
+    assert_eq!(log.close(foreign(7)), TxnStatus::Busy, "the issuer has one session at most");
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
     // The rules alone give this shard capacity for more sessions of other shards. It issues no more
     // itself, because its rules say nothing about those of the other shards.
     log.put(|out| command::put_level(out, SHARED, ""));
-    assert_eq!((log.open_for_client_ids(), log.close(foreign(7))), (None, Status::Done));
-    assert_eq!(log.expire_span(foreign(6), 6, 6), Status::Done);
-    assert_eq!((log.issue_more(), log.issue_more()), (Status::Done, Status::Done));
+    assert_eq!((log.open_for_client_ids(), log.close(foreign(7))), (None, TxnStatus::Done));
+    assert_eq!(log.expire_span(foreign(6), 6, 6), TxnStatus::Done);
+    assert_eq!((log.issue_more(), log.issue_more()), (TxnStatus::Done, TxnStatus::Done));
     assert!(log.open_for_client_ids().is_some());
     assert_eq!(log.bank.digest(), log.bank.compute_digest());
 }
@@ -108,36 +114,36 @@ fn level_0_knows_neither_spans_nor_more_sessions() {
 /// Without the limit on their size, clients that use up all their ids would fill sixty times as
 /// much memory on every server as at level 0.
 #[test]
-fn sessions_take_places_by_their_number_and_by_what_they_remember() {
+fn sessions_use_capacity_by_their_number_and_their_size() {
     let limits = Limits { sessions: 2, more_sessions: 6, ..Limits::default() };
     let mut log = at_level_1(D1, &limits);
     let first = log.open_for_client_ids().expect("free capacity");
     assert!(log.open_for_client_ids().is_some() && log.open_for_client_ids().is_none());
-    assert_eq!(log.issue_more(), Status::Done);
-    assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places()), (2, 6));
-    let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 16];
-    let range = Range { session: first, first: 1, count: transfers.len() as u32 };
+    assert_eq!(log.issue_more(), TxnStatus::Done);
+    assert_eq!((log.bank.sessions().used_capacity(), log.bank.sessions().capacity()), (2, 6));
+    let transfers = vec![t(1, 2, 0); SESSION_UNIT_BYTES / 16];
+    let range = TxnRange { session: first, first: 1, count: transfers.len() as u32 };
     log.put(|out| command::with_client_id::put_transfers(out, range, &transfers));
-    assert_eq!((log.bank.sessions().taken_places(), log.bank.sessions().places_of(first)), (4, 3));
+    assert_eq!((log.bank.sessions().used_capacity(), log.bank.sessions().capacity_used_by(first)), (4, 3));
     assert!(
         log.open_for_client_ids().is_some()
             && log.open_for_client_ids().is_some()
             && log.open_for_client_ids().is_none()
     );
-    assert_eq!((log.close(first), log.expire_span(first, 1, 1)), (Status::Done, Status::Done));
-    assert_eq!(log.bank.sessions().taken_places(), 3);
+    assert_eq!((log.close(first), log.expire_span(first, 1, 1)), (TxnStatus::Done, TxnStatus::Done));
+    assert_eq!(log.bank.sessions().used_capacity(), 3);
 }
 
 /// No client is served without a coordinator's session.
 #[test]
-fn what_clients_sessions_remember_takes_no_place_of_a_coordinator() {
+fn the_size_of_clients_sessions_takes_no_capacity_from_coordinators() {
     let mut log = at_level_1(D1, &Limits { sessions: 2, more_sessions: 6, ..Limits::default() });
     let session = log.open_for_client_ids().expect("free capacity");
-    assert_eq!(log.issue_more(), Status::Done);
-    let transfers = vec![t(1, 2, 0); SESSION_PLACE_BYTES / 4];
-    let range = Range { session, first: 1, count: transfers.len() as u32 };
+    assert_eq!(log.issue_more(), TxnStatus::Done);
+    let transfers = vec![t(1, 2, 0); SESSION_UNIT_BYTES / 4];
+    let range = TxnRange { session, first: 1, count: transfers.len() as u32 };
     log.put(|out| command::with_client_id::put_transfers(out, range, &transfers));
-    assert!(log.bank.sessions().taken_places() >= 6 && log.open_for_client_ids().is_none());
+    assert!(log.bank.sessions().used_capacity() >= 6 && log.open_for_client_ids().is_none());
     log.put(command::put_open);
     assert!(matches!(log.effects.results[0], BlockResult::Opened(_)));
 }
@@ -164,22 +170,22 @@ proptest! {
                 2 if !other.bank.participant.sessions.table().contains(*index.get(&live)) => {
                     let session = *index.get(&live);
                     issuer.close(session);
-                    prop_assert_eq!(issuer.expire(session, &[]), Status::Done);
+                    prop_assert_eq!(issuer.expire(session, &[]), TxnStatus::Done);
                 }
                 2 | 3 => {
                     let session = *index.get(&live);
                     sent.push((session, issuer.bank.sessions().expired_around(session)));
-                    prop_assert_eq!((issuer.close(session), other.close(session)), (Status::Done, Status::Done));
-                    let Span { first, last } = sent[sent.len() - 1].1;
-                    prop_assert_eq!(other.expire_span(session, first, last), Status::Done);
-                    prop_assert_eq!(issuer.expire_span(session, first, last), Status::Done);
+                    prop_assert_eq!((issuer.close(session), other.close(session)), (TxnStatus::Done, TxnStatus::Done));
+                    let SessionSpan { first, last } = sent[sent.len() - 1].1;
+                    prop_assert_eq!(other.expire_span(session, first, last), TxnStatus::Done);
+                    prop_assert_eq!(issuer.expire_span(session, first, last), TxnStatus::Done);
                     retired.insert(session);
                 }
                 4 => _ = other.fence(*index.get(&live), 1),
                 _ if sent.is_empty() => {}
                 _ => {
-                    let (session, Span { first, last }) = *index.get(&sent);
-                    prop_assert_eq!(other.expire_span(session, first, last), Status::Done);
+                    let (session, SessionSpan { first, last }) = *index.get(&sent);
+                    prop_assert_eq!(other.expire_span(session, first, last), TxnStatus::Done);
                 }
             }
             for (session, _) in issuer.bank.sessions().issued() {

@@ -5,7 +5,7 @@ use crate::base::config::Rules;
 use crate::base::config::limits::LOCK_BYTES;
 
 const ALL: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
-const NO: Status = Status::Aborted(Reason::InsufficientBalance);
+const NO: TxnStatus = TxnStatus::Aborted(Reason::InsufficientBalance);
 
 impl Log {
     pub(crate) fn transaction(
@@ -14,7 +14,7 @@ impl Log {
         seq: u64,
         shards: &[ShardId],
         transfers: &[Transfer],
-    ) -> Status {
+    ) -> TxnStatus {
         self.put(|out| command::put_transaction(out, TxnId { session, seq }, shards, transfers, None, None))
             [0]
     }
@@ -23,7 +23,7 @@ impl Log {
     fn with_three_shards() -> (Log, Session) {
         let topology = Topology { clusters: 3, servers_per_cluster: 1, accounts: 12, initial_balance: 10 };
         let mut log =
-            Log { bank: Bank::new(topology, D1), effects: Effects::default(), committed: Vec::new() };
+            Log { bank: Bank::new(topology, D1), effects: SlotEffects::default(), committed: Vec::new() };
         log.put(|out| command::put_level(out, Rules { level: 2, locks: Locks::Shared }, ""));
         log.put(command::put_open);
         let BlockResult::Opened(session) = log.effects.results[0] else { panic!("an open opens") };
@@ -34,14 +34,14 @@ impl Log {
 #[test]
 fn money_that_comes_in_may_go_out_at_the_same_moment() {
     let (mut log, s) = Log::with_three_shards();
-    assert_eq!(log.transaction(s, 1, &[D1], &[t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)]), Status::Committed);
+    assert_eq!(log.transaction(s, 1, &[D1], &[t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)]), TxnStatus::Committed);
     assert_eq!([1, 2, 3, 4].map(|account| log.balance(account)), [2, 0, 35, 3]);
     let transfers: Vec<Transfer> = log.committed.iter().map(|committed| committed.transfer).collect();
     assert_eq!((transfers, log.effects.commits), (vec![t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)], 1));
     // All or nothing.
     assert_eq!(log.transaction(s, 2, &[D1], &[t(3, 1, 5), t(4, 1, 4)]), NO);
     assert_eq!([1, 2, 3, 4].map(|account| log.balance(account)), [2, 0, 35, 3]);
-    assert_eq!(log.transaction(s, 1, &[D1], &[t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)]), Status::Committed);
+    assert_eq!(log.transaction(s, 1, &[D1], &[t(2, 3, 25), t(1, 2, 8), t(4, 2, 7)]), TxnStatus::Committed);
     assert_eq!(log.balance(3), 35, "a repetition");
 }
 
@@ -53,16 +53,16 @@ fn several_shards_agree_on_several_transfers() {
     let pays = [t(1, 5, 9), t(9, 1, 4)];
     let gets = [t(2, 5, 3), t(9, 2, 4)];
     for (seq, commit, after) in [(1, false, [10, 10]), (3, true, [5, 11])] {
-        assert_eq!(log.transaction(s, seq, &ALL, &pays), Status::Yes);
-        assert_eq!(log.transaction(s, seq + 1, &ALL, &gets), Status::Yes);
+        assert_eq!(log.transaction(s, seq, &ALL, &pays), TxnStatus::Yes);
+        assert_eq!(log.transaction(s, seq + 1, &ALL, &gets), TxnStatus::Yes);
         // Locked money cannot be spent. A debit that the undecided transactions may still cover is
         // contended, and a larger one is refused.
-        assert_eq!(log.transfer(s, 10 + seq, t(1, 3, 6)), Status::Contended);
+        assert_eq!(log.transfer(s, 10 + seq, t(1, 3, 6)), TxnStatus::Contended);
         assert_eq!(log.transfer(s, 11 + seq, t(1, 3, 99)), NO);
         assert_eq!(log.bank.total(), 40);
         assert_eq!(
             (log.outcome(s, seq, commit), log.outcome(s, seq + 1, commit)),
-            (Status::Done, Status::Done)
+            (TxnStatus::Done, TxnStatus::Done)
         );
         assert_eq!([1, 2].map(|account| log.balance(account)), after);
     }
@@ -75,18 +75,18 @@ fn several_shards_agree_on_several_transfers() {
 #[test]
 fn a_transaction_belongs_to_its_participants() {
     let (mut log, s) = Log::with_three_shards();
-    let unknown = Status::Aborted(Reason::UnknownAccount);
+    let unknown = TxnStatus::Aborted(Reason::UnknownAccount);
     let two = [D1, ShardId(3)];
     assert_eq!(log.transaction(s, 1, &two, &[t(1, 9, 1), t(1, 5, 1)]), unknown, "a shard is missing");
     assert_eq!(log.transaction(s, 2, &two, &[t(1, 9, 1), t(9, 10, 1)]), unknown, "nothing of this shard");
     assert_eq!(log.transaction(s, 3, &two, &[t(1, 9, 1), t(1, 99, 1)]), unknown);
     assert_eq!(
         log.transaction(s, 4, &two, &[t(1, 99, 1), t(1, 9, 0)]),
-        Status::Aborted(Reason::InvalidAmount)
+        TxnStatus::Aborted(Reason::InvalidAmount)
     );
-    assert_eq!(log.transaction(s, 5, &two, &[t(1, 9, 1)]), Status::Yes);
-    assert_eq!(log.transaction(s, 5, &two, &[t(2, 9, 1)]), Status::Aborted(Reason::IdReused));
-    assert_eq!(log.prepare(s, 5, t(1, 5, 1)), Status::Aborted(Reason::IdReused));
+    assert_eq!(log.transaction(s, 5, &two, &[t(1, 9, 1)]), TxnStatus::Yes);
+    assert_eq!(log.transaction(s, 5, &two, &[t(2, 9, 1)]), TxnStatus::Aborted(Reason::IdReused));
+    assert_eq!(log.prepare(s, 5, t(1, 5, 1)), TxnStatus::Aborted(Reason::IdReused));
 }
 
 #[test]
@@ -102,18 +102,18 @@ fn nobody_has_more_than_all_money() {
 fn an_exclusive_lock_keeps_transactions_away_as_well() {
     let (mut log, s) = Log::with_three_shards();
     log.put(|out| command::put_level(out, Rules { level: 2, locks: Locks::Exclusive }, ""));
-    let locked = Status::Aborted(Reason::LockContention);
-    assert_eq!(log.transaction(s, 1, &ALL, &[t(1, 5, 1), t(9, 2, 1)]), Status::Yes);
+    let locked = TxnStatus::Aborted(Reason::LockContention);
+    assert_eq!(log.transaction(s, 1, &ALL, &[t(1, 5, 1), t(9, 2, 1)]), TxnStatus::Yes);
     assert_eq!((log.transfer(s, 2, t(2, 3, 1)), log.prepare(s, 3, t(5, 1, 1))), (locked, locked));
     assert_eq!(log.transaction(s, 4, &[D1], &[t(3, 4, 1), t(4, 2, 1)]), locked);
-    assert_eq!(log.transaction(s, 5, &[D1], &[t(3, 4, 1), t(4, 3, 1)]), Status::Committed);
+    assert_eq!(log.transaction(s, 5, &[D1], &[t(3, 4, 1), t(4, 3, 1)]), TxnStatus::Committed);
 }
 
 /// Shards with older rules never get here, because their servers could not read the block.
 #[test]
 fn older_rules_know_no_blocks_of_one_transaction() {
     let (mut log, s) = Log::new();
-    assert_eq!(log.transaction(s, 1, &[D1], &[t(1, 2, 1), t(2, 3, 1)]), Status::Invalid);
+    assert_eq!(log.transaction(s, 1, &[D1], &[t(1, 2, 1), t(2, 3, 1)]), TxnStatus::Invalid);
     assert_eq!(log.bank.sessions().status(TxnId { session: s, seq: 1 }), None);
 }
 
@@ -123,7 +123,7 @@ fn what_undecided_transactions_take_is_limited() {
     let (mut log, s) = Log::with_three_shards();
     let transfers = vec![t(5, 1, 1); Transfer::MAX_PER_TRANSACTION];
     let mut prepared = 0;
-    while log.transaction(s, prepared + 1, &ALL, &transfers) == Status::Yes {
+    while log.transaction(s, prepared + 1, &ALL, &transfers) == TxnStatus::Yes {
         prepared += 1;
     }
     assert_eq!(prepared, LOCK_BYTES / (24_000 + 41 + 6));
@@ -133,7 +133,7 @@ fn what_undecided_transactions_take_is_limited() {
         "it may come again"
     );
     log.outcome(s, 1, false);
-    assert_eq!(log.transaction(s, prepared + 1, &ALL, &transfers), Status::Yes);
+    assert_eq!(log.transaction(s, prepared + 1, &ALL, &transfers), TxnStatus::Yes);
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -142,7 +142,7 @@ fn locks_that_wait_for_one_shard_leave_room_for_others() {
     log.put(|out| command::put_level(out, Rules { level: 6, locks: Locks::Shared }, ""));
     let [of_second, of_third] = [5, 9].map(|payer| vec![t(payer, 1, 1); Transfer::MAX_PER_TRANSACTION]);
     let votes = (1..).map(|seq| (seq, log.transaction(s, seq, &ALL[..2], &of_second)));
-    let (seq, refusal) = votes.into_iter().find(|(_, vote)| *vote != Status::Yes).expect("a limit");
-    assert_eq!(refusal, Status::Contended);
-    assert_eq!(log.transaction(s, seq + 1, &[D1, ALL[2]], &of_third), Status::Yes, "Q3");
+    let (seq, refusal) = votes.into_iter().find(|(_, vote)| *vote != TxnStatus::Yes).expect("a limit");
+    assert_eq!(refusal, TxnStatus::Contended);
+    assert_eq!(log.transaction(s, seq + 1, &[D1, ALL[2]], &of_third), TxnStatus::Yes, "Q3");
 }

@@ -1,7 +1,7 @@
 //! The users of the bank (U1).
 
 use super::*;
-use crate::bank::{Incoming, begin_mended};
+use crate::bank::{IncomingImage, begin_recovered};
 use crate::base::config::Rules;
 use crate::base::types::records::Records;
 use crate::base::types::records::tests::records;
@@ -12,7 +12,7 @@ fn at_level(level: u32) -> Log {
     log
 }
 
-fn put_users(log: &mut Log, records: &Records) -> Status {
+fn put_users(log: &mut Log, records: &Records) -> TxnStatus {
     log.put(|out| command::put_users(out, records))[0]
 }
 
@@ -21,14 +21,14 @@ fn a_shard_takes_only_newer_users_and_its_image_has_them() {
     let first = records(&[("a", 2, 90), ("b", 1, 5)]);
     let second = records(&[("a", 1, 3), ("b", 2, 0)]);
     let mut older = at_level(4);
-    assert_eq!(put_users(&mut older, &first), Status::Invalid);
+    assert_eq!(put_users(&mut older, &first), TxnStatus::Invalid);
     assert!(older.bank.users().records().is_empty());
 
     let mut log = at_level(5);
-    assert_eq!([put_users(&mut log, &first), put_users(&mut log, &second)], [Status::Done; 2]);
+    assert_eq!([put_users(&mut log, &first), put_users(&mut log, &second)], [TxnStatus::Done; 2]);
     assert_eq!(**log.bank.users().records(), records(&[("a", 2, 90), ("b", 2, 0)]));
     let mut image = log.bank.image(64);
-    let mut incoming = Incoming::new(image.info(), &log.bank.topology, D1).expect("a sound size");
+    let mut incoming = IncomingImage::new(image.info(), &log.bank.topology, D1).expect("a sound size");
     while incoming.wanted().is_some() {
         assert!(incoming.push(&image.next_piece()));
     }
@@ -44,6 +44,6 @@ fn a_recovery_gives_every_shard_the_changes_of_all() {
         bank.users.merge(&records(&[(key, 2, 0)]));
         bank
     });
-    begin_mended(&mut banks, 1, |shards| shards.align(0)).expect("numbers for sessions");
+    begin_recovered(&mut banks, 1, |shards| shards.align(0)).expect("numbers for sessions");
     assert!(banks.iter().all(|bank| **bank.users().records() == records(&[("a", 2, 0), ("b", 2, 0)])));
 }

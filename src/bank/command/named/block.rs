@@ -12,9 +12,9 @@ use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::entry::{LedgerEntry, entry_bytes};
-use crate::bank::command::encode::{NOBODY, NOTHING, put, set_length};
+use crate::bank::command::encode::{NO_PARTICIPANTS, NO_RANGE, put, set_length};
 use crate::bank::command::{
-    FORGET, HEADER, Header, LEDGER, RAISE, Range, SPLIT, STAMPED_OUTCOME, WALL_TIME, bits, encode,
+    CommandHeader, FORGET, HEADER, LEDGER, RAISE, SPLIT, STAMPED_OUTCOME, TxnRange, WALL_TIME, bits, encode,
 };
 use crate::base::types::ShardId;
 use crate::ledger::{Request, Stamp};
@@ -47,7 +47,7 @@ impl From<Stamp> for StampRecord {
     Clone, Copy, PartialEq, Eq, Hash, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
-pub struct Finding {
+pub struct KeyFinding {
     /// The purpose of the earlier use of the key in the lowest bits, and flags in the higher ones.
     pub(in crate::bank) code: u8,
     pub(in crate::bank) stamp: StampRecord,
@@ -56,7 +56,7 @@ pub struct Finding {
 /// Consecutive transactions of named accounts that have the same participants.
 #[derive(Clone, Copy)]
 pub struct LedgerBlock<'a> {
-    pub range: Range,
+    pub range: TxnRange,
     /// The wall time that the leader has filled in, in nanoseconds since 1970.
     pub wall: u64,
     /// The position in the journal up to which the leader has searched for the keys.
@@ -66,14 +66,14 @@ pub struct LedgerBlock<'a> {
     pub range_code: u16,
     /// In ascending order.
     participants: &'a [U16],
-    pub(crate) findings: &'a [Finding],
+    pub(crate) findings: &'a [KeyFinding],
     entries: &'a [u8],
 }
 
 impl<'a> LedgerBlock<'a> {
     /// Decodes the body of a block, but not its entries.
     pub(crate) fn decode(
-        range: Range,
+        range: TxnRange,
         participant_count: u16,
         range_code: u16,
         body: &'a [u8],
@@ -82,7 +82,8 @@ impl<'a> LedgerBlock<'a> {
         let (searched, rest) = U64::read_from_prefix(rest).ok()?;
         let (participants, rest) =
             <[U16]>::ref_from_prefix_with_elems(rest, participant_count.into()).ok()?;
-        let (findings, entries) = <[Finding]>::ref_from_prefix_with_elems(rest, range.count as usize).ok()?;
+        let (findings, entries) =
+            <[KeyFinding]>::ref_from_prefix_with_elems(rest, range.count as usize).ok()?;
         let ascends = participants.first()?.get() > 0 && participants.is_sorted_by(|one, next| one < next);
         ascends.then_some(LedgerBlock {
             range,
@@ -147,7 +148,7 @@ pub(crate) fn take_wall_time(body: &[u8]) -> Option<(u64, &[u8])> {
 /// Writes the wall time into every block of `blocks` that has a field for it. The blocks must have
 /// passed validation.
 pub fn set_wall_time(mut blocks: &mut [u8], wall: u64) {
-    while let Ok((header, _)) = Header::read_from_prefix(blocks) {
+    while let Ok((header, _)) = CommandHeader::read_from_prefix(blocks) {
         if matches!(header.kind, LEDGER | WALL_TIME | SPLIT) {
             blocks[HEADER..][..size_of::<u64>()].copy_from_slice(&wall.to_le_bytes());
         }
@@ -158,17 +159,17 @@ pub fn set_wall_time(mut blocks: &mut [u8], wall: u64) {
 /// Writes the results of a key search into `blocks`, which must have passed validation. Each
 /// finding is paired with the index of its entry, counted across all blocks. These indices are in
 /// ascending order.
-pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize, Finding)]) {
+pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize, KeyFinding)]) {
     let mut first = 0;
-    while let Ok((header, _)) = Header::read_from_prefix(blocks) {
+    while let Ok((header, _)) = CommandHeader::read_from_prefix(blocks) {
         if header.kind == LEDGER {
             let (position, rest) = blocks[HEADER + size_of::<u64>()..].split_at_mut(size_of::<u64>());
             position.copy_from_slice(&searched.to_le_bytes());
-            let places = &mut rest[usize::from(header.participants[0].get()) * size_of::<U16>()..];
+            let encoded_findings = &mut rest[usize::from(header.participants[0].get()) * size_of::<U16>()..];
             let end = first + header.count.get() as usize;
             let own = findings.split_off(..findings.partition_point(|(n, _)| *n < end)).unwrap_or_default();
             for (n, finding) in own {
-                places[(n - first) * size_of::<Finding>()..][..size_of::<Finding>()]
+                encoded_findings[(n - first) * size_of::<KeyFinding>()..][..size_of::<KeyFinding>()]
                     .copy_from_slice(finding.as_bytes());
             }
             first = end;
@@ -179,14 +180,14 @@ pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize
 
 /// Returns an upper bound for the size in bytes of a block that has only `request`.
 pub(crate) fn ledger_bytes(participants: usize, request: &Request, user: &str) -> usize {
-    let block = HEADER + 2 * size_of::<u64>() + participants * size_of::<U16>() + size_of::<Finding>();
+    let block = HEADER + 2 * size_of::<u64>() + participants * size_of::<U16>() + size_of::<KeyFinding>();
     block + entry_bytes(request, user)
 }
 
 /// Appends a block. `put_entries` appends one entry for each sequence number.
 pub fn put_ledger(
     out: &mut Vec<u8>,
-    range: Range,
+    range: TxnRange,
     participants: &[ShardId],
     put_entries: impl FnOnce(&mut Vec<u8>),
 ) {
@@ -201,34 +202,34 @@ pub fn put_ledger(
     for shard in participants {
         out.extend_from_slice(&shard.0.to_le_bytes());
     }
-    out.resize(out.len() + range.count as usize * size_of::<Finding>(), 0);
+    out.resize(out.len() + range.count as usize * size_of::<KeyFinding>(), 0);
     put_entries(out);
     set_length(&mut out[start..]);
 }
 
 /// Writes into `block` the range of buckets that its sender assumes the shard owns (G6).
 pub fn set_range_code(block: &mut [u8], range_code: u16) {
-    let (header, _) = Header::mut_from_prefix(block).expect("the block was just encoded");
+    let (header, _) = CommandHeader::mut_from_prefix(block).expect("the block was just encoded");
     header.participants[1].set(range_code);
 }
 
 /// Appends the outcomes of transactions of named accounts. `commits` has the stamp of each commit,
 /// and `None` for each abort.
-pub fn put_stamped_outcome(out: &mut Vec<u8>, range: Range, commits: &[Option<Stamp>]) {
+pub fn put_stamped_outcome(out: &mut Vec<u8>, range: TxnRange, commits: &[Option<Stamp>]) {
     let stamps: Vec<StampRecord> = commits.iter().map(|stamp| stamp.unwrap_or(Stamp::ZERO).into()).collect();
     let bits = bits(commits.iter().map(Option::is_some));
-    put(out, STAMPED_OUTCOME, NOBODY, range, &[&bits, stamps.as_bytes()].concat());
+    put(out, STAMPED_OUTCOME, NO_PARTICIPANTS, range, &[&bits, stamps.as_bytes()].concat());
 }
 
 /// Appends a block for [`set_wall_time`] to fill in.
 pub fn put_wall_time(out: &mut Vec<u8>) {
-    put(out, WALL_TIME, NOBODY, NOTHING, &0u64.to_le_bytes());
+    put(out, WALL_TIME, NO_PARTICIPANTS, NO_RANGE, &0u64.to_le_bytes());
 }
 
 pub fn put_raise(out: &mut Vec<u8>, time: u64) {
-    put(out, RAISE, NOBODY, Range { first: time, ..NOTHING }, &[]);
+    put(out, RAISE, NO_PARTICIPANTS, TxnRange { first: time, ..NO_RANGE }, &[]);
 }
 
 pub fn put_forget(out: &mut Vec<u8>, position: u64) {
-    put(out, FORGET, NOBODY, Range { first: position, ..NOTHING }, &[]);
+    put(out, FORGET, NO_PARTICIPANTS, TxnRange { first: position, ..NO_RANGE }, &[]);
 }

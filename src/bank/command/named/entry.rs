@@ -22,7 +22,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::bank::command::encode::set_length;
 use crate::bank::command::named::block::StampRecord;
-use crate::bank::tables::varint::{self, Writer};
+use crate::bank::tables::varint::{self, VarintWriter};
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
 use crate::ledger::{
@@ -33,7 +33,7 @@ use crate::ledger::{
 /// The fixed-size beginning of an entry. The `*_bytes` fields are the lengths of the texts.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
-struct Head {
+struct EntryHeader {
     /// The size of the whole entry in bytes.
     bytes: U32,
     /// The kind of request in the lowest bits, and [`FLAGS`] in the others.
@@ -72,7 +72,7 @@ const MEMO_FLAGS: u16 = LABEL_FLAGS | IS_REPLAYED;
 const MAX_LABEL_BYTES: usize = 1 + Request::MAX_REFERENCE_BYTES + size_of::<StampRecord>();
 
 /// The maximum size of an entry before its texts.
-const MAX_HEAD_BYTES: usize = size_of::<Head>() + size_of::<Extras>() + size_of::<U128>();
+const MAX_HEAD_BYTES: usize = size_of::<EntryHeader>() + size_of::<Extras>() + size_of::<U128>();
 /// The maximum size of a transfer before its account names.
 const MAX_TRANSFER_HEAD_BYTES: usize = size_of::<U16>() + 2 + varint::MAX_BYTES;
 
@@ -140,7 +140,7 @@ pub struct LedgerEntry<'a> {
     link: Option<&'a StampRecord>,
     pub date: Option<Date>,
     /// The hash of the whole request, if the request is a list of several transfers.
-    list: Option<&'a U128>,
+    list_hash: Option<&'a U128>,
     transfers: &'a [u8],
     /// The whole encoded entry.
     pub bytes: &'a [u8],
@@ -150,7 +150,7 @@ pub struct LedgerEntry<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EntryTransfer<'a> {
     /// The index of this transfer among all transfers of the transaction, from 0.
-    pub place: u16,
+    pub index: u16,
     pub from: &'a [u8],
     pub to: &'a [u8],
     pub amount: u64,
@@ -160,11 +160,11 @@ impl<'a> LedgerEntry<'a> {
     /// Decodes the entry at the start of `bytes`.
     #[inline(always)]
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<LedgerEntry<'a>> {
-        let (head, _) = Head::ref_from_prefix(bytes).ok()?;
+        let (head, _) = EntryHeader::ref_from_prefix(bytes).ok()?;
         let bytes = bytes.get(..head.bytes.get() as usize)?;
-        let rest = &mut bytes.get(size_of::<Head>()..)?;
+        let rest = &mut bytes.get(size_of::<EntryHeader>()..)?;
         let extras = if head.code & HAS_EXTRAS == 0 { Extras::new_zeroed() } else { *take(rest)? };
-        let list = if head.code & IS_LIST == 0 { None } else { Some(take(rest)?) };
+        let list_hash = if head.code & IS_LIST == 0 { None } else { Some(take(rest)?) };
         let mut text = |length: u16| rest.split_off(..usize::from(length));
         let mut account = text(head.account_bytes.into())?;
         let key = text(head.key_bytes.into())?;
@@ -175,7 +175,7 @@ impl<'a> LedgerEntry<'a> {
             flags => take_labels(rest, flags)?,
         };
         let transfers = *rest;
-        if account.is_empty() && list.is_none() {
+        if account.is_empty() && list_hash.is_none() {
             account = take_transfer(rest, false)?.owner();
         }
         let date = match extras.date.get() {
@@ -195,7 +195,7 @@ impl<'a> LedgerEntry<'a> {
             reference,
             link,
             date,
-            list,
+            list_hash,
             transfers,
             bytes,
         })
@@ -233,17 +233,18 @@ impl<'a> LedgerEntry<'a> {
 
     /// Whether the request has several transfers, even if this entry has only one of them.
     pub(crate) fn is_list(&self) -> bool {
-        self.list.is_some()
+        self.list_hash.is_some()
     }
 
     /// Returns the hash of the whole request, by which a retry is recognised.
-    pub(crate) fn contents(&self) -> u128 {
-        self.list.map_or_else(|| hash_request(self.kind, self.is_forced, self.transfers), |hash| hash.get())
+    pub(crate) fn request_hash(&self) -> u128 {
+        self.list_hash
+            .map_or_else(|| hash_request(self.kind, self.is_forced, self.transfers), |hash| hash.get())
     }
 
     /// Whether the request is a single transfer that is not forced.
     #[inline]
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_simple_transfer(&self) -> bool {
         self.kind == Kind::Transfer && !self.is_forced && !self.is_list()
     }
 
@@ -251,27 +252,30 @@ impl<'a> LedgerEntry<'a> {
     /// transfers](LedgerEntry::is_simple_transfer). Calls `take` with the index of each entry and
     /// its hash. This is faster than hashing them one by one.
     #[inline]
-    pub(crate) fn hash_plain(entries: impl Iterator<Item = &'a Self>, mut take: impl FnMut(usize, u128)) {
+    pub(crate) fn hash_simple_transfers(
+        entries: impl Iterator<Item = &'a Self>,
+        mut take: impl FnMut(usize, u128),
+    ) {
         let head = hashed_head(Kind::Transfer, false);
         let messages = entries.map(|entry| [&head[..], entry.transfers]);
         sha256::of_each(messages, |n, hash| take(n, sha256::truncate(hash)));
     }
 
     /// Whether the entry has all transfers of its request.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.list.is_none_or(|hash| hash.get() == hash_list(self.kind, self.is_forced, self.transfers()))
+    pub(crate) fn has_all_transfers(&self) -> bool {
+        self.list_hash.is_none_or(|hash| hash.get() == hash_list(self.kind, self.is_forced, self.transfers()))
     }
 
     /// Returns a hash that identifies the request across its attempts and participants. It is
     /// needed because locks and events have no id in common.
     pub(crate) fn identity(&self) -> u128 {
-        sha256::truncate(sha256::of(&[&self.contents().to_le_bytes(), self.account, &[0], self.key]))
+        sha256::truncate(sha256::of(&[&self.request_hash().to_le_bytes(), self.account, &[0], self.key]))
     }
 
     /// Whether the shard only checks the request, and votes NO in any case (L7).
     #[inline]
     pub(crate) fn is_dry_run(&self) -> bool {
-        self.bytes[offset_of!(Head, code)] & IS_DRY_RUN != 0
+        self.bytes[offset_of!(EntryHeader, code)] & IS_DRY_RUN != 0
     }
 
     /// Whether the request is exempt from limits and freezes.
@@ -295,31 +299,30 @@ impl<'a> LedgerEntry<'a> {
 
     /// Whether a valid request can lead to this entry.
     pub(crate) fn is_valid(&self) -> bool {
-        let is_text = |text: &[u8], most: usize| {
-            text.len() <= most && (text.is_ascii() || str::from_utf8(text).is_ok())
-        };
+        let is_text =
+            |text: &[u8], max: usize| text.len() <= max && (text.is_ascii() || str::from_utf8(text).is_ok());
         let mut rest = self.transfers;
-        let mut places = 0;
+        let mut next_index = 0;
         let mut is_owner_checked = false;
         while !rest.is_empty() {
             match take_transfer(&mut rest, self.is_list()) {
-                Some(transfer) if transfer.place >= places && transfer.is_valid() => {
+                Some(transfer) if transfer.index >= next_index && transfer.is_valid() => {
                     is_owner_checked |= transfer.owner() == self.account;
-                    places = transfer.place + 1
+                    next_index = transfer.index + 1
                 }
                 _ => return false,
             }
         }
-        let most = self.kind.max_transfers();
-        (most.min(1)..=most).contains(&usize::from(places))
+        let max = self.kind.max_transfers();
+        (max.min(1)..=max).contains(&usize::from(next_index))
             && !(self.kind.needs_key() && self.key.is_empty())
             && is_text(self.key, MAX_KEY_BYTES)
             && is_text(self.user, MAX_USER_BYTES)
             && is_text(self.memo, Request::MAX_MEMO_BYTES)
             && (!self.has_labels()
                 || is_text(self.reference, Request::MAX_REFERENCE_BYTES)
-                    && (most > 1 || self.bytes.len() <= MAX_SINGLE_ENTRY_BYTES))
-            && (is_owner_checked || (places == 0 || self.is_list()) && Account::is_name(self.account))
+                    && (max > 1 || self.bytes.len() <= MAX_SINGLE_ENTRY_BYTES))
+            && (is_owner_checked || (next_index == 0 || self.is_list()) && Account::is_name(self.account))
             && !is_world(self.account)
     }
 
@@ -375,21 +378,21 @@ fn take_labels<'a>(rest: &mut &'a [u8], flags: u16) -> Option<(&'a [u8], Option<
 }
 
 #[inline(always)]
-fn take_transfer<'a>(rest: &mut &'a [u8], has_place: bool) -> Option<EntryTransfer<'a>> {
-    let mut behind = *rest;
-    let place = if has_place { take::<U16>(&mut behind)?.get() } else { 0 };
-    let [from_bytes, to_bytes] = *take::<[u8; 2]>(&mut behind)?;
-    let amount = varint::take(&mut behind)?;
-    let from = behind.split_off(..from_bytes.into())?;
-    let to = behind.split_off(..to_bytes.into())?;
-    *rest = behind;
-    Some(EntryTransfer { place, from, to, amount })
+fn take_transfer<'a>(rest: &mut &'a [u8], has_index: bool) -> Option<EntryTransfer<'a>> {
+    let mut remaining = *rest;
+    let index = if has_index { take::<U16>(&mut remaining)?.get() } else { 0 };
+    let [from_bytes, to_bytes] = *take::<[u8; 2]>(&mut remaining)?;
+    let amount = varint::take(&mut remaining)?;
+    let from = remaining.split_off(..from_bytes.into())?;
+    let to = remaining.split_off(..to_bytes.into())?;
+    *rest = remaining;
+    Some(EntryTransfer { index, from, to, amount })
 }
 
 impl<'a> EntryTransfer<'a> {
-    fn of(place: u16, transfer: &'a NamedTransfer) -> EntryTransfer<'a> {
+    fn of(index: u16, transfer: &'a NamedTransfer) -> EntryTransfer<'a> {
         EntryTransfer {
-            place,
+            index,
             from: transfer.from.as_bytes(),
             to: transfer.to.as_bytes(),
             amount: transfer.amount.0,
@@ -403,7 +406,7 @@ impl<'a> EntryTransfer<'a> {
     }
 
     fn is_valid(&self) -> bool {
-        usize::from(self.place) < Transfer::MAX_PER_TRANSACTION
+        usize::from(self.index) < Transfer::MAX_PER_TRANSACTION
             && (1..=Amount::MAX.0).contains(&self.amount)
             && self.from != self.to
             && currency_of(self.from) == currency_of(self.to)
@@ -412,11 +415,11 @@ impl<'a> EntryTransfer<'a> {
     }
 
     #[inline]
-    fn put(self, out: &mut Vec<u8>, has_place: bool) {
-        let EntryTransfer { place, from, to, amount } = self;
-        Writer::append(out, MAX_TRANSFER_HEAD_BYTES + from.len() + to.len(), |out| {
-            if has_place {
-                out.bytes(&place.to_le_bytes());
+    fn put(self, out: &mut Vec<u8>, has_index: bool) {
+        let EntryTransfer { index, from, to, amount } = self;
+        VarintWriter::append(out, MAX_TRANSFER_HEAD_BYTES + from.len() + to.len(), |out| {
+            if has_index {
+                out.bytes(&index.to_le_bytes());
             }
             out.bytes(&[from.len() as u8, to.len() as u8]);
             out.number(amount);
@@ -455,13 +458,13 @@ fn hash_list<'a>(kind: Kind, is_forced: bool, transfers: impl Iterator<Item = En
 /// of `entry`. It equals the stored hash if `entry` is complete.
 pub(crate) fn hash_of_payment(entry: &Entry) -> u128 {
     let kind = if entry.kind == EntryKind::Post { Kind::Post } else { Kind::Transfer };
-    let transfers = (0..).zip(&entry.transfers).map(|(place, transfer)| EntryTransfer::of(place, transfer));
+    let transfers = (0..).zip(&entry.transfers).map(|(index, transfer)| EntryTransfer::of(index, transfer));
     hash_list(kind, entry.is_forced, transfers)
 }
 
 /// Marks the encoded entry at the start of `entry` as a [dry run](LedgerEntry::is_dry_run).
 pub(crate) fn set_dry_run(entry: &mut [u8]) {
-    entry[offset_of!(Head, code)] |= IS_DRY_RUN;
+    entry[offset_of!(EntryHeader, code)] |= IS_DRY_RUN;
 }
 
 /// Returns an upper bound for the size in bytes of a request's entry.
@@ -480,7 +483,12 @@ fn flag_if<T: Default>(is_set: bool, flag: T) -> T {
 
 /// Appends the entry of a valid request. If the request is a list, the entry has only the transfers
 /// that `is_included` selects.
-pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl Fn(&NamedTransfer) -> bool) {
+pub fn put_entry(
+    out: &mut Vec<u8>,
+    request: &Request,
+    user: &str,
+    is_included: impl Fn(&NamedTransfer) -> bool,
+) {
     let start = out.len();
     let (kind, argument) = encode_kind(request.kind);
     let transfers = (0..).zip(&request.transfers);
@@ -502,7 +510,7 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     let has_extras = extras != Extras::new_zeroed();
     let flags =
         flag_if(request.is_forced, IS_FORCED) | flag_if(has_extras, HAS_EXTRAS) | flag_if(is_list, IS_LIST);
-    let head = Head {
+    let head = EntryHeader {
         bytes: U32::ZERO,
         code: kind | flags,
         account_bytes: account_bytes as u8,
@@ -514,7 +522,7 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
         out.extend_from_slice(extras.as_bytes());
     }
     if is_list {
-        let all = transfers.clone().map(|(place, transfer)| EntryTransfer::of(place, transfer));
+        let all = transfers.clone().map(|(index, transfer)| EntryTransfer::of(index, transfer));
         let hash = hash_list(request.kind, request.is_forced, all);
         out.extend_from_slice(&hash.to_le_bytes());
     }
@@ -528,9 +536,9 @@ pub fn put_entry(out: &mut Vec<u8>, request: &Request, user: &str, is_own: impl 
     if let Some(stamp) = link {
         out.extend_from_slice(StampRecord::from(stamp).as_bytes());
     }
-    for (place, transfer) in transfers {
-        if !is_list || is_own(transfer) {
-            EntryTransfer::of(place, transfer).put(out, is_list);
+    for (index, transfer) in transfers {
+        if !is_list || is_included(transfer) {
+            EntryTransfer::of(index, transfer).put(out, is_list);
         }
     }
     set_length(&mut out[start..]);
@@ -543,8 +551,8 @@ pub(crate) fn put_joined_entry(out: &mut Vec<u8>, sides: &[LedgerEntry<'_>]) {
     let first = sides[0];
     out.extend_from_slice(&first.bytes[..first.bytes.len() - first.transfers.len()]);
     let mut transfers: Vec<_> = sides.iter().flat_map(LedgerEntry::transfers).collect();
-    transfers.sort_by_key(|transfer| transfer.place);
-    transfers.dedup_by_key(|transfer| transfer.place);
+    transfers.sort_by_key(|transfer| transfer.index);
+    transfers.dedup_by_key(|transfer| transfer.index);
     for transfer in transfers {
         transfer.put(out, first.is_list());
     }

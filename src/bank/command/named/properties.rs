@@ -14,7 +14,7 @@ impl<'a> Command<'a> {
 
     /// Returns the name of a feature that the block needs and that rules of `level` do not have. A
     /// server of an older release could not apply such a block.
-    pub(crate) fn lacks_at(&self, level: u32) -> Option<&'static str> {
+    pub(crate) fn missing_feature_at(&self, level: u32) -> Option<&'static str> {
         let lacks = |feature: Feature| !feature.is_in(level);
         Some(match self {
             Command::Ledger(block)

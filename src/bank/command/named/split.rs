@@ -10,8 +10,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::command::encode::{NOBODY, NOTHING, put};
-use crate::bank::command::{COPY, HEADER, Range, SPLIT};
+use crate::bank::command::encode::{NO_PARTICIPANTS, NO_RANGE, put};
+use crate::bank::command::{COPY, HEADER, SPLIT, TxnRange};
 use crate::base::codec;
 use crate::base::config::limits::VALUE_BYTES;
 use crate::base::types::ShardId;
@@ -63,11 +63,11 @@ pub struct Parent {
 pub fn put_split(out: &mut Vec<u8>, step: SplitStep) {
     let mut body = 0_u64.to_le_bytes().to_vec();
     codec::encode(&step, &mut body);
-    put(out, SPLIT, NOBODY, NOTHING, &body);
+    put(out, SPLIT, NO_PARTICIPANTS, NO_RANGE, &body);
 }
 
 /// Appends bytes of the parent's journal that begin at `position`. They may begin and end inside an
 /// event.
 pub fn put_copy(out: &mut Vec<u8>, position: u64, bytes: &[u8]) {
-    put(out, COPY, NOBODY, Range { first: position, ..NOTHING }, bytes);
+    put(out, COPY, NO_PARTICIPANTS, TxnRange { first: position, ..NO_RANGE }, bytes);
 }

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_repetition_gets_the_first_stamp_whatever_has_happened_since() {
-    let mut d1 = Shard::after(&[]);
+    let mut d1 = TestShard::after(&[]);
     let opened = d1.done("OPEN a/EUR LIMIT 5");
     let first = d1.done("WITHDRAW a/EUR 5 KEY k MEMO one DATE 2026-01-01");
     for line in &["DEPOSIT a/EUR 5 KEY l", "LIMIT a/EUR 0", "CLOSE a/EUR"] {
@@ -19,7 +19,7 @@ fn a_repetition_gets_the_first_stamp_whatever_has_happened_since() {
 
 #[test]
 fn a_transfer_that_differs_in_anything_is_no_repetition() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "OPEN c/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "OPEN c/EUR"]);
     let paid = d1.done("TRANSFER a/EUR b/EUR 1 KEY k");
     for line in ["c/EUR 1", "b/EUR 2", "b/EUR 1 FORCE", "B/EUR 1", "nobody/EUR 1", "world/EUR 1"] {
         assert_eq!(d1.send(&format!("TRANSFER a/EUR {line} KEY k")), No(Cause::KeyReused), "{line}");
@@ -32,7 +32,7 @@ fn a_transfer_that_differs_in_anything_is_no_repetition() {
 
 #[test]
 fn a_reservation_is_recognised_after_its_receiver_was_opened() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9"]);
     let hold = "HOLD a/EUR b/EUR 1 KEY k TTL 9";
     let held = d1.done(hold);
     d1.done("OPEN b/EUR");
@@ -42,22 +42,23 @@ fn a_reservation_is_recognised_after_its_receiver_was_opened() {
 /// Accounts and keys are looked up ahead, before the earlier entries of the block take effect.
 #[test]
 fn an_entry_sees_the_accounts_and_keys_of_its_own_block() {
-    let mut d1 = Shard::after(&[]);
+    let mut d1 = TestShard::after(&[]);
     let pay = "TRANSFER a/EUR b/EUR 1 KEY k";
     let lines = ["OPEN a/EUR LIMIT 9", "OPEN b/EUR", pay, pay];
-    let range = Range { first: 1, count: 4, ..d1.range };
+    let range = TxnRange { first: 1, count: 4, ..d1.range };
     let entries = |out: &mut Vec<u8>| {
         for line in &lines {
             command::put_entry(out, &request(line), "", |_| true);
         }
     };
     let result = d1.apply(|out| command::put_ledger(out, range, &[D1], entries));
-    let expected = [Status::Committed, Status::Committed, Status::Committed, Status::Keyed(KeyAnswer::Done)];
+    let expected =
+        [TxnStatus::Committed, TxnStatus::Committed, TxnStatus::Committed, TxnStatus::Keyed(KeyAnswer::Done)];
     assert_eq!(result.unpack(), Some(expected.into()));
     d1.range.first = 4;
     assert_eq!(
         (
-            Repeated(result.notes().flatten().last().and_then(Note::stamp).expect("a stamp")),
+            Repeated(result.notes().flatten().last().and_then(VoteNote::stamp).expect("a stamp")),
             d1.money("b/EUR").0
         ),
         (d1.send(pay), 1)
@@ -66,7 +67,7 @@ fn an_entry_sees_the_accounts_and_keys_of_its_own_block() {
 
 #[test]
 fn a_key_belongs_to_the_account_that_the_request_names() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR LIMIT 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR LIMIT 9"]);
     d1.done("TRANSACT b/EUR KEY refund TRANSFER b/EUR world/EUR 5 TRANSFER a/EUR b/EUR 1");
     assert_eq!(d1.send("TRANSACT b/EUR KEY refund TRANSFER b/EUR world/EUR 5"), No(Cause::KeyReused));
     d1.done("WITHDRAW a/EUR 1 KEY refund");
@@ -74,7 +75,7 @@ fn a_key_belongs_to_the_account_that_the_request_names() {
 
 #[test]
 fn a_repetition_is_compared_with_the_transfers_of_other_shards_too() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9"]);
     let line = |amount| format!("TRANSACT a/EUR KEY k TRANSFER a/EUR B/EUR 1 TRANSFER B/EUR C/EUR {amount}");
     let vote = d1.yes(&line(1));
     d1.commit(vote);
@@ -83,7 +84,7 @@ fn a_repetition_is_compared_with_the_transfers_of_other_shards_too() {
 
 #[test]
 fn an_undecided_key_makes_others_wait_and_an_abort_frees_it() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9"]);
     let pay = "TRANSFER a/EUR B/EUR 1 KEY k";
     let vote = d1.yes(pay);
     assert_eq!([pay, "CANCEL a/EUR KEY k", "VOID a/EUR KEY k"].map(|line| d1.send(line)), [PENDING; 3]);
@@ -96,7 +97,7 @@ fn an_undecided_key_makes_others_wait_and_an_abort_frees_it() {
 /// shard.
 #[test]
 fn the_register_comes_before_the_key() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9"]);
     let pay = "TRANSFER a/EUR B/EUR 1 KEY k";
     let vote = d1.yes(pay);
     d1.commit(vote);
@@ -105,7 +106,7 @@ fn the_register_comes_before_the_key() {
 
 #[test]
 fn a_cancelled_key_is_never_used() {
-    let mut d1 = Shard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 5 KEY used"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 5 KEY used"]);
     let cancelled = d1.done("CANCEL a/EUR KEY k");
     assert_eq!(d1.effects.events.iter().count(), 1);
     for line in ["DEPOSIT a/EUR 1 KEY k", "HOLD a/EUR B/EUR 1 KEY k TTL 1", "FREEZE a/EUR KEY k"] {
@@ -117,7 +118,7 @@ fn a_cancelled_key_is_never_used() {
 
 #[test]
 fn a_reservation_is_spent_or_given_up_once() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 20", "OPEN b/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 20", "OPEN b/EUR"]);
     let holds = ["p", "v"].map(|key| format!("HOLD a/EUR b/EUR 10 KEY {key} TTL 9"));
     let held = holds.each_ref().map(|line| Repeated(d1.done(line)));
     for line in ["POST a/EUR b/EUR 11 KEY p", "POST a/EUR world/EUR 1 KEY p", "TRANSFER a/EUR b/EUR 10 KEY p"]
@@ -139,7 +140,7 @@ fn a_reservation_is_spent_or_given_up_once() {
 
 #[test]
 fn a_deposit_can_be_reserved_under_the_key_of_its_receiver() {
-    let mut d1 = Shard::after(&["OPEN a/EUR", "HOLD world/EUR a/EUR 5 KEY k TTL 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR", "HOLD world/EUR a/EUR 5 KEY k TTL 9"]);
     assert_eq!([d1.money("world/EUR"), d1.money("a/EUR")], [(0, 5), (0, 0)]);
     d1.done("POST world/EUR a/EUR 4 KEY k");
     assert_eq!([d1.money("world/EUR"), d1.money("a/EUR")], [(-4, 0), (4, 0)]);
@@ -148,7 +149,7 @@ fn a_deposit_can_be_reserved_under_the_key_of_its_receiver() {
 /// The index knows only a part of a key's hash, which other keys may share.
 #[test]
 fn an_event_is_a_finding_only_for_its_own_account_and_key() {
-    let d1 = Shard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 5 KEY k"]);
+    let d1 = TestShard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 5 KEY k"]);
     let event = d1.effects.events.iter().next().expect("an event");
     for (line, is_found) in
         [("DEPOSIT a/EUR 5 KEY k", true), ("DEPOSIT a/EUR 5 KEY j", false), ("DEPOSIT b/EUR 5 KEY k", false)]
@@ -156,6 +157,6 @@ fn an_event_is_a_finding_only_for_its_own_account_and_key() {
         let mut bytes = Vec::new();
         command::put_entry(&mut bytes, &request(line), "", |_| true);
         let entry = command::LedgerEntry::decode(&bytes).expect("an entry");
-        assert_eq!(crate::bank::command::Finding::of(&entry, &event).is_some(), is_found, "{line}");
+        assert_eq!(crate::bank::command::KeyFinding::of(&entry, &event).is_some(), is_found, "{line}");
     }
 }

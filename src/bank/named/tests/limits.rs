@@ -7,7 +7,7 @@ const MAX: i64 = i64::MAX;
 
 #[test]
 fn a_debit_needs_the_available_balance_and_the_limit() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 50", "OPEN b/EUR", "DEPOSIT a/EUR 30 KEY in"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 50", "OPEN b/EUR", "DEPOSIT a/EUR 30 KEY in"]);
     d1.done("HOLD a/EUR b/EUR 20 KEY h TTL 9");
     assert_eq!(d1.send("TRANSFER a/EUR b/EUR 61 KEY k"), No(Cause::Insufficient));
     assert_eq!(d1.send("HOLD a/EUR b/EUR 61 KEY k TTL 9"), No(Cause::Insufficient));
@@ -27,14 +27,14 @@ fn a_debit_needs_the_available_balance_and_the_limit() {
 
 #[test]
 fn only_the_net_change_must_be_covered() {
-    let mut d1 = Shard::after(&["OPEN a/EUR", "OPEN b/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR", "OPEN b/EUR"]);
     d1.done("TRANSACT a/EUR KEY k TRANSFER a/EUR b/EUR 5 TRANSFER world/EUR a/EUR 5");
     assert_eq!([d1.money("a/EUR"), d1.money("b/EUR")], [(0, 0), (5, 0)]);
 }
 
 #[test]
 fn undecided_money_is_neither_spent_twice_nor_before_it_came() {
-    let mut d1 = Shard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 10 KEY in"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 10 KEY in"]);
     let debit = d1.yes("TRANSFER a/EUR B/EUR 7 KEY out");
     let credit = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");
     assert_eq!(d1.send("WITHDRAW a/EUR 4 KEY w"), CONTENDED);
@@ -50,19 +50,19 @@ fn undecided_money_is_neither_spent_twice_nor_before_it_came() {
 
 #[test]
 fn exclusive_locks_keep_others_from_an_account_but_not_from_world() {
-    let mut d1 = Shard::after(&["OPEN a/EUR", "OPEN b/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR", "OPEN b/EUR"]);
     d1.apply(|out| command::put_level(out, Rules { level: HIGHEST_LEVEL, locks: Locks::Exclusive }, ""));
     d1.yes("TRANSACT a/EUR KEY k TRANSFER world/EUR a/EUR 5 TRANSFER a/EUR C/EUR 1");
     assert_eq!(
         d1.send("DEPOSIT a/EUR 1 KEY l"),
-        Other(Status::Aborted(crate::base::types::Reason::LockContention))
+        Other(TxnStatus::Aborted(crate::base::types::Reason::LockContention))
     );
     d1.done("DEPOSIT b/EUR 1 KEY l");
 }
 
 #[test]
 fn a_balance_fits_whatever_becomes_of_locks_and_reservations() {
-    let mut d1 = Shard::after(&["OPEN a/EUR", "OPEN b/EUR LIMIT NONE", "OPEN c/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR", "OPEN b/EUR LIMIT NONE", "OPEN c/EUR"]);
     let credit = d1.yes(&format!("TRANSFER B/EUR a/EUR {} KEY k", MAX - 1));
     assert_eq!(d1.send("DEPOSIT a/EUR 2 KEY l"), CONTENDED);
     d1.done("DEPOSIT a/EUR 1 KEY l");
@@ -79,7 +79,7 @@ fn a_balance_fits_whatever_becomes_of_locks_and_reservations() {
 
 #[test]
 fn world_has_more_than_64_bits() {
-    let mut d1 = Shard::after(&["OPEN a/EUR", "OPEN b/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR", "OPEN b/EUR"]);
     for name in &["a", "b"] {
         d1.done(&format!("DEPOSIT {name}/EUR {MAX} KEY k"));
     }
@@ -88,7 +88,7 @@ fn world_has_more_than_64_bits() {
 
 #[test]
 fn a_frozen_account_is_no_corridor() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "OPEN f/EUR", "OPEN b/EUR", "FREEZE f/EUR OUT"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9", "OPEN f/EUR", "OPEN b/EUR", "FREEZE f/EUR OUT"]);
     let through = "TRANSACT a/EUR KEY k TRANSFER a/EUR f/EUR 5 TRANSFER f/EUR b/EUR 5";
     assert_eq!(d1.send(through), No(Cause::Frozen));
     d1.done("TRANSFER a/EUR f/EUR 1 KEY l");
@@ -102,7 +102,8 @@ fn a_frozen_account_is_no_corridor() {
 
 #[test]
 fn a_reservation_of_a_frozen_account_can_end_but_not_be_posted() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "HOLD a/EUR nobody/EUR 1 KEY v TTL 9"]);
+    let mut d1 =
+        TestShard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "HOLD a/EUR nobody/EUR 1 KEY v TTL 9"]);
     d1.done("HOLD a/EUR b/EUR 5 KEY h TTL 9");
     d1.done("FREEZE a/EUR");
     assert_eq!(d1.send("POST a/EUR b/EUR 5 KEY h"), No(Cause::Frozen));
@@ -113,7 +114,7 @@ fn a_reservation_of_a_frozen_account_can_end_but_not_be_posted() {
 
 #[test]
 fn only_an_empty_account_is_closed_and_it_stays_so() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "HOLD a/EUR B/EUR 1 KEY h TTL 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9", "HOLD a/EUR B/EUR 1 KEY h TTL 9"]);
     assert_eq!(d1.send("CLOSE a/EUR"), No(Cause::NotEmpty));
     d1.done("VOID a/EUR KEY h");
     let credit = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");

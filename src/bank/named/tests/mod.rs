@@ -7,8 +7,8 @@ mod replays;
 mod split;
 mod stamps;
 
-use crate::bank::command::{self, Range};
-use crate::bank::{Bank, BlockResult, Effects, Incoming, KeyAnswer, Note, Status};
+use crate::bank::command::{self, TxnRange};
+use crate::bank::{Bank, BlockResult, IncomingImage, KeyAnswer, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::rules::{HIGHEST_LEVEL, LEVEL_OF_0_3};
 use crate::base::config::{Locks, Rules, Topology};
 use crate::base::types::{Session, ShardId, Value};
@@ -22,29 +22,29 @@ const SECOND: u64 = 1_000_000_000;
 
 /// D1 of two shards. Accounts whose names begin with a lowercase letter are in D1, and those with a
 /// capital are in D2.
-struct Shard {
+struct TestShard {
     bank: Bank,
-    effects: Effects,
+    effects: SlotEffects,
     journal: Vec<u8>,
     wall: u64,
     /// The last transaction.
-    range: Range,
+    range: TxnRange,
 }
 
 /// The answer to a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Answer {
+enum TestAnswer {
     Done(Stamp),
     Yes(Stamp),
     Repeated(Stamp),
     No(Cause),
-    Other(Status),
+    Other(TxnStatus),
 }
 
-use Answer::{Done, No, Other, Repeated, Yes};
+use TestAnswer::{Done, No, Other, Repeated, Yes};
 
-const CONTENDED: Answer = Other(Status::Contended);
-const PENDING: Answer = Other(Status::Keyed(KeyAnswer::Pending));
+const CONTENDED: TestAnswer = Other(TxnStatus::Contended);
+const PENDING: TestAnswer = Other(TxnStatus::Keyed(KeyAnswer::Pending));
 
 /// Prefixes an account name with a part in braces, which routes the account to the shard that its
 /// first letter selects.
@@ -69,25 +69,30 @@ fn request(line: &str) -> Request {
     Request::clone(&request)
 }
 
-fn answer(result: &BlockResult) -> Answer {
+fn answer(result: &BlockResult) -> TestAnswer {
     match (result.unpack().expect("statuses")[0], result.notes().next().flatten()) {
-        (Status::Committed | Status::YesCommitted, Some(note)) if let Some(stamp) = note.stamp() => {
+        (TxnStatus::Committed | TxnStatus::YesCommitted, Some(note)) if let Some(stamp) = note.stamp() => {
             Done(stamp)
         }
-        (Status::Yes, Some(note)) if let Some(stamp) = note.stamp() => Yes(stamp),
-        (Status::Keyed(KeyAnswer::Done), Some(note)) if let Some(stamp) = note.stamp() => Repeated(stamp),
-        (Status::Declined, Some(note)) if let Some(decline) = note.decline() => No(decline.cause),
+        (TxnStatus::Yes, Some(note)) if let Some(stamp) = note.stamp() => Yes(stamp),
+        (TxnStatus::Keyed(KeyAnswer::Done), Some(note)) if let Some(stamp) = note.stamp() => Repeated(stamp),
+        (TxnStatus::Declined, Some(note)) if let Some(decline) = note.decline() => No(decline.cause),
         (status, _) => Other(status),
     }
 }
 
-impl Shard {
+impl TestShard {
     /// A shard in which these requests have taken effect.
-    fn after(lines: &[&str]) -> Shard {
+    fn after(lines: &[&str]) -> TestShard {
         let bank = Bank::new(TOPOLOGY, D1).with_shipped_rules();
-        let range = Range { session: Session::new(D2, 1), first: 0, count: 1 };
-        let mut shard =
-            Shard { bank, effects: Effects::default(), journal: Vec::new(), wall: 1000 * SECOND, range };
+        let range = TxnRange { session: Session::new(D2, 1), first: 0, count: 1 };
+        let mut shard = TestShard {
+            bank,
+            effects: SlotEffects::default(),
+            journal: Vec::new(),
+            wall: 1000 * SECOND,
+            range,
+        };
         for line in lines {
             shard.done(line);
         }
@@ -102,7 +107,7 @@ impl Shard {
         self.bank.apply(self.bank.applied().next(), &Value(bytes.into()), &mut self.effects);
         let mut image = self.bank.image(1 << 24);
         let mut incoming =
-            Incoming::new(image.info(), &TOPOLOGY, self.bank.ledger().shard).expect("a likely size");
+            IncomingImage::new(image.info(), &TOPOLOGY, self.bank.ledger().shard).expect("a likely size");
         assert!(incoming.push(&image.next_piece()));
         assert!(incoming.finish().expect("P4: the image is readable") == self.bank);
         self.journal.extend_from_slice(self.effects.events.bytes());
@@ -124,7 +129,7 @@ impl Shard {
     }
 
     /// Sends a request as the transaction that has this id.
-    fn send_as(&mut self, range: Range, request: &Request) -> BlockResult {
+    fn send_as(&mut self, range: TxnRange, request: &Request) -> BlockResult {
         let placement = TOPOLOGY.placement();
         let is_in =
             |shard, t: &NamedTransfer| [&t.from, &t.to].iter().any(|a| a.home(&placement) == Some(shard));
@@ -133,7 +138,7 @@ impl Shard {
         self.apply(|out| command::put_ledger(out, range, if is_across { &[D1, D2] } else { &[D1] }, entry))
     }
 
-    fn send(&mut self, line: &str) -> Answer {
+    fn send(&mut self, line: &str) -> TestAnswer {
         self.range.first += 1;
         answer(&self.send_as(self.range, &request(line)))
     }
@@ -145,22 +150,22 @@ impl Shard {
     }
 
     /// Returns the id and the vote of a transaction that gets a YES.
-    fn yes(&mut self, line: &str) -> (Range, Stamp) {
+    fn yes(&mut self, line: &str) -> (TxnRange, Stamp) {
         let answer = self.send(line);
         let Yes(vote) = answer else { panic!("{line}: {answer:?}") };
         (self.range, vote)
     }
 
-    fn outcome(&mut self, range: Range, stamp: Option<Stamp>) -> Answer {
+    fn outcome(&mut self, range: TxnRange, stamp: Option<Stamp>) -> TestAnswer {
         answer(&self.apply(|out| command::put_stamped_outcome(out, range, &[stamp])))
     }
 
-    fn commit(&mut self, (range, vote): (Range, Stamp)) {
-        assert_eq!(self.outcome(range, Some(vote)), Other(Status::Done));
+    fn commit(&mut self, (range, vote): (TxnRange, Stamp)) {
+        assert_eq!(self.outcome(range, Some(vote)), Other(TxnStatus::Done));
     }
 
-    fn abort(&mut self, (range, _): (Range, Stamp)) {
-        assert_eq!(self.outcome(range, None), Other(Status::Done));
+    fn abort(&mut self, (range, _): (TxnRange, Stamp)) {
+        assert_eq!(self.outcome(range, None), Other(TxnStatus::Done));
     }
 
     /// The balance of an account, and the reserved part of it.
@@ -172,7 +177,7 @@ impl Shard {
 
 #[test]
 fn money_enters_and_leaves_through_world() {
-    let mut d1 = Shard::after(&["OPEN a/EUR", "OPEN b/EUR", "OPEN a/USD", "DEPOSIT a/EUR 70 KEY 1"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR", "OPEN b/EUR", "OPEN a/USD", "DEPOSIT a/EUR 70 KEY 1"]);
     d1.done("TRANSFER a/EUR b/EUR 20 KEY 2");
     d1.done("WITHDRAW b/EUR 5 KEY 2");
     assert_eq!(["a/EUR", "b/EUR", "world/EUR"].map(|name| d1.money(name).0), [50, 15, -65]);
@@ -183,10 +188,11 @@ fn money_enters_and_leaves_through_world() {
 #[test]
 fn every_shard_has_its_own_part_of_world() {
     for (home, other, name) in [(D1, D2, "a/EUR"), (D2, D1, "A/EUR")] {
-        let mut shard = Shard { bank: Bank::new(TOPOLOGY, home).with_shipped_rules(), ..Shard::after(&[]) };
+        let mut shard =
+            TestShard { bank: Bank::new(TOPOLOGY, home).with_shipped_rules(), ..TestShard::after(&[]) };
         for (first, line) in [(1, format!("OPEN {name}")), (2, format!("DEPOSIT {name} 7 KEY k"))] {
             let entry = |out: &mut Vec<u8>| command::put_entry(out, &request(&line), "ann", |_| true);
-            let range = Range { session: Session::new(other, 1), first, count: 1 };
+            let range = TxnRange { session: Session::new(other, 1), first, count: 1 };
             shard.apply(|out| command::put_ledger(out, range, &[home], entry));
         }
         assert_eq!([name, "world/EUR"].map(|name| shard.money(name).0), [7, -7]);
@@ -195,7 +201,7 @@ fn every_shard_has_its_own_part_of_world() {
 
 #[test]
 fn a_refusal_names_the_account_that_is_in_the_way() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "OPEN f/EUR", "FREEZE f/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR", "OPEN f/EUR", "FREEZE f/EUR"]);
     for (line, cause, name) in [
         ("DEPOSIT x/JPY 1 KEY k", Cause::UnknownAccount, "x/JPY"),
         ("TRANSFER a/EUR x/EUR 1 KEY k", Cause::UnknownAccount, "x/EUR"),
@@ -213,7 +219,7 @@ fn a_refusal_names_the_account_that_is_in_the_way() {
         // A duplicate gets the answer from its register.
         for _ in 0..2 {
             let note = d1.send_as(d1.range, &request).notes().next().flatten();
-            let Some(decline) = note.and_then(Note::decline) else { panic!("{line}: {note:?}") };
+            let Some(decline) = note.and_then(VoteNote::decline) else { panic!("{line}: {note:?}") };
             assert_eq!(
                 (decline.cause, request.account_at(decline.mention).as_str()),
                 (cause, &*placed(name))
@@ -224,7 +230,7 @@ fn a_refusal_names_the_account_that_is_in_the_way() {
 
 #[test]
 fn an_event_has_the_request_and_the_balances() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9", "OPEN b/EUR"]);
     let line = "TRANSACT a/EUR KEY k TRANSFER C/EUR D/EUR 1 TRANSFER a/EUR b/EUR 5 TRANSFER C/EUR a/EUR 2";
     let earlier = d1.yes("TRANSFER a/EUR C/EUR 1 KEY earlier");
     let vote = d1.yes(&format!("{line} MEMO rent DATE 2026-11-30"));
@@ -236,17 +242,17 @@ fn an_event_has_the_request_and_the_balances() {
     assert_eq!((event.stamp, event.shard_time, event.shard_settled), (vote.1, vote.1.nanos(), settled));
     assert_eq!([entry.key, entry.memo, entry.user], [&b"k"[..], b"rent", b"ann"]);
     assert_eq!(entry.date, "2026-11-30".parse().ok());
-    assert!(entry.transfers().map(|transfer| transfer.place).eq([1, 2]));
+    assert!(entry.transfers().map(|transfer| transfer.index).eq([1, 2]));
     let lines = event.lines().map(|line| (line.change, line.balance, line.settled));
     assert!(lines.eq([(-3, -3, settled), (5, 5, vote.1.nanos())]), "{event:?}");
 }
 
 #[test]
 fn rules_below_the_level_execute_nothing() {
-    let mut d1 = Shard { bank: Bank::new(TOPOLOGY, D1), ..Shard::after(&[]) };
+    let mut d1 = TestShard { bank: Bank::new(TOPOLOGY, D1), ..TestShard::after(&[]) };
     d1.apply(|out| command::put_level(out, Rules { level: LEVEL_OF_0_3 - 1, locks: Locks::Shared }, ""));
-    assert_eq!(d1.send("OPEN a/EUR"), Other(Status::Invalid));
-    assert!(d1.apply(command::put_wall_time).has(Status::Invalid));
+    assert_eq!(d1.send("OPEN a/EUR"), Other(TxnStatus::Invalid));
+    assert!(d1.apply(command::put_wall_time).has(TxnStatus::Invalid));
 }
 
 #[test]
@@ -257,7 +263,7 @@ fn the_largest_request_fits_into_a_slot() {
     assert_eq!((request.check(), request.names_bytes()), (Ok(()), Request::MAX_NAMES_BYTES));
     let mut bytes = Vec::new();
     let entry = |out: &mut Vec<u8>| command::put_entry(out, &request, &"u".repeat(64), |_| true);
-    command::put_ledger(&mut bytes, Range { first: 1, ..Shard::after(&[]).range }, &[D1], entry);
+    command::put_ledger(&mut bytes, TxnRange { first: 1, ..TestShard::after(&[]).range }, &[D1], entry);
     assert!(command::check(&bytes).is_ok());
     assert!(bytes.len() <= command::ledger_bytes(1, &request, &"u".repeat(64)));
     assert!(

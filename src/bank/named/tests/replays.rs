@@ -1,20 +1,21 @@
 //! Requests that an import replays (L9), and reservations after a recovery (R5).
 
 use super::*;
-use crate::bank::command::Finding;
-use crate::bank::named::Event;
+use crate::bank::command::KeyFinding;
+use crate::bank::named::JournalEvent;
 use crate::base::config::rules::Feature;
-use crate::operate::reconcile::{Item, Reconciled, Reconciliation, Survivor};
+use crate::operate::reconcile::{Reconciled, Reconciliation, RecoveryItem, Survivor};
 
 const OPEN: [&str; 2] = ["OPEN a/E LIMIT 9", "OPEN b/E"];
 
-impl Shard {
+impl TestShard {
     /// Sends a request with the finding of a leader that has searched the whole journal.
-    fn search_and_send(&mut self, request: &Request) -> Answer {
+    fn search_and_send(&mut self, request: &Request) -> TestAnswer {
         let mut bytes = Vec::new();
         command::put_entry(&mut bytes, request, "ann", |_| true);
         let entry = command::LedgerEntry::decode(&bytes).expect("an entry");
-        let found = Event::all(&self.journal).filter_map(|event| Finding::of(&entry, &event)).last();
+        let found =
+            JournalEvent::all(&self.journal).filter_map(|event| KeyFinding::of(&entry, &event)).last();
         let is_across =
             request.kind().pays() && request.transfers().iter().any(|one| one.to.as_str().contains('C'));
         let participants: &[ShardId] = if is_across { &[D1, D2] } else { &[D1] };
@@ -27,12 +28,12 @@ impl Shard {
         }))
     }
 
-    fn replay(&mut self, line: &str) -> Answer {
+    fn replay(&mut self, line: &str) -> TestAnswer {
         self.search_and_send(&request(line).replayed())
     }
 
     /// Checks the answers while the keys are in the state, and when only the journal has them.
-    fn assert_answers(&mut self, expected: &[(Request, Answer)]) {
+    fn assert_answers(&mut self, expected: &[(Request, TestAnswer)]) {
         for _ in 0..2 {
             for (request, answer) in expected {
                 assert_eq!(self.search_and_send(request), *answer, "{request}");
@@ -42,14 +43,14 @@ impl Shard {
     }
 }
 
-fn stamp_of(answer: Answer) -> Stamp {
+fn stamp_of(answer: TestAnswer) -> Stamp {
     let (Done(stamp) | Yes(stamp)) = answer else { panic!("{answer:?}") };
     stamp
 }
 
 #[test]
 fn a_replay_passes_limits_and_freezes_and_stays_the_same_request() {
-    let mut d1 = Shard::after(&[OPEN[0], OPEN[1], "FREEZE a/E", "OPEN z/E", "CLOSE z/E"]);
+    let mut d1 = TestShard::after(&[OPEN[0], OPEN[1], "FREEZE a/E", "OPEN z/E", "CLOSE z/E"]);
     for line in [
         "TRANSFER a/E b/E 20 KEY 1",
         "HOLD a/E b/E 20 KEY 2 TTL 9",
@@ -65,7 +66,7 @@ fn a_replay_passes_limits_and_freezes_and_stays_the_same_request() {
 
 #[test]
 fn a_replayed_post_pays_once_after_its_reservation_has_ended() {
-    let mut d1 = Shard::after(&OPEN);
+    let mut d1 = TestShard::after(&OPEN);
     let hold = "HOLD a/E b/E 9 KEY k TTL 1";
     let post = "POST a/E b/E 7 KEY k";
     let held = d1.done(hold);
@@ -85,7 +86,7 @@ fn a_replayed_post_pays_once_after_its_reservation_has_ended() {
 
 #[test]
 fn a_replayed_post_leaves_another_reservation_with_its_key_alone() {
-    let mut d1 = Shard::after(&[OPEN[0], OPEN[1], "OPEN z/E", "HOLD a/E b/E 5 KEY k TTL 9"]);
+    let mut d1 = TestShard::after(&[OPEN[0], OPEN[1], "OPEN z/E", "HOLD a/E b/E 5 KEY k TTL 9"]);
     for post in ["POST a/E z/E 3 KEY k", "POST a/E b/E 300 KEY k"] {
         assert_eq!(d1.replay(post), No(Cause::KeyReused), "{post}");
     }
@@ -94,7 +95,7 @@ fn a_replayed_post_leaves_another_reservation_with_its_key_alone() {
 
 #[test]
 fn the_rest_of_a_partial_post_ends_its_replayed_reservation() {
-    let mut d1 = Shard::after(&[OPEN[0], OPEN[1], "OPEN z/E"]);
+    let mut d1 = TestShard::after(&[OPEN[0], OPEN[1], "OPEN z/E"]);
     stamp_of(d1.replay("HOLD a/E b/E 5 KEY k TTL 9"));
     stamp_of(d1.replay("POST a/E z/E 3 KEY k"));
     assert_eq!(d1.money("a/E"), (-3, 0));
@@ -103,7 +104,7 @@ fn the_rest_of_a_partial_post_ends_its_replayed_reservation() {
 #[test]
 fn a_replayed_post_without_a_reservation_locks_its_key() {
     for has_hold in [true, false] {
-        let mut d1 = Shard::after(&OPEN);
+        let mut d1 = TestShard::after(&OPEN);
         let hold = "HOLD a/E C/E 9 KEY k TTL 1";
         let post = "POST a/E C/E 7 KEY k";
         let held = has_hold.then(|| d1.done(hold));
@@ -127,7 +128,7 @@ fn a_replayed_post_without_a_reservation_locks_its_key() {
 fn a_replayed_block_follows_any_use_of_its_key_once() {
     let requests = ["TRANSFER a/E b/E 1 KEY k", "HOLD a/E b/E 1 KEY k TTL 9"];
     for earlier in [&[][..], &requests[..1], &requests[1..]] {
-        let mut d1 = Shard::after(&[&OPEN[..], earlier].concat());
+        let mut d1 = TestShard::after(&[&OPEN[..], earlier].concat());
         let block = request("CANCEL a/E KEY k").force().replayed();
         let blocked = stamp_of(d1.search_and_send(&block));
         let mut expected = vec![(block, Repeated(blocked))];
@@ -141,7 +142,7 @@ fn a_replayed_block_follows_any_use_of_its_key_once() {
 
 #[test]
 fn a_copy_with_older_rules_stops_before_a_replay() {
-    let mut d1 = Shard::after(&OPEN);
+    let mut d1 = TestShard::after(&OPEN);
     let before = d1.bank.ledger().head();
     d1.replay("TRANSFER a/E b/E 1 KEY k");
     d1.done("TRANSFER a/E b/E 1 KEY later");
@@ -151,8 +152,9 @@ fn a_copy_with_older_rules_stops_before_a_replay() {
 }
 
 /// D2 with the account `C/E`, after it has committed these requests of D1 without D1 knowing.
-fn d2_after(requests: &[Request], wall: u64) -> Shard {
-    let mut d2 = Shard { bank: Bank::new(TOPOLOGY, D2).with_shipped_rules(), wall, ..Shard::after(&[]) };
+fn d2_after(requests: &[Request], wall: u64) -> TestShard {
+    let mut d2 =
+        TestShard { bank: Bank::new(TOPOLOGY, D2).with_shipped_rules(), wall, ..TestShard::after(&[]) };
     d2.range.session = Session::new(D1, 1);
     for (request, participants) in std::iter::once((&request("OPEN C/E"), &[D2][..]))
         .chain(requests.iter().map(|one| (one, &[D1, D2][..])))
@@ -168,8 +170,8 @@ fn d2_after(requests: &[Request], wall: u64) -> Shard {
 }
 
 /// Recovers the bank at this second, and lets D1 continue then.
-fn recover(d1: &mut Shard, d2: &Shard, seconds: u64) -> Vec<Item> {
-    let survivors = [&*d1, d2].map(|shard| Survivor { bank: shard.bank.clone(), is_whole: false });
+fn recover(d1: &mut TestShard, d2: &TestShard, seconds: u64) -> Vec<RecoveryItem> {
+    let survivors = [&*d1, d2].map(|shard| Survivor { bank: shard.bank.clone(), is_complete: false });
     let mut reconciliation = Reconciliation::new(TOPOLOGY, survivors.into());
     reconciliation.add_events(D1, &d1.journal);
     reconciliation.add_events(D2, &d2.journal);
@@ -179,13 +181,13 @@ fn recover(d1: &mut Shard, d2: &Shard, seconds: u64) -> Vec<Item> {
     d1.journal.extend(&events[0]);
     d1.wall = seconds * SECOND;
     let BlockResult::Opened(session) = d1.apply(command::put_open) else { panic!("no session") };
-    d1.range = Range { session, first: 0, count: 1 };
+    d1.range = TxnRange { session, first: 0, count: 1 };
     items
 }
 
 #[test]
 fn a_recovery_gives_reservations_the_outage_back() {
-    let mut d1 = Shard::after(&[
+    let mut d1 = TestShard::after(&[
         OPEN[0],
         OPEN[1],
         "HOLD a/E b/E 4 KEY lost TTL 60",
@@ -201,7 +203,7 @@ fn a_recovery_gives_reservations_the_outage_back() {
 
 #[test]
 fn prolonged_reservations_follow_from_the_journal() {
-    let mut d1 = Shard::after(&[OPEN[0], "HOLD a/E b/E 4 KEY k TTL 60"]);
+    let mut d1 = TestShard::after(&[OPEN[0], "HOLD a/E b/E 4 KEY k TTL 60"]);
     let d2 = d2_after(&[], d1.wall);
     recover(&mut d1, &d2, 90_000);
     let mut copy = crate::bank::named::Ledger::new(TOPOLOGY.placement(), D1);
@@ -213,12 +215,12 @@ fn prolonged_reservations_follow_from_the_journal() {
 fn a_recovery_completes_a_replayed_post_behind_the_end_of_its_reservation() {
     let hold = "HOLD a/E C/E 9 KEY k TTL 1";
     let post = request("POST a/E C/E 7 KEY k");
-    let mut d1 = Shard::after(&OPEN);
+    let mut d1 = TestShard::after(&OPEN);
     let held = d1.done(hold);
     d1.done("VOID a/E KEY k");
     let d2 = d2_after(&[post.clone().replayed()], d1.wall + SECOND);
     let items = recover(&mut d1, &d2, 2000);
-    assert!(matches!(items[..], [Item::Completed(D1, _)]), "{items:?}");
+    assert!(matches!(items[..], [RecoveryItem::Completed(D1, _)]), "{items:?}");
     assert!(matches!(d1.search_and_send(&post), Repeated(_)));
     assert_eq!((d1.send(hold), d1.money("a/E")), (Repeated(held), (-7, 0)));
 }

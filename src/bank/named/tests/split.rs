@@ -3,13 +3,13 @@
 use super::*;
 use crate::bank::command::{Parent, SplitStep};
 use crate::bank::named::CopyFault;
-use crate::bank::named::split_plan::{self, Next, SplitError};
+use crate::bank::named::split_plan::{self, NextStep, SplitError};
 use crate::ledger::bucket_of;
 
 const D3: ShardId = ShardId(3);
 const D4: ShardId = ShardId(4);
 const TOKEN: u64 = 7;
-const MOVED: Answer = Other(Status::Keyed(KeyAnswer::Moved));
+const MOVED: TestAnswer = Other(TxnStatus::Keyed(KeyAnswer::Moved));
 
 fn name(word: &str) -> String {
     let buckets = match word {
@@ -30,10 +30,10 @@ fn parse(line: &str) -> Request {
     Request::clone(&request)
 }
 
-impl Shard {
+impl TestShard {
     /// D1, in which each of the three accounts has 100.
-    fn parent() -> Shard {
-        let mut parent = Shard::after(&[]);
+    fn parent() -> TestShard {
+        let mut parent = TestShard::after(&[]);
         for holder in ["x", "y", "z"] {
             parent.local(&format!("OPEN {holder}"));
             parent.local(&format!("TRANSFER world/EUR {holder} 100 KEY first"));
@@ -41,15 +41,15 @@ impl Shard {
         parent
     }
 
-    fn added(id: ShardId) -> Shard {
-        Shard { bank: Bank::new(TOPOLOGY, id).with_shipped_rules(), ..Shard::after(&[]) }
+    fn added(id: ShardId) -> TestShard {
+        TestShard { bank: Bank::new(TOPOLOGY, id).with_shipped_rules(), ..TestShard::after(&[]) }
     }
 
     fn id(&self) -> ShardId {
         self.bank.ledger().shard
     }
 
-    fn step(&mut self, step: SplitStep) -> Answer {
+    fn step(&mut self, step: SplitStep) -> TestAnswer {
         answer(&self.apply(|out| command::put_split(out, step)))
     }
 
@@ -66,15 +66,15 @@ impl Shard {
         }
     }
 
-    fn follower(&self, id: ShardId, parent: Parent) -> Shard {
-        let mut child = Shard::added(id);
+    fn follower(&self, id: ShardId, parent: Parent) -> TestShard {
+        let mut child = TestShard::added(id);
         child.step(SplitStep::Follow(parent));
         child.catch_up(self);
         child
     }
 
     /// Copies the parent's journal in pieces that end inside events. Each piece arrives twice.
-    fn catch_up(&mut self, parent: &Shard) {
+    fn catch_up(&mut self, parent: &TestShard) {
         let first = self.bank.ledger().copy_status().expect("a copy").next;
         for (chunk, position) in parent.journal[first as usize..].chunks(61).zip((first..).step_by(61)) {
             for _ in 0..2 {
@@ -83,21 +83,21 @@ impl Shard {
         }
     }
 
-    fn cut(&mut self, child: ShardId) -> Answer {
+    fn cut(&mut self, child: ShardId) -> TestAnswer {
         self.step(SplitStep::Count(child.0));
         self.step(SplitStep::Cut { child, token: TOKEN })
     }
 
-    fn split(&mut self, id: ShardId) -> Shard {
+    fn split(&mut self, id: ShardId) -> TestShard {
         let mut child = self.follower(id, self.as_parent());
-        assert_eq!(self.cut(id), Other(Status::Done));
+        assert_eq!(self.cut(id), Other(TxnStatus::Done));
         child.catch_up(self);
         assert!(child.journal == self.journal && child.bank.ledger().has_buckets());
         child
     }
 
     /// Sends the last transaction again.
-    fn resend(&mut self, range_code: u16, participants: &[ShardId], line: &str) -> Answer {
+    fn resend(&mut self, range_code: u16, participants: &[ShardId], line: &str) -> TestAnswer {
         let range = self.range;
         answer(&self.apply(|out| {
             command::put_ledger(out, range, participants, |out| {
@@ -107,12 +107,12 @@ impl Shard {
         }))
     }
 
-    fn routed(&mut self, range_code: u16, participants: &[ShardId], line: &str) -> Answer {
+    fn routed(&mut self, range_code: u16, participants: &[ShardId], line: &str) -> TestAnswer {
         self.range.first += 1;
         self.resend(range_code, participants, line)
     }
 
-    fn across(&mut self, participants: &[ShardId], line: &str) -> Answer {
+    fn across(&mut self, participants: &[ShardId], line: &str) -> TestAnswer {
         self.routed(self.bank.ledger().map().range_code(self.id()), participants, line)
     }
 
@@ -129,7 +129,7 @@ impl Shard {
 
 #[test]
 fn each_side_keeps_its_accounts_and_reservations_over_two_generations() {
-    let mut d1 = Shard::parent();
+    let mut d1 = TestShard::parent();
     for holder in ["x", "y", "z"] {
         d1.local(&format!("HOLD {holder} world/EUR 10 KEY held TTL 60"));
     }
@@ -148,7 +148,7 @@ fn each_side_keeps_its_accounts_and_reservations_over_two_generations() {
 
 #[test]
 fn a_repetition_across_the_cut_gets_its_first_stamp() {
-    let mut d1 = Shard::parent();
+    let mut d1 = TestShard::parent();
     let opened = d1.bank.ledger().account(&account_of(&name("y"))).expect("an account").opened;
     let lines = ["TRANSFER x y 1 KEY k", "TRANSFER y x 2 KEY k"];
     let stamps = lines.map(|line| Repeated(d1.local(line)));
@@ -159,7 +159,7 @@ fn a_repetition_across_the_cut_gets_its_first_stamp() {
 
 #[test]
 fn a_stale_route_pays_into_no_dead_row() {
-    let mut d1 = Shard::parent();
+    let mut d1 = TestShard::parent();
     let stamp = d1.local("TRANSFER x y 1 KEY before");
     d1.split(D3);
     assert_eq!(d1.resend(0, &[D1], "TRANSFER x y 1 KEY before"), Done(stamp));
@@ -169,7 +169,7 @@ fn a_stale_route_pays_into_no_dead_row() {
 
 #[test]
 fn a_child_does_nothing_of_its_own_before_the_cut() {
-    let mut d1 = Shard::parent();
+    let mut d1 = TestShard::parent();
     d1.local("HOLD y x 10 KEY held TTL 1");
     let mut d3 = d1.follower(D3, d1.as_parent());
     d3.wall += 5 * SECOND;
@@ -185,35 +185,35 @@ fn a_child_does_nothing_of_its_own_before_the_cut() {
 
 #[test]
 fn a_lock_delays_the_cut_and_the_pause_ends_by_itself() {
-    let mut d1 = Shard::parent();
-    let pay = |d1: &mut Shard| (d1.across(&[D1, D2], "TRANSFER far y 1 KEY k"), d1.range);
+    let mut d1 = TestShard::parent();
+    let pay = |d1: &mut TestShard| (d1.across(&[D1, D2], "TRANSFER far y 1 KEY k"), d1.range);
     let (Yes(vote), first) = pay(&mut d1) else { panic!("no vote") };
-    assert_eq!(d1.cut(D3), Other(Status::Busy));
+    assert_eq!(d1.cut(D3), Other(TxnStatus::Busy));
     assert_eq!(pay(&mut d1).0, MOVED);
     d1.local("TRANSFER x y 1 KEY inside");
     d1.wall += SECOND;
-    assert_eq!(d1.cut(D3), Other(Status::Busy));
+    assert_eq!(d1.cut(D3), Other(TxnStatus::Busy));
     let (Yes(later), second) = pay(&mut d1) else { panic!("the pause goes on") };
     d1.commit((first, vote));
     d1.abort((second, later));
     assert_eq!(d1.split(D3).balance("y"), Some(102));
-    assert_eq!(d1.cut(D3), Other(Status::Invalid));
+    assert_eq!(d1.cut(D3), Other(TxnStatus::Invalid));
 }
 
 #[test]
 fn a_close_has_to_name_every_counted_cluster() {
-    let mut d1 = Shard::parent();
-    assert_eq!(d1.step(SplitStep::Cut { child: D3, token: TOKEN }), Other(Status::Invalid));
+    let mut d1 = TestShard::parent();
+    assert_eq!(d1.step(SplitStep::Cut { child: D3, token: TOKEN }), Other(TxnStatus::Invalid));
     d1.step(SplitStep::Count(3));
     let session = d1.range.session;
     let answers = [0, 1].map(|added| answer(&d1.apply(|out| command::put_close(out, session, added))));
-    assert_eq!(answers, [Status::Busy, Status::Done].map(Other));
+    assert_eq!(answers, [TxnStatus::Busy, TxnStatus::Done].map(Other));
 }
 
 #[test]
 fn a_wrong_copy_and_a_second_founding_take_no_buckets() {
-    let fault = |child: Shard| child.bank.ledger().copy_status().and_then(|copy| copy.fault);
-    let mut d1 = Shard::parent();
+    let fault = |child: TestShard| child.bank.ledger().copy_status().and_then(|copy| copy.fault);
+    let mut d1 = TestShard::parent();
     assert_eq!(fault(d1.follower(D3, Parent { checksum: 1, ..d1.as_parent() })), Some(CopyFault::Differs));
     let before = d1.as_parent();
     d1.split(D3);
@@ -222,13 +222,13 @@ fn a_wrong_copy_and_a_second_founding_take_no_buckets() {
 
 #[test]
 fn the_plan_counts_everywhere_before_it_cuts() {
-    let mut all = [Shard::parent(), Shard::added(D2), Shard::added(D3)];
-    let next = |all: &[Shard; 3], parent| {
+    let mut all = [TestShard::parent(), TestShard::added(D2), TestShard::added(D3)];
+    let next = |all: &[TestShard; 3], parent| {
         split_plan::next(&all.each_ref().map(|shard| shard.bank.split_status()), parent, TOKEN)
     };
     let mut steps = Vec::new();
     for _ in 0..7 {
-        if let Next::Propose(shard, step) = next(&all, D1).expect("a possible split") {
+        if let NextStep::Propose(shard, step) = next(&all, D1).expect("a possible split") {
             all[shard.index()].step(step);
             steps.push(format!("{shard}: {step}"));
         } else {
@@ -241,26 +241,29 @@ fn the_plan_counts_everywhere_before_it_cuts() {
         steps,
         ["D3: follow D1", "D1: 3 clusters", "D2: 3 clusters", "D3: 3 clusters", "D1: split into D3"]
     );
-    assert_eq!([D1, D2].map(|parent| next(&all, parent)), [Ok(Next::Done), Err(SplitError::HasBuckets(D3))]);
+    assert_eq!(
+        [D1, D2].map(|parent| next(&all, parent)),
+        [Ok(NextStep::Done), Err(SplitError::HasBuckets(D3))]
+    );
 }
 
 #[test]
 fn a_copy_from_before_a_restore_gets_no_cut() {
-    let mut d1 = Shard::parent();
-    let mut restored = [d1.bank.clone(), Shard::added(D2).bank];
+    let mut d1 = TestShard::parent();
+    let mut restored = [d1.bank.clone(), TestShard::added(D2).bank];
     d1.local("TRANSFER x y 1 KEY lost");
     let d3 = d1.follower(D3, d1.as_parent());
-    crate::bank::begin_anew(&mut restored, 2000).expect("a whole bank");
+    crate::bank::begin_restored(&mut restored, 2000).expect("a whole bank");
     let shards = [&restored[0], &restored[1], &d3.bank].map(Bank::split_status);
     assert_eq!(split_plan::next(&shards, D1, TOKEN), Err(SplitError::Outdated(D3)));
 }
 
 #[test]
 fn a_count_that_has_begun_is_finished_although_the_child_lags() {
-    let mut d1 = Shard::parent();
-    let mut d3 = Shard::added(D3);
+    let mut d1 = TestShard::parent();
+    let mut d3 = TestShard::added(D3);
     d3.step(SplitStep::Follow(d1.as_parent()));
     d1.step(SplitStep::Count(3));
-    let shards = [d1, Shard::added(D2), d3].map(|shard| shard.bank.split_status());
-    assert_eq!(split_plan::next(&shards, D1, TOKEN), Ok(Next::Propose(D2, SplitStep::Count(3))));
+    let shards = [d1, TestShard::added(D2), d3].map(|shard| shard.bank.split_status());
+    assert_eq!(split_plan::next(&shards, D1, TOKEN), Ok(NextStep::Propose(D2, SplitStep::Count(3))));
 }

@@ -1,7 +1,7 @@
 //! Stamps, and reservations that end by the wall clock (L3, L4).
 
 use super::*;
-use crate::bank::begin_anew;
+use crate::bank::begin_restored;
 
 /// A stamp of D2, whose clock is far ahead.
 fn in_2090() -> Stamp {
@@ -10,7 +10,7 @@ fn in_2090() -> Stamp {
 
 #[test]
 fn stamps_follow_the_wall_time_and_never_fall() {
-    let mut d1 = Shard::after(&[]);
+    let mut d1 = TestShard::after(&[]);
     let start = d1.wall;
     let mut stamps = Vec::new();
     for (name, wall) in [("a", start), ("b", start), ("c", start - SECOND), ("d", start + SECOND)] {
@@ -23,7 +23,7 @@ fn stamps_follow_the_wall_time_and_never_fall() {
 
 #[test]
 fn money_is_not_spent_before_it_came() {
-    let mut d1 = Shard::after(&["OPEN a/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR"]);
     let (credit, _) = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");
     d1.commit((credit, in_2090()));
     assert!(d1.done("WITHDRAW a/EUR 5 KEY k") > in_2090());
@@ -31,21 +31,21 @@ fn money_is_not_spent_before_it_came() {
 
 #[test]
 fn a_commit_needs_a_stamp_that_is_not_below_the_vote() {
-    let mut d1 = Shard::after(&["OPEN a/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR"]);
     let (range, vote) = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");
-    assert!(d1.apply(|out| command::put_outcome(out, range, &[1])).has(Status::Invalid));
-    assert_eq!(d1.outcome(range, Some(Stamp::new(vote.nanos() - 1, D2))), Other(Status::Invalid));
+    assert!(d1.apply(|out| command::put_outcome(out, range, &[1])).has(TxnStatus::Invalid));
+    assert_eq!(d1.outcome(range, Some(Stamp::new(vote.nanos() - 1, D2))), Other(TxnStatus::Invalid));
     assert_eq!((d1.money("a/EUR"), d1.bank.locks().len()), ((0, 0), 1));
     d1.commit((range, in_2090()));
     d1.commit((range, in_2090()));
-    assert_eq!(d1.outcome(range, Some(vote)), Other(Status::Invalid));
+    assert_eq!(d1.outcome(range, Some(vote)), Other(TxnStatus::Invalid));
 }
 
 #[test]
 fn a_fence_finds_the_stamp_until_the_register_is_forgotten() {
-    let mut d1 = Shard::after(&["OPEN a/EUR"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR"]);
     let (range, vote) = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");
-    let fence = |d1: &mut Shard| answer(&d1.apply(|out| command::put_fence(out, range)));
+    let fence = |d1: &mut TestShard| answer(&d1.apply(|out| command::put_fence(out, range)));
     d1.apply(|out| command::put_mark(out, range.session, range.first + 1));
     assert_eq!(fence(&mut d1), Yes(vote));
     d1.commit((range, in_2090()));
@@ -63,7 +63,7 @@ fn a_fence_finds_the_stamp_until_the_register_is_forgotten() {
 
 #[test]
 fn a_reservation_ends_by_the_wall_time_and_not_by_the_time_of_the_shard() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9", "HOLD a/EUR B/EUR 1 KEY before TTL 5"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9", "HOLD a/EUR B/EUR 1 KEY before TTL 5"]);
     let (credit, _) = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");
     d1.commit((credit, in_2090()));
     d1.done("HOLD a/EUR B/EUR 2 KEY after TTL 5");
@@ -83,7 +83,7 @@ fn a_reservation_ends_by_the_wall_time_and_not_by_the_time_of_the_shard() {
 
 #[test]
 fn the_outcome_decides_about_a_reservation_that_is_being_spent() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9"]);
     let [one, other] = ["one", "other"].map(|key| {
         d1.done(&format!("HOLD a/EUR B/EUR 4 KEY {key} TTL 5"));
         d1.yes(&format!("POST a/EUR B/EUR 3 KEY {key}"))
@@ -99,9 +99,9 @@ fn the_outcome_decides_about_a_reservation_that_is_being_spent() {
 /// One block ends only a limited number of reservations.
 #[test]
 fn a_post_looks_at_the_deadline_itself() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT NONE", "HOLD a/EUR world/EUR 1 KEY last TTL 6"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT NONE", "HOLD a/EUR world/EUR 1 KEY last TTL 6"]);
     let hold = request("HOLD a/EUR B/EUR 1 KEY k TTL 5");
-    let many = Range { first: 100, count: 4096, ..d1.range };
+    let many = TxnRange { first: 100, count: 4096, ..d1.range };
     let entries = |out: &mut Vec<u8>| {
         for n in many.seqs() {
             command::put_entry(out, &hold.clone().key(&n.to_string()), "", |_| true);
@@ -115,12 +115,12 @@ fn a_post_looks_at_the_deadline_itself() {
 
 #[test]
 fn a_restored_bank_finishes_with_the_highest_vote_and_begins_beyond_all_times() {
-    let mut d1 = Shard::after(&["OPEN a/EUR LIMIT 9"]);
+    let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9"]);
     let mut d2 = Bank::new(TOPOLOGY, D2).with_shipped_rules();
     let pay = "TRANSFER a/EUR B/EUR 5 KEY k";
     let (range, _) = d1.yes(pay);
     for (range, line, shards) in
-        [(Range { first: 9, ..range }, "OPEN B/EUR", &[D2][..]), (range, pay, &[D1, D2])]
+        [(TxnRange { first: 9, ..range }, "OPEN B/EUR", &[D2][..]), (range, pay, &[D1, D2])]
     {
         let mut bytes = Vec::new();
         command::put_open(&mut bytes);
@@ -128,13 +128,16 @@ fn a_restored_bank_finishes_with_the_highest_vote_and_begins_beyond_all_times() 
             command::put_entry(out, &request(line), "", |_| true)
         });
         command::set_wall_time(&mut bytes, in_2090().nanos() - 1);
-        d2.apply(d2.applied().next(), &Value(bytes.into()), &mut Effects::default());
+        d2.apply(d2.applied().next(), &Value(bytes.into()), &mut SlotEffects::default());
     }
     let mut banks = [d1.bank, d2];
-    begin_anew(&mut banks, 2000).expect("numbers are left");
+    begin_restored(&mut banks, 2000).expect("numbers are left");
     assert_eq!(banks.each_ref().map(|bank| bank.ledger().time()), [in_2090().nanos() + 1; 2]);
     let [bank, d2] = banks;
-    let mut d1 =
-        Shard { bank, range: Range { session: Session::new(D2, 1 << 40), ..range }, ..Shard::after(&[]) };
+    let mut d1 = TestShard {
+        bank,
+        range: TxnRange { session: Session::new(D2, 1 << 40), ..range },
+        ..TestShard::after(&[])
+    };
     assert_eq!((d1.send(pay), d1.money("a/EUR").0, d2.ledger().sums()["EUR"]), (Repeated(in_2090()), -5, 5));
 }

@@ -11,7 +11,7 @@ use super::PromptError;
 use super::vocabulary::{Spec, Takes};
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
-use crate::runner::set_file::{Command, cell};
+use crate::runner::set_file::{SetCommand, cell};
 
 /// The maximum number of accounts in one command.
 pub(super) const MAX_ACCOUNTS: u64 = 10_000;
@@ -60,7 +60,7 @@ fn expand(ranges: Vec<(u64, u64)>) -> impl Iterator<Item = u64> {
 /// `(100)`.
 pub(crate) fn read_account(argument: &str) -> Option<AccountId> {
     match cell::command(&words(argument)) {
-        Ok(Some(Command::Balance(account))) => Some(account),
+        Ok(Some(SetCommand::Balance(account))) => Some(account),
         _ => cell::negated(argument).ok(),
     }
 }
@@ -92,7 +92,7 @@ pub(crate) fn accounts(
 
 /// Whether a command that accepts both kinds of accounts is meant for named ones: a word before
 /// `KEY` has a currency, or a word in the position of an account is a name without a currency.
-pub(crate) fn names_account(spec: &Spec, argument: &str) -> bool {
+pub(crate) fn has_named_account(spec: &Spec, argument: &str) -> bool {
     if !matches!(spec.takes, Takes::Accounts(_) | Takes::Transfer | Takes::Pending(_)) {
         return false;
     }
@@ -152,7 +152,7 @@ pub(crate) fn option(argument: &str, option: &str) -> (String, bool) {
 
 pub(crate) fn transfer(argument: &str) -> Result<Transfer, PromptError> {
     match cell::command(&words(argument))? {
-        Some(Command::Transfer(transfer)) => Ok(transfer),
+        Some(SetCommand::Transfer(transfer)) => Ok(transfer),
         _ => Err(unexpected("three numbers are needed, as in `transfer 100 501 8`", argument)),
     }
 }

@@ -1,26 +1,26 @@
 //! The list of all commands, which fits one screen, and the explanation of each.
 
 use super::Language;
-use super::vocabulary::{COLUMNS, Group, NAMED, PAST, REQUESTS, Spec, Takes};
+use super::vocabulary::{COLUMNS, HelpGroup, NAMED, PAST, REQUESTS, Spec, Takes};
 use crate::base::print::layout::{Tone, fold, side_by_side, stack};
 use crate::cli::hints;
-use crate::cli::request::{self, MANUAL, Page};
+use crate::cli::request::{self, MANUAL, ManualPage};
 
 const NOTES: &str = "\
 A, B: accounts. S: a server (S3), a cluster (C1) or all. (1, 2, 5): a transfer.
 PrintBalance, PrintDatastore and PrintDB work, too. See also `help ledger`.";
 
 /// The width of the right column.
-const RIGHT: usize = 38;
+const RIGHT_WIDTH: usize = 38;
 
 impl Language {
     /// Formats the list of all commands in two columns.
     pub fn help(&self) -> String {
-        let column = |groups: &[Group; 2]| {
+        let column = |groups: &[HelpGroup; 2]| {
             let width =
                 groups.iter().flat_map(|group| group.commands).map(|spec| short_usage(spec).chars().count());
             let width = width.max().unwrap_or(0);
-            let section = |group: &Group| {
+            let section = |group: &HelpGroup| {
                 let offered = group.commands.iter().filter(|spec| self.offers(spec));
                 let lines = offered.map(|spec| format!("{:width$}  {}", short_usage(spec), spec.brief));
                 stack([Tone::Title.paint(group.title)].into_iter().chain(lines))
@@ -40,7 +40,9 @@ fn request_names() -> String {
     let mut lines = vec![TITLE.to_string()];
     for spec in REQUESTS.iter() {
         match lines.last_mut() {
-            Some(line) if line.len() + 1 + spec.name.len() <= RIGHT => *line += &format!(" {}", spec.name),
+            Some(line) if line.len() + 1 + spec.name.len() <= RIGHT_WIDTH => {
+                *line += &format!(" {}", spec.name)
+            }
             _ => lines.push(spec.name.into()),
         }
     }
@@ -93,16 +95,20 @@ pub(crate) fn explain(spec: &Spec) -> String {
     if let Takes::Request(page) = spec.takes {
         return explain_request(page);
     }
-    let own = stack([
+    let explanation = stack([
         Tone::Title.paint(spec.usage()),
         fold(spec.about),
         list("For example:\n  ", spec.examples, "\n  "),
         list("Other names: ", spec.aliases, ", "),
     ]);
-    stack([own].into_iter().chain(Page::of(spec.name).map(|page| format!("\n{}", explain_request(page)))))
+    stack(
+        [explanation]
+            .into_iter()
+            .chain(ManualPage::of(spec.name).map(|page| format!("\n{}", explain_request(page)))),
+    )
 }
 
-fn explain_request(page: &Page) -> String {
+fn explain_request(page: &ManualPage) -> String {
     stack([
         Tone::Title.paint(fold(&page.usage())),
         fold(&format!("{}. {}", page.about, page.notes())),

@@ -14,16 +14,16 @@ mod vocabulary;
 use std::path::PathBuf;
 
 use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
-use vocabulary::{ALL, DATASTORE, LEDGER, NAMED, PAST, REJOIN, Spec, Takes, Where, find};
+use vocabulary::{ALL, Availability, DATASTORE, LEDGER, NAMED, PAST, REJOIN, Spec, Takes, find};
 
 use crate::base::config::{Roster, Topology};
 use crate::base::print::layout::cluster;
 use crate::base::types::{AccountId, NodeId, Slot, Transfer};
-use crate::cli::output::tables::Rows;
-use crate::cli::request::{self, Page, Typed};
+use crate::cli::output::tables::RowLimit;
+use crate::cli::request::{self, ManualPage, TypedRequest};
 use crate::ledger::Invalid;
-use crate::runner::report::Change;
-use crate::runner::set_file::{Keyed, Letters, Mistake, coordinator, keyed, transaction};
+use crate::runner::report::ServerChange;
+use crate::runner::set_file::{Letters, RowKey, RowMistake, coordinator, keyed, transaction};
 
 /// A parsed command. Each list has at least one item, and no duplicates.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ pub enum PromptCommand {
     /// Show the balances of accounts on each server of their clusters.
     Balance(Vec<AccountId>),
     History(Vec<AccountId>),
-    Log(Vec<NodeId>, Rows),
+    Log(Vec<NodeId>, RowLimit),
     /// Show one slot of the log on each server.
     Slot(Slot),
     /// Show which transaction holds which lock.
@@ -55,7 +55,7 @@ pub enum PromptCommand {
     Views,
     /// Show which accounts to move to other shards.
     Reshard,
-    Change(Change, Vec<NodeId>),
+    Change(ServerChange, Vec<NodeId>),
     /// Fail the leader of the cluster in which the last transaction began.
     FailLeader,
     /// Run these transfers as one transaction across shards, and kill its coordinator between the
@@ -68,9 +68,9 @@ pub enum PromptCommand {
     /// Transfers that take effect together or not at all.
     Transaction(Vec<Transfer>),
     /// Transfers with an idempotency key, or a reservation (`hold`, `post` or `void`).
-    Keyed(Vec<Transfer>, Keyed),
+    Keyed(Vec<Transfer>, RowKey),
     /// A request of named accounts, or `transact` or `cancel` for numbered ones.
-    Request(Typed),
+    Request(TypedRequest),
     Save(PathBuf),
     /// Record all further sets for a trace page in this directory.
     Trace(PathBuf),
@@ -113,7 +113,7 @@ pub enum PromptError {
     #[error("the name of the file to write is missing")]
     NoFile,
     #[error(transparent)]
-    Transaction(#[from] Mistake),
+    Transaction(#[from] RowMistake),
     #[error("{name}: {why}")]
     Request { name: &'static str, why: Invalid },
 }
@@ -132,9 +132,9 @@ pub struct Language {
 impl Language {
     fn offers(&self, spec: &Spec) -> bool {
         match spec.works {
-            Where::Everywhere => true,
-            Where::Sets => self.has_sets,
-            Where::Threads(_) => self.has_threads,
+            Availability::Everywhere => true,
+            Availability::Sets => self.has_sets,
+            Availability::Threads(_) => self.has_threads,
         }
     }
 
@@ -161,7 +161,7 @@ impl Language {
         // as a request of the grammar.
         let built = self.build(spec, line, argument).or_else(|why| {
             let is_request =
-                matches!(spec.takes, Takes::Request(_)) || arguments::names_account(spec, argument);
+                matches!(spec.takes, Takes::Request(_)) || arguments::has_named_account(spec, argument);
             if is_request && let Some(parsed) = request(spec.name, argument) {
                 return parsed;
             }
@@ -175,7 +175,7 @@ impl Language {
         let spec = find(name).ok_or_else(|| self.unknown(name))?;
         match spec.works {
             _ if self.offers(spec) => Ok(spec),
-            Where::Threads(advice) => Err(PromptError::NeedsThreads { name: spec.name, advice }),
+            Availability::Threads(advice) => Err(PromptError::NeedsThreads { name: spec.name, advice }),
             _ => Err(PromptError::NeedsSets(spec.name)),
         }
     }
@@ -190,17 +190,17 @@ impl Language {
             Takes::Accounts(make) => arguments::accounts(spec, argument, topology).map(make),
             Takes::Servers(change) => {
                 let (change, servers) = match (change, arguments::option(argument, REJOIN)) {
-                    (Change::Restart, (servers, true)) => (Change::Rejoin, servers),
+                    (ServerChange::Restart, (servers, true)) => (ServerChange::Rejoin, servers),
                     _ => (*change, argument.into()),
                 };
                 Ok(PromptCommand::Change(change, arguments::servers(spec, &servers, self.roster)?))
             }
             Takes::Log => {
-                let (servers, is_whole) = arguments::option(argument, ALL);
-                let is_whole = is_whole || starts_with(line, DATASTORE);
+                let (servers, shows_all) = arguments::option(argument, ALL);
+                let shows_all = shows_all || starts_with(line, DATASTORE);
                 let servers =
                     arguments::servers(spec, if is_empty(&servers) { "all" } else { &servers }, self.roster)?;
-                Ok(PromptCommand::Log(servers, if is_whole { Rows::All } else { Rows::Abridged }))
+                Ok(PromptCommand::Log(servers, if shows_all { RowLimit::All } else { RowLimit::Abridged }))
             }
             Takes::Wal => arguments::servers(spec, argument, self.roster).map(PromptCommand::Wal),
             Takes::Slot => match argument.trim_matches(is_separator).parse() {
@@ -311,7 +311,7 @@ impl Language {
             servers.chain(clusters).chain(others).collect()
         };
         let mut offered: Vec<String> = match takes {
-            Some(Takes::Servers(change)) => servers((*change == Change::Restart).then_some(REJOIN)),
+            Some(Takes::Servers(change)) => servers((*change == ServerChange::Restart).then_some(REJOIN)),
             Some(Takes::Log) => servers(Some(ALL)),
             Some(Takes::Wal) => servers(None),
             Some(Takes::Performance) => vec![ALL.into()],
@@ -322,7 +322,7 @@ impl Language {
                 names.filter(|name| name.len() > word.len()).map(String::from).collect()
             }
             Some(takes) if matches!(takes, Takes::Request(_)) || before.contains('/') => {
-                let page = Page::of(name).filter(|page| words(before).len() > page.operands.len());
+                let page = ManualPage::of(name).filter(|page| words(before).len() > page.operands.len());
                 let keywords = page.iter().flat_map(|page| &page.keywords).map(|keyword| keyword.word);
                 let json = page.filter(|page| page.has_json).map(|_| "--json");
                 keywords.chain(json).map(String::from).collect()
@@ -337,7 +337,7 @@ impl Language {
 /// Parses a request of the grammar. Returns `None` if the grammar has no such request.
 fn request(name: &'static str, argument: &str) -> Option<Result<PromptCommand, PromptError>> {
     let parsed = match request::split(&format!("{name} {argument}")) {
-        Ok(words) => Typed::parse(&words)?,
+        Ok(words) => TypedRequest::parse(&words)?,
         Err(why) => Err(why),
     };
     Some(parsed.map(PromptCommand::Request).map_err(|why| PromptError::Request { name, why }))

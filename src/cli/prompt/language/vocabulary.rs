@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use super::{Change, PromptCommand};
+use super::{PromptCommand, ServerChange};
 use crate::base::types::AccountId;
-use crate::cli::request::{MANUAL, Page};
+use crate::cli::request::{MANUAL, ManualPage};
 
 /// The option of `restart`.
 pub(crate) const REJOIN: &str = "--rejoin";
@@ -26,7 +26,7 @@ pub(crate) enum Takes {
     Nothing(PromptCommand),
     Accounts(fn(Vec<AccountId>) -> PromptCommand),
     /// The servers to change. A restart also takes [`REJOIN`].
-    Servers(Change),
+    Servers(ServerChange),
     /// An optional list of servers, and optionally [`ALL`].
     Log,
     /// The servers whose write-ahead logs to show.
@@ -45,12 +45,12 @@ pub(crate) enum Takes {
     /// Nothing, or the name of a command.
     Topic,
     /// The words of a request that exists only in the grammar, not as a command of the prompt.
-    Request(&'static Page),
+    Request(&'static ManualPage),
 }
 
 /// The condition under which the prompt offers a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Where {
+pub(crate) enum Availability {
     Everywhere,
     /// Only with a set file.
     Sets,
@@ -64,7 +64,7 @@ pub(crate) struct Spec {
     pub name: &'static str,
     pub aliases: &'static [&'static str],
     pub takes: Takes,
-    pub works: Where,
+    pub works: Availability,
     /// A few words for the list of all commands.
     pub brief: &'static str,
     /// The text of `help COMMAND`.
@@ -73,21 +73,21 @@ pub(crate) struct Spec {
 }
 
 const fn spec(name: &'static str, takes: Takes, brief: &'static str, about: &'static str) -> Spec {
-    Spec { name, aliases: &[], takes, works: Where::Everywhere, brief, about, examples: &[] }
+    Spec { name, aliases: &[], takes, works: Availability::Everywhere, brief, about, examples: &[] }
 }
 
 impl Spec {
-    const fn also(mut self, aliases: &'static [&'static str]) -> Spec {
+    const fn with_aliases(mut self, aliases: &'static [&'static str]) -> Spec {
         self.aliases = aliases;
         self
     }
 
-    const fn only(mut self, works: Where) -> Spec {
+    const fn only(mut self, works: Availability) -> Spec {
         self.works = works;
         self
     }
 
-    const fn like(mut self, examples: &'static [&'static str]) -> Spec {
+    const fn with_examples(mut self, examples: &'static [&'static str]) -> Spec {
         self.examples = examples;
         self
     }
@@ -104,7 +104,7 @@ impl Spec {
         let words: &[&str] = match self.takes {
             Takes::Nothing(_) => &[],
             Takes::Accounts(_) => &["A…"],
-            Takes::Servers(Change::Restart) => &["S…", "[--rejoin]"],
+            Takes::Servers(ServerChange::Restart) => &["S…", "[--rejoin]"],
             Takes::Servers(_) | Takes::Wal => &["S…"],
             Takes::Log => &["[S…]", "[--all]"],
             Takes::Slot => &["N"],
@@ -129,15 +129,18 @@ impl Spec {
 }
 
 /// The commands under one heading of the help.
-pub(crate) struct Group {
+pub(crate) struct HelpGroup {
     pub title: &'static str,
     pub commands: &'static [Spec],
 }
 
 /// The two columns of the help.
-pub(crate) static COLUMNS: [[Group; 2]; 2] = [
-    [Group { title: "Look", commands: LOOK }, Group { title: "This prompt", commands: PROMPT }],
-    [Group { title: "Move money", commands: MONEY }, Group { title: "Break and repair", commands: FAULTS }],
+pub(crate) static COLUMNS: [[HelpGroup; 2]; 2] = [
+    [HelpGroup { title: "Look", commands: LOOK }, HelpGroup { title: "This prompt", commands: PROMPT }],
+    [
+        HelpGroup { title: "Move money", commands: MONEY },
+        HelpGroup { title: "Break and repair", commands: FAULTS },
+    ],
 ];
 
 /// Returns all commands. If two begin with the typed text, the hint shows the earlier one.
@@ -159,7 +162,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Spec> {
     commands().find(|spec| spec.is_called(name))
 }
 
-const KILL_THEM: Where = Where::Threads("kill or start them where they run");
+const KILL_THEM: Availability = Availability::Threads("kill or start them where they run");
 
 static MONEY: &[Spec] = &[
     spec(
@@ -169,9 +172,9 @@ static MONEY: &[Spec] = &[
         "Runs the next set of the file, with the servers that it names as live. At a terminal, Enter on an empty \
          line does the same.",
     )
-    .only(Where::Sets),
+    .only(Availability::Sets),
     spec("skip", Takes::Nothing(PromptCommand::Skip), "skip the next set", "Leaves out the next set of the file.")
-        .only(Where::Sets),
+        .only(Availability::Sets),
     spec(
         "transfer",
         Takes::Transfer,
@@ -179,41 +182,41 @@ static MONEY: &[Spec] = &[
         "Moves X units from account A to account B, or says why not. Several transfers in one line take effect \
          together or not at all. A transfer with a KEY takes effect once, however often it is typed.",
     )
-    .like(&["transfer 1 2 5", "(1, 2, 5)", "(1, 2, 5) (1, 3, 5)", "(1, 2, 5) KEY rent"]),
+    .with_examples(&["transfer 1 2 5", "(1, 2, 5)", "(1, 2, 5) (1, 3, 5)", "(1, 2, 5) KEY rent"]),
     spec(
         "hold",
         Takes::Pending(&["A", "B", "X", "KEY", "K", "TTL", "SECONDS"]),
         "reserve money",
-        "Reserves X units of account A for account B, under the key K. The money returns after so many seconds, \
+        "Reserves X units of account A for account B, under the key K. The money returns after SECONDS seconds, \
          unless `post` spends it or `void` returns it earlier.",
     )
-    .like(&["hold 1 2 5 KEY table-4 TTL 60"]),
+    .with_examples(&["hold 1 2 5 KEY table-4 TTL 60"]),
     spec(
         "post",
         Takes::Pending(&["A", "B", "X", "KEY", "K"]),
         "spend reserved money",
         "Moves X units of the reservation K to account B, and returns the rest to account A.",
     )
-    .like(&["post 1 2 4 KEY table-4"]),
+    .with_examples(&["post 1 2 4 KEY table-4"]),
     spec(
         "void",
         Takes::Pending(&["A", "KEY", "K"]),
         "return reserved money",
         "Returns the money of the reservation K to account A.",
     )
-    .like(&["void 1 KEY table-4"]),
+    .with_examples(&["void 1 KEY table-4"]),
 ];
 
 static FAULTS: &[Spec] = &[
     spec(
         "fail",
-        Takes::Servers(Change::Fail),
+        Takes::Servers(ServerChange::Fail),
         "disconnect servers",
         "Disconnects servers, all at once. Their memory and disks stay. A cluster works as long as a \
          majority of its servers is connected, so `fail C2` stops the accounts of C2 until `recover C2`.",
     )
-    .also(&["F"])
-    .like(&["fail S1", "fail S1, S4"]),
+    .with_aliases(&["F"])
+    .with_examples(&["fail S1", "fail S1, S4"]),
     spec(
         "LF",
         Takes::Nothing(PromptCommand::FailLeader),
@@ -230,40 +233,40 @@ static FAULTS: &[Spec] = &[
          lets the shards finish the transfer by themselves, and so does any other command that changes something. \
          Servers that run as processes do not wait, so CF shows their locks at once.",
     )
-    .like(&["CF (700, 2700, 8)"]),
+    .with_examples(&["CF (700, 2700, 8)"]),
     spec(
         "wait",
         Takes::Nothing(PromptCommand::Wait),
         "let shards finish a CF",
-        "Waits until the shards have finished the transfer whose coordinator `CF` has killed. After a time-out, \
+        "Waits until the shards have finished the transfer whose coordinator `CF` has killed. After a timeout, \
          they read each other's votes, write the outcome to their logs, and release the locks.",
     ),
     spec(
         "recover",
-        Takes::Servers(Change::Recover),
+        Takes::Servers(ServerChange::Recover),
         "bring servers back",
         "Reconnects servers that have failed, and starts those that `crash` ended. They catch up with their \
          clusters.",
     )
-    .also(&["R"])
-    .like(&["recover S1", "recover all"]),
+    .with_aliases(&["R"])
+    .with_examples(&["recover S1", "recover all"]),
     spec(
         "crash",
-        Takes::Servers(Change::Crash),
+        Takes::Servers(ServerChange::Crash),
         "kill servers",
         "Ends the threads of servers, and drops their memory. Only their disks stay. `crash all` stops the whole bank \
          until `restart all`.",
     )
-    .like(&["crash S1", "crash S1, S4"])
+    .with_examples(&["crash S1", "crash S1, S4"])
     .only(KILL_THEM),
     spec(
         "restart",
-        Takes::Servers(Change::Restart),
+        Takes::Servers(ServerChange::Restart),
         "start crashed servers",
         "Starts crashed servers from their disks. With --rejoin, a server starts on an empty disk instead, and \
          votes once the others have readmitted it.",
     )
-    .like(&["restart S1", "restart all", "restart S1 --rejoin"])
+    .with_examples(&["restart S1", "restart all", "restart S1 --rejoin"])
     .only(KILL_THEM),
 ];
 
@@ -273,32 +276,32 @@ static LOOK: &[Spec] = &[
         Takes::Accounts(PromptCommand::Balance),
         "balances on each server",
         "Shows the balances of accounts on each server of their clusters. A * marks a server that has failed, \
-         whose balance may be old. Reserved money is no part of a balance.",
+         whose balance may be old. Reserved money is not part of a balance.",
     )
-    .also(&["PrintBalance"])
-    .like(&["balance 1", "balance 1, 2, 3", "balance 1-10", "(1)"]),
+    .with_aliases(&["PrintBalance"])
+    .with_examples(&["balance 1", "balance 1, 2, 3", "balance 1-10", "(1)"]),
     spec(
         "log",
         Takes::Log,
         "committed transactions",
         "Shows the committed transactions of every server in log order, with the clusters side by side. A slot \
-         is a place in the log, whose content a cluster decides by Paxos. Long logs show both ends, unless --all \
+         is a position in the log, whose content a cluster decides by Paxos. Long logs show both ends, unless --all \
          follows, which also adds ballots, and both phases of each transfer across shards. PrintDatastore \
          includes --all. The log of one server comes with ids and keys.",
     )
-    .also(&["PrintLog", DATASTORE])
-    .like(&["log", "log S1", "log C1 C2 --all"]),
+    .with_aliases(&["PrintLog", DATASTORE])
+    .with_examples(&["log", "log S1", "log C1 C2 --all"]),
     spec(
         "performance",
         Takes::Performance,
         "throughput and latency",
         "Shows commits a second and latency, inside a shard and across shards, a histogram of latencies, and a \
-         row for each server. Only the time in which your transactions ran counts, unless other clients are at \
+         row for each server. Only the time in which your transactions ran is measured, unless other clients are at \
          work: then the rates are those of the whole bank. A transfer across shards commits on \
          the servers of both clusters. With --all, it shows the reasons of aborts, more percentiles, and the \
          logs and network traffic of the servers.",
     )
-    .also(&["PrintPerformance"]),
+    .with_aliases(&["PrintPerformance"]),
     spec(
         "total",
         Takes::Nothing(PromptCommand::Total),
@@ -310,9 +313,9 @@ static LOOK: &[Spec] = &[
         "db",
         Takes::Nothing(PromptCommand::Db),
         "balances of the last set",
-        "Shows the present balances of all accounts in the last set or transfer, on each of their servers.",
+        "Shows the current balances of all accounts in the last set or transfer, on each of their servers.",
     )
-    .also(&["PrintDB"]),
+    .with_aliases(&["PrintDB"]),
     spec(
         "history",
         Takes::Accounts(PromptCommand::History),
@@ -320,7 +323,7 @@ static LOOK: &[Spec] = &[
         "Lists the last transfers of numbered accounts, newest first, with the balance after each. Named \
          accounts have `statement`.",
     )
-    .like(&["history 1", "history 1 2"]),
+    .with_examples(&["history 1", "history 1 2"]),
     spec(
         "status",
         Takes::Nothing(PromptCommand::Status),
@@ -343,7 +346,7 @@ static LOOK: &[Spec] = &[
         "Shows the newest records in the write-ahead log of servers, with their slots, ballots, accounts and \
          amounts. `bank wal dump DIR` prints all records of a directory.",
     )
-    .like(&["wal S1", "wal C2"]),
+    .with_examples(&["wal S1", "wal C2"]),
     spec(
         "slot",
         Takes::Slot,
@@ -351,8 +354,8 @@ static LOOK: &[Spec] = &[
         "Shows slot N of the log on each server: whether it is empty, accepted, decided or applied there, its \
          ballot, and its content.",
     )
-    .also(&["PrintStatus"])
-    .like(&["slot 4", "PrintStatus(4)"]),
+    .with_aliases(&["PrintStatus"])
+    .with_examples(&["slot 4", "PrintStatus(4)"]),
     spec(
         "views",
         Takes::Nothing(PromptCommand::Views),
@@ -360,7 +363,7 @@ static LOOK: &[Spec] = &[
         "Lists the elections, each with the new leader, its ballot, and the undecided slots that it found in \
          phase 1 of Paxos.",
     )
-    .also(&["PrintView", "PrintViews"]),
+    .with_aliases(&["PrintView", "PrintViews"]),
     spec(
         "console",
         Takes::Nothing(PromptCommand::Console),
@@ -375,7 +378,7 @@ static LOOK: &[Spec] = &[
          is bank-trace unless it is given. If a recording is under way, `trace` alone names its page. The page \
          leaves out named accounts, `transact` and `cancel`.",
     )
-    .only(Where::Threads("`bank run FILE` and `bank demo` have servers that can be traced")),
+    .only(Availability::Threads("`bank run FILE` and `bank demo` have servers that can be traced")),
     spec(
         "reshard",
         Takes::Nothing(PromptCommand::Reshard),
@@ -383,7 +386,7 @@ static LOOK: &[Spec] = &[
         "Proposes accounts to move to other shards, so that fewer transfers of the last set would cross shards. \
          It moves nothing.",
     )
-    .also(&["PrintReshard"]),
+    .with_aliases(&["PrintReshard"]),
     spec(
         "save",
         Takes::File(PromptCommand::Save),
@@ -394,8 +397,8 @@ static LOOK: &[Spec] = &[
 
 static PROMPT: &[Spec] = &[
     spec("help", Takes::Topic, "explain a command", "Lists all commands, or explains one.")
-        .also(&["?"])
-        .like(&["help log", "help ledger", "help named", "help past"]),
+        .with_aliases(&["?"])
+        .with_examples(&["help log", "help ledger", "help named", "help past"]),
     spec("clear", Takes::Nothing(PromptCommand::Clear), "clear the screen", "Clears the terminal."),
     spec(
         "quit",
@@ -403,5 +406,5 @@ static PROMPT: &[Spec] = &[
         "leave, as Ctrl-D does",
         "Leaves the prompt. So do Ctrl-D, and Ctrl-C on an empty line.",
     )
-    .also(&["q", "exit"]),
+    .with_aliases(&["q", "exit"]),
 ];

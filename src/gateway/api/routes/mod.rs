@@ -6,10 +6,10 @@ mod writes;
 use std::sync::Arc;
 
 use crate::base::types::MAX_KEY_BYTES;
-use crate::gateway::api::decoder::Message;
-use crate::gateway::api::exchange::View;
-use crate::gateway::api::fields::{Fields, Place, parse_query, percent_decode};
-use crate::gateway::api::head::Head;
+use crate::gateway::api::decoder::HttpMessage;
+use crate::gateway::api::exchange::ResponseView;
+use crate::gateway::api::fields::{FieldSource, RequestFields, parse_query, percent_decode};
+use crate::gateway::api::head::RequestHead;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
 use crate::gateway::api::{PREFIX, guards, json};
@@ -18,7 +18,7 @@ use crate::ledger::read::Read;
 use crate::ledger::{Account, Invalid, Query, Request, Stamp};
 
 /// The fields that every write accepts in addition to those of its route.
-pub(super) const NOTES: &[&str] = &["memo", "date", "ref"];
+pub(super) const COMMON_WRITE_FIELDS: &[&str] = &["memo", "date", "ref"];
 
 pub(super) static ROUTES: [Route; 23] = [
     post("/transactions", &["transfers", "account", "force"], writes::transact).creating(),
@@ -29,7 +29,7 @@ pub(super) static ROUTES: [Route; 23] = [
     get("/holds", &["account", "limit", "cursor"], reads::holds),
     get("/accounts", &["prefix", "currency", "at", "limit", "cursor"], reads::accounts),
     put("/accounts/{name}/{currency}", &["limit"], writes::open).creating(),
-    get("/accounts/{name}/{currency}", &[], |input| input.account().map(Plan::Account)),
+    get("/accounts/{name}/{currency}", &[], |input| input.account().map(RequestPlan::Account)),
     post("/accounts/{name}/{currency}/limit", &["limit"], writes::limit),
     post("/accounts/{name}/{currency}/freeze", &["direction"], writes::freeze),
     post("/accounts/{name}/{currency}/unfreeze", &[], writes::unfreeze),
@@ -51,26 +51,26 @@ pub(super) static ROUTES: [Route; 23] = [
     get("/books", &["at", "currency"], reads::books),
     get("/sum", &["prefix", "at"], reads::sum),
     get("/journal", &["after", "to", "order", "wait", "limit", "cursor"], reads::journal),
-    get("/openapi.json", &[], |_| Ok(Plan::Describe)),
+    get("/openapi.json", &[], |_| Ok(RequestPlan::Describe)),
 ];
 
 /// A validated request, as the operation that the bank has to execute.
-pub(super) enum Plan {
+pub(super) enum RequestPlan {
     /// Return the OpenAPI description.
     Describe,
     Write(Arc<Request>),
     Account(Account),
-    Read(Box<Read>, View),
+    Read(Box<Read>, ResponseView),
 }
 
-impl Plan {
-    fn query(query: Query, view: View) -> Plan {
-        Plan::Read(Read::unlimited(query, None).into(), view)
+impl RequestPlan {
+    fn query(query: Query, view: ResponseView) -> RequestPlan {
+        RequestPlan::Read(Read::unlimited(query, None).into(), view)
     }
 }
 
-type Planned = Result<Plan, Problem>;
-type Handler = fn(&Input<'_>) -> Planned;
+type Planned = Result<RequestPlan, Problem>;
+type Handler = fn(&RouteInput<'_>) -> Planned;
 
 pub(super) struct Route {
     pub method: &'static str,
@@ -118,7 +118,9 @@ impl Route {
 }
 
 /// Finds the route of a message, and runs all checks that do not depend on the state of the bank.
-pub(super) fn plan(Message { head, body }: &Message) -> Result<(&'static Route, Plan), Problem> {
+pub(super) fn plan(
+    HttpMessage { head, body }: &HttpMessage,
+) -> Result<(&'static Route, RequestPlan), Problem> {
     let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
     let path = path.strip_prefix(PREFIX).unwrap_or_default().trim_end_matches('/');
     let route = find_route(head, path)?;
@@ -128,17 +130,17 @@ pub(super) fn plan(Message { head, body }: &Message) -> Result<(&'static Route, 
         if !json::parse_object(body).is_ok_and(|members| members.is_empty()) {
             return Err(Problem::malformed("a GET takes no body; put its parameters into the URL"));
         }
-        Fields::new(Place::Query, &parameters, &[route.names])?
+        RequestFields::new(FieldSource::Query, &parameters, &[route.names])?
     } else {
         guards::check_media_type(head)?;
-        Fields::new(Place::Query, &parameters, &[])?;
+        RequestFields::new(FieldSource::Query, &parameters, &[])?;
         members = json::parse_object(body)?;
-        Fields::new(Place::Body, &members, &[route.names, NOTES])?
+        RequestFields::new(FieldSource::Body, &members, &[route.names, COMMON_WRITE_FIELDS])?
     };
-    Ok((route, (route.handler)(&Input { head, route, path, fields })?))
+    Ok((route, (route.handler)(&RouteInput { head, route, path, fields })?))
 }
 
-fn find_route(head: &Head, path: &str) -> Result<&'static Route, Problem> {
+fn find_route(head: &RequestHead, path: &str) -> Result<&'static Route, Problem> {
     let method = if head.method == "HEAD" { "GET" } else { &head.method };
     let of_path = || ROUTES.iter().filter(|route| route.matches(path));
     if let Some(route) = of_path().find(|route| route.method == method) {
@@ -157,14 +159,14 @@ fn find_route(head: &Head, path: &str) -> Result<&'static Route, Problem> {
 }
 
 /// The input of a route's handler.
-struct Input<'a> {
-    head: &'a Head,
+struct RouteInput<'a> {
+    head: &'a RequestHead,
     route: &'a Route,
     path: &'a str,
-    fields: Fields<'a>,
+    fields: RequestFields<'a>,
 }
 
-impl Input<'_> {
+impl RouteInput<'_> {
     fn segment(&self, placeholder: &str) -> Result<String, Problem> {
         let found =
             self.route.path.split('/').zip(self.path.split('/')).find(|(pattern, _)| *pattern == placeholder);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Input, Plan, Planned};
+use super::{Planned, RequestPlan, RouteInput};
 use crate::base::hash::crc32c::crc32c;
 use crate::gateway::api::events::EventStream;
-use crate::gateway::api::exchange::View;
-use crate::gateway::api::fields::Fields;
+use crate::gateway::api::exchange::ResponseView;
+use crate::gateway::api::fields::RequestFields;
 use crate::gateway::api::list::{Cursor, DEFAULT_LIMIT, EntryPage, MAX_LIMIT};
 use crate::gateway::api::problem::Problem;
 use crate::ledger::read::Read;
@@ -14,31 +14,34 @@ use crate::ledger::{AccountCursor, Filter, HoldCursor, Moment, Query, Selection,
 
 const MAX_WAIT_MS: u64 = 300_000;
 
-pub(super) fn statement(input: &Input<'_>) -> Planned {
+pub(super) fn statement(input: &RouteInput<'_>) -> Planned {
     let page = entry_page(&input.fields, input.owner()?.as_str())?;
-    Ok(Plan::query(
+    Ok(RequestPlan::query(
         Query::Statement { account: input.owner()?, selection: page.selection() },
-        View::Page(page),
+        ResponseView::Page(page),
     ))
 }
 
-pub(super) fn lookup(input: &Input<'_>) -> Planned {
+pub(super) fn lookup(input: &RouteInput<'_>) -> Planned {
     let page = EntryPage::new(Cursor(Selection::ALL, 0), MAX_LIMIT);
-    Ok(Plan::query(Query::Lookup { account: input.owner()?, key: input.key()? }, View::Page(page)))
+    Ok(RequestPlan::query(
+        Query::Lookup { account: input.owner()?, key: input.key()? },
+        ResponseView::Page(page),
+    ))
 }
 
-pub(super) fn find(Input { fields, .. }: &Input<'_>) -> Planned {
-    let text = fields.require("ref", Fields::get)?;
+pub(super) fn find(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
+    let text = fields.require("ref", RequestFields::get)?;
     let page = entry_page(fields, &format!("ref={text}"))?;
-    search(Subject::Reference { text, selection: page.selection() }, View::Page(page))
+    search(Subject::Reference { text, selection: page.selection() }, ResponseView::Page(page))
 }
 
-pub(super) fn entry(input: &Input<'_>) -> Planned {
+pub(super) fn entry(input: &RouteInput<'_>) -> Planned {
     let stamp = input.stamp()?;
-    search(Subject::Entry(stamp), View::Entry(stamp))
+    search(Subject::Entry(stamp), ResponseView::Entry(stamp))
 }
 
-pub(super) fn journal(input: &Input<'_>) -> Planned {
+pub(super) fn journal(input: &RouteInput<'_>) -> Planned {
     if input.head.accepts_events && input.head.method == "GET" {
         return events(input);
     }
@@ -52,64 +55,64 @@ pub(super) fn journal(input: &Input<'_>) -> Planned {
     if wait.is_some() && page.selection().is_reversed {
         return Err(input
             .fields
-            .wrong("wait", "only a list in the order asc can wait; leave wait or order out"));
+            .invalid("wait", "only a list in the order asc can wait; leave wait or order out"));
     }
     let read = Read::unlimited(
         Query::Stream { selection: page.selection(), wait_ms: 0 },
         wait.map(Duration::from_millis),
     );
-    Ok(Plan::Read(read.into(), View::Page(page)))
+    Ok(RequestPlan::Read(read.into(), ResponseView::Page(page)))
 }
 
-fn events(Input { head, route, fields, .. }: &Input<'_>) -> Planned {
+fn events(RouteInput { head, route, fields, .. }: &RouteInput<'_>) -> Planned {
     if let Some(name) = route.names.iter().find(|name| **name != "after" && fields.has(name)) {
-        return Err(fields.wrong(name, "an event stream takes only after; leave it out, or ask for JSON"));
+        return Err(fields.invalid(name, "an event stream takes only after; leave it out, or ask for JSON"));
     }
     let last = head.last_event_id.as_deref().map(str::parse::<Stamp>).transpose();
     let last = last.map_err(|why| Problem::malformed(format!("header Last-Event-ID: {why}")))?;
     // A client that reconnects keeps its original URL, so the header takes precedence.
     let stream = EventStream::new(last.map_or(start(fields)?, |last| last.min(Stamp::MAX).next()));
-    Ok(Plan::Read(stream.next_read().into(), View::Events(stream)))
+    Ok(RequestPlan::Read(stream.next_read().into(), ResponseView::Events(stream)))
 }
 
-pub(super) fn balances(Input { fields, .. }: &Input<'_>) -> Planned {
+pub(super) fn balances(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     let query =
         Query::Balances { accounts: fields.repeated("account")?, at: fields.time("at")?.map(Moment::end) };
     if !query.is_valid() {
         let remedy =
             format!("give it 1 to {} times, as in account=alice/EUR&account=bob/EUR", Query::MAX_ACCOUNTS);
-        return Err(fields.wrong("account", remedy));
+        return Err(fields.invalid("account", remedy));
     }
-    Ok(Plan::query(query, View::Plain))
+    Ok(RequestPlan::query(query, ResponseView::Plain))
 }
 
-pub(super) fn books(Input { fields, .. }: &Input<'_>) -> Planned {
+pub(super) fn books(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     match filter(fields)? {
-        filter if filter == Filter::default() => Ok(Plan::query(Query::Books, View::Plain)),
-        filter => search(Subject::Books(filter), View::Plain),
+        filter if filter == Filter::default() => Ok(RequestPlan::query(Query::Books, ResponseView::Plain)),
+        filter => search(Subject::Books(filter), ResponseView::Plain),
     }
 }
 
-pub(super) fn sum(Input { fields, .. }: &Input<'_>) -> Planned {
-    fields.require("prefix", Fields::text)?;
-    search(Subject::Sum(filter(fields)?), View::Plain)
+pub(super) fn sum(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
+    fields.require("prefix", RequestFields::text)?;
+    search(Subject::Sum(filter(fields)?), ResponseView::Plain)
 }
 
-pub(super) fn accounts(Input { fields, .. }: &Input<'_>) -> Planned {
+pub(super) fn accounts(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     let cursor = AccountCursor::resume(fields.text("cursor")?, filter(fields)?)?;
-    search(Subject::Accounts { cursor, count: limit(fields)? }, View::Plain)
+    search(Subject::Accounts { cursor, count: limit(fields)? }, ResponseView::Plain)
 }
 
-pub(super) fn holds(Input { fields, .. }: &Input<'_>) -> Planned {
+pub(super) fn holds(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     let cursor = HoldCursor::resume(fields.text("cursor")?, fields.get("account")?)?;
-    search(Subject::Holds { cursor, count: limit(fields)? }, View::Plain)
+    search(Subject::Holds { cursor, count: limit(fields)? }, ResponseView::Plain)
 }
 
-fn search(subject: Subject, view: View) -> Planned {
-    Ok(Plan::Read(Read::search(subject)?.into(), view))
+fn search(subject: Subject, view: ResponseView) -> Planned {
+    Ok(RequestPlan::Read(Read::search(subject)?.into(), view))
 }
 
-fn filter(fields: &Fields<'_>) -> Result<Filter, Problem> {
+fn filter(fields: &RequestFields<'_>) -> Result<Filter, Problem> {
     Ok(Filter {
         prefix: fields.get("prefix")?.unwrap_or_default(),
         currency: fields.get("currency")?,
@@ -117,32 +120,31 @@ fn filter(fields: &Fields<'_>) -> Result<Filter, Problem> {
     })
 }
 
-fn limit(fields: &Fields<'_>) -> Result<usize, Problem> {
+fn limit(fields: &RequestFields<'_>) -> Result<usize, Problem> {
     Ok(fields.within("limit", 1..=MAX_LIMIT as u64, "items")?.map_or(DEFAULT_LIMIT, |limit| limit as usize))
 }
 
 /// Returns the lowest stamp of the requested range. A route has either `from` or `after`.
-fn start(fields: &Fields<'_>) -> Result<Stamp, Problem> {
-    let behind = fields.time("after")?.map(|after| after.end().next());
-    Ok(fields.time("from")?.map(Moment::start).or(behind).unwrap_or(Stamp::ZERO))
+fn start(fields: &RequestFields<'_>) -> Result<Stamp, Problem> {
+    let next_stamp = fields.time("after")?.map(|after| after.end().next());
+    Ok(fields.time("from")?.map(Moment::start).or(next_stamp).unwrap_or(Stamp::ZERO))
 }
 
 /// Returns an empty page for the entries that lie both in the range of the parameters and in that
 /// of the cursor. `subject` identifies the list, so that a cursor of another list is refused.
-fn entry_page(fields: &Fields<'_>, subject: &str) -> Result<EntryPage, Problem> {
+fn entry_page(fields: &RequestFields<'_>, subject: &str) -> Result<EntryPage, Problem> {
     let is_reversed = fields.choice("order", &["asc", "desc"])?.map(|order| order == "desc");
     let all = Selection { is_reversed: is_reversed.unwrap_or(false), ..Selection::ALL };
     let list = crc32c(subject.as_bytes());
-    let Cursor(rest, continued) = fields.get("cursor")?.unwrap_or(Cursor(all, list));
-    if continued != list {
+    let Cursor(rest, cursor_list) = fields.get("cursor")?.unwrap_or(Cursor(all, list));
+    if cursor_list != list {
         return Err(
-            fields.wrong("cursor", "it continues another list; keep the path and ref of the first page")
+            fields.invalid("cursor", "it continues another list; keep the path and ref of the first page")
         );
     }
     if is_reversed.is_some_and(|is_reversed| is_reversed != rest.is_reversed) {
-        return Err(
-            fields.wrong("order", "the cursor continues a list in the other order; leave one of the two out")
-        );
+        return Err(fields
+            .invalid("order", "the cursor continues a list in the other order; leave one of the two out"));
     }
     let end = fields.time("to")?.map_or(Stamp::MAX, Moment::end);
     let range = rest.from(rest.from.max(start(fields)?)).to(rest.to.min(end));

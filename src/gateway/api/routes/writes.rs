@@ -1,9 +1,9 @@
 //! The handlers of the routes that change the bank.
 
-use super::{Input, Plan, Planned};
+use super::{Planned, RequestPlan, RouteInput};
 use crate::base::types::MAX_RESERVATION_SECONDS;
-use crate::gateway::api::exchange::View;
-use crate::gateway::api::fields::Fields;
+use crate::gateway::api::exchange::ResponseView;
+use crate::gateway::api::fields::RequestFields;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::failure::Code;
 use crate::ledger::follow_up::Posting;
@@ -11,18 +11,18 @@ use crate::ledger::read::Read;
 use crate::ledger::reversal::Reversal;
 use crate::ledger::{Amount, Direction, Invalid, Kind, Limit, NamedTransfer, PostKey, Request};
 
-pub(super) fn transact(input: &Input<'_>) -> Planned {
+pub(super) fn transact(input: &RouteInput<'_>) -> Planned {
     let fields = &input.fields;
     let transfers = transfers(fields)?;
     let first = transfers
         .first()
-        .ok_or_else(|| fields.wrong("transfers", "it is missing or empty; list at least one"))?;
+        .ok_or_else(|| fields.invalid("transfers", "it is missing or empty; list at least one"))?;
     let account = fields.get("account")?.unwrap_or_else(|| first.owner().clone());
     let is_forced = fields.flag("force")?;
     keyed(input, Request { transfers: transfers.into(), is_forced, ..Request::new(Kind::Transfer, &account) })
 }
 
-pub(super) fn hold(input: &Input<'_>) -> Planned {
+pub(super) fn hold(input: &RouteInput<'_>) -> Planned {
     let seconds = input
         .fields
         .require("ttl", |fields, name| fields.within(name, 1..=MAX_RESERVATION_SECONDS, "seconds"))?;
@@ -30,14 +30,14 @@ pub(super) fn hold(input: &Input<'_>) -> Planned {
 }
 
 /// Posts a hold. Unless the body names both accounts, the plan first looks the hold up by its key.
-pub(super) fn post(input: &Input<'_>) -> Planned {
+pub(super) fn post(input: &RouteInput<'_>) -> Planned {
     let account = input.owner()?;
     let key = input.key()?;
-    let post_key = input.head.key.as_deref().filter(|key| !key.is_empty()).map(PostKey::of);
+    let post_key = input.head.idempotency_key.as_deref().filter(|key| !key.is_empty()).map(PostKey::of);
     if input.fields.has("from") || input.fields.has("to") {
         let mut request = Request::single(Kind::Post, transfer(&input.fields)?).key(&key);
         if request.account != account {
-            return Err(input.fields.wrong(
+            return Err(input.fields.invalid(
                 "from",
                 format!("such a hold belongs to {}; name that account in the path", request.account),
             ));
@@ -51,10 +51,10 @@ pub(super) fn post(input: &Input<'_>) -> Planned {
     request.transfers.extend(transfers(&input.fields)?);
     request.labels.set_post_key(post_key);
     let posting = Posting { request: complete(input, request)?, amount };
-    Ok(Plan::Read(Read::posting(posting).into(), View::Plain))
+    Ok(RequestPlan::Read(Read::posting(posting).into(), ResponseView::Plain))
 }
 
-pub(super) fn reverse(input: &Input<'_>) -> Planned {
+pub(super) fn reverse(input: &RouteInput<'_>) -> Planned {
     let fields = &input.fields;
     let read = Read::reversing(Reversal {
         stamp: input.stamp()?,
@@ -63,49 +63,49 @@ pub(super) fn reverse(input: &Input<'_>) -> Planned {
         date: fields.get("date")?,
         reference: fields.get("ref")?.unwrap_or_default(),
     })?;
-    Ok(Plan::Read(read.into(), View::Plain))
+    Ok(RequestPlan::Read(read.into(), ResponseView::Plain))
 }
 
-pub(super) fn open(input: &Input<'_>) -> Planned {
+pub(super) fn open(input: &RouteInput<'_>) -> Planned {
     write(input, Request::open(&input.account()?, input.fields.number("limit")?.unwrap_or(Limit::ZERO)))
 }
 
-pub(super) fn limit(input: &Input<'_>) -> Planned {
-    keyed(input, Request::limit(&input.account()?, input.fields.require("limit", Fields::number)?))
+pub(super) fn limit(input: &RouteInput<'_>) -> Planned {
+    keyed(input, Request::limit(&input.account()?, input.fields.require("limit", RequestFields::number)?))
 }
 
-pub(super) fn freeze(input: &Input<'_>) -> Planned {
+pub(super) fn freeze(input: &RouteInput<'_>) -> Planned {
     let direction = input.fields.choice("direction", &Direction::ALL)?.unwrap_or(Direction::Both);
     keyed(input, Request::freeze(&input.account()?, direction))
 }
 
-pub(super) fn unfreeze(input: &Input<'_>) -> Planned {
+pub(super) fn unfreeze(input: &RouteInput<'_>) -> Planned {
     keyed(input, Request::unfreeze(&input.account()?))
 }
 
-pub(super) fn close(input: &Input<'_>) -> Planned {
+pub(super) fn close(input: &RouteInput<'_>) -> Planned {
     keyed(input, Request::close(&input.account()?))
 }
 
-pub(super) fn void(input: &Input<'_>) -> Planned {
+pub(super) fn void(input: &RouteInput<'_>) -> Planned {
     write(input, Request::void(&input.key()?, &input.account()?))
 }
 
-pub(super) fn cancel(input: &Input<'_>) -> Planned {
+pub(super) fn cancel(input: &RouteInput<'_>) -> Planned {
     write(input, Request::cancel(&input.key()?, &input.account()?))
 }
 
 /// Plans a write whose idempotency key is in the header `Idempotency-Key`.
-fn keyed(input: &Input<'_>, request: Request) -> Planned {
-    write(input, Request { key: input.head.key.clone(), ..request })
+fn keyed(input: &RouteInput<'_>, request: Request) -> Planned {
+    write(input, Request { key: input.head.idempotency_key.clone(), ..request })
 }
 
-fn write(input: &Input<'_>, request: Request) -> Planned {
-    Ok(Plan::Write(complete(input, request)?.into()))
+fn write(input: &RouteInput<'_>, request: Request) -> Planned {
+    Ok(RequestPlan::Write(complete(input, request)?.into()))
 }
 
 /// Adds the fields that every write accepts, and validates the complete request.
-fn complete(Input { fields, .. }: &Input<'_>, request: Request) -> Result<Request, Problem> {
+fn complete(RouteInput { fields, .. }: &RouteInput<'_>, request: Request) -> Result<Request, Problem> {
     let request = Request { date: fields.get("date")?, ..request }
         .memo(fields.text("memo")?.unwrap_or_default())
         .reference(fields.text("ref")?.unwrap_or_default());
@@ -113,19 +113,19 @@ fn complete(Input { fields, .. }: &Input<'_>, request: Request) -> Result<Reques
     Ok(request)
 }
 
-fn transfers(fields: &Fields<'_>) -> Result<Vec<NamedTransfer>, Problem> {
+fn transfers(fields: &RequestFields<'_>) -> Result<Vec<NamedTransfer>, Problem> {
     fields.objects("transfers", &["from", "to", "amount"])?.iter().map(transfer).collect()
 }
 
-fn transfer(fields: &Fields<'_>) -> Result<NamedTransfer, Problem> {
-    let from = fields.require("from", Fields::get)?;
-    let to = fields.require("to", Fields::get)?;
-    match fields.require("amount", Fields::number)? {
+fn transfer(fields: &RequestFields<'_>) -> Result<NamedTransfer, Problem> {
+    let from = fields.require("from", RequestFields::get)?;
+    let to = fields.require("to", RequestFields::get)?;
+    match fields.require("amount", RequestFields::number)? {
         // The other errors of a transfer name its accounts. This one does not, so it needs the
         // label of the field.
         Amount(0) => Err(Problem::coded(
             Code::Invalid,
-            format!("{}: {}", fields.place_of("amount"), Invalid::ZeroAmount),
+            format!("{}: {}", fields.label_of("amount"), Invalid::ZeroAmount),
         )),
         amount => Ok(NamedTransfer { from, to, amount }),
     }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use super::{WRITE, decoded, refusal};
-use crate::gateway::api::decoder::{Decoded, Decoder, MAX_BODY_BYTES, Message, is_http};
+use crate::gateway::api::decoder::{Decoded, Decoder, HttpMessage, MAX_BODY_BYTES, is_http};
 use crate::gateway::api::exchange::Exchange;
 use crate::gateway::api::guards::{check_host, check_origin};
 use crate::gateway::api::head::{MAX_HEAD_BYTES, MAX_HEADERS};
@@ -15,7 +15,7 @@ const START: &str = "POST /v1/transactions HTTP/1.1\r\nHost: h\r\n";
 const CHUNKED: &str = "Transfer-Encoding: chunked\r\n\r\n";
 
 /// Decodes bytes that arrive in pieces. Returns the requests, and the status that ends them.
-fn decode_all(bytes: &[u8], piece: usize) -> (Vec<Message>, Option<u16>) {
+fn decode_all(bytes: &[u8], piece: usize) -> (Vec<HttpMessage>, Option<u16>) {
     let mut decoder = Decoder::default();
     let mut messages = Vec::new();
     let mut buffer = Vec::new();

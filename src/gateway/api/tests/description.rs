@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::gateway::api::routes::{NOTES, ROUTES};
-use crate::gateway::api::{DESCRIPTION, PREFIX};
+use crate::gateway::api::routes::{COMMON_WRITE_FIELDS, ROUTES};
+use crate::gateway::api::{OPENAPI_DESCRIPTION, PREFIX};
 use crate::ledger::{EntryKind, State};
 
 fn resolved<'a>(all: &'a Value, value: &'a Value) -> &'a Value {
@@ -18,7 +18,7 @@ fn keys(object: &Value) -> impl Iterator<Item = &str> {
 
 #[test]
 fn the_description_has_exactly_the_routes_and_their_names() {
-    let all: Value = serde_json::from_str(DESCRIPTION).expect("JSON");
+    let all: Value = serde_json::from_str(OPENAPI_DESCRIPTION).expect("JSON");
     assert_eq!(keys(&all["paths"]).flat_map(|path| keys(&all["paths"][path])).count(), ROUTES.len());
     for route in &ROUTES {
         let operation = &all["paths"][format!("{PREFIX}{}", route.path)][route.method.to_lowercase()];
@@ -27,7 +27,7 @@ fn the_description_has_exactly_the_routes_and_their_names() {
         let query = parameters.filter(|one| one["in"] == "query").filter_map(|one| one["name"].as_str());
         let body = resolved(&all, &operation["requestBody"]["content"]["application/json"]["schema"]);
         let described: BTreeSet<&str> = query.chain(keys(&body["properties"])).collect();
-        let notes = NOTES.iter().filter(|_| route.method != "GET");
+        let notes = COMMON_WRITE_FIELDS.iter().filter(|_| route.method != "GET");
         assert_eq!(described, route.names.iter().chain(notes).copied().collect(), "{}", route.path);
         assert_eq!(
             keys(&operation["responses"]).next(),

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::begin;
 use crate::base::types::{Reason, ShardId};
-use crate::gateway::api::exchange::Step;
+use crate::gateway::api::exchange::ExchangeStep;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::api::response::Status;
 use crate::gateway::failure::{Advice, Failure};
@@ -38,14 +38,14 @@ fn pages(order: &str, limit: usize, memo_bytes: usize) -> Vec<Vec<Stamp>> {
     let mut pages = Vec::new();
     let mut next = Some(format!("order={order}"));
     while let Some(parameter) = next {
-        let (mut exchange, Step::Read(mut read)) =
+        let (mut exchange, ExchangeStep::Read(mut read)) =
             begin(&format!("GET /journal?limit={limit}&{parameter}"), "")
         else {
             panic!("{parameter}")
         };
         let response = loop {
             let reading = answer(&read, memo_bytes);
-            if let Some(Step::Respond(response)) = exchange.take_reading(&mut read, reading) {
+            if let Some(ExchangeStep::Respond(response)) = exchange.handle_reading(&mut read, reading) {
                 break String::from_utf8(response).expect("text");
             }
         };
@@ -71,13 +71,13 @@ fn pages_are_full_and_have_each_entry_once() {
 fn an_event_stream_goes_on_directly_behind_its_last_event() {
     let all: Vec<String> = stamps().map(Stamp::to_text).collect();
     let headers = format!("Accept: text/event-stream\r\nLast-Event-ID: {}\r\n", all[0]);
-    let (mut exchange, Step::Read(mut read)) = begin("GET /journal?after=0", &headers) else {
+    let (mut exchange, ExchangeStep::Read(mut read)) = begin("GET /journal?after=0", &headers) else {
         panic!("no read")
     };
     let mut text = String::new();
     for _ in 0..4 {
         let reading = answer(&read, 0);
-        let Some(Step::Stream(piece, next)) = exchange.take_reading(&mut read, reading) else {
+        let Some(ExchangeStep::Stream(piece, next)) = exchange.handle_reading(&mut read, reading) else {
             panic!("{text}")
         };
         text += str::from_utf8(&piece).expect("text");
@@ -100,7 +100,7 @@ fn only_a_definite_refusal_says_that_nothing_was_done() {
         assert_eq!(outcome_of(failure), "not-done");
     }
     let unknown = Failure::Unknown { advice: Advice::SameKey, obstacle: None, detail: None };
-    for failure in [unknown, Failure::NoAnswer, Failure::SessionForgotten] {
+    for failure in [unknown, Failure::LookupUnanswered, Failure::SessionForgotten] {
         assert_eq!(Problem::from(failure.clone()).status(), Status::OutcomeUnknown);
         assert_eq!(outcome_of(failure), "unknown");
     }

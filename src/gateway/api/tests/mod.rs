@@ -6,13 +6,13 @@ mod exchange;
 mod posting;
 mod routes;
 
-use crate::gateway::api::decoder::{Decoded, Decoder, Message};
-use crate::gateway::api::exchange::{Exchange, Step};
+use crate::gateway::api::decoder::{Decoded, Decoder, HttpMessage};
+use crate::gateway::api::exchange::{Exchange, ExchangeStep};
 
 const WRITE: &str = "Content-Type: application/json\r\nIdempotency-Key: k\r\n";
 const STAMP: &str = "1798236286123-145600000002";
 
-fn decoded(text: &str) -> Message {
+fn decoded(text: &str) -> HttpMessage {
     match Decoder::default().decode(&mut text.as_bytes()) {
         Ok(Decoded::Complete(message)) => *message,
         other => panic!("{text}: {other:?}"),
@@ -20,7 +20,7 @@ fn decoded(text: &str) -> Message {
 }
 
 /// Routes a request, which is written as its method, its path after the prefix, and its body.
-fn begin(request: &str, headers: &str) -> (Exchange, Step) {
+fn begin(request: &str, headers: &str) -> (Exchange, ExchangeStep) {
     let mut parts = request.splitn(3, ' ');
     let [method, path, body] = std::array::from_fn(|_| parts.next().unwrap_or_default());
     let length = body.len();
@@ -35,7 +35,7 @@ fn begin(request: &str, headers: &str) -> (Exchange, Step) {
 /// The status, the code and the detail with which a request is refused.
 fn refusal(request: &str, headers: &str) -> String {
     match begin(request, headers).1 {
-        Step::Refuse(problem) => format!("{} {} {problem}", problem.status() as u16, problem.code()),
+        ExchangeStep::Refuse(problem) => format!("{} {} {problem}", problem.status() as u16, problem.code()),
         step => panic!("{request}: {step:?}"),
     }
 }

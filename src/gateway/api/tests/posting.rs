@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::begin;
-use crate::gateway::api::exchange::{Exchange, Step};
+use crate::gateway::api::exchange::{Exchange, ExchangeStep};
 use crate::gateway::failure::Failure;
 use crate::ledger::{Entry, EntryKind, Page, Reading, Request, Stamp};
 
@@ -14,7 +14,7 @@ fn stamp() -> Stamp {
 fn post(key: &str) -> (Exchange, Arc<Request>) {
     let request = r#"POST /accounts/a/EUR/holds/h/post {"from":"a/EUR","to":"b/EUR","amount":5,"ref":"r"}"#;
     match begin(request, &format!("Content-Type: application/json\r\nIdempotency-Key: {key}\r\n")) {
-        (exchange, Step::Write(request)) => (exchange, request),
+        (exchange, ExchangeStep::Write(request)) => (exchange, request),
         (_, step) => panic!("{step:?}"),
     }
 }
@@ -28,14 +28,14 @@ fn second_post(first_key: &str, second_key: &str) -> Vec<u8> {
     let mut line = Entry::new(stamp(), EntryKind::Post);
     line.annex.labels = post(first_key).1.labels.clone();
     let (mut exchange, _) = post(second_key);
-    let mut step = exchange.take_stamp(stamp(), true);
-    if let Step::ReadAsServer(mut read) = step {
+    let mut step = exchange.handle_stamp(stamp(), true);
+    if let ExchangeStep::ReadAsServer(mut read) = step {
         let page = Page { entries: vec![line], settled: stamp(), is_cut: false };
-        step = exchange.take_reading(&mut read, Reading::Page(page)).expect("a step");
+        step = exchange.handle_reading(&mut read, Reading::Page(page)).expect("a step");
     }
     match step {
-        Step::Respond(response) => response,
-        Step::Refuse(problem) => exchange.refuse(problem),
+        ExchangeStep::Respond(response) => response,
+        ExchangeStep::Refuse(problem) => exchange.refuse(problem),
         step => panic!("{step:?}"),
     }
 }
@@ -51,14 +51,14 @@ fn a_second_post_conflicts_only_if_both_have_keys_that_differ() {
 #[test]
 fn the_outcome_is_unknown_if_the_first_post_cannot_be_read() {
     let (mut exchange, _) = post("one");
-    assert!(matches!(exchange.take_stamp(stamp(), true), Step::ReadAsServer(_)));
-    assert_eq!(status(&exchange.refuse(Failure::Unreached.into())), "504", "A3");
+    assert!(matches!(exchange.handle_stamp(stamp(), true), ExchangeStep::ReadAsServer(_)));
+    assert_eq!(status(&exchange.refuse(Failure::ReadUnanswered.into())), "504", "A3");
 }
 
 #[test]
 fn older_rules_get_the_post_once_more_without_its_key() {
     let (mut exchange, _) = post("one");
-    let Some(Step::Write(request)) = exchange.write_for_older_rules() else { panic!("no write") };
+    let Some(ExchangeStep::Write(request)) = exchange.write_for_older_rules() else { panic!("no write") };
     assert_eq!(request, post("").1);
     assert!(exchange.write_for_older_rules().is_none());
 }

@@ -1,8 +1,8 @@
 //! The meaning of requests, and the explanations of their mistakes.
 
 use super::{STAMP, WRITE, begin, refusal};
-use crate::gateway::api::exchange::Step;
-use crate::gateway::api::routes::{NOTES, ROUTES};
+use crate::gateway::api::exchange::ExchangeStep;
+use crate::gateway::api::routes::{COMMON_WRITE_FIELDS, ROUTES};
 use crate::ledger::grammar::{self, Command};
 
 const PAYMENT: &str = r#"{"transfers":[{"from":"a/EUR","to":"b/EUR","amount":"5"}]}"#;
@@ -11,8 +11,8 @@ const PAYMENT: &str = r#"{"transfers":[{"from":"a/EUR","to":"b/EUR","amount":"5"
 fn assert_means(request: &str, headers: &str, words: &str) {
     let words: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
     match (begin(request, headers).1, grammar::parse(&words)) {
-        (Step::Write(own), Some(Ok(Command::Write(other)))) => assert_eq!(own, other),
-        (Step::Read(own), Some(Ok(Command::Read(other)))) => {
+        (ExchangeStep::Write(own), Some(Ok(Command::Write(other)))) => assert_eq!(own, other),
+        (ExchangeStep::Read(own), Some(Ok(Command::Read(other)))) => {
             assert_eq!((own.query(), own.follow_up()), (other.query(), other.follow_up()));
         }
         other => panic!("{request}: {other:?}"),
@@ -144,7 +144,7 @@ fn no_field_or_parameter_is_ignored() {
             "ref" | "prefix" | "account" if is_read => Some(format!("{name}=a/EUR")),
             _ => None,
         };
-        for name in route.names.iter().chain(NOTES).chain(&["other"]) {
+        for name in route.names.iter().chain(COMMON_WRITE_FIELDS).chain(&["other"]) {
             let mut all: Vec<String> = route.names.iter().copied().filter_map(valid).collect();
             all.push(if is_read { format!("{name}=&{name}=") } else { format!(r#""{name}":{{}}"#) });
             let rest =

@@ -7,9 +7,9 @@ use proptest::prelude::*;
 use super::{error, parse, words};
 use crate::base::types::{AccountId, Reason, Session, ShardId, Transfer, TxnId};
 use crate::gateway::failure::{Advice, Failure};
-use crate::gateway::resp::catalog::Query;
+use crate::gateway::resp::catalog::CommandQuery;
 use crate::gateway::resp::command::Credentials;
-use crate::gateway::resp::{Client, Command, Protocol, Reply};
+use crate::gateway::resp::{ClientSubcommand, Command, Protocol, Reply};
 use crate::ledger::grammar::numbered::Numbered;
 
 const SESSION: Session = Session(1 << 48 | 2);
@@ -89,16 +89,16 @@ fn every_command_in_each_spelling() {
         ("HELLO 2 SETNAME n AUTH me secret", hello(Protocol::Resp2, true, Some("n"))),
         ("INFO", Command::Info(vec![])),
         ("INFO Server CLIENTS", Command::Info(vec!["server".into(), "clients".into()])),
-        ("COMMAND", Command::Command(Query::Info(Vec::new()))),
-        ("COMMAND COUNT", Command::Command(Query::Count)),
-        ("COMMAND DOCS Txn", Command::Command(Query::Docs(vec!["txn".into()]))),
+        ("COMMAND", Command::Command(CommandQuery::Info(Vec::new()))),
+        ("COMMAND COUNT", Command::Command(CommandQuery::Count)),
+        ("COMMAND DOCS Txn", Command::Command(CommandQuery::Docs(vec!["txn".into()]))),
         ("QUIT", Command::Quit),
         ("ECHO Hi", Command::Echo(b"Hi".to_vec())),
         ("SELECT 0", Command::Select),
-        ("CLIENT ID", Command::Client(Client::Id)),
-        ("CLIENT GETNAME", Command::Client(Client::GetName)),
-        ("CLIENT SETNAME me", Command::Client(Client::SetName("me".into()))),
-        ("CLIENT SETINFO LIB-NAME redis-py", Command::Client(Client::SetInfo)),
+        ("CLIENT ID", Command::ClientSubcommand(ClientSubcommand::Id)),
+        ("CLIENT GETNAME", Command::ClientSubcommand(ClientSubcommand::GetName)),
+        ("CLIENT SETNAME me", Command::ClientSubcommand(ClientSubcommand::SetName("me".into()))),
+        ("CLIENT SETINFO LIB-NAME redis-py", Command::ClientSubcommand(ClientSubcommand::SetInfo)),
         ("CONFIG GET Save *max*", Command::ConfigGet(vec!["save".into(), "*max*".into()])),
         ("RESET", Command::Reset),
         ("MULTI", Command::Multi),
@@ -120,7 +120,7 @@ fn every_command_in_each_spelling() {
         }
     }
     let no_name = [b"CLIENT".to_vec(), b"SETNAME".to_vec(), vec![]];
-    assert_eq!(parse(&no_name), Ok(Command::Client(Client::SetName(String::new()))));
+    assert_eq!(parse(&no_name), Ok(Command::ClientSubcommand(ClientSubcommand::SetName(String::new()))));
 }
 
 fn capitalised(word: &str) -> String {
@@ -307,7 +307,7 @@ fn codes_of_outcomes() {
         (with_key.clone(), "UNKNOWN"),
         (Failure::Overloaded(None), "BUSY"),
         (Failure::Overloaded(Some(ID)), "BUSY"),
-        (Failure::NoAnswer, "UNAVAILABLE"),
+        (Failure::LookupUnanswered, "UNAVAILABLE"),
     ];
     for (failure, code) in table {
         let reply = Reply::from(failure);

@@ -2,25 +2,25 @@
 
 use crate::base::types::Transfer;
 use crate::gateway::resp;
-use crate::gateway::resp::transaction::Step;
-use crate::gateway::resp::{Reply, Transaction};
+use crate::gateway::resp::transaction::MultiStep;
+use crate::gateway::resp::{MultiState, Reply};
 
 /// Returns the first word of each reply, which is the code for errors, `-` for a request that is
 /// executed alone, and the number of transfers that are executed together.
 fn answers(lines: &str) -> Vec<String> {
-    let mut transaction = Transaction::default();
+    let mut transaction = MultiState::default();
     let one = |line: &str| match transaction
         .step(&resp::parse(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>()))
     {
-        Step::Single => "-".into(),
-        Step::Transaction { id, key, transfers } => {
+        MultiStep::Single => "-".into(),
+        MultiStep::MultiState { id, key, transfers } => {
             let named = if id.is_some() { "!" } else { "" };
             format!("{}{named}{}", transfers.len(), if key.is_some() { "*" } else { "" })
         }
-        Step::Answer(Ok(Reply::Simple(text))) => text.into_owned(),
-        Step::Answer(Err(failure)) => failure.code().to_string(),
-        Step::Answer(Ok(Reply::Array(all))) => format!("[{}]", all.len()),
-        Step::Answer(other) => panic!("{line}: {other:?}"),
+        MultiStep::Answer(Ok(Reply::Simple(text))) => text.into_owned(),
+        MultiStep::Answer(Err(failure)) => failure.code().to_string(),
+        MultiStep::Answer(Ok(Reply::Array(all))) => format!("[{}]", all.len()),
+        MultiStep::Answer(other) => panic!("{line}: {other:?}"),
     };
     lines.split(',').map(one).collect()
 }

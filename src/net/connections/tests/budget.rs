@@ -5,14 +5,19 @@ use crate::gateway::resp::ProtocolError;
 
 impl End {
     /// Accepts a connection, and reads these bytes from it as far as the budget allows.
-    fn accept_with(&mut self, now: Time, bytes: &[u8], received: &mut Vec<Item>) -> (usize, StdStream) {
+    fn accept_with(
+        &mut self,
+        now: Time,
+        bytes: &[u8],
+        received: &mut Vec<ReceivedItem>,
+    ) -> (usize, StdStream) {
         let (token, mut other) = self.accept(now);
         other.write_all(bytes).expect("room");
         self.read_all(now, token, received);
         (token, other)
     }
 
-    fn read_all(&mut self, now: Time, token: usize, received: &mut Vec<Item>) {
+    fn read_all(&mut self, now: Time, token: usize, received: &mut Vec<ReceivedItem>) {
         self.conns.mark_ready(token);
         while self.conns.has_more() {
             self.conns.receive(now, received);
@@ -26,8 +31,8 @@ fn large_request() -> Vec<u8> {
     format!("*301\r\n$8\r\nBALANCES\r\n{}", name.repeat(300)).into()
 }
 
-fn errors_in(received: &[Item]) -> Vec<(usize, ProtocolError)> {
-    let error = |item: &Item| match item.received {
+fn errors_in(received: &[ReceivedItem]) -> Vec<(usize, ProtocolError)> {
+    let error = |item: &ReceivedItem| match item.received {
         Received::Resp(Err(error)) => Some((item.token, error)),
         _ => None,
     };
@@ -45,7 +50,7 @@ fn unfinished_requests_share_one_budget_and_yield_to_a_newcomer() {
     assert!(holders == 256 && received.is_empty(), "Q5: {holders} connections have large buffers");
 
     let _small = end.accept_with(START, b"PING\r\n", &mut received);
-    assert!(matches!(received.pop(), Some(Item { received: Received::Resp(Ok(_)), .. })), "Q5");
+    assert!(matches!(received.pop(), Some(ReceivedItem { received: Received::Resp(Ok(_)), .. })), "Q5");
     let (large, _other) = end.accept_with(START, &request, &mut received);
     assert!(received.is_empty(), "no connection has stalled yet");
     let later = START + Duration::from_secs(1);
@@ -56,7 +61,7 @@ fn unfinished_requests_share_one_budget_and_yield_to_a_newcomer() {
     );
 
     let overdue = later + http::REQUEST_TIMEOUT;
-    end.conns.tend(overdue, &mut received);
+    end.conns.maintain(overdue, &mut received);
     end.read_all(overdue, large, &mut received);
     assert_eq!(errors_in(&received).len(), crowd.len());
     assert!(crowd.iter().all(|(token, _)| end.conns.buffer_bytes(*token) == 0));
@@ -71,7 +76,7 @@ fn a_body_takes_only_its_announced_size_from_the_budget() {
     for (token, other) in &mut slow {
         other.write_all(&[b' '; 30_000]).expect("room");
         end.read_all(START + Duration::from_secs(5), *token, &mut received);
-        assert!(matches!(received.pop(), Some(Item { received: Received::Http(Ok(_)), .. })));
+        assert!(matches!(received.pop(), Some(ReceivedItem { received: Received::Http(Ok(_)), .. })));
         end.conns.release_request(*token);
         assert_eq!(end.conns.conns[token].allowance, Allowance::Small);
     }
@@ -83,7 +88,7 @@ fn a_large_head_that_is_overdue_gets_its_response() {
     let mut received = Vec::new();
     let (token, _other) = end.accept_with(START, format!("GET /v1/{:x<30000}", "").as_bytes(), &mut received);
     end.read_all(START + http::REQUEST_TIMEOUT, token, &mut received);
-    assert!(matches!(&received[..], [Item { received: Received::Http(Err(_)), .. }]));
+    assert!(matches!(&received[..], [ReceivedItem { received: Received::Http(Err(_)), .. }]));
     assert_eq!(end.conns.buffer_bytes(token), 0);
 }
 
@@ -137,7 +142,7 @@ fn a_client_that_waits_for_the_server_keeps_its_grant() {
     // The gateway has not released the request yet.
     end.conns.receive(START + Duration::from_secs(2), &mut received);
     received.retain(|item| item.token == token);
-    assert!(matches!(&received[..], [Item { received: Received::Http(Ok(_)), .. }]), "Q5");
+    assert!(matches!(&received[..], [ReceivedItem { received: Received::Http(Ok(_)), .. }]), "Q5");
     assert!(matches!(end.conns.conns[&token].allowance, Allowance::Granted { .. }));
 }
 
@@ -147,7 +152,7 @@ fn a_client_that_does_not_wait_for_100_continue_gets_it_at_once() {
     let mut end = End::new(&[]);
     let mut received = Vec::new();
     let (token, mut other) = end.accept(START);
-    end.conns.greet(token, Role::Http);
+    end.conns.assign_role(token, ConnectionRole::Http);
     end.conns.flush(&mut received);
     let request = head_of(40_000, "Expect: 100-continue\r\n") + &" ".repeat(40_000);
     other.write_all(request.as_bytes()).expect("room");

@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use mio::{Events, Poll};
 
-use super::dials::REDIAL_PAUSE;
+use super::dials::REDIAL_BACKOFF;
 use super::input_budget::SMALL_BYTES;
-use super::reach::Trouble;
+use super::reach::DialFailure;
 use super::*;
 use crate::base::codec::Opener;
 use crate::base::config::{Timeouts, Topology};
@@ -53,7 +53,7 @@ impl End {
             StdStream::connect(self.listener.local_addr().expect("an address")).expect("a connection");
         let token = self.conns.next_token;
         let _ = self.take_in(now);
-        assert_eq!(self.conns.role(token), Some(Role::Stranger));
+        assert_eq!(self.conns.role(token), Some(ConnectionRole::Stranger));
         (token, other)
     }
 
@@ -67,7 +67,7 @@ impl End {
     }
 
     /// Reads until a connection is closed. Returns everything received until then.
-    fn until_closed(&mut self) -> Vec<Item> {
+    fn until_closed(&mut self) -> Vec<ReceivedItem> {
         let start = Instant::now();
         let mut events = Events::with_capacity(16);
         let mut received = Vec::new();
@@ -79,7 +79,7 @@ impl End {
             assert!(start.elapsed() < TEST_TIMEOUT, "nothing was closed");
             self.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
             for event in &events {
-                self.conns.wake(event);
+                self.conns.handle_event(event);
             }
         }
     }
@@ -122,7 +122,7 @@ fn who_says_nothing_for_an_hour_is_heard_afterwards() {
         let now = START + Duration::from_secs(60 * minute);
         end.conns.mark_ready(token);
         end.conns.receive(now, &mut received);
-        end.conns.tend(now, &mut Vec::new());
+        end.conns.maintain(now, &mut Vec::new());
     }
     assert!(received.is_empty());
     other.write_all(b"ING\r\n").expect("room");
@@ -130,7 +130,7 @@ fn who_says_nothing_for_an_hour_is_heard_afterwards() {
     while end.conns.has_more() {
         end.conns.receive(START + Duration::from_secs(3600), &mut received);
     }
-    assert!(matches!(&received[..], [Item { received: Received::Resp(Ok(_)), .. }]), "it is closed");
+    assert!(matches!(&received[..], [ReceivedItem { received: Received::Resp(Ok(_)), .. }]), "it is closed");
 }
 
 /// A second process with the name of a silent peer replaces it. Without this rule, the first
@@ -139,12 +139,12 @@ fn who_says_nothing_for_an_hour_is_heard_afterwards() {
 fn of_one_peer_the_newest_connection_stands() {
     let mut end = End::new(&[]);
     let [(older, mut first), (other, _second), (newer, _third)] = [(); 3].map(|()| end.accept(START));
-    end.conns.greet(older, Role::Peer(S2));
-    end.conns.greet(other, Role::Peer(S3));
-    assert_eq!(end.conns.role(older), Some(Role::Peer(S2)));
-    end.conns.greet(newer, Role::Peer(S2));
+    end.conns.assign_role(older, ConnectionRole::Peer(S2));
+    end.conns.assign_role(other, ConnectionRole::Peer(S3));
+    assert_eq!(end.conns.role(older), Some(ConnectionRole::Peer(S2)));
+    end.conns.assign_role(newer, ConnectionRole::Peer(S2));
     let roles = [older, other, newer].map(|token| end.conns.role(token));
-    assert_eq!(roles, [None, Some(Role::Peer(S3)), Some(Role::Peer(S2))]);
+    assert_eq!(roles, [None, Some(ConnectionRole::Peer(S3)), Some(ConnectionRole::Peer(S2))]);
     assert_eq!(first.read(&mut [0; 1]).expect("the end of the connection"), 0);
 }
 
@@ -164,7 +164,7 @@ fn what_clients_do_to_one_turn_is_bounded_and_each_has_its_turn() {
     let (quiet, mut other) = end.accept(START);
     other.write_all(b"ECHO me\r\n").expect("room");
     let (peer, mut sends) = end.accept(START);
-    end.conns.greet(peer, Role::Peer(S2));
+    end.conns.assign_role(peer, ConnectionRole::Peer(S2));
     let mut bytes = Vec::new();
     let message = PeerMessage::Paxos(Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 });
     crate::net::encode(crate::base::codec::kind::PEER, &mut bytes, |out| codec::encode(&message, out));
@@ -174,8 +174,8 @@ fn what_clients_do_to_one_turn_is_bounded_and_each_has_its_turn() {
     for turn in 0.. {
         let mut received = Vec::new();
         end.conns.receive(START, &mut received);
-        let requests = received.iter().filter(|item| item.role == Role::Resp).count();
-        assert!(requests <= TURN_REQUESTS + SHARE_REQUESTS, "{requests} in one turn");
+        let requests = received.iter().filter(|item| item.role == ConnectionRole::Resp).count();
+        assert!(requests <= TURN_REQUESTS + MIN_QUOTA_REQUESTS, "{requests} in one turn");
         for item in &received {
             *seen.entry(item.token).or_default() += 1;
         }
@@ -283,8 +283,8 @@ fn a_connection_that_falls_silent_gives_its_memory_back() {
     }
     let held = |end: &End| end.conns.conns[&token].connection.buffer_bytes();
     assert!(held(&end) >= SMALL_BYTES);
-    end.conns.tend(START, &mut Vec::new());
-    end.conns.tend(START + Duration::from_secs(2), &mut Vec::new());
+    end.conns.maintain(START, &mut Vec::new());
+    end.conns.maintain(START + Duration::from_secs(2), &mut Vec::new());
     assert_eq!(held(&end), 0);
     other.write_all(b"PING\r\n").expect("room");
     let mut received = Vec::new();
@@ -316,16 +316,16 @@ fn the_longest_idle_connection_makes_room_and_none_that_waits_for_an_answer() {
     end.conns.limit_connections(4);
     let second = Duration::from_secs(1);
     let (waits, _one) = end.accept(START);
-    end.conns.conns.get_mut(&waits).expect("it is there").role = Role::Resp;
+    end.conns.conns.get_mut(&waits).expect("it is there").role = ConnectionRole::Resp;
     end.conns.conns.get_mut(&waits).expect("so").unanswered = 1;
     let (operator, _two) = end.accept(START);
-    end.conns.greet(operator, Role::Admin);
+    end.conns.assign_role(operator, ConnectionRole::Admin);
     let (oldest, _three) = end.accept(START + second);
-    end.conns.greet(oldest, Role::Client);
+    end.conns.assign_role(oldest, ConnectionRole::Client);
     let (peer, _four) = end.accept(START);
-    end.conns.greet(peer, Role::Peer(S2));
+    end.conns.assign_role(peer, ConnectionRole::Peer(S2));
     let (newer, _five) = end.accept(START + 2 * second);
-    end.conns.greet(newer, Role::Client);
+    end.conns.assign_role(newer, ConnectionRole::Client);
 
     let newcomer =
         |end: &End| StdStream::connect(end.listener.local_addr().expect("an address")).expect("so");
@@ -336,8 +336,8 @@ fn the_longest_idle_connection_makes_room_and_none_that_waits_for_an_answer() {
     assert_eq!(end.take_in(later), [newer]);
     // The newest connections have sent no hello, so they may be closed. Once they are operators
     // they may not, and none is left to close.
-    for conn in end.conns.conns.values_mut().filter(|conn| conn.role == Role::Stranger) {
-        conn.role = Role::Admin;
+    for conn in end.conns.conns.values_mut().filter(|conn| conn.role == ConnectionRole::Stranger) {
+        conn.role = ConnectionRole::Admin;
     }
     let mut refused = newcomer(&end);
     assert!(end.take_in(later).is_empty());
@@ -361,7 +361,7 @@ fn a_peer_that_sends_nothing_is_dialled_anew_and_dead_ends_are_found_by_the_syst
     assert!(rustix::net::sockopt::socket_keepalive(socket).expect("a socket"));
     assert_eq!(rustix::net::sockopt::tcp_user_timeout(socket).expect("a socket"), 6000);
     let (from_talking, mut talks) = end.accept(START);
-    end.conns.greet(from_talking, Role::Peer(S3));
+    end.conns.assign_role(from_talking, ConnectionRole::Peer(S3));
     let mut bytes = Vec::new();
     crate::net::encode(kind::PEER, &mut bytes, |out| codec::encode(&message, out));
     let mut received = Vec::new();
@@ -421,14 +421,14 @@ fn a_peer_that_nothing_reaches_is_dialled_anew_after_an_election_time_out() {
         end.conns.flush(&mut received);
         let start = Instant::now();
         let election = Timeouts::default().election();
-        let unanswered = |end: &End| end.conns.conns[&dialled].connection.unanswered();
+        let unanswered = |end: &End| end.conns.conns[&dialled].connection.unacknowledged_for();
         while cut_later && unanswered(&end).is_none_or(|time| time <= election) {
             assert!(start.elapsed() < TEST_TIMEOUT, "what nobody answers is sent once");
             std::thread::yield_now();
         }
         end.conns.close_silent_peers(START + election, &[S2], &mut received);
         assert_eq!(end.conns.dialled(S2), Some(dialled), "too early");
-        end.conns.close_silent_peers(START + election + 2 * REDIAL_PAUSE, &[S2], &mut received);
+        end.conns.close_silent_peers(START + election + 2 * REDIAL_BACKOFF, &[S2], &mut received);
         end.conns.dialled(S2).is_none()
     };
     assert!(is_given_up(true, false));
@@ -444,7 +444,7 @@ fn a_stuck_connection_to_a_server_that_has_started_is_given_up_once() {
     for (second, is_kept) in [(1, false), (2, true)] {
         let now = START + Duration::from_secs(second);
         end.conns.dial(now, S2, Opener::Client).expect("nobody refuses it");
-        end.conns.has_started(now + Duration::from_millis(500), S2, 7, &mut Vec::new());
+        end.conns.record_process(now + Duration::from_millis(500), S2, 7, &mut Vec::new());
         assert_eq!(end.conns.dialled(S2).is_some(), is_kept);
     }
 }
@@ -470,8 +470,8 @@ fn closing_all_connections_neither_ends_nor_causes_a_trouble() {
     for server in [S2, S3, S4] {
         end.conns.dial(recovered, server, Opener::Client).expect("a new attempt");
     }
-    let troubles: Vec<_> = end.conns.troubles(recovered).collect();
-    assert_eq!(troubles, [(S2, Trouble::Refused("no")), (S3, Trouble::Unreachable("no answer"))]);
+    let troubles: Vec<_> = end.conns.dial_failures(recovered).collect();
+    assert_eq!(troubles, [(S2, DialFailure::Refused("no")), (S3, DialFailure::Unreachable("no answer"))]);
 }
 
 /// A peer that dials again sends its hello and first message together. They count as a sign of
@@ -484,10 +484,10 @@ fn a_hello_is_something_that_is_heard() {
     let _other = end.listener.accept().expect("a dial");
     let message = PeerMessage::Paxos(Message::GetPiece { slot: crate::base::types::Slot(64), n: 0 });
     assert!(end.conns.send(dialled, kind::PEER, &message));
-    assert!(end.conns.dials[&S2].unheard.is_some());
+    assert!(end.conns.dials[&S2].sent_without_reply.is_some());
     let (from, _talks) = end.accept(START);
-    end.conns.greet(from, Role::Peer(S2));
-    assert!(end.conns.dials[&S2].unheard.is_none());
+    end.conns.assign_role(from, ConnectionRole::Peer(S2));
+    assert!(end.conns.dials[&S2].sent_without_reply.is_none());
 }
 
 /// After `QUIT`, or after the client closes its side, queued replies must still arrive. Some may
@@ -517,7 +517,7 @@ fn what_is_queued_leaves_before_a_connection_ends() {
             end.conns.drain(token, "it asked for that", &mut received);
         }
         assert!(
-            matches!(received.last(), Some(Item { received: Received::Closed, .. })),
+            matches!(received.last(), Some(ReceivedItem { received: Received::Closed, .. })),
             "its owner is told"
         );
         let reader = std::thread::spawn(move || {
@@ -530,11 +530,11 @@ fn what_is_queued_leaves_before_a_connection_ends() {
             assert!(start.elapsed() < TEST_TIMEOUT, "the end does not come");
             end.poll.poll(&mut events, Some(Duration::from_millis(20))).expect("a poll");
             for event in &events {
-                end.conns.wake(event);
+                end.conns.handle_event(event);
             }
         }
         assert_eq!(reader.join().expect("no panic").expect("the end of the stream"), 3 << 20);
-        end.conns.tend(START + Duration::from_secs(10), &mut Vec::new());
+        end.conns.maintain(START + Duration::from_secs(10), &mut Vec::new());
         assert!(end.conns.draining.is_empty());
     }
 }
@@ -544,14 +544,14 @@ fn what_is_queued_leaves_before_a_connection_ends() {
 fn a_connection_that_is_to_end_does_so_in_time() {
     let mut end = End::new(&[]);
     let (token, _other) = end.accept(START);
-    end.conns.greet(token, Role::Resp);
+    end.conns.assign_role(token, ConnectionRole::Resp);
     for _ in 0..4 {
         end.conns.reply(token, 0, &vec![0; 4 << 20]);
     }
     end.conns.drain(token, "it asked for that", &mut Vec::new());
-    end.conns.tend(START + Duration::from_secs(59), &mut Vec::new());
+    end.conns.maintain(START + Duration::from_secs(59), &mut Vec::new());
     assert_eq!(end.conns.draining.len(), 1);
-    end.conns.tend(START + Duration::from_secs(61), &mut Vec::new());
+    end.conns.maintain(START + Duration::from_secs(61), &mut Vec::new());
     assert!(end.conns.draining.is_empty());
 }
 
@@ -560,7 +560,7 @@ fn a_slow_reader_gets_all_of_its_last_reply() {
     const BYTES: usize = 64 << 20;
     let mut end = End::new(&[]);
     let (token, mut other) = end.accept(START);
-    end.conns.greet(token, Role::Http);
+    end.conns.assign_role(token, ConnectionRole::Http);
     end.conns.reply(token, 0, &vec![0; BYTES]);
     end.conns.drain(token, "it asked for that", &mut Vec::new());
     let mut now = START;
@@ -575,7 +575,7 @@ fn a_slow_reader_gets_all_of_its_last_reply() {
         if end.conns.bytes().1 > sent {
             now = now + CLIENT_DELIVERY_TIMEOUT / 2;
         }
-        end.conns.tend(now, &mut Vec::new());
+        end.conns.maintain(now, &mut Vec::new());
     }
     assert_eq!(total, BYTES);
 }
@@ -619,7 +619,7 @@ fn what_stands_behind_a_short_read_is_met() {
             assert!(start.elapsed() < TEST_TIMEOUT, "the first request does not come");
             end.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
             for event in &events {
-                end.conns.wake(event);
+                end.conns.handle_event(event);
             }
             end.conns.receive(START, &mut received);
             end.conns.receive(START, &mut received);
@@ -637,7 +637,7 @@ fn what_stands_behind_a_short_read_is_met() {
         // On loopback, data arrives before `send` returns, so one event covers everything.
         end.poll.poll(&mut events, Some(TEST_TIMEOUT)).expect("a poll");
         for event in &events {
-            end.conns.wake(event);
+            end.conns.handle_event(event);
         }
         received.clear();
         while end.conns.has_more() {
@@ -658,7 +658,7 @@ fn a_slow_sender_of_http_is_refused_and_an_idle_one_is_not() {
         let expected = end.conns.bytes_in(token) + text.len() as u64;
         other.write_all(text.as_bytes()).expect("room");
         let mut received = Vec::new();
-        end.conns.tend(now, &mut Vec::new());
+        end.conns.maintain(now, &mut Vec::new());
         while end.conns.bytes_in(token) < expected || end.conns.has_more() {
             end.conns.mark_ready(token);
             end.conns.receive(now, &mut received);

@@ -11,11 +11,11 @@ use crate::base::types::{ShardId, Time};
 /// down must not keep the others from serving.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// The time for which the requests of users wait for the first leader before they are refused.
-const HOLD: Duration = Duration::from_secs(5);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The treatment that the requests of users currently get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Entry {
+pub(super) enum UserAdmission {
     Served,
     Held,
     Refused,
@@ -37,7 +37,7 @@ impl Gate {
     }
 
     /// Records that the server has all user records that the leader of `shard` has.
-    pub(super) fn heard_leader(&mut self, now: Time, shard: ShardId) {
+    pub(super) fn record_leader(&mut self, now: Time, shard: ShardId) {
         if self.awaited.remove(&shard) {
             self.first_leader.get_or_insert(now);
         }
@@ -53,13 +53,15 @@ impl Gate {
         }
     }
 
-    pub(super) fn entry(&self, now: Time) -> Entry {
+    pub(super) fn admission(&self, now: Time) -> UserAdmission {
         match self.first_leader {
-            Some(first) if self.awaited.is_empty() || now.since(first) >= LEADER_WAIT => Entry::Served,
-            Some(_) => Entry::Held,
-            None if now.since(self.started) < HOLD => Entry::Held,
-            None if self.had_older_rules => Entry::Served,
-            None => Entry::Refused,
+            Some(first) if self.awaited.is_empty() || now.since(first) >= LEADER_WAIT => {
+                UserAdmission::Served
+            }
+            Some(_) => UserAdmission::Held,
+            None if now.since(self.started) < HOLD_TIMEOUT => UserAdmission::Held,
+            None if self.had_older_rules => UserAdmission::Served,
+            None => UserAdmission::Refused,
         }
     }
 }
@@ -79,28 +81,38 @@ mod tests {
     #[test]
     fn users_wait_for_every_leader_and_are_never_served_without_one() {
         let mut gate = gate(false);
-        assert_eq!([4, 5, 900].map(|now| gate.entry(at(now))), [Entry::Held, Entry::Refused, Entry::Refused]);
-        gate.heard_leader(at(900), ShardId(2));
-        assert_eq!([901, 902].map(|now| gate.entry(at(now))), [Entry::Held, Entry::Served], "U2");
-        gate.heard_leader(at(901), ShardId(1));
-        assert_eq!(gate.entry(at(901)), Entry::Served);
+        assert_eq!(
+            [4, 5, 900].map(|now| gate.admission(at(now))),
+            [UserAdmission::Held, UserAdmission::Refused, UserAdmission::Refused]
+        );
+        gate.record_leader(at(900), ShardId(2));
+        assert_eq!(
+            [901, 902].map(|now| gate.admission(at(now))),
+            [UserAdmission::Held, UserAdmission::Served],
+            "U2"
+        );
+        gate.record_leader(at(901), ShardId(1));
+        assert_eq!(gate.admission(at(901)), UserAdmission::Served);
     }
 
     #[test]
     fn under_older_rules_the_file_is_enough() {
         let mut upgraded = gate(true);
         let mut empty = gate(false);
-        assert_eq!([4, 5].map(|now| upgraded.entry(at(now))), [Entry::Held, Entry::Served]);
+        assert_eq!(
+            [4, 5].map(|now| upgraded.admission(at(now))),
+            [UserAdmission::Held, UserAdmission::Served]
+        );
         upgraded.caught_up_with_older_rules(at(1));
         empty.caught_up_with_older_rules(at(1));
-        assert_eq!(upgraded.entry(at(1)), Entry::Served);
-        assert_eq!([1, 3].map(|now| empty.entry(at(now))), [Entry::Held, Entry::Served]);
+        assert_eq!(upgraded.admission(at(1)), UserAdmission::Served);
+        assert_eq!([1, 3].map(|now| empty.admission(at(now))), [UserAdmission::Held, UserAdmission::Served]);
     }
 
     #[test]
     fn the_leader_of_a_cluster_that_does_not_count_lets_no_user_in() {
         let mut gate = gate(false);
-        gate.heard_leader(at(1), ShardId(3));
-        assert_eq!(gate.entry(at(900)), Entry::Refused, "U2");
+        gate.record_leader(at(1), ShardId(3));
+        assert_eq!(gate.admission(at(900)), UserAdmission::Refused, "U2");
     }
 }

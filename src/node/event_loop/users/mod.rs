@@ -20,7 +20,7 @@ use crate::base::config::rules::Feature;
 use crate::base::types::records::Records;
 use crate::base::types::{NodeId, ShardId, Slot, Time};
 use crate::net::admin::command::AdminCommand;
-use crate::net::admin::findings::{Finding, Kind};
+use crate::net::admin::findings::{Finding, FindingKind};
 use crate::net::admin::users::{NOTE_TAG, UsersAnswer, UsersNote, UsersRequest};
 use crate::net::connections::login::Login;
 use crate::net::connections::{Conns, refusals};
@@ -30,16 +30,16 @@ use crate::paxos::Standing;
 use crate::shard::witness::witnesses;
 use crate::shard::{Input, Shard};
 
-use gate::{Entry, Gate};
+use gate::{Gate, UserAdmission};
 
 /// The minimum interval between two checks of the state and the file, and between two notes.
-const TEND_EVERY: Duration = Duration::from_millis(20);
-const COMPARE_EVERY: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_millis(20);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which a server that has just started sends notes to its neighbours, and at which
 /// a leader retries a proposal.
-const REPEAT_EVERY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of users that a finding lists by name.
-const NAMED: usize = 3;
+const MAX_LISTED_USERS: usize = 3;
 
 const UNCONFIRMED: &str = "it has heard from no leader since it started, so it cannot tell who was \
                            removed meanwhile, and serves no user; start a majority of a cluster";
@@ -53,28 +53,28 @@ pub(super) struct UserKeeper {
     security: Arc<Security>,
     neighbours: BTreeSet<NodeId>,
     /// The message with which users are refused while the gate is closed.
-    unconfirmed: &'static str,
+    refusal_message: &'static str,
     /// The merged records from all sources.
     known: UserRecords,
     /// The users in `known`. They are enforced once [the bank manages
-    /// them](Users::live_in_the_bank).
+    /// them](Users::are_stored_in_bank).
     users: Arc<Users>,
     /// The digest that the records in the shard's state had when they were last merged.
     merged_state: u64,
     /// The users of the file, and the digest of `known`, at the time of their last comparison.
     compared: Option<(Arc<Users>, u64)>,
-    about_the_file: Option<Finding>,
+    file_finding: Option<Finding>,
     /// `None` once users are served.
     gate: Option<Gate>,
     held_commands: BTreeMap<usize, AdminCommand>,
     /// The highest slot that a leader has reported as decided.
     leader_decided: Slot,
     /// The neighbours that are due a note, each with whether the note includes the records.
-    owed: BTreeMap<NodeId, bool>,
+    due_notes: BTreeMap<NodeId, bool>,
     /// The digest that was last announced to all neighbours, and whether this server led at that
     /// time.
     announced: (u64, bool),
-    tend_at: Time,
+    tick_at: Time,
     announce_at: Time,
     propose_at: Time,
 }
@@ -91,7 +91,7 @@ impl UserKeeper {
         let roster = conns.context.roster();
         let mut neighbours: BTreeSet<NodeId> =
             witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
-        let counted = shard.bank().ledger().counted_clusters();
+        let counted = shard.bank().ledger().joined_clusters();
         let is_new = shard.shard().0 > counted;
         if is_new {
             neighbours.extend(roster.servers_of(ShardId(1)));
@@ -100,7 +100,7 @@ impl UserKeeper {
         // never have received the bank's users.
         let shards = neighbours.iter().chain([&me]).map(|server| roster.shard_of(*server));
         let awaited = shards.filter(|shard| shard.0 <= counted).collect();
-        let had_older_rules = shard.bank().applied() > Slot::ZERO && !has_rules(shard);
+        let had_older_rules = shard.bank().applied() > Slot::ZERO && !stores_users(shard);
         let mut keeper = UserKeeper {
             me,
             as_peer,
@@ -108,28 +108,28 @@ impl UserKeeper {
             held_commands: BTreeMap::new(),
             security,
             neighbours,
-            unconfirmed: if is_new { UNKNOWN_CLUSTER } else { UNCONFIRMED },
+            refusal_message: if is_new { UNKNOWN_CLUSTER } else { UNCONFIRMED },
             known: UserRecords::default(),
             users: Arc::default(),
             merged_state: 0,
             compared: None,
-            about_the_file: None,
+            file_finding: None,
             leader_decided: Slot::ZERO,
-            owed: BTreeMap::new(),
+            due_notes: BTreeMap::new(),
             announced: (0, false),
-            tend_at: now,
+            tick_at: now,
             announce_at: now,
             propose_at: now,
         };
         keeper.merge_state(shard, conns);
-        keeper.follow_gate(now, shard, conns);
+        keeper.update_gate(now, shard, conns);
         Some(keeper)
     }
 
     /// Returns the time at which [`UserKeeper::tick`] has work to do even if no event arrives.
     pub(super) fn next_deadline(&self, shard: &Shard) -> Option<Time> {
         let is_unstored = leads(shard) && !self.is_stored(shard);
-        (self.gate.is_some() || !self.owed.is_empty() || is_unstored).then_some(self.tend_at)
+        (self.gate.is_some() || !self.due_notes.is_empty() || is_unstored).then_some(self.tick_at)
     }
 
     pub(super) fn note_decided(&mut self, decided: Slot) {
@@ -138,8 +138,8 @@ impl UserKeeper {
 
     /// Returns the reason why no user is served, if the wait for a leader has timed out.
     pub(super) fn refusal(&self, now: Time) -> Option<&'static str> {
-        let is_refused = self.gate.as_ref().is_some_and(|gate| gate.entry(now) == Entry::Refused);
-        is_refused.then_some(self.unconfirmed)
+        let is_refused = self.gate.as_ref().is_some_and(|gate| gate.admission(now) == UserAdmission::Refused);
+        is_refused.then_some(self.refusal_message)
     }
 
     /// Holds back the command of an operator while requests are held. Otherwise returns the
@@ -159,30 +159,31 @@ impl UserKeeper {
     }
 
     fn holds(&self, now: Time) -> bool {
-        self.gate.as_ref().is_some_and(|gate| gate.entry(now) != Entry::Refused)
+        self.gate.as_ref().is_some_and(|gate| gate.admission(now) != UserAdmission::Refused)
     }
 
     pub(super) fn findings(&self, now: Time) -> impl Iterator<Item = Finding> {
-        let unconfirmed = self.refusal(now).map(|why| Finding::new(Kind::UsersUnconfirmed, why).unready());
-        unconfirmed.into_iter().chain(self.about_the_file.clone())
+        let unconfirmed =
+            self.refusal(now).map(|why| Finding::new(FindingKind::UsersUnconfirmed, why).unready());
+        unconfirmed.into_iter().chain(self.file_finding.clone())
     }
 
     /// Does the periodic work. On a leader, returns the input that proposes records which the shard
     /// has not stored yet.
-    pub(super) fn tend(&mut self, now: Time, shard: &Shard, conns: &mut Conns) -> Option<Input> {
-        if now < self.tend_at {
+    pub(super) fn tick(&mut self, now: Time, shard: &Shard, conns: &mut Conns) -> Option<Input> {
+        if now < self.tick_at {
             return None;
         }
-        self.tend_at = now + TEND_EVERY;
+        self.tick_at = now + TICK_INTERVAL;
         self.merge_state(shard, conns);
         self.merge_file(conns);
-        self.follow_gate(now, shard, conns);
+        self.update_gate(now, shard, conns);
         self.send_notes(now, shard, conns);
         let proposes = self.propose_at <= now && leads(shard) && !self.is_stored(shard);
         if !proposes {
             return None;
         }
-        self.propose_at = now + REPEAT_EVERY;
+        self.propose_at = now + RETRY_INTERVAL;
         Some(Input::Users(self.known.records().clone()))
     }
 
@@ -198,11 +199,11 @@ impl UserKeeper {
         }
         self.users = Arc::new(Users::from_records(self.known.records()));
         self.propose_at = Time::default();
-        if self.users.live_in_the_bank() {
+        if self.users.are_stored_in_bank() {
             let users = self.users.by_name.len();
             let revoked = self.users.revoked().len();
             log::info!("{}: the bank's users are in force; users: {users}, revocations: {revoked}", self.me);
-            self.security.follow_the_bank(self.users.clone());
+            self.security.set_users_of_bank(self.users.clone());
             conns.end_outdated_logins();
         }
     }
@@ -223,8 +224,8 @@ impl UserKeeper {
         if !Users::are_plausible(records) {
             Err("a change is dated more than a day ahead of this server's clock")
         } else if !records.newer_than(&merged).is_empty() {
-            Err("the bank has no room for more users and revocations")
-        } else if !users.live_in_the_bank() || !users.has_operator() {
+            Err("the bank has no capacity for more users and revocations")
+        } else if !users.are_stored_in_bank() || !users.has_operator() {
             Err("no operator would be left")
         } else {
             Ok(())
@@ -235,43 +236,43 @@ impl UserKeeper {
     /// a finding.
     fn merge_file(&mut self, conns: &mut Conns) {
         let Ok(file) = self.security.users_of_file() else { return };
-        if !self.users.live_in_the_bank() {
+        if !self.users.are_stored_in_bank() {
             return;
         }
         let digest = self.known.digest();
         if self.compared.as_ref().is_some_and(|last| Arc::ptr_eq(&last.0, &file) && last.1 == digest) {
             return;
         }
-        let news = file.news_for(&self.users);
-        let checked = if news.is_empty() { Ok(()) } else { self.check_merge(&news) };
-        self.about_the_file = match checked {
+        let changes = file.changes_for(&self.users);
+        let checked = if changes.is_empty() { Ok(()) } else { self.check_merge(&changes) };
+        self.file_finding = match checked {
             Ok(()) => {
-                self.merge(&news, conns);
+                self.merge(&changes, conns);
                 describe_file(&file, &self.users)
             }
             Err(why) => {
                 let text = format!("it ignores the changes in its {}, because {why}", users::FILE);
-                Some(Finding::new(Kind::UsersFileIgnored, text))
+                Some(Finding::new(FindingKind::UsersFileIgnored, text))
             }
         };
         self.compared = Some((file, self.known.digest()));
     }
 
-    fn follow_gate(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
+    fn update_gate(&mut self, now: Time, shard: &Shard, conns: &mut Conns) {
         let Some(gate) = &mut self.gate else { return };
         let has_caught_up = (Slot(1)..=shard.bank().applied()).contains(&self.leader_decided);
         if leads(shard) {
-            gate.heard_leader(now, shard.shard());
-        } else if !has_rules(shard)
+            gate.record_leader(now, shard.shard());
+        } else if !stores_users(shard)
             && shard.bank().ledger().has_buckets()
             && (has_caught_up || shard.leads_up_to_date())
         {
             gate.caught_up_with_older_rules(now);
         }
-        let entry = gate.entry(now);
-        conns.hold_users(entry == Entry::Held);
-        self.security.set_unconfirmed(entry != Entry::Served);
-        if entry == Entry::Served {
+        let admission = gate.admission(now);
+        conns.hold_users(admission == UserAdmission::Held);
+        self.security.set_unconfirmed(admission != UserAdmission::Served);
+        if admission == UserAdmission::Served {
             self.gate = None;
         }
     }
@@ -285,13 +286,13 @@ impl UserKeeper {
         let has_changed = std::mem::replace(&mut self.announced, (digest, leads)) != (digest, leads);
         // Under older rules a server sends notes only in reply, because its neighbours may run
         // release 0.2.0.
-        if has_rules(shard) && (has_changed || self.announce_at <= now) {
-            self.announce_at = now + if asks { REPEAT_EVERY } else { COMPARE_EVERY };
+        if stores_users(shard) && (has_changed || self.announce_at <= now) {
+            self.announce_at = now + if asks { RETRY_INTERVAL } else { COMPARE_INTERVAL };
             for server in &self.neighbours {
-                self.owed.entry(*server).or_default();
+                self.due_notes.entry(*server).or_default();
             }
         }
-        for (server, with_records) in std::mem::take(&mut self.owed) {
+        for (server, with_records) in std::mem::take(&mut self.due_notes) {
             let is_peer = shard.topology().roster().same_cluster(server, self.me);
             let token = conns.dial(now, server, if is_peer { self.as_peer } else { Opener::Client });
             let Some(token) = token.filter(|token| conns.is_encrypted(*token)) else { continue };
@@ -303,7 +304,7 @@ impl UserKeeper {
     }
 
     /// Handles a note from a neighbour, if the certificate of its connection names its sender.
-    pub(super) fn hear(
+    pub(super) fn handle_note(
         &mut self,
         now: Time,
         token: usize,
@@ -325,12 +326,12 @@ impl UserKeeper {
             && leads
             && has_senders_records
         {
-            gate.heard_leader(now, shard.topology().roster().shard_of(from));
+            gate.record_leader(now, shard.topology().roster().shard_of(from));
         }
         // Only a leader replies to `asks`. Otherwise two servers that both ask would answer each
         // other endlessly.
         if differs || asks && shard.leads_up_to_date() {
-            *self.owed.entry(from).or_default() |= differs;
+            *self.due_notes.entry(from).or_default() |= differs;
         }
     }
 
@@ -346,13 +347,13 @@ impl UserKeeper {
     ) -> UsersAnswer {
         let refuse = |me: NodeId, why: &str| UsersAnswer::Refused(format!("{me}: {why}"));
         if self.gate.is_some() {
-            return refuse(self.me, self.unconfirmed);
+            return refuse(self.me, self.refusal_message);
         }
-        if !self.security.is_required() || !has_rules(shard) {
+        if !self.security.is_required() || !stores_users(shard) {
             return UsersAnswer::OnlyFile;
         }
         // Check the login again, because it may be older than the last change of the users.
-        if !conns.present_login(token).is_ok_and(|login| login.is_operator()) {
+        if !conns.current_login(token).is_ok_and(|login| login.is_operator()) {
             refusals::LOGINS.log(format_args!(
                 "{}: {} may not see or change users",
                 self.me,
@@ -383,13 +384,13 @@ impl UserKeeper {
 }
 
 /// Whether the shard applies rules under which it stores users.
-fn has_rules(shard: &Shard) -> bool {
+fn stores_users(shard: &Shard) -> bool {
     shard.bank().rules().has(Feature::StoredUsers)
 }
 
 /// Whether this server leads a shard that stores users, and has applied all of their records.
 fn leads(shard: &Shard) -> bool {
-    has_rules(shard) && shard.leads_up_to_date()
+    stores_users(shard) && shard.leads_up_to_date()
 }
 
 /// Returns a finding if the file differs from the users that the bank enforces.
@@ -398,13 +399,13 @@ fn describe_file(file: &Users, bank: &Users) -> Option<Finding> {
     let name = users::FILE;
     if difference.ignored.is_empty() {
         let text = format!("its {name} lacks later changes; the users that the bank holds are in force");
-        return difference.is_behind.then(|| Finding::new(Kind::UsersFileBehind, text));
+        return difference.is_behind.then(|| Finding::new(FindingKind::UsersFileBehind, text));
     }
-    let more = if difference.ignored.len() > NAMED { " and others" } else { "" };
-    let users = difference.ignored[..difference.ignored.len().min(NAMED)].join(", ");
+    let more = if difference.ignored.len() > MAX_LISTED_USERS { " and others" } else { "" };
+    let users = difference.ignored[..difference.ignored.len().min(MAX_LISTED_USERS)].join(", ");
     let text = format!(
         "it ignores what its {name} says about {users}{more}, because the bank holds the users; change them \
          with `bank user`, and replace the file with the one that this command writes"
     );
-    Some(Finding::new(Kind::UsersFileIgnored, text))
+    Some(Finding::new(FindingKind::UsersFileIgnored, text))
 }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::Sought;
-use super::books::Answer;
+use super::SearchTarget;
+use super::books::ConsoleAnswer;
 use crate::base::types::{AccountId, NodeId};
 use crate::client::relay::Relay;
 use crate::gateway::failure::{Code, Failure};
-use crate::gateway::results::{self, Fetched};
+use crate::gateway::results::{self, ReadResult};
 use crate::net::admin::activity::{Activity, Sample};
-use crate::net::admin::command::{AdminCommand, Report};
+use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
@@ -22,10 +22,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The answer to a lookup, or the reason why there is none.
-pub(super) type Found = Result<Answer, Failure>;
+pub(super) type ConsoleResult = Result<ConsoleAnswer, Failure>;
 
 /// The answers of one server to one poll.
-pub(super) struct Answers {
+pub(super) struct PollAnswers {
     pub status: Box<Status>,
     pub activity: Activity,
     /// For each requested account, its balance, or the reason why the server does not report one.
@@ -34,22 +34,24 @@ pub(super) struct Answers {
 
 /// Requests the status of a server, the balances of `accounts` in its shard, and its activity since
 /// the uptime `after`.
-pub(super) fn ask(
+pub(super) fn poll_server(
     context: &Context,
     server: NodeId,
     accounts: &[AccountId],
     after: Option<Duration>,
-) -> Result<Answers, AskError> {
-    let odd = || AskError::Refused(format!("{server} answered another question"));
+) -> Result<PollAnswers, AskError> {
+    let unexpected = || AskError::Refused(format!("{server} sent an unexpected answer"));
     let mut connection = AdminConnection::open(context, server, REQUEST_TIMEOUT)?;
-    let Report::Status(status) = connection.ask(&AdminCommand::Status)? else { return Err(odd()) };
+    let AdminReport::Status(status) = connection.ask(&AdminCommand::Status)? else {
+        return Err(unexpected());
+    };
     let mut balances = Vec::new();
     if !accounts.is_empty() {
         let foreign = || AskError::Refused("does not hold this account".into());
         let held = match connection.ask(&AdminCommand::Balances(accounts.to_vec()))? {
-            Report::Balances(held) => held.into_iter().map(|held| held.ok_or_else(foreign)).collect(),
-            Report::Failed(why) => vec![Err(AskError::Refused(why)); accounts.len()],
-            _ => return Err(odd()),
+            AdminReport::Balances(held) => held.into_iter().map(|held| held.ok_or_else(foreign)).collect(),
+            AdminReport::Failed(why) => vec![Err(AskError::Refused(why)); accounts.len()],
+            _ => return Err(unexpected()),
         };
         balances = accounts.iter().copied().zip(held).collect();
     }
@@ -57,39 +59,39 @@ pub(super) fn ask(
     let after = after.filter(|after| *after <= status.uptime);
     // An older release does not support this command, and closes the connection.
     let mut activity = match connection.ask(&AdminCommand::Activity { after }) {
-        Ok(Report::Activity(activity)) => activity,
+        Ok(AdminReport::Activity(activity)) => activity,
         _ => Activity::default(),
     };
     if activity.samples.last().is_none_or(|last| last.uptime < status.uptime) {
         // Release 0.2.0 sends no sample of the current state.
         activity.samples.push(Sample::of(&status, None));
     }
-    Ok(Answers { status, activity, balances })
+    Ok(PollAnswers { status, activity, balances })
 }
 
 /// Looks `target` up like a client program, through the gateway of the first of `servers` that
 /// answers.
-pub(super) fn look_up(context: &Context, servers: &[NodeId], sought: &Sought) -> Found {
+pub(super) fn look_up(context: &Context, servers: &[NodeId], target: &SearchTarget) -> ConsoleResult {
     let relay = Relay::start_at(context, servers.to_vec()).map_err(|e| Failure::new(Code::Err, e))?;
     let fetch = |op: Op| {
-        let reply = relay.ask(op.clone(), LOOKUP_TIMEOUT).map_err(|_| Failure::Unreached)?;
+        let reply = relay.ask(op.clone(), LOOKUP_TIMEOUT).map_err(|_| Failure::ReadUnanswered)?;
         reply.into_result(|outcome, _| results::of_read(&op, outcome))
     };
-    let op = match sought {
-        Sought::Txn(id) => Op::Lookup(*id),
-        Sought::Named(account) => Op::Account(account.clone()),
-        Sought::Past(question) => {
-            return question.ask(&|query| fetch(Op::Query(query.into()))?.into_reading());
+    let op = match target {
+        SearchTarget::Txn(id) => Op::Lookup(*id),
+        SearchTarget::Named(account) => Op::Account(account.clone()),
+        SearchTarget::Ledger(lookup) => {
+            return lookup.fetch(&|query| fetch(Op::Query(query.into()))?.into_reading());
         }
     };
     match fetch(op)? {
-        Fetched::Found(found) => Ok(Answer::plain(found.to_string().into())),
-        Fetched::Account(info) => Ok(Answer::plain(info.fields().into_iter().collect())),
-        _ => Err(results::misplaced()),
+        ReadResult::Found(found) => Ok(ConsoleAnswer::plain(found.to_string().into())),
+        ReadResult::Account(info) => Ok(ConsoleAnswer::plain(info.fields().into_iter().collect())),
+        _ => Err(results::mismatched_answer()),
     }
 }
 
 /// Formats a failure for the page.
-pub(super) fn trouble(failure: &Failure) -> String {
+pub(super) fn describe_failure(failure: &Failure) -> String {
     format!("{} {failure}", failure.code())
 }

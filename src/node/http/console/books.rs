@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::ask::Found;
+use super::ask::ConsoleResult;
 use crate::gateway::failure::{Code, Failure};
-use crate::gateway::results::misplaced;
+use crate::gateway::results::mismatched_answer;
 use crate::ledger::read::Read;
 use crate::ledger::{
     Account, AccountCursor, Entry, EntryKind, Filter, HoldCursor, Invalid, Listed, Query, Reading, Scope,
@@ -18,10 +18,10 @@ use crate::ledger::{
 use crate::two_phase::Op;
 
 /// The number of rows on a page of a statement or a list.
-const LINES: usize = 10;
-const LATEST: usize = 10;
+const PAGE_ROWS: usize = 10;
+const LATEST_ENTRIES: usize = 10;
 /// The maximum number of entries that the page shows for one reference.
-const REFERENCED: usize = 100;
+const MAX_REFERENCED_ENTRIES: usize = 100;
 /// The maximum number of transfers that a list shows for each entry.
 const LISTED_TRANSFERS: usize = 3;
 /// The number of intervals in the chart of a balance.
@@ -29,7 +29,7 @@ const STEPS: u64 = 60;
 
 /// A lookup in the ledger of named accounts.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Question {
+pub(super) enum LedgerLookup {
     /// The newest lines of an account up to a stamp.
     Statement(Account, Stamp),
     /// The balance of an account at equal intervals, from its first line to its last one.
@@ -52,19 +52,19 @@ pub(super) enum Question {
     Latest,
 }
 
-impl Question {
+impl LedgerLookup {
     /// The field of `/console.json` that holds the answer.
     pub(super) fn field(&self) -> &'static str {
         match self {
-            Question::Statement(..) => "statement",
-            Question::Curve(_) => "curve",
-            Question::Key(..) => "key",
-            Question::Stamp(_) => "stamp",
-            Question::Reference(_) => "ref",
-            Question::Accounts { .. } => "accounts",
-            Question::Holds { .. } => "holds",
-            Question::Books => "books",
-            Question::Latest => "latest",
+            LedgerLookup::Statement(..) => "statement",
+            LedgerLookup::Curve(_) => "curve",
+            LedgerLookup::Key(..) => "key",
+            LedgerLookup::Stamp(_) => "stamp",
+            LedgerLookup::Reference(_) => "ref",
+            LedgerLookup::Accounts { .. } => "accounts",
+            LedgerLookup::Holds { .. } => "holds",
+            LedgerLookup::Books => "books",
+            LedgerLookup::Latest => "latest",
         }
     }
 
@@ -72,35 +72,36 @@ impl Question {
     pub(super) fn op(&self) -> Op {
         let selection = Selection::ALL;
         Op::Query(Arc::new(match self.clone() {
-            Question::Statement(account, _) | Question::Curve(account) => {
+            LedgerLookup::Statement(account, _) | LedgerLookup::Curve(account) => {
                 Query::Statement { account, selection }
             }
-            Question::Key(account, key) => Query::Lookup { account, key },
-            Question::Stamp(_) | Question::Latest => Query::Stream { selection, wait_ms: 0 },
+            LedgerLookup::Key(account, key) => Query::Lookup { account, key },
+            LedgerLookup::Stamp(_) | LedgerLookup::Latest => Query::Stream { selection, wait_ms: 0 },
             // All visitors share these answers, so they cannot be narrowed to a visitor's scope,
             // and need the permission for the whole bank.
-            Question::Books | Question::Reference(_) | Question::Accounts { .. } | Question::Holds { .. } => {
-                Query::Books
-            }
+            LedgerLookup::Books
+            | LedgerLookup::Reference(_)
+            | LedgerLookup::Accounts { .. }
+            | LedgerLookup::Holds { .. } => Query::Books,
         }))
     }
 
     /// Runs the lookup by sending its queries to `gateway`.
-    pub(super) fn ask(&self, gateway: Gateway<'_>) -> Found {
+    pub(super) fn fetch(&self, gateway: QueryFn<'_>) -> ConsoleResult {
         let newest = Selection::ALL.reversed();
         match self.clone() {
-            Question::Statement(account, to) => {
+            LedgerLookup::Statement(account, to) => {
                 // One extra line shows whether another page follows.
                 let mut lines = entries(
                     gateway,
-                    Query::Statement { account, selection: newest.to(to).count(LINES + 1) },
+                    Query::Statement { account, selection: newest.to(to).count(PAGE_ROWS + 1) },
                 )?;
-                let older = lines.get(LINES).map(|line| line.stamp.to_string());
-                lines.truncate(LINES);
-                Ok(Answer::list(lines, json!({"older": older})))
+                let older = lines.get(PAGE_ROWS).map(|line| line.stamp.to_string());
+                lines.truncate(PAGE_ROWS);
+                Ok(ConsoleAnswer::list(lines, json!({"older": older})))
             }
-            Question::Curve(account) => curve(gateway, &account),
-            Question::Key(account, key) => {
+            LedgerLookup::Curve(account) => curve(gateway, &account),
+            LedgerLookup::Key(account, key) => {
                 let mut rows = Vec::new();
                 for line in entries(gateway, Query::Lookup { account, key })? {
                     let reversal = if line.kind.moves_money() {
@@ -109,62 +110,65 @@ impl Question {
                     } else {
                         Ok(None)
                     };
-                    rows.push(Row::whole(line, reversal));
+                    rows.push(EntryRow::complete(line, reversal));
                 }
-                Ok(Answer { fields: json!({}), rows: Some(rows) })
+                Ok(ConsoleAnswer { fields: json!({}), rows: Some(rows) })
             }
-            Question::Stamp(stamp) => {
+            LedgerLookup::Stamp(stamp) => {
                 let entry = entry_at(gateway, stamp)?;
                 let reversal = find_reversal(gateway, entry.as_ref());
-                Ok(Answer {
+                Ok(ConsoleAnswer {
                     fields: json!({}),
-                    rows: Some(Vec::from_iter(entry.map(|entry| Row::whole(entry, reversal)))),
+                    rows: Some(Vec::from_iter(entry.map(|entry| EntryRow::complete(entry, reversal)))),
                 })
             }
-            Question::Reference(text) => {
-                let selection = Selection::ALL.count(REFERENCED + 1);
+            LedgerLookup::Reference(text) => {
+                let selection = Selection::ALL.count(MAX_REFERENCED_ENTRIES + 1);
                 let mut found = entries(gateway, Subject::Reference { text, selection }.into())?;
-                let is_cut = found.len() > REFERENCED;
-                found.truncate(REFERENCED);
-                Ok(Answer::list(found, json!({"is_cut": is_cut})))
+                let is_truncated = found.len() > MAX_REFERENCED_ENTRIES;
+                found.truncate(MAX_REFERENCED_ENTRIES);
+                Ok(ConsoleAnswer::list(found, json!({"is_cut": is_truncated})))
             }
-            Question::Accounts { prefix, cursor } => {
+            LedgerLookup::Accounts { prefix, cursor } => {
                 let cursor =
                     AccountCursor::resume(cursor.as_deref(), Filter { prefix, ..Filter::default() })?;
-                list(gateway, Subject::Accounts { cursor, count: LINES })
+                list(gateway, Subject::Accounts { cursor, count: PAGE_ROWS })
             }
-            Question::Holds { cursor } => list(
+            LedgerLookup::Holds { cursor } => list(
                 gateway,
-                Subject::Holds { cursor: HoldCursor::resume(cursor.as_deref(), None)?, count: LINES },
+                Subject::Holds { cursor: HoldCursor::resume(cursor.as_deref(), None)?, count: PAGE_ROWS },
             ),
-            Question::Books => {
-                let Reading::Books(books) = gateway(Query::Books)? else { return Err(misplaced()) };
+            LedgerLookup::Books => {
+                let Reading::Books(books) = gateway(Query::Books)? else { return Err(mismatched_answer()) };
                 let rows = books.currencies.iter().map(|(currency, totals)| {
                     json!({"currency": currency, "issued": totals.issued.to_string(), "held": totals.held.to_string()})
                 });
-                Ok(Answer::plain(json!({"at": books.at.to_string(), "currencies": rows.collect::<Value>()})))
+                Ok(ConsoleAnswer::plain(
+                    json!({"at": books.at.to_string(), "currencies": rows.collect::<Value>()}),
+                ))
             }
-            Question::Latest => {
-                let latest = entries(gateway, Query::Stream { selection: newest.count(LATEST), wait_ms: 0 })?;
-                Ok(Answer::list(latest, json!({})))
+            LedgerLookup::Latest => {
+                let latest =
+                    entries(gateway, Query::Stream { selection: newest.count(LATEST_ENTRIES), wait_ms: 0 })?;
+                Ok(ConsoleAnswer::list(latest, json!({})))
             }
         }
     }
 }
 
 /// A function that sends one query to a gateway, and returns the answer.
-type Gateway<'a> = &'a dyn Fn(Query) -> Result<Reading, Failure>;
+type QueryFn<'a> = &'a dyn Fn(Query) -> Result<Reading, Failure>;
 
 /// An answer that all visitors share. Its entries are converted to JSON separately for each
 /// visitor, because a visitor may not be allowed to see the account that owns an entry's
 /// idempotency key (U3).
-pub(super) struct Answer {
+pub(super) struct ConsoleAnswer {
     pub fields: Value,
-    rows: Option<Vec<Row>>,
+    rows: Option<Vec<EntryRow>>,
 }
 
 /// An entry as the page shows it.
-struct Row {
+struct EntryRow {
     entry: Entry,
     /// The number of transfers that the page does not list.
     more: usize,
@@ -173,20 +177,20 @@ struct Row {
     reversal: Result<Option<Stamp>, Failure>,
 }
 
-impl Answer {
+impl ConsoleAnswer {
     /// Creates an answer without entries.
-    pub(super) fn plain(fields: Value) -> Answer {
-        Answer { fields, rows: None }
+    pub(super) fn plain(fields: Value) -> ConsoleAnswer {
+        ConsoleAnswer { fields, rows: None }
     }
 
     /// Creates an answer that lists `entries`, each with only its first transfers.
-    fn list(entries: Vec<Entry>, fields: Value) -> Answer {
+    fn list(entries: Vec<Entry>, fields: Value) -> ConsoleAnswer {
         let shorten = |mut entry: Entry| {
             let more = entry.transfers.len().saturating_sub(LISTED_TRANSFERS);
             entry.transfers.truncate(LISTED_TRANSFERS);
-            Row { entry, more, reversal: Ok(None) }
+            EntryRow { entry, more, reversal: Ok(None) }
         };
-        Answer { fields, rows: Some(entries.into_iter().map(shorten).collect()) }
+        ConsoleAnswer { fields, rows: Some(entries.into_iter().map(shorten).collect()) }
     }
 
     pub(super) fn to_json(&self, scope: Option<&Scope>) -> Value {
@@ -198,9 +202,9 @@ impl Answer {
     }
 }
 
-impl Row {
-    fn whole(entry: Entry, reversal: Result<Option<Stamp>, Failure>) -> Row {
-        Row { entry, more: 0, reversal }
+impl EntryRow {
+    fn complete(entry: Entry, reversal: Result<Option<Stamp>, Failure>) -> EntryRow {
+        EntryRow { entry, more: 0, reversal }
     }
 
     fn to_json(&self, scope: Option<&Scope>) -> Value {
@@ -224,7 +228,7 @@ impl Row {
 }
 
 /// Returns the entries from all pages of the answer to `query`.
-fn entries(gateway: Gateway<'_>, query: Query) -> Result<Vec<Entry>, Failure> {
+fn entries(gateway: QueryFn<'_>, query: Query) -> Result<Vec<Entry>, Failure> {
     if let Query::Statement { account, .. } | Query::Lookup { account, .. } = &query
         && account.is_world()
     {
@@ -233,33 +237,33 @@ fn entries(gateway: Gateway<'_>, query: Query) -> Result<Vec<Entry>, Failure> {
     let mut read = Read::unlimited(query, None);
     let mut entries = Vec::new();
     loop {
-        let Reading::Page(page) = gateway(read.query().clone())? else { return Err(misplaced()) };
-        let goes_on = read.advance(&page) == Ok(true);
+        let Reading::Page(page) = gateway(read.query().clone())? else { return Err(mismatched_answer()) };
+        let needs_more = read.advance(&page) == Ok(true);
         entries.extend(page.entries);
-        if !goes_on {
+        if !needs_more {
             return Ok(entries);
         }
     }
 }
 
 /// Returns the complete entry with `stamp`, if there is one.
-fn entry_at(gateway: Gateway<'_>, stamp: Stamp) -> Result<Option<Entry>, Failure> {
+fn entry_at(gateway: QueryFn<'_>, stamp: Stamp) -> Result<Option<Entry>, Failure> {
     Ok(entries(gateway, Query::Stream { selection: Selection::ALL.from(stamp).to(stamp), wait_ms: 0 })?.pop())
 }
 
 /// Returns the stamp of the transaction that reversed `entry`, if there is one. The entry must be
 /// complete, not a line.
-fn find_reversal(gateway: Gateway<'_>, entry: Option<&Entry>) -> Result<Option<Stamp>, Failure> {
+fn find_reversal(gateway: QueryFn<'_>, entry: Option<&Entry>) -> Result<Option<Stamp>, Failure> {
     let Some((account, key)) = entry.and_then(reversal::key_of) else { return Ok(None) };
     let lines = entries(gateway, Query::Lookup { account, key })?;
     Ok(lines.iter().find(|line| line.kind == EntryKind::Transfer).map(|line| line.stamp))
 }
 
 /// Fetches one page of accounts or reservations.
-fn list(gateway: Gateway<'_>, subject: Subject) -> Found {
+fn list(gateway: QueryFn<'_>, subject: Subject) -> ConsoleResult {
     let mut read = Read::search(subject)?;
     let page = loop {
-        let Reading::List(part) = gateway(read.query().clone())? else { return Err(misplaced()) };
+        let Reading::List(part) = gateway(read.query().clone())? else { return Err(mismatched_answer()) };
         if let Some(page) = read.collect(part) {
             break page;
         }
@@ -268,15 +272,15 @@ fn list(gateway: Gateway<'_>, subject: Subject) -> Found {
     Ok(match page {
         Listed::Accounts(accounts, _) => {
             let rows: Vec<_> = accounts.iter().map(|account| account.texts()).collect();
-            Answer::plain(json!({"rows": rows, "next": next}))
+            ConsoleAnswer::plain(json!({"rows": rows, "next": next}))
         }
-        Listed::Holds(holds, _) => Answer::list(holds, json!({"next": next})),
+        Listed::Holds(holds, _) => ConsoleAnswer::list(holds, json!({"next": next})),
     })
 }
 
 /// Fetches the chart of an account's balance. It reads past balances instead of all lines, so a
 /// busy account costs no more than a quiet one.
-fn curve(gateway: Gateway<'_>, account: &Account) -> Found {
+fn curve(gateway: QueryFn<'_>, account: &Account) -> ConsoleResult {
     let end = |selection: Selection| {
         let lines =
             entries(gateway, Query::Statement { account: account.clone(), selection: selection.count(1) })?;
@@ -290,8 +294,8 @@ fn curve(gateway: Gateway<'_>, account: &Account) -> Found {
     let mut points = Vec::new();
     for at in earlier.chain([last]) {
         let query = Query::Balances { accounts: vec![account.clone()], at: Some(at) };
-        let Reading::Balances(found) = gateway(query)? else { return Err(misplaced()) };
+        let Reading::Balances(found) = gateway(query)? else { return Err(mismatched_answer()) };
         points.push(json!([at.to_string(), found.balances.first().map(i128::to_string)]));
     }
-    Ok(Answer::plain(json!({"points": points})))
+    Ok(ConsoleAnswer::plain(json!({"points": points})))
 }

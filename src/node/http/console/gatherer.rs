@@ -15,50 +15,50 @@ use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::ask::{Answers, Found, look_up, trouble};
-use super::books::{Answer, Question};
-use super::time_series::{Course, Seconds};
-use super::{Rights, Search, Sought, overview};
+use super::ask::{ConsoleResult, PollAnswers, describe_failure, look_up};
+use super::books::{ConsoleAnswer, LedgerLookup};
+use super::time_series::{Seconds, TimeSeries};
+use super::{ConsoleSearch, Rights, SearchTarget, overview};
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer, TxnId};
-use crate::net::admin::config_changes::ConfigNews;
+use crate::net::admin::config_changes::ConfigState;
 use crate::net::admin::connection::AskError;
 use crate::net::admin::status::{Status, Won};
 use crate::net::connections::Context;
 
 /// The interval between two polls of a server.
-const PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval before polling a server that did not answer, and before repeating a lookup.
-const RETRY: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The lookup of the totals adds up all accounts, so the interval before it is repeated is this
 /// multiple of the time that it took.
-const BOOKS_PAUSE: u32 = 10;
+const TOTALS_INTERVAL_FACTOR: u32 = 10;
 /// The time after which a round publishes the answers that have arrived, without waiting for the
 /// rest.
-const GRACE: Duration = Duration::from_millis(300);
+const PUBLISH_TIMEOUT: Duration = Duration::from_millis(300);
 /// The time for which the thread keeps polling after the last visit.
-const WATCHED: Duration = Duration::from_secs(10);
+const WATCH_DURATION: Duration = Duration::from_secs(10);
 /// The time for which an account or a lookup is remembered after somebody searched for it.
-const REMEMBERED: Duration = Duration::from_secs(5);
+const SEARCH_LIFETIME: Duration = Duration::from_secs(5);
 /// The maximum number of numbered accounts, and of lookups, that are remembered at the same time.
-const SEARCHES: usize = 48;
+const MAX_SEARCHES: usize = 48;
 /// The maximum number of lookups that run at the same time. The page of a named account needs
 /// seven.
-const LOOKUPS: usize = 10;
+const MAX_RUNNING_LOOKUPS: usize = 10;
 /// The maximum number of servers that the console polls. In a larger bank, it shows the clusters of
 /// the first servers, and the cluster of the server that serves the page.
-pub(super) const SERVERS: usize = 60;
+pub(super) const MAX_SERVERS: usize = 60;
 
 /// A function that polls one server; see [`poll_server`](super::ask::poll_server). Tests replace
 /// it.
-pub(super) type Ask =
-    dyn Fn(&Context, NodeId, &[AccountId], Option<Duration>) -> Result<Answers, AskError> + Send + Sync;
+pub(super) type PollFn =
+    dyn Fn(&Context, NodeId, &[AccountId], Option<Duration>) -> Result<PollAnswers, AskError> + Send + Sync;
 
-enum Event {
+enum GathererEvent {
     /// A visitor's search, and the number of numbered accounts in the bank.
-    Visit(Search, u64),
-    Answered(NodeId, Result<Answers, AskError>),
-    Found(Sought, Found),
-    Configured(Arc<ConfigNews>),
+    Visit(ConsoleSearch, u64),
+    Answered(NodeId, Result<PollAnswers, AskError>),
+    Found(SearchTarget, ConsoleResult),
+    Configured(Arc<ConfigState>),
     End,
 }
 
@@ -67,23 +67,23 @@ enum Event {
 struct Published {
     bank: Option<String>,
     accounts: BTreeMap<AccountId, String>,
-    found: BTreeMap<Sought, Answer>,
+    found: BTreeMap<SearchTarget, ConsoleAnswer>,
 }
 
 /// A handle to the thread, which ends when the handle is dropped.
 pub(super) struct Gatherer {
-    events: Sender<Event>,
+    events: Sender<GathererEvent>,
     published: Arc<Mutex<Published>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Gatherer {
     /// Starts the thread for the console of the server `me`.
-    pub(crate) fn start(me: NodeId, context: Context, ask: Arc<Ask>) -> io::Result<Gatherer> {
+    pub(crate) fn start(me: NodeId, context: Context, ask: Arc<PollFn>) -> io::Result<Gatherer> {
         let (events, received) = unbounded();
         let published = Arc::<Mutex<Published>>::default();
         let now = Instant::now();
-        let worker = Worker {
+        let worker = GathererLoop {
             me,
             shown: shown(me, &context),
             context: Arc::new(context),
@@ -91,12 +91,12 @@ impl Gatherer {
             events: received,
             sender: events.clone(),
             published: published.clone(),
-            begun: now,
+            started: now,
             watched_until: now,
             round_at: now,
             publish_at: None,
             servers: BTreeMap::new(),
-            total: 0,
+            total_accounts: 0,
             accounts: BTreeMap::new(),
             lookups: BTreeMap::new(),
         };
@@ -105,27 +105,27 @@ impl Gatherer {
     }
 
     /// Switches to the server addresses in a reloaded configuration.
-    pub(crate) fn follow(&self, news: Arc<ConfigNews>) {
+    pub(crate) fn apply_config(&self, config: Arc<ConfigState>) {
         // This fails only if the thread has panicked.
-        let _ = self.events.send(Event::Configured(news));
+        let _ = self.events.send(GathererEvent::Configured(config));
     }
 
     /// Records a visit, and returns the published data as JSON. `accounts` is a lower bound for the
     /// number of numbered accounts.
     pub(crate) fn show(
         &self,
-        search: &Search,
+        search: &ConsoleSearch,
         accounts: u64,
         Rights { overview, journal, scope }: Rights,
     ) -> String {
         // This fails only if the thread has panicked.
-        let _ = self.events.send(Event::Visit(search.clone(), accounts));
+        let _ = self.events.send(GathererEvent::Visit(search.clone(), accounts));
         let published = self.published.lock();
         let or_null = |text: Option<&String>| text.map_or("null", String::as_str).to_string();
         let account = or_null(search.account.and_then(|account| published.accounts.get(&account)));
         let bank = or_null(if overview { published.bank.as_ref() } else { None });
         let mut found = BTreeMap::from([("txn", None), ("named", None)]);
-        found.extend(search.sought.iter().map(|sought| (sought.field(), published.found.get(sought))));
+        found.extend(search.targets.iter().map(|target| (target.field(), published.found.get(target))));
         let mut fields = Vec::new();
         for (name, answer) in found {
             let value = answer.map(|answer| answer.to_json(scope.as_ref())).unwrap_or_default();
@@ -139,7 +139,7 @@ impl Gatherer {
 
 impl Drop for Gatherer {
     fn drop(&mut self) {
-        let _ = self.events.send(Event::End);
+        let _ = self.events.send(GathererEvent::End);
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
             log::error!("the thread of the console has panicked; see its message above");
         }
@@ -150,7 +150,7 @@ impl Drop for Gatherer {
 fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
     let roster = context.roster();
     let own = roster.shard_of(me);
-    let count = SERVERS / roster.cluster_size();
+    let count = MAX_SERVERS / roster.cluster_size();
     let mut shown: Vec<ShardId> = roster.shards().take(count.max(1)).collect();
     if !shown.contains(&own) {
         shown.pop();
@@ -161,24 +161,24 @@ fn shown(me: NodeId, context: &Context) -> Vec<ShardId> {
 
 /// The console's data about one server.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct KnownServer {
     /// Whether a thread is polling the server.
-    is_asked: bool,
+    is_polling: bool,
     /// The earliest time for the next poll after a failed one.
     retry_at: Option<Instant>,
     /// The status or the error from the last poll; `None` until the first poll has finished.
-    pub said: Option<Result<Status, AskError>>,
+    pub last_poll: Option<Result<Status, AskError>>,
     /// The time of the server's last answer.
-    pub heard: Seconds,
+    pub answered_at: Seconds,
     /// The last election that the server won.
     pub won: Option<Won>,
-    pub course: Course,
-    pub in_doubt: BTreeMap<TxnId, Doubt>,
+    pub series: TimeSeries,
+    pub in_doubt: BTreeMap<TxnId, InDoubtTransaction>,
     pub balances: BTreeMap<AccountId, Result<u64, AskError>>,
 }
 
 /// A transaction in doubt.
-pub(super) struct Doubt {
+pub(super) struct InDoubtTransaction {
     /// The first transfer, or `None` for a transaction of named accounts.
     pub first: Option<Transfer>,
     /// The number of transfers that the server lists for the transaction.
@@ -187,39 +187,39 @@ pub(super) struct Doubt {
     pub since: Seconds,
 }
 
-struct Lookup {
+struct LookupState {
     wanted_until: Instant,
     is_running: bool,
     /// The time at which to repeat the lookup, because the answer may change. While the lookup is
     /// running, the time at which it began.
-    ask_at: Instant,
+    due_at: Instant,
 }
 
-struct Worker {
+struct GathererLoop {
     me: NodeId,
     context: Arc<Context>,
-    ask: Arc<Ask>,
+    ask: Arc<PollFn>,
     shown: Vec<ShardId>,
-    events: Receiver<Event>,
+    events: Receiver<GathererEvent>,
     /// The sending side of `events`, for the threads that poll servers and run lookups.
-    sender: Sender<Event>,
+    sender: Sender<GathererEvent>,
     published: Arc<Mutex<Published>>,
     /// The origin of all [`Seconds`].
-    begun: Instant,
+    started: Instant,
     watched_until: Instant,
     round_at: Instant,
     /// The latest time at which to publish the results of the current round.
     publish_at: Option<Instant>,
-    servers: BTreeMap<NodeId, Known>,
+    servers: BTreeMap<NodeId, KnownServer>,
     /// The number of numbered accounts in the bank.
-    total: u64,
+    total_accounts: u64,
     /// The numbered accounts that somebody has searched for, each with the time at which to forget
     /// it.
     accounts: BTreeMap<AccountId, Instant>,
-    lookups: BTreeMap<Sought, Lookup>,
+    lookups: BTreeMap<SearchTarget, LookupState>,
 }
 
-impl Worker {
+impl GathererLoop {
     fn run(mut self) {
         loop {
             let now = Instant::now();
@@ -229,7 +229,7 @@ impl Worker {
             } else if self.round_at <= now {
                 self.begin_round(now);
             }
-            if self.publish_at.is_some_and(|at| at <= now || !self.servers.values().any(|s| s.is_asked)) {
+            if self.publish_at.is_some_and(|at| at <= now || !self.servers.values().any(|s| s.is_polling)) {
                 self.publish_at = None;
                 self.publish(now);
             }
@@ -239,17 +239,17 @@ impl Worker {
                 None => self.events.recv().map_err(|_| RecvTimeoutError::Disconnected),
             };
             match event {
-                Ok(Event::Visit(search, accounts)) => {
-                    self.total = self.total.max(accounts);
+                Ok(GathererEvent::Visit(search, accounts)) => {
+                    self.total_accounts = self.total_accounts.max(accounts);
                     self.visit(search);
                 }
-                Ok(Event::Answered(server, answers)) => self.answered(server, answers),
-                Ok(Event::Found(sought, found)) => self.found(sought, found),
-                Ok(Event::Configured(news)) if news.addresses != self.context.addresses => {
-                    Arc::make_mut(&mut self.context).addresses.clone_from(&news.addresses);
+                Ok(GathererEvent::Answered(server, answers)) => self.answered(server, answers),
+                Ok(GathererEvent::Found(target, found)) => self.found(target, found),
+                Ok(GathererEvent::Configured(config)) if config.addresses != self.context.addresses => {
+                    Arc::make_mut(&mut self.context).addresses.clone_from(&config.addresses);
                 }
-                Ok(Event::End) | Err(RecvTimeoutError::Disconnected) => return,
-                Ok(Event::Configured(_)) | Err(RecvTimeoutError::Timeout) => {}
+                Ok(GathererEvent::End) | Err(RecvTimeoutError::Disconnected) => return,
+                Ok(GathererEvent::Configured(_)) | Err(RecvTimeoutError::Timeout) => {}
             }
         }
     }
@@ -263,19 +263,19 @@ impl Worker {
         *self.published.lock() = Published::default();
     }
 
-    fn visit(&mut self, search: Search) {
+    fn visit(&mut self, search: ConsoleSearch) {
         let now = Instant::now();
-        self.watched_until = now + WATCHED;
-        let until = now + REMEMBERED;
+        self.watched_until = now + WATCH_DURATION;
+        let until = now + SEARCH_LIFETIME;
         if let Some(account) = search.account
-            && (self.accounts.len() < SEARCHES || self.accounts.contains_key(&account))
+            && (self.accounts.len() < MAX_SEARCHES || self.accounts.contains_key(&account))
         {
             self.accounts.insert(account, until);
         }
-        for sought in search.sought {
-            if self.lookups.len() < SEARCHES || self.lookups.contains_key(&sought) {
-                let new = Lookup { wanted_until: until, is_running: false, ask_at: now };
-                self.lookups.entry(sought).or_insert(new).wanted_until = until;
+        for target in search.targets {
+            if self.lookups.len() < MAX_SEARCHES || self.lookups.contains_key(&target) {
+                let new = LookupState { wanted_until: until, is_running: false, due_at: now };
+                self.lookups.entry(target).or_insert(new).wanted_until = until;
                 self.look_up(now);
             }
         }
@@ -283,8 +283,8 @@ impl Worker {
 
     /// Polls every server that is due.
     fn begin_round(&mut self, now: Instant) {
-        self.round_at = now + PERIOD;
-        self.publish_at = Some(now + GRACE);
+        self.round_at = now + POLL_INTERVAL;
+        self.publish_at = Some(now + PUBLISH_TIMEOUT);
         self.accounts.retain(|_, until| now < *until);
         self.lookups.retain(|_, lookup| lookup.is_running || now < lookup.wanted_until);
         self.look_up(now);
@@ -306,104 +306,118 @@ impl Worker {
     /// yet.
     fn ask(&mut self, now: Instant, server: NodeId, accounts: Vec<AccountId>) {
         let known = self.servers.entry(server).or_default();
-        if known.is_asked || known.retry_at.is_some_and(|at| now < at) {
+        if known.is_polling || known.retry_at.is_some_and(|at| now < at) {
             return;
         }
         let ask = self.ask.clone();
         let context = self.context.clone();
         let sender = self.sender.clone();
-        let after = known.course.last_uptime();
-        let asks = move || {
+        let after = known.series.last_uptime();
+        let task = move || {
             let answers = ask(&context, server, &accounts, after);
             // The console may have ended meanwhile.
-            let _ = sender.send(Event::Answered(server, answers));
+            let _ = sender.send(GathererEvent::Answered(server, answers));
         };
-        match Builder::new().name(format!("{} console", self.me)).spawn(asks) {
-            Ok(_) => known.is_asked = true,
+        match Builder::new().name(format!("{} console", self.me)).spawn(task) {
+            Ok(_) => known.is_polling = true,
             Err(e) => {
-                known.said = Some(Err(AskError::Unreachable(format!("no thread to ask {server}: {e}"))))
+                known.last_poll = Some(Err(AskError::Unreachable(format!("no thread to ask {server}: {e}"))))
             }
         }
     }
 
-    fn answered(&mut self, server: NodeId, answers: Result<Answers, AskError>) {
+    fn answered(&mut self, server: NodeId, answers: Result<PollAnswers, AskError>) {
         let now = Instant::now();
-        let heard = self.seconds(now);
+        let answered_at = self.seconds(now);
         // There is no entry if the data was dropped during the poll, because nobody had the page
         // open.
         let Some(known) = self.servers.get_mut(&server) else { return };
-        known.is_asked = false;
+        known.is_polling = false;
         known.balances.clear();
         match answers {
-            Ok(Answers { status, activity, balances }) => {
-                known.heard = heard;
+            Ok(PollAnswers { status, activity, balances }) => {
+                known.answered_at = answered_at;
                 known.won = status.elections.last().copied();
-                known.course.add(heard, &activity.samples);
+                known.series.add(answered_at, &activity.samples);
                 let seen = std::mem::take(&mut known.in_doubt);
                 let numbered = activity.in_doubt.into_iter().map(|(id, transfer)| (id, Some(transfer)));
                 for (id, transfer) in numbered.chain(activity.named_in_doubt.into_iter().map(|id| (id, None)))
                 {
-                    let since = seen.get(&id).map_or(heard, |doubt| doubt.since);
-                    let doubt =
-                        known.in_doubt.entry(id).or_insert(Doubt { first: transfer, transfers: 0, since });
+                    let since = seen.get(&id).map_or(answered_at, |doubt| doubt.since);
+                    let doubt = known.in_doubt.entry(id).or_insert(InDoubtTransaction {
+                        first: transfer,
+                        transfers: 0,
+                        since,
+                    });
                     doubt.transfers += 1;
                 }
                 known.balances.extend(balances);
-                known.said = Some(Ok(status.brief()));
+                known.last_poll = Some(Ok(status.brief()));
             }
             Err(e) => {
-                known.retry_at = Some(now + RETRY);
-                known.course.forget(heard);
+                known.retry_at = Some(now + RETRY_INTERVAL);
+                known.series.forget(answered_at);
                 known.in_doubt.clear();
-                known.said = Some(Err(e));
+                known.last_poll = Some(Err(e));
             }
         }
     }
 
     /// Starts the lookups that are due, on other threads.
     fn look_up(&mut self, now: Instant) {
-        let mut free = LOOKUPS.saturating_sub(self.lookups.values().filter(|l| l.is_running).count());
-        let ready = |known: &Known| matches!(&known.said, Some(Ok(status)) if !status.failed);
+        let mut free =
+            MAX_RUNNING_LOOKUPS.saturating_sub(self.lookups.values().filter(|l| l.is_running).count());
+        let ready = |known: &KnownServer| matches!(&known.last_poll, Some(Ok(status)) if !status.failed);
         let others = self.servers.iter().filter(|(server, known)| **server != self.me && ready(known));
         let servers: Vec<NodeId> =
             [self.me].into_iter().chain(others.map(|(server, _)| *server).take(2)).collect();
-        for (sought, lookup) in &mut self.lookups {
-            if free == 0 || lookup.is_running || now < lookup.ask_at {
+        for (target, lookup) in &mut self.lookups {
+            if free == 0 || lookup.is_running || now < lookup.due_at {
                 continue;
             }
             let context = self.context.clone();
             let sender = self.sender.clone();
             let servers = servers.clone();
-            let sought = sought.clone();
-            let asks =
-                move || _ = sender.send(Event::Found(sought.clone(), look_up(&context, &servers, &sought)));
-            if Builder::new().name(format!("{} console", self.me)).spawn(asks).is_ok() {
+            let target = target.clone();
+            let task = move || {
+                _ = sender.send(GathererEvent::Found(target.clone(), look_up(&context, &servers, &target)))
+            };
+            if Builder::new().name(format!("{} console", self.me)).spawn(task).is_ok() {
                 lookup.is_running = true;
-                lookup.ask_at = now;
+                lookup.due_at = now;
                 free -= 1;
             }
         }
     }
 
-    fn found(&mut self, sought: Sought, found: Found) {
-        let Some(lookup) = self.lookups.get_mut(&sought) else { return };
+    fn found(&mut self, target: SearchTarget, found: ConsoleResult) {
+        let Some(lookup) = self.lookups.get_mut(&target) else { return };
         lookup.is_running = false;
-        let is_costly = sought == Sought::Past(Question::Books) && found.is_ok();
-        let pause = if is_costly { lookup.ask_at.elapsed() * BOOKS_PAUSE } else { Duration::ZERO };
-        lookup.ask_at = Instant::now() + pause.max(RETRY);
-        let shown = match &sought {
-            Sought::Txn(id) => Answer::plain(overview::transaction(*id, &found)),
-            Sought::Named(account) => {
-                Answer::plain(overview::named_account(&self.context, account, &found, &self.servers))
+        let is_costly = target == SearchTarget::Ledger(LedgerLookup::Books) && found.is_ok();
+        let interval =
+            if is_costly { lookup.due_at.elapsed() * TOTALS_INTERVAL_FACTOR } else { Duration::ZERO };
+        lookup.due_at = Instant::now() + interval.max(RETRY_INTERVAL);
+        let shown = match &target {
+            SearchTarget::Txn(id) => ConsoleAnswer::plain(overview::transaction(*id, &found)),
+            SearchTarget::Named(account) => {
+                ConsoleAnswer::plain(overview::named_account(&self.context, account, &found, &self.servers))
             }
-            Sought::Past(_) => found.unwrap_or_else(|why| Answer::plain(json!({"trouble": trouble(&why)}))),
+            SearchTarget::Ledger(_) => {
+                found.unwrap_or_else(|why| ConsoleAnswer::plain(json!({"trouble": describe_failure(&why)})))
+            }
         };
-        self.published.lock().found.insert(sought, shown);
+        self.published.lock().found.insert(target, shown);
     }
 
     fn publish(&mut self, now: Instant) {
-        let bank =
-            overview::bank(self.me, &self.context, &self.shown, &self.servers, self.total, self.seconds(now));
+        let bank = overview::bank(
+            self.me,
+            &self.context,
+            &self.shown,
+            &self.servers,
+            self.total_accounts,
+            self.seconds(now),
+        );
         let accounts = self.accounts.keys().filter_map(|account| {
             let description = overview::account(&self.context, *account, &self.servers)?;
             Some((*account, description.to_string()))
@@ -413,17 +427,17 @@ impl Worker {
         let mut published = self.published.lock();
         published.bank = bank;
         published.accounts = accounts;
-        published.found.retain(|sought, _| self.lookups.contains_key(sought));
+        published.found.retain(|target, _| self.lookups.contains_key(target));
     }
 
     fn seconds(&self, now: Instant) -> Seconds {
-        now.duration_since(self.begun).as_secs_f64()
+        now.duration_since(self.started).as_secs_f64()
     }
 }
 
-impl Known {
+impl KnownServer {
     /// The server's status, if it answered the last poll.
     pub(crate) fn status(&self) -> Option<&Status> {
-        self.said.as_ref()?.as_ref().ok()
+        self.last_poll.as_ref()?.as_ref().ok()
     }
 }

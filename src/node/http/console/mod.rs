@@ -22,13 +22,13 @@ use parking_lot::Mutex;
 
 use crate::base::types::NodeId;
 use crate::ledger::Scope;
-use crate::net::admin::config_changes::LatestNews;
+use crate::net::admin::config_changes::SharedConfigState;
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
-use crate::node::http::pages::Answer;
-use books::Question;
+use crate::node::http::pages::PageResponse;
+use books::LedgerLookup;
 use gatherer::Gatherer;
-use search::{Search, Sought};
+use search::{ConsoleSearch, SearchTarget};
 
 pub(super) const PAGE: &str = include_str!("page.html");
 
@@ -36,7 +36,7 @@ pub(super) const PAGE: &str = include_str!("page.html");
 pub(super) struct Console {
     me: NodeId,
     context: Context,
-    news: LatestNews,
+    config: SharedConfigState,
     /// `None` until the first visit.
     gatherer: Mutex<Option<Gatherer>>,
 }
@@ -54,12 +54,12 @@ struct Rights {
 
 impl Console {
     pub(crate) fn new(me: NodeId, context: Context) -> Console {
-        Console { me, context, news: LatestNews::default(), gatherer: Mutex::new(None) }
+        Console { me, context, config: SharedConfigState::default(), gatherer: Mutex::new(None) }
     }
 
     /// Makes the console follow changes of server addresses.
-    pub(crate) fn with_news(self, news: LatestNews) -> Console {
-        Console { news, ..self }
+    pub(crate) fn with_config_updates(self, config: SharedConfigState) -> Console {
+        Console { config, ..self }
     }
 
     /// The host names under which the console answers without TLS (A2).
@@ -74,26 +74,28 @@ impl Console {
     ///
     /// Fails if the query is malformed or not allowed, or if the gatherer's thread cannot be
     /// started.
-    pub(crate) fn answer(&self, query: &str, accounts: u64, login: &Login) -> Result<String, Answer> {
+    pub(crate) fn answer(&self, query: &str, accounts: u64, login: &Login) -> Result<String, PageResponse> {
         let accounts = accounts.max(self.context.topology.accounts);
-        let search = Search::parse(query, accounts).map_err(|why| Answer::new(400, &why.to_string()))?;
-        search.check(login).map_err(|denied| Answer::new(403, &denied.to_string()))?;
+        let search =
+            ConsoleSearch::parse(query, accounts).map_err(|why| PageResponse::new(400, &why.to_string()))?;
+        search.check(login).map_err(|denied| PageResponse::new(403, &denied.to_string()))?;
         let rights = Rights {
             overview: login.check_numbered().is_ok(),
-            journal: login.check(&Question::Latest.op()).is_ok(),
+            journal: login.check(&LedgerLookup::Latest.op()).is_ok(),
             scope: login.scope(),
         };
         let mut gatherer = self.gatherer.lock();
         if gatherer.is_none() {
-            let started = Gatherer::start(self.me, self.context.clone(), Arc::new(ask::ask));
-            *gatherer =
-                Some(started.map_err(|e| Answer::new(503, &format!("no thread for the console: {e}")))?);
+            let started = Gatherer::start(self.me, self.context.clone(), Arc::new(ask::poll_server));
+            *gatherer = Some(
+                started.map_err(|e| PageResponse::new(503, &format!("no thread for the console: {e}")))?,
+            );
         }
-        let news = self.news.lock().clone();
+        let config = self.config.lock().clone();
         if let Some(gatherer) = gatherer.as_ref()
-            && let Some(news) = news
+            && let Some(config) = config
         {
-            gatherer.follow(news);
+            gatherer.apply_config(config);
         }
         Ok(gatherer.as_ref().map(|gatherer| gatherer.show(&search, accounts, rights)).unwrap_or_default())
     }

@@ -7,40 +7,40 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::ask::Found;
-use super::ask::trouble;
-use super::gatherer::{Doubt, Known};
-use super::time_series::{self, Change, Seconds, quantile};
+use super::ask::ConsoleResult;
+use super::ask::describe_failure;
+use super::gatherer::{InDoubtTransaction, KnownServer};
+use super::time_series::{self, CounterChange, Seconds, quantile};
 use crate::base::types::{AccountId, NodeId, ShardId, TxnId};
 use crate::ledger::Account;
 use crate::net::admin::activity::{Sample, WINDOW};
 use crate::net::admin::connection::AskError;
 use crate::net::admin::failures::Failures;
 use crate::net::admin::findings::Severity;
-use crate::net::admin::status::{Role, Status};
+use crate::net::admin::status::{ServerRole, Status};
 use crate::net::connections::Context;
-use crate::node::health::{self, Cluster};
+use crate::node::health::{self, ClusterHealth};
 use crate::node::http::pages::{VERSION, describe_clocks, describe_named, describe_split, readiness};
 
 /// The maximum number of transfers in doubt that the page lists, oldest first.
-const LISTED: usize = 20;
+const MAX_LISTED: usize = 20;
 /// The page lists a transfer once it has been in doubt for this long. Most are in doubt for only
 /// milliseconds.
-const NOTEWORTHY: Seconds = 2.0;
+const MIN_LISTED_AGE: Seconds = 2.0;
 /// The window over which the rate and the latency of a server are averaged.
-const LATELY: Seconds = 2.0;
+const AVERAGING_WINDOW: Seconds = 2.0;
 /// Charts end this long before the current time, so that the answers of the last round cover their
 /// last step.
 const DELAY: Seconds = 0.5;
 
-type Servers = BTreeMap<NodeId, Known>;
+type KnownServers = BTreeMap<NodeId, KnownServer>;
 
 /// Returns the servers of a shard about which the console has data.
 fn members<'a>(
     context: &Context,
     shard: ShardId,
-    servers: &'a Servers,
-) -> impl Iterator<Item = (NodeId, &'a Known)> {
+    servers: &'a KnownServers,
+) -> impl Iterator<Item = (NodeId, &'a KnownServer)> {
     context.roster().servers_of(shard).filter_map(|server| Some((server, servers.get(&server)?)))
 }
 
@@ -49,15 +49,16 @@ pub(super) fn bank(
     me: NodeId,
     context: &Context,
     shown: &[ShardId],
-    servers: &Servers,
+    servers: &KnownServers,
     accounts: u64,
     now: Seconds,
 ) -> Value {
     let topology = &context.topology;
-    let answers: health::Answers<'_> =
+    let answers: health::StatusByServer<'_> =
         servers.iter().filter_map(|(server, known)| Some((*server, known.status()?))).collect();
-    let clusters: Vec<Cluster> = shown.iter().map(|shard| Cluster::new(*shard, topology, &answers)).collect();
-    let first = servers.values().filter_map(|known| known.course.begin()).fold(now, f64::min);
+    let clusters: Vec<ClusterHealth> =
+        shown.iter().map(|shard| ClusterHealth::new(*shard, topology, &answers)).collect();
+    let first = servers.values().filter_map(|known| known.series.start_time()).fold(now, f64::min);
     let (step, steps) = time_series::steps(first, now - DELAY);
     let boxes = clusters.iter().map(|cluster| describe(context, cluster, servers, accounts, now));
     json!({
@@ -76,12 +77,12 @@ pub(super) fn bank(
 
 /// Returns the overall state with one line for each problem, or with one line that says that there
 /// is none.
-fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
-    let refusal = servers.values().find_map(|known| match &known.said {
+fn verdict(clusters: &[ClusterHealth], servers: &KnownServers) -> Value {
+    let refusal = servers.values().find_map(|known| match &known.last_poll {
         Some(Err(AskError::Refused(why))) => Some(why),
         _ => None,
     });
-    let silent = servers.iter().filter(|(_, known)| known.said.is_none());
+    let silent = servers.iter().filter(|(_, known)| known.last_poll.is_none());
     let silent: Vec<String> = silent.map(|(server, _)| server.to_string()).collect();
     if let Some(why) = refusal {
         return json!({"state": "bad", "lines": [format!("The console cannot ask every server. {why}")]});
@@ -89,25 +90,33 @@ fn verdict(clusters: &[Cluster], servers: &Servers) -> Value {
     if !silent.is_empty() {
         return json!({"state": "unsure", "lines": [format!("Waiting for the answer of {}", silent.join(", "))]});
     }
-    let is_well = clusters.iter().all(Cluster::is_well);
+    let is_healthy = clusters.iter().all(ClusterHealth::is_healthy);
     let findings = health::finding_lines(clusters);
     let state = match findings.first() {
-        _ if clusters.iter().any(Cluster::is_out) => "bad",
+        _ if clusters.iter().any(ClusterHealth::has_outage) => "bad",
         Some((Severity::Fault, _)) => "bad",
-        Some((Severity::Note, _)) | None if is_well => "good",
+        Some((Severity::Note, _)) | None if is_healthy => "good",
         _ => "unsure",
     };
     // The first line is the headline, so outages come first.
-    let (working, out): (Vec<&Cluster>, Vec<&Cluster>) = clusters.iter().partition(|cluster| cluster.works());
-    let mut lines: Vec<String> = out.into_iter().chain(working).filter_map(Cluster::complaint).collect();
-    lines.extend(is_well.then(|| health::all_work(clusters)));
+    let (working, out): (Vec<&ClusterHealth>, Vec<&ClusterHealth>) =
+        clusters.iter().partition(|cluster| cluster.works());
+    let mut lines: Vec<String> =
+        out.into_iter().chain(working).filter_map(ClusterHealth::complaint).collect();
+    lines.extend(is_healthy.then(|| health::healthy_line(clusters)));
     lines.extend(health::growth_lines(clusters));
     lines.extend(findings.into_iter().map(|(_, line)| line));
     json!({"state": state, "lines": lines})
 }
 
 /// Describes one cluster and its servers.
-fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64, now: Seconds) -> Value {
+fn describe(
+    context: &Context,
+    cluster: &ClusterHealth,
+    servers: &KnownServers,
+    total: u64,
+    now: Seconds,
+) -> Value {
     let topology = &context.topology;
     let accounts = topology.placement().first_accounts(cluster.shard);
     let members = || members(context, cluster.shard, servers);
@@ -115,7 +124,7 @@ fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64,
     // Ballots increase with each election, so the highest one is that of the latest election.
     let won = members().filter_map(|(server, known)| Some((known.won?, server, known)));
     let election = won.max_by_key(|(won, ..)| won.ballot).and_then(|(won, server, known)| {
-        let age = known.status()?.uptime.as_secs_f64() - won.at_us as f64 / 1e6 + now - known.heard;
+        let age = known.status()?.uptime.as_secs_f64() - won.at_us as f64 / 1e6 + now - known.answered_at;
         Some(json!({"server": server.to_string(), "seconds_ago": age}))
     });
     let described = members().map(|(server, known)| describe_server(server, known, newest.unwrap_or(0)));
@@ -126,7 +135,7 @@ fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64,
         "named": cluster.ledger.as_ref().map(describe_named),
         "split": cluster.split.as_ref().map(|split| describe_split(split, cluster.shard)),
         "journal_bytes": cluster.ledger.map(|ledger| ledger.journal.length),
-        "counts": cluster.is_counted,
+        "counts": cluster.has_joined,
         "clock_difference_s": cluster.ledger.as_ref().map(describe_clocks),
         "works": cluster.works(),
         "leader": cluster.leader.map(|leader| leader.to_string()),
@@ -135,8 +144,8 @@ fn describe(context: &Context, cluster: &Cluster, servers: &Servers, total: u64,
     })
 }
 
-fn describe_server(server: NodeId, known: &Known, newest: u64) -> Value {
-    let status: &Status = match &known.said {
+fn describe_server(server: NodeId, known: &KnownServer, newest: u64) -> Value {
+    let status: &Status = match &known.last_poll {
         Some(Ok(status)) => status,
         Some(Err(why)) => {
             return json!({"name": server.to_string(), "role": "down", "trouble": why.to_string()});
@@ -145,15 +154,15 @@ fn describe_server(server: NodeId, known: &Known, newest: u64) -> Value {
     };
     // A leader waits for a majority, and a follower only for its own disk.
     let (latency_of, durations): (_, fn(&Sample) -> _) = match status.role {
-        Role::Leader => ("decision", |sample| Some(sample.decisions)),
+        ServerRole::Leader => ("decision", |sample| Some(sample.decisions)),
         _ => ("sync", |sample| Some(sample.tally?.syncs)),
     };
     json!({
         "name": server.to_string(),
         "role": role(status),
         "trouble": readiness(status, status.uptime).err().map(|why| why.to_string()),
-        "rate": known.course.rate(LATELY),
-        "latency_ms": known.course.mean(LATELY, durations),
+        "rate": known.series.rate(AVERAGING_WINDOW),
+        "latency_ms": known.series.mean(AVERAGING_WINDOW, durations),
         "latency_of": latency_of,
         "lag": newest.saturating_sub(status.applied.0),
         "log_bytes": status.log_bytes,
@@ -173,10 +182,14 @@ fn role(status: &Status) -> &'static str {
 /// Returns the servers of a cluster, starting with the one whose transaction counts are most up to
 /// date. Every server counts all transactions, but one that is catching up counts them late.
 /// Servers of release 0.2.0 are omitted if there are others.
-fn best<'a>(context: &Context, cluster: &Cluster, servers: &'a Servers) -> Vec<&'a Known> {
-    let mut members: Vec<(NodeId, &Known)> = members(context, cluster.shard, servers).collect();
-    if members.iter().any(|(_, known)| known.course.has_tallies()) {
-        members.retain(|(_, known)| known.course.has_tallies());
+fn most_current_first<'a>(
+    context: &Context,
+    cluster: &ClusterHealth,
+    servers: &'a KnownServers,
+) -> Vec<&'a KnownServer> {
+    let mut members: Vec<(NodeId, &KnownServer)> = members(context, cluster.shard, servers).collect();
+    if members.iter().any(|(_, known)| known.series.has_tallies()) {
+        members.retain(|(_, known)| known.series.has_tallies());
     }
     members.sort_by_key(|(server, known)| {
         (cluster.leader != Some(*server), known.status().map_or(u64::MAX, |status| status.lag))
@@ -185,10 +198,17 @@ fn best<'a>(context: &Context, cluster: &Cluster, servers: &'a Servers) -> Vec<&
 }
 
 /// Returns the committed transactions per second in each step, over all clusters.
-fn rates(context: &Context, clusters: &[Cluster], servers: &Servers, steps: &[Seconds]) -> Vec<Option<f64>> {
-    let members: Vec<Vec<&Known>> = clusters.iter().map(|cluster| best(context, cluster, servers)).collect();
+fn rates(
+    context: &Context,
+    clusters: &[ClusterHealth],
+    servers: &KnownServers,
+    steps: &[Seconds],
+) -> Vec<Option<f64>> {
+    let members: Vec<Vec<&KnownServer>> =
+        clusters.iter().map(|cluster| most_current_first(context, cluster, servers)).collect();
     let rate = |step: &[Seconds]| {
-        let in_step = |known: &&Known| known.course.between(step[0], step[1]).map(|change| change.committed);
+        let in_step =
+            |known: &&KnownServer| known.series.between(step[0], step[1]).map(|change| change.committed);
         let each: Vec<f64> = members.iter().filter_map(|members| members.iter().find_map(in_step)).collect();
         (!each.is_empty()).then(|| each.iter().sum::<f64>().max(0.0) / (step[1] - step[0]))
     };
@@ -197,50 +217,56 @@ fn rates(context: &Context, clusters: &[Cluster], servers: &Servers, steps: &[Se
 
 /// Whether Redis clients were active in at least half as many steps as the leaders. If not, a chart
 /// of their latency would omit most of the bank's work.
-pub(super) fn is_mostly_redis(changes: &[Change]) -> bool {
-    let steps = |of: fn(&Change) -> _| changes.iter().filter_map(|change| quantile(&of(change), 0.5)).count();
+pub(super) fn is_mostly_redis(changes: &[CounterChange]) -> bool {
+    let steps =
+        |of: fn(&CounterChange) -> _| changes.iter().filter_map(|change| quantile(&of(change), 0.5)).count();
     2 * steps(|change| change.transfers) >= steps(|change| change.decisions).max(1)
 }
 
 /// Returns the latency in each step: that of the transfers of Redis clients, or else that of the
 /// leaders' decisions.
-fn latencies(servers: &Servers, steps: &[Seconds]) -> Value {
+fn latencies(servers: &KnownServers, steps: &[Seconds]) -> Value {
     let in_step = |step: &[Seconds]| {
-        let mut sum = Change::default();
-        for change in servers.values().filter_map(|known| known.course.between(step[0], step[1])) {
+        let mut sum = CounterChange::default();
+        for change in servers.values().filter_map(|known| known.series.between(step[0], step[1])) {
             sum.add(&change);
         }
         sum
     };
-    let changes: Vec<Change> = steps.windows(2).map(in_step).collect();
+    let changes: Vec<CounterChange> = steps.windows(2).map(in_step).collect();
     let has_clients = is_mostly_redis(&changes);
-    let curve = |share: f64| -> Vec<Option<f64>> {
-        let of = |change: &Change| if has_clients { change.transfers } else { change.decisions };
-        changes.iter().map(|change| quantile(&of(change), share)).collect()
+    let curve = |fraction: f64| -> Vec<Option<f64>> {
+        let of = |change: &CounterChange| if has_clients { change.transfers } else { change.decisions };
+        changes.iter().map(|change| quantile(&of(change), fraction)).collect()
     };
     json!({"of": if has_clients { "clients" } else { "decisions" }, "p50_ms": curve(0.5), "p99_ms": curve(0.99)})
 }
 
 /// Summarizes the transactions of the last `seconds`: the commits in the logs, and the failures
 /// that clients saw.
-fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds: Seconds) -> Value {
+fn outcomes(
+    context: &Context,
+    clusters: &[ClusterHealth],
+    servers: &KnownServers,
+    seconds: Seconds,
+) -> Value {
     // A server that restarts may miss commits, or apply them again if it has lost its disk.
     let of_cluster = |cluster| {
-        let members = best(context, cluster, servers);
-        let begin = members.iter().filter_map(|known| known.course.begin()).reduce(f64::min)?;
-        let saw_all = |known: &&&Known| {
-            known.status().is_some_and(|status| !status.failed) && known.course.is_unbroken_since(begin)
+        let members = most_current_first(context, cluster, servers);
+        let begin = members.iter().filter_map(|known| known.series.start_time()).reduce(f64::min)?;
+        let saw_all = |known: &&&KnownServer| {
+            known.status().is_some_and(|status| !status.failed) && known.series.is_unbroken_since(begin)
         };
-        let count = |known: &&Known| known.course.totals().half_commits;
+        let count = |known: &&KnownServer| known.series.totals().half_commits;
         members.iter().find(saw_all).map(count).or_else(|| members.iter().map(count).max())
     };
     let mut failures = Failures::default();
     for known in servers.values() {
-        failures.add(&known.course.totals().failures);
+        failures.add(&known.series.totals().failures);
     }
     let mut aborted: Vec<(&str, u64)> = failures.aborted().collect();
     aborted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let older = servers.iter().filter(|(_, known)| known.status().is_some() && !known.course.has_tallies());
+    let older = servers.iter().filter(|(_, known)| known.status().is_some() && !known.series.has_tallies());
     json!({
         "seconds": seconds.min(WINDOW.as_secs_f64()),
         "committed": clusters.iter().filter_map(of_cluster).sum::<u64>().div_ceil(2),
@@ -251,19 +277,21 @@ fn outcomes(context: &Context, clusters: &[Cluster], servers: &Servers, seconds:
 }
 
 /// Describes the transfers between clusters that are in doubt.
-fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Seconds) -> Value {
+fn in_doubt(context: &Context, clusters: &[ClusterHealth], servers: &KnownServers, now: Seconds) -> Value {
     // Use the most up-to-date server of each cluster, because one that lags has transactions in
     // doubt that its cluster has already resolved.
-    let newest = |cluster: &Cluster| {
+    let newest = |cluster: &ClusterHealth| {
         let answering = || {
             members(context, cluster.shard, servers).filter_map(|(_, known)| Some((known, known.status()?)))
         };
         let leader = answering().find(|(_, status)| Some(status.server) == cluster.leader);
         leader.or_else(|| answering().max_by_key(|(_, status)| status.applied))
     };
-    let newest: Vec<(&Known, &Status)> = clusters.iter().filter_map(newest).collect();
+    let newest: Vec<(&KnownServer, &Status)> = clusters.iter().filter_map(newest).collect();
     let mut seen: BTreeMap<TxnId, (Value, Seconds)> = BTreeMap::new();
-    for (id, Doubt { first, transfers, since }) in newest.iter().flat_map(|(known, _)| &known.in_doubt) {
+    for (id, InDoubtTransaction { first, transfers, since }) in
+        newest.iter().flat_map(|(known, _)| &known.in_doubt)
+    {
         let what = json!(
             first.map(|t| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount, "more": transfers - 1}))
         );
@@ -276,12 +304,12 @@ fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Sec
     let mut old: Vec<(TxnId, Value, Seconds)> = seen
         .into_iter()
         .map(|(id, (what, since))| (id, what, now - since))
-        .filter(|(.., age)| *age >= NOTEWORTHY)
+        .filter(|(.., age)| *age >= MIN_LISTED_AGE)
         .collect();
     old.sort_by(|a, b| b.2.total_cmp(&a.2));
     let listed: Vec<Value> = old
         .iter()
-        .take(LISTED)
+        .take(MAX_LISTED)
         .map(|(id, what, age)| json!({"id": id.to_string(), "transfer": what, "seconds": age}))
         .collect();
     json!({"count": most.max(old.len() as u64), "old": old.len(), "listed": listed})
@@ -289,22 +317,23 @@ fn in_doubt(context: &Context, clusters: &[Cluster], servers: &Servers, now: Sec
 
 /// Describes the balance of a numbered account on every server of its shard. Returns `None` before
 /// the first answer.
-pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) -> Option<Value> {
+pub(super) fn account(context: &Context, account: AccountId, servers: &KnownServers) -> Option<Value> {
     let shard = context.placement().home_of(account)?;
     let members = || members(context, shard, servers);
-    let is_answered =
-        |known: &Known| known.balances.contains_key(&account) || matches!(known.said, Some(Err(_)));
+    let is_answered = |known: &KnownServer| {
+        known.balances.contains_key(&account) || matches!(known.last_poll, Some(Err(_)))
+    };
     if !members().any(|(_, known)| is_answered(known)) {
         return None;
     }
     let answers = members().filter_map(|(server, known)| Some((server, known.status()?))).collect();
-    let cluster = Cluster::new(shard, &context.topology, &answers);
+    let cluster = ClusterHealth::new(shard, &context.topology, &answers);
     let leader = if cluster.works() { cluster.leader.and_then(|leader| servers.get(&leader)) } else { None };
     let current = leader.and_then(|leader| Some((leader.status()?, balance(leader, account)?)));
-    let describe_balance = |server: NodeId, known: &Known| {
+    let describe_balance = |server: NodeId, known: &KnownServer| {
         let held = known.status().zip(balance(known, account));
         let stale = held.and_then(|(status, balance)| staleness(status, balance, current));
-        let (balance, why) = match (known.balances.get(&account), &known.said) {
+        let (balance, why) = match (known.balances.get(&account), &known.last_poll) {
             (Some(Ok(balance)), _) => (Some(*balance), None),
             (Some(Err(why)), _) | (None, Some(Err(why))) => (None, Some(why.to_string())),
             (None, _) => (None, Some("has not answered yet".into())),
@@ -320,7 +349,7 @@ pub(super) fn account(context: &Context, account: AccountId, servers: &Servers) 
     }))
 }
 
-fn balance(known: &Known, account: AccountId) -> Option<u64> {
+fn balance(known: &KnownServer, account: AccountId) -> Option<u64> {
     known.balances.get(&account)?.as_ref().ok().copied()
 }
 
@@ -328,7 +357,7 @@ fn balance(known: &Known, account: AccountId) -> Option<u64> {
 /// status and the balance of a leader with a majority, if there is one.
 fn staleness(status: &Status, balance: u64, current: Option<(&Status, u64)>) -> Option<String> {
     match current {
-        _ if status.failed || status.role == Role::NoQuorum => Some(role(status).into()),
+        _ if status.failed || status.role == ServerRole::NoQuorum => Some(role(status).into()),
         None => Some("no leader confirms it".into()),
         Some(_) if readiness(status, status.uptime).is_err() => Some("not ready".into()),
         // Servers answer at different times, so a follower may also be ahead of its leader.
@@ -339,14 +368,19 @@ fn staleness(status: &Status, balance: u64, current: Option<(&Status, u64)>) -> 
 }
 
 /// Describes the outcome of a transaction.
-pub(super) fn transaction(id: TxnId, found: &Found) -> Value {
+pub(super) fn transaction(id: TxnId, found: &ConsoleResult) -> Value {
     let end = found.as_ref().ok().map(|answer| &answer.fields);
-    json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(trouble)})
+    json!({"id": id.to_string(), "found": end, "trouble": found.as_ref().err().map(describe_failure)})
 }
 
 /// Describes the state of a named account. Amounts are strings, because JavaScript would round
 /// large numbers.
-pub(super) fn named_account(context: &Context, account: &Account, found: &Found, servers: &Servers) -> Value {
+pub(super) fn named_account(
+    context: &Context,
+    account: &Account,
+    found: &ConsoleResult,
+    servers: &KnownServers,
+) -> Value {
     let mut map = context.placement().founding_map();
     for growth in servers.values().filter_map(|known| known.status()?.growth.as_ref()) {
         map.learn(growth.split.map.cuts());
@@ -356,6 +390,6 @@ pub(super) fn named_account(context: &Context, account: &Account, found: &Found,
         "account": account.as_str(),
         "cluster": account.home_in(&map).map(|shard| format!("C{}", shard.0)),
         "fields": fields,
-        "trouble": found.as_ref().err().map(trouble),
+        "trouble": found.as_ref().err().map(describe_failure),
     })
 }

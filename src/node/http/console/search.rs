@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use super::books::Question;
+use super::books::LedgerLookup;
 use crate::base::types::{AccountId, MAX_KEY_BYTES, TxnId};
 use crate::ledger::{Account, AccountCursor, HoldCursor, Moment, Request, Stamp};
 use crate::net::connections::login::{Denied, Login};
@@ -11,27 +11,27 @@ use crate::two_phase::{Detail, Op};
 
 /// The searches in the query string of a URL.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct Search {
+pub(super) struct ConsoleSearch {
     pub account: Option<AccountId>,
     /// The lookups. Each has a different [field](SearchTarget::field).
-    pub sought: Vec<Sought>,
+    pub targets: Vec<SearchTarget>,
 }
 
 /// Something that the console looks up through a gateway.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Sought {
+pub(super) enum SearchTarget {
     Txn(TxnId),
     Named(Account),
-    Past(Question),
+    Ledger(LedgerLookup),
 }
 
-impl Sought {
+impl SearchTarget {
     /// The field of `/console.json` that holds the answer.
     pub(super) fn field(&self) -> &'static str {
         match self {
-            Sought::Txn(_) => "txn",
-            Sought::Named(_) => "named",
-            Sought::Past(question) => question.field(),
+            SearchTarget::Txn(_) => "txn",
+            SearchTarget::Named(_) => "named",
+            SearchTarget::Ledger(lookup) => lookup.field(),
         }
     }
 }
@@ -64,43 +64,51 @@ pub(super) enum Malformed {
     Parameter,
 }
 
-impl Search {
+impl ConsoleSearch {
     /// Parses a query string. `accounts` is the number of numbered accounts in the bank.
-    pub(super) fn parse(query: &str, accounts: u64) -> Result<Search, Malformed> {
+    pub(super) fn parse(query: &str, accounts: u64) -> Result<ConsoleSearch, Malformed> {
         let parts = query.split('&').filter_map(|part| part.split_once('='));
         let parts: BTreeMap<&str, String> = parts.map(|(name, value)| (name, decode(value))).collect();
         let named = |text: &str| text.parse::<Account>().map_err(|_| Malformed::Name);
-        let mut search = Search::default();
+        let mut search = ConsoleSearch::default();
         for (name, value) in &parts {
-            search.sought.push(match *name {
+            search.targets.push(match *name {
                 "account" => {
                     let account = value.parse().ok().filter(|account| (1..=accounts).contains(account));
                     search.account = Some(AccountId(account.ok_or(Malformed::Account(accounts))?));
                     continue;
                 }
-                "txn" => Sought::Txn(value.parse().map_err(|()| Malformed::Txn)?),
-                "named" => Sought::Named(named(value)?),
+                "txn" => SearchTarget::Txn(value.parse().map_err(|()| Malformed::Txn)?),
+                "named" => SearchTarget::Named(named(value)?),
                 "statement" => {
                     let to = parts.get("to").map_or(Ok(Stamp::MAX), |to| to.parse().map(Moment::end));
-                    Sought::Past(Question::Statement(named(value)?, to.map_err(|_| Malformed::Time)?))
+                    SearchTarget::Ledger(LedgerLookup::Statement(
+                        named(value)?,
+                        to.map_err(|_| Malformed::Time)?,
+                    ))
                 }
-                "curve" => Sought::Past(Question::Curve(named(value)?)),
+                "curve" => SearchTarget::Ledger(LedgerLookup::Curve(named(value)?)),
                 "key" => {
                     let owner = parts.get("owner").filter(|_| (1..=MAX_KEY_BYTES).contains(&value.len()));
-                    Sought::Past(Question::Key(named(owner.ok_or(Malformed::Key)?)?, value.clone()))
+                    SearchTarget::Ledger(LedgerLookup::Key(
+                        named(owner.ok_or(Malformed::Key)?)?,
+                        value.clone(),
+                    ))
                 }
-                "stamp" => Sought::Past(Question::Stamp(value.parse().map_err(|_| Malformed::Stamp)?)),
+                "stamp" => {
+                    SearchTarget::Ledger(LedgerLookup::Stamp(value.parse().map_err(|_| Malformed::Stamp)?))
+                }
                 "ref" if (1..=Request::MAX_REFERENCE_BYTES).contains(&value.len()) => {
-                    Sought::Past(Question::Reference(value.clone()))
+                    SearchTarget::Ledger(LedgerLookup::Reference(value.clone()))
                 }
                 "ref" => return Err(Malformed::Reference),
-                "accounts" => Sought::Past(Question::Accounts {
+                "accounts" => SearchTarget::Ledger(LedgerLookup::Accounts {
                     prefix: parts.get("prefix").cloned().unwrap_or_default(),
                     cursor: cursor::<AccountCursor>(value)?,
                 }),
-                "holds" => Sought::Past(Question::Holds { cursor: cursor::<HoldCursor>(value)? }),
-                "books" => Sought::Past(Question::Books),
-                "latest" => Sought::Past(Question::Latest),
+                "holds" => SearchTarget::Ledger(LedgerLookup::Holds { cursor: cursor::<HoldCursor>(value)? }),
+                "books" => SearchTarget::Ledger(LedgerLookup::Books),
+                "latest" => SearchTarget::Ledger(LedgerLookup::Latest),
                 "to" | "owner" | "prefix" => continue,
                 _ => return Err(Malformed::Parameter),
             });
@@ -111,15 +119,15 @@ impl Search {
     /// Checks the permissions of a visitor. The gateway cannot do that, because the console sends
     /// its lookups as its server, which may read everything, and all visitors share the answers.
     pub(super) fn check(&self, login: &Login) -> Result<(), Denied> {
-        let op = |target: &Sought| match target {
-            Sought::Txn(id) => Op::Lookup(*id),
-            Sought::Named(account) => Op::Account(account.clone()),
-            Sought::Past(question) => question.op(),
+        let op = |target: &SearchTarget| match target {
+            SearchTarget::Txn(id) => Op::Lookup(*id),
+            SearchTarget::Named(account) => Op::Account(account.clone()),
+            SearchTarget::Ledger(lookup) => lookup.op(),
         };
         if let Some(account) = self.account {
             login.check(&Op::Read(account, Detail::Balance))?;
         }
-        for target in &self.sought {
+        for target in &self.targets {
             login.check(&op(target))?;
         }
         Ok(())

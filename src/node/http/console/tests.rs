@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use crossbeam::channel::{Receiver, bounded};
 use serde_json::{Value, json};
 
-use super::ask::Answers;
-use super::gatherer::{Ask, Gatherer, SERVERS};
-use super::time_series::{Change, Course, quantile, steps};
+use super::ask::PollAnswers;
+use super::gatherer::{Gatherer, MAX_SERVERS, PollFn};
+use super::time_series::{CounterChange, TimeSeries, quantile, steps};
 use super::*;
 use crate::base::config::{Timeouts, Topology};
 use crate::base::metrics::Durations;
 use crate::base::types::{AccountId, Reason, Slot, Transfer};
 use crate::net::admin::activity::{Activity, Sample, Tally};
 use crate::net::admin::connection::AskError;
-use crate::net::admin::status::{Role, Status};
+use crate::net::admin::status::{ServerRole, Status};
 use crate::net::security::users::{User, UserRole};
 use crate::two_phase::{Op, Outcome};
 
@@ -35,7 +35,7 @@ fn context(clusters: u16) -> Context {
 fn status(server: NodeId) -> Status {
     let leader = NodeId(server.0 - (server.0 - 1) % 3);
     let mut status = Status::new(server);
-    status.role = if leader == server { Role::Leader } else { Role::Follower };
+    status.role = if leader == server { ServerRole::Leader } else { ServerRole::Follower };
     status.leader = Some(leader);
     status.uptime = Duration::from_secs(100);
     status.led_until = Duration::from_secs(101);
@@ -43,13 +43,13 @@ fn status(server: NodeId) -> Status {
 }
 
 /// The answers of a server that has as many units on each account as its own number says.
-fn answers(server: NodeId, accounts: &[AccountId]) -> Answers {
+fn answers(server: NodeId, accounts: &[AccountId]) -> PollAnswers {
     let balances = accounts.iter().map(|account| (*account, Ok(u64::from(server.0)))).collect();
-    Answers { status: Box::new(status(server)), activity: Activity::default(), balances }
+    PollAnswers { status: Box::new(status(server)), activity: Activity::default(), balances }
 }
 
 /// Visits the console until it shows something.
-fn until<T>(gatherer: &Gatherer, search: &Search, shows: impl Fn(&Value) -> Option<T>) -> T {
+fn until<T>(gatherer: &Gatherer, search: &ConsoleSearch, shows: impl Fn(&Value) -> Option<T>) -> T {
     let begun = Instant::now();
     loop {
         let page: Value = serde_json::from_str(&gatherer.show(search, GROWN, ALL_RIGHTS)).expect("JSON");
@@ -67,7 +67,9 @@ fn verdict(page: &Value) -> Option<String> {
 
 /// Visits the console until its verdict begins like this.
 fn page_with(gatherer: &Gatherer, beginning: &str) -> Value {
-    until(gatherer, &Search::default(), |page| verdict(page)?.starts_with(beginning).then(|| page.clone()))
+    until(gatherer, &ConsoleSearch::default(), |page| {
+        verdict(page)?.starts_with(beginning).then(|| page.clone())
+    })
 }
 
 /// The servers of C2 do not answer until the test ends their silence.
@@ -76,7 +78,7 @@ fn silent_servers_delay_nobody_and_are_named() {
     let (end, silence): (_, Receiver<()>) = bounded(0);
     let asked: Arc<[AtomicUsize; 10]> = Arc::default();
     let counts = asked.clone();
-    let ask: Arc<Ask> = Arc::new(move |_, server, accounts, _| {
+    let ask: Arc<PollFn> = Arc::new(move |_, server, accounts, _| {
         counts[usize::from(server.0)].fetch_add(1, Ordering::Relaxed);
         if (4..=6).contains(&server.0) {
             let _ = silence.recv();
@@ -85,7 +87,7 @@ fn silent_servers_delay_nobody_and_are_named() {
         Ok(answers(server, accounts))
     });
     let gatherer = Gatherer::start(NodeId(1), context(3), ask).expect("a thread");
-    let search = Search { account: Some(AccountId(2500)), ..Search::default() };
+    let search = ConsoleSearch { account: Some(AccountId(2500)), ..ConsoleSearch::default() };
     let is_waiting = |page: &Value| {
         let waits = verdict(page).is_some_and(|line| line == "Waiting for the answer of S4, S5, S6");
         (waits && page["bank"]["clusters"][0]["leader"] == "S1").then_some(())
@@ -109,20 +111,20 @@ fn silent_servers_delay_nobody_and_are_named() {
 
 #[test]
 fn a_refusal_is_not_taken_for_a_failure() {
-    let ask: Arc<Ask> = Arc::new(|_, _, _, _| Err(AskError::Refused("No commands here".into())));
+    let ask: Arc<PollFn> = Arc::new(|_, _, _, _| Err(AskError::Refused("No commands here".into())));
     let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
-    let line = until(&gatherer, &Search::default(), verdict);
+    let line = until(&gatherer, &ConsoleSearch::default(), verdict);
     assert_eq!(line, "The console cannot ask every server. No commands here");
 }
 
 #[test]
 fn a_large_bank_is_shown_in_part() {
-    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| Ok(answers(server, accounts)));
+    let ask: Arc<PollFn> = Arc::new(|_, server, accounts, _| Ok(answers(server, accounts)));
     let gatherer = Gatherer::start(NodeId(300), context(100), ask).expect("a thread");
-    let search = Search { account: Some(AccountId(50_001)), ..Search::default() };
+    let search = ConsoleSearch { account: Some(AccountId(50_001)), ..ConsoleSearch::default() };
     let page = until(&gatherer, &search, |page| (!page["account"].is_null()).then(|| page.clone()));
     let clusters = page["bank"]["clusters"].as_array().expect("clusters");
-    let shown = SERVERS / 3;
+    let shown = MAX_SERVERS / 3;
     assert_eq!((clusters.len(), &page["bank"]["other_clusters"]), (shown, &(100 - shown).into()));
     assert_eq!((&clusters[shown - 2]["name"], &clusters[shown - 1]["name"]), (&"C19".into(), &"C100".into()));
     assert_eq!(page["account"]["cluster"], "C51", "its servers are asked all the same");
@@ -132,14 +134,20 @@ fn a_large_bank_is_shown_in_part() {
 
 #[test]
 fn a_search_names_an_account_or_a_transaction() {
-    let parse = |query| Search::parse(query, 3000).map_err(|refusal| refusal.to_string());
-    assert_eq!(parse(""), Ok(Search::default()));
-    assert_eq!(parse("account=3000"), Ok(Search { account: Some(AccountId(3000)), ..Search::default() }));
-    let txn = Sought::Txn("D1-2:7".parse().expect("an id"));
-    assert_eq!(parse("txn=D1-2%3A7"), Ok(Search { account: None, sought: vec![txn.clone()] }));
-    assert_eq!(parse("account=1&txn=D1-2:7"), Ok(Search { account: Some(AccountId(1)), sought: vec![txn] }));
-    let named = Sought::Named("a b&c/EUR".parse().expect("a name"));
-    assert_eq!(parse("named=a%20b%26c%2FEUR"), Ok(Search { account: None, sought: vec![named] }));
+    let parse = |query| ConsoleSearch::parse(query, 3000).map_err(|refusal| refusal.to_string());
+    assert_eq!(parse(""), Ok(ConsoleSearch::default()));
+    assert_eq!(
+        parse("account=3000"),
+        Ok(ConsoleSearch { account: Some(AccountId(3000)), ..ConsoleSearch::default() })
+    );
+    let txn = SearchTarget::Txn("D1-2:7".parse().expect("an id"));
+    assert_eq!(parse("txn=D1-2%3A7"), Ok(ConsoleSearch { account: None, targets: vec![txn.clone()] }));
+    assert_eq!(
+        parse("account=1&txn=D1-2:7"),
+        Ok(ConsoleSearch { account: Some(AccountId(1)), targets: vec![txn] })
+    );
+    let named = SearchTarget::Named("a b&c/EUR".parse().expect("a name"));
+    assert_eq!(parse("named=a%20b%26c%2FEUR"), Ok(ConsoleSearch { account: None, targets: vec![named] }));
     for (query, part) in [
         ("named=%3Cb%3E/eur", "alice/EUR"),
         ("txn=alice", "alice/EUR"),
@@ -170,7 +178,7 @@ fn visitors_see_only_what_they_may_read() {
     };
     let logins = [login(None, None), login(None, Some("alice/*")), login(Some("1"), None)];
     let check = |query: &str, expected| {
-        let search = Search::parse(query, 3000).expect(query);
+        let search = ConsoleSearch::parse(query, 3000).expect(query);
         assert_eq!(logins.each_ref().map(|login| search.check(login).is_ok()), expected, "{query}");
     };
     for query in ["named=", "statement=", "curve=", "key=k&owner=", "named=alice/USD&statement="] {
@@ -184,11 +192,11 @@ fn visitors_see_only_what_they_may_read() {
         check(query, [true, false, true]);
     }
 
-    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| Ok(answers(server, accounts)));
+    let ask: Arc<PollFn> = Arc::new(|_, server, accounts, _| Ok(answers(server, accounts)));
     let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
     page_with(&gatherer, "The cluster works");
     let console = Console {
-        news: LatestNews::default(),
+        config: SharedConfigState::default(),
         me: NodeId(1),
         context: context(1),
         gatherer: Mutex::new(Some(gatherer)),
@@ -204,7 +212,7 @@ fn visitors_see_only_what_they_may_read() {
 /// S2 is disconnected, S3 has yet to apply a transfer, and C2 has lost its majority.
 #[test]
 fn stale_balances_are_marked() {
-    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| {
+    let ask: Arc<PollFn> = Arc::new(|_, server, accounts, _| {
         let mut answers = answers(server, accounts);
         answers.status.applied = Slot(if server == NodeId(3) { 4 } else { 5 });
         answers.status.failed = matches!(server.0, 2 | 5 | 6);
@@ -212,12 +220,16 @@ fn stale_balances_are_marked() {
     });
     let gatherer = Gatherer::start(NodeId(1), context(3), ask).expect("a thread");
     let marks = |account| {
-        until(&gatherer, &Search { account: Some(AccountId(account)), ..Search::default() }, |page| {
-            let servers = page["account"]["servers"].as_array()?;
-            let stale: Value = servers.iter().map(|server| server["stale"].clone()).collect();
-            let is_whole = servers.iter().all(|server| server["balance"].is_u64());
-            is_whole.then(|| json!([page["account"]["balance"], stale]))
-        })
+        until(
+            &gatherer,
+            &ConsoleSearch { account: Some(AccountId(account)), ..ConsoleSearch::default() },
+            |page| {
+                let servers = page["account"]["servers"].as_array()?;
+                let stale: Value = servers.iter().map(|server| server["stale"].clone()).collect();
+                let is_whole = servers.iter().all(|server| server["balance"].is_u64());
+                is_whole.then(|| json!([page["account"]["balance"], stale]))
+            },
+        )
     };
     assert_eq!(marks(1), json!([1, [null, "disconnected", "behind its leader"]]));
     assert_eq!(marks(1001), json!([null, ["no leader confirms it", "disconnected", "disconnected"]]));
@@ -227,7 +239,7 @@ fn stale_balances_are_marked() {
 /// S2 was disconnected with five transfers in doubt, of which its cluster has decided four.
 #[test]
 fn doubts_of_a_server_that_is_behind_do_not_count() {
-    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| {
+    let ask: Arc<PollFn> = Arc::new(|_, server, accounts, _| {
         let mut answers = answers(server, accounts);
         answers.status.failed = server == NodeId(2);
         answers.status.in_doubt = if answers.status.failed { 5 } else { 1 };
@@ -241,7 +253,7 @@ fn doubts_of_a_server_that_is_behind_do_not_count() {
 /// The followers of C2 have yet to notice that their leader is gone.
 #[test]
 fn an_outage_is_the_first_line_of_the_verdict() {
-    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| match server.0 {
+    let ask: Arc<PollFn> = Arc::new(|_, server, accounts, _| match server.0 {
         2 | 4 => Err(AskError::Unreachable(format!("{server} is gone"))),
         _ => Ok(answers(server, accounts)),
     });
@@ -271,7 +283,7 @@ fn busy(seconds: u64) -> Sample {
 /// S1 and S4 run release 0.2.0, and so does all of C3.
 #[test]
 fn totals_take_commits_from_one_server_of_a_cluster_and_aborts_from_all() {
-    let ask: Arc<Ask> = Arc::new(|_, server, accounts, after| {
+    let ask: Arc<PollFn> = Arc::new(|_, server, accounts, after| {
         let is_old = matches!(server.0, 1 | 4 | 7..);
         let sample = |seconds| Sample { tally: busy(seconds).tally.filter(|_| !is_old), ..busy(seconds) };
         let mut answers = answers(server, accounts);
@@ -290,7 +302,7 @@ fn totals_take_commits_from_one_server_of_a_cluster_and_aborts_from_all() {
 /// S1 has restarted on an empty disk, and applied the whole log a second time.
 #[test]
 fn commits_that_a_server_applies_again_count_once() {
-    let ask: Arc<Ask> = Arc::new(|_, server, accounts, after| {
+    let ask: Arc<PollFn> = Arc::new(|_, server, accounts, after| {
         let mut answers = answers(server, accounts);
         let processes = if server == NodeId(1) { 2 } else { 1 };
         answers.activity.samples = [busy(0), busy(10)].repeat(if after.is_none() { processes } else { 0 });
@@ -303,12 +315,12 @@ fn commits_that_a_server_applies_again_count_once() {
 
 #[test]
 fn rates_follow_from_samples_at_any_time() {
-    let mut course = Course::default();
+    let mut course = TimeSeries::default();
     // The server has been running for 12 s, and the console for 2 s.
     course.add(2.0, &[0, 5, 10, 12].map(busy));
     assert_eq!(course.last_uptime(), Some(Duration::from_secs(12)));
     let committed =
-        |course: &Course, from, to| course.between(from, to).map(|change| change.committed.round());
+        |course: &TimeSeries, from, to| course.between(from, to).map(|change| change.committed.round());
     assert_eq!(committed(&course, -10.0, 0.0), Some(100.0));
     assert_eq!(committed(&course, -7.5, -2.5), Some(50.0));
     assert_eq!(committed(&course, -11.0, 0.0), None, "it did not run yet");
@@ -328,8 +340,8 @@ fn rates_follow_from_samples_at_any_time() {
 #[test]
 fn an_idle_server_has_no_rate_and_keeps_its_last_latency() {
     let syncs = |sample: &Sample| Some(sample.tally?.syncs);
-    let figures = |course: &Course| (course.rate(2.0), course.mean(2.0, syncs).map(f64::round));
-    let mut course = Course::default();
+    let figures = |course: &TimeSeries| (course.rate(2.0), course.mean(2.0, syncs).map(f64::round));
+    let mut course = TimeSeries::default();
     course.add(0.0, &[0, 5, 10].map(busy));
     assert_eq!(figures(&course), (Some(20.0), Some(2.0)));
     course.add(30.0, &[Sample { uptime: Duration::from_secs(40), ..busy(10) }]);
@@ -348,13 +360,18 @@ fn curves_fit_the_time_that_has_passed() {
 
 #[test]
 fn a_single_redis_transfer_does_not_hide_the_latency_of_other_clients() {
-    let mut others = Change::default();
+    let mut others = CounterChange::default();
     others.decisions[3] = 200.0;
     let mut redis = others;
     redis.transfers[3] = 1.0;
     assert!(!overview::is_mostly_redis(&[others, redis, others, others]));
-    assert!(overview::is_mostly_redis(&[Change::default(), redis, Change::default(), Change::default()]));
-    assert!(!overview::is_mostly_redis(&[Change::default()]));
+    assert!(overview::is_mostly_redis(&[
+        CounterChange::default(),
+        redis,
+        CounterChange::default(),
+        CounterChange::default()
+    ]));
+    assert!(!overview::is_mostly_redis(&[CounterChange::default()]));
 }
 
 #[test]
@@ -375,13 +392,14 @@ fn a_quantile_lies_in_its_range() {
 
 #[test]
 fn a_transaction_of_named_accounts_that_stays_in_doubt_is_listed() {
-    let ask: Arc<Ask> = Arc::new(|_, server, accounts, _| {
+    let ask: Arc<PollFn> = Arc::new(|_, server, accounts, _| {
         let mut answers = answers(server, accounts);
         answers.activity.named_in_doubt = vec!["D1-2:7".parse().expect("an id")];
         Ok(answers)
     });
     let gatherer = Gatherer::start(NodeId(1), context(1), ask).expect("a thread");
-    let listed =
-        until(&gatherer, &Search::default(), |page| page["bank"]["in_doubt"]["listed"].get(0).cloned());
+    let listed = until(&gatherer, &ConsoleSearch::default(), |page| {
+        page["bank"]["in_doubt"]["listed"].get(0).cloned()
+    });
     assert_eq!((&listed["id"], &listed["transfer"]), (&json!("D1-2:7"), &Value::Null));
 }

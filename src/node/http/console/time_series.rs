@@ -33,7 +33,7 @@ pub(super) fn steps(first: Seconds, last: Seconds) -> (Seconds, Vec<Seconds>) {
 
 /// The samples of one server, oldest first.
 #[derive(Default)]
-pub(super) struct Course {
+pub(super) struct TimeSeries {
     points: Vec<Point>,
 }
 
@@ -48,7 +48,7 @@ struct Point {
 
 /// The change of the counters in one step.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
-pub(super) struct Change {
+pub(super) struct CounterChange {
     /// This shard's contribution to the number of committed transactions in the whole bank.
     pub committed: f64,
     /// The histogram of the durations of RESP clients' transfers.
@@ -59,7 +59,7 @@ pub(super) struct Change {
 
 /// The transactions that ended between the first and the last sample.
 #[derive(Default, PartialEq, Debug)]
-pub(super) struct Totals {
+pub(super) struct OutcomeTotals {
     /// This shard's contribution to the committed transactions. Over all shards, each transaction
     /// contributes 2.
     pub half_commits: u64,
@@ -68,26 +68,26 @@ pub(super) struct Totals {
 
 /// Returns the totals between two samples, or `None` if the server restarted between them. A server
 /// that runs as a thread keeps the uptime of its process, so only its counters reveal a restart.
-fn growth(earlier: &Sample, later: &Sample) -> Option<Totals> {
+fn totals_between(earlier: &Sample, later: &Sample) -> Option<OutcomeTotals> {
     later.uptime.checked_sub(earlier.uptime)?;
     later.counts.committed.checked_sub(earlier.counts.committed)?;
     let before = earlier.tally.unwrap_or_default();
     let after = later.tally.unwrap_or_default();
     after.syncs.count().checked_sub(before.syncs.count())?;
-    Some(Totals {
+    Some(OutcomeTotals {
         half_commits: later.half_commits().checked_sub(earlier.half_commits())?,
         failures: after.failures.since(&before.failures)?,
     })
 }
 
-impl Course {
+impl TimeSeries {
     /// Adds the samples that arrived at `now`. The last sample is taken to be from that time.
     pub(crate) fn add(&mut self, now: Seconds, samples: &[Sample]) {
         let Some(latest) = samples.last() else { return };
         for sample in samples {
             let at = now - latest.uptime.saturating_sub(sample.uptime).as_secs_f64();
             let (at, process) = self.points.last().map_or((at, 0), |last| {
-                (at.max(last.at), last.process + u32::from(growth(&last.sample, sample).is_none()))
+                (at.max(last.at), last.process + u32::from(totals_between(&last.sample, sample).is_none()))
             });
             self.points.push(Point { at, process, sample: *sample });
         }
@@ -101,7 +101,7 @@ impl Course {
     }
 
     /// The time of the first sample.
-    pub(crate) fn begin(&self) -> Option<Seconds> {
+    pub(crate) fn start_time(&self) -> Option<Seconds> {
         Some(self.points.first()?.at)
     }
 
@@ -124,11 +124,11 @@ impl Course {
 
     /// Returns the change between two times, or `None` if the samples of one process do not cover
     /// that interval.
-    pub(crate) fn between(&self, from: Seconds, to: Seconds) -> Option<Change> {
+    pub(crate) fn between(&self, from: Seconds, to: Seconds) -> Option<CounterChange> {
         let (before, first) = self.at(from)?;
         let (after, last) = self.at(to)?;
         let ranges = |first: [f64; RANGES], last: [f64; RANGES]| std::array::from_fn(|i| last[i] - first[i]);
-        (before == after).then(|| Change {
+        (before == after).then(|| CounterChange {
             committed: last.committed - first.committed,
             transfers: ranges(first.transfers, last.transfers),
             decisions: ranges(first.decisions, last.decisions),
@@ -136,21 +136,21 @@ impl Course {
     }
 
     /// Returns the process that ran at `time`, and its counters interpolated at that time.
-    fn at(&self, time: Seconds) -> Option<(u32, Change)> {
+    fn at(&self, time: Seconds) -> Option<(u32, CounterChange)> {
         let before = self.points[..self.points.partition_point(|point| point.at <= time)].last()?;
         let after = self.points.get(self.points.partition_point(|point| point.at < time))?;
         if before.process != after.process {
             return None;
         }
         let span = after.at - before.at;
-        let share = if span > 0.0 { (time - before.at) / span } else { 0.0 };
-        let mix = |before: u64, after: u64| before as f64 + share * (after as f64 - before as f64);
+        let fraction = if span > 0.0 { (time - before.at) / span } else { 0.0 };
+        let mix = |before: u64, after: u64| before as f64 + fraction * (after as f64 - before as f64);
         let ranges = |before: &Durations, after: &Durations| {
             std::array::from_fn(|i| mix(before.counts()[i], after.counts()[i]))
         };
         let first = &before.sample;
         let last = &after.sample;
-        let change = Change {
+        let change = CounterChange {
             committed: mix(first.half_commits(), last.half_commits()) / 2.0,
             transfers: ranges(&first.transfers, &last.transfers),
             decisions: ranges(&first.decisions, &last.decisions),
@@ -159,10 +159,12 @@ impl Course {
     }
 
     /// Returns the totals over all processes that appear in the samples.
-    pub(crate) fn totals(&self) -> Totals {
-        let mut totals = Totals::default();
-        for run in self.points.chunk_by(|one, next| one.process == next.process) {
-            let grown = growth(&run[0].sample, &run[run.len() - 1].sample).unwrap_or_default();
+    pub(crate) fn totals(&self) -> OutcomeTotals {
+        let mut totals = OutcomeTotals::default();
+        for process_points in self.points.chunk_by(|one, next| one.process == next.process) {
+            let grown =
+                totals_between(&process_points[0].sample, &process_points[process_points.len() - 1].sample)
+                    .unwrap_or_default();
             totals.half_commits += grown.half_commits;
             totals.failures.add(&grown.failures);
         }
@@ -197,8 +199,8 @@ impl Course {
     }
 }
 
-impl Change {
-    pub(crate) fn add(&mut self, other: &Change) {
+impl CounterChange {
+    pub(crate) fn add(&mut self, other: &CounterChange) {
         self.committed += other.committed;
         for (mine, theirs) in self.transfers.iter_mut().zip(other.transfers) {
             *mine += theirs;
@@ -212,12 +214,12 @@ impl Change {
 /// Returns the latency in milliseconds that the given `fraction` of all durations does not exceed,
 /// interpolated within its range. Returns `None` if the counts add up to less than 0.5, which is
 /// only a residue of interpolation.
-pub(super) fn quantile(counts: &[f64; RANGES], share: f64) -> Option<f64> {
+pub(super) fn quantile(counts: &[f64; RANGES], fraction: f64) -> Option<f64> {
     let total: f64 = counts.iter().sum();
     if total < 0.5 {
         return None;
     }
-    let mut left = share * total;
+    let mut left = fraction * total;
     let mut lower = 0.0;
     for (bound, count) in Durations::BOUNDS_US.iter().zip(counts) {
         let upper = *bound as f64 / 1e3;

@@ -2,9 +2,9 @@
 
 use super::growing::{FOUNDED, Growing, accounts, deposit, pay};
 use super::*;
-use crate::bank::CannotBegin;
+use crate::bank::NewBankError;
 
-fn sources(bank: &Growing) -> Sources {
+fn sources(bank: &Growing) -> AuditSources {
     stopped(FOUNDED, &bank.banks, &bank.journals)
 }
 
@@ -14,7 +14,7 @@ fn the_hashes_of_every_step_of_three_splits_stay_valid() {
     let mut proofs = Vec::new();
     let mut audit = |bank: &Growing, hashes: u16| {
         let report = assert_finds(sources(bank), &proofs, &[]);
-        let printed = Proof::find(&report.to_text()).expect("hashes");
+        let printed = AuditProof::find(&report.to_text()).expect("hashes");
         assert_eq!((printed.len(), report.in_doubt), (hashes.into(), 0));
         proofs.extend(printed);
         report
@@ -53,7 +53,7 @@ fn a_key_from_before_the_cut_may_not_come_again_in_the_child() {
 fn forge(mut journal: &mut [u8], old: &[u8], new: &[u8]) {
     let at = journal.windows(old.len()).rposition(|bytes| bytes == old).expect("the bytes");
     journal[at..][..new.len()].copy_from_slice(new);
-    while let Some(length) = Event::length(journal) {
+    while let Some(length) = JournalEvent::length(journal) {
         let event = journal.split_off_mut(..length).expect("an event");
         let (covered, checksum) = event.split_last_chunk_mut().expect("an event");
         *checksum = crc32c::crc32c(covered).to_le_bytes();
@@ -61,12 +61,12 @@ fn forge(mut journal: &mut [u8], old: &[u8], new: &[u8]) {
 }
 
 /// The sources of a bank in which one shard has another journal, with its hash.
-fn with_journal(bank: &Growing, shard: usize, journal: &[u8]) -> Sources {
+fn with_journal(bank: &Growing, shard: usize, journal: &[u8]) -> AuditSources {
     let mut sources = sources(bank);
     let start = Anchor::default();
-    let Source { claim, copy } = &mut sources.shards[shard - 1][0];
+    let AuditSource { claim, copy } = &mut sources.shards[shard - 1][0];
     claim.head = start.follow(journal, u64::MAX);
-    copy.tail = vec![Piece { start, end: claim.head, bytes: Value::from_slice(journal) }];
+    copy.tail = vec![EventChunk { start, end: claim.head, bytes: Value::from_slice(journal) }];
     sources
 }
 
@@ -92,7 +92,7 @@ fn a_cut_on_one_side_is_a_difference_only_if_it_lasts() {
     let mut before = Growing::new();
     let after = Growing::with_two_shards();
     let mut takes = [after.with(&[1], &before), after.clone()].into_iter();
-    let second = Sources::around_cuts(|| Ok(sources(&takes.next().expect("two attempts"))));
+    let second = AuditSources::around_cuts(|| Ok(sources(&takes.next().expect("two attempts"))));
     assert_finds(second.expect("states"), &[], &[]);
     assert_finds(sources(&after.with(&[2], &before)), &[], &["D2: it lacks the split of D1 into D2"]);
     before.wall = after.wall;
@@ -112,7 +112,7 @@ fn a_counted_child_is_needed_with_all_its_sides() {
     assert_finds(sources(&bank.with(&[2], &early)), &[], &["D2 lacks its side"]);
     assert_finds(stopped(FOUNDED, &bank.banks[..1], &bank.journals), &[], &["D2: not audited"]);
     let down = vec![(ShardId(2), "S2".into(), Err(std::io::Error::other("it is down")))];
-    assert!(Sources::counted(FOUNDED, down).differences.is_empty(), "G2: nobody counts it");
+    assert!(AuditSources::of_joined_clusters(FOUNDED, down).differences.is_empty(), "G2: nobody counts it");
 }
 
 #[test]
@@ -123,10 +123,10 @@ fn a_restore_empties_a_child_without_its_cut() {
     bank.follow(1, 2);
     bank.count(2);
     let mut banks = bank.with(&[1], &early).banks[..2].to_vec();
-    let added = begin_anew(&mut banks, 100).expect("numbers are left");
-    let kept = Event::decode(&added[0]).and_then(|restore| restore.details.backup);
+    let added = begin_restored(&mut banks, 100).expect("numbers are left");
+    let kept = JournalEvent::decode(&added[0]).and_then(|restore| restore.details.backup);
     assert_eq!(kept, Some(early.banks[0].ledger().time()), "J5: the empty child has lost nothing");
-    assert!(added[1].is_empty() && banks.iter().all(|bank| bank.ledger().counted_clusters() == 2));
+    assert!(added[1].is_empty() && banks.iter().all(|bank| bank.ledger().joined_clusters() == 2));
     let mut restored = Growing::from_states(banks, vec![[&early.journals[0][..], &added[0]].concat()]);
     restored.split(1, 2);
     assert_eq!(restored.balances(), [100; 4]);
@@ -138,7 +138,7 @@ fn a_restore_needs_both_sides_of_a_cut() {
     let mut bank = Growing::with_two_shards();
     for side in [1, 2] {
         let mut banks = bank.with(&[side], &Growing::new()).banks;
-        assert_eq!(begin_anew(&mut banks, 100), Err(CannotBegin::LacksCut(ShardId(side))));
+        assert_eq!(begin_restored(&mut banks, 100), Err(NewBankError::LacksCut(ShardId(side))));
     }
-    assert_eq!(begin_anew(&mut bank.banks[..1], 100), Err(CannotBegin::Missing(ShardId(2))));
+    assert_eq!(begin_restored(&mut bank.banks[..1], 100), Err(NewBankError::Missing(ShardId(2))));
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::bank::command::{self, Parent, Range, SplitStep};
-use crate::bank::{Bank, BlockResult, Effects, Note, Status};
+use crate::bank::command::{self, Parent, SplitStep, TxnRange};
+use crate::bank::{Bank, BlockResult, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{BucketMap, Locks, Placement, Rules, Topology};
 use crate::base::types::{Session, ShardId, Value};
@@ -35,7 +35,7 @@ pub(crate) fn deposit(key: &str, to: usize, amount: u64) -> Request {
 
 /// A transaction on which all participants have voted.
 pub(crate) struct Voted {
-    range: Range,
+    range: TxnRange,
     shards: Vec<ShardId>,
     pub stamp: Option<Stamp>,
     commits: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Growing {
     pub wall: u64,
     /// Whether each participant gets all transfers, as from level 6 on.
     pub sends_whole_lists: bool,
-    range: Range,
+    range: TxnRange,
 }
 
 impl Growing {
@@ -74,7 +74,7 @@ impl Growing {
     pub(crate) fn from_states(banks: Vec<Bank>, mut journals: Vec<Vec<u8>>) -> Growing {
         journals.resize(4, Vec::new());
         let wall = banks.first().map_or(1_700_000_000_000_000_000, |bank| bank.ledger().time());
-        let range = Range { session: Session::new(ShardId(1), 1), first: 0, count: 1 };
+        let range = TxnRange { session: Session::new(ShardId(1), 1), first: 0, count: 1 };
         let mut bank =
             Growing { banks, journals, logs: vec![Vec::new(); 4], wall, sends_whole_lists: true, range };
         for shard in bank.banks.len() as u16 + 1..=4 {
@@ -91,7 +91,7 @@ impl Growing {
     pub(crate) fn apply(&mut self, shard: u16, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
         let index = ShardId(shard).index();
         let mut bytes = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         put(&mut bytes);
         self.wall += 1000;
         command::set_wall_time(&mut bytes, self.wall);
@@ -131,8 +131,8 @@ impl Growing {
                 command::set_range_code(out, map.range_code(shard));
             }));
         }
-        let stamp = votes.iter().flat_map(BlockResult::notes).flatten().filter_map(Note::stamp).max();
-        Voted { range, shards, stamp, commits: votes.iter().all(|vote| vote.has(Status::Yes)) }
+        let stamp = votes.iter().flat_map(BlockResult::notes).flatten().filter_map(VoteNote::stamp).max();
+        Voted { range, shards, stamp, commits: votes.iter().all(|vote| vote.has(TxnStatus::Yes)) }
     }
 
     /// Delivers the outcome to one participant.
@@ -154,7 +154,7 @@ impl Growing {
     }
 
     pub(crate) fn step(&mut self, shard: u16, step: SplitStep) -> bool {
-        self.apply(shard, |out| command::put_split(out, step)).has(Status::Done)
+        self.apply(shard, |out| command::put_split(out, step)).has(TxnStatus::Done)
     }
 
     /// Lets a child begin its copy, and catch up.
@@ -180,7 +180,7 @@ impl Growing {
         let bytes = self.journals[copy.parent.shard.index()][copy.next as usize..].to_vec();
         assert!(
             bytes.is_empty()
-                || self.apply(child, |out| command::put_copy(out, copy.next, &bytes)).has(Status::Done)
+                || self.apply(child, |out| command::put_copy(out, copy.next, &bytes)).has(TxnStatus::Done)
         );
     }
 

@@ -5,16 +5,16 @@ pub(in crate::operate) mod growing;
 
 use std::time::Duration;
 
-use super::sources::Source;
+use super::sources::AuditSource;
 use super::*;
-use crate::bank::command::{self, Range};
-use crate::bank::named::{Anchor, Event};
-use crate::bank::{Bank, Effects, begin_anew};
+use crate::bank::command::{self, TxnRange};
+use crate::bank::named::{Anchor, JournalEvent};
+use crate::bank::{Bank, SlotEffects, begin_restored};
 use crate::base::config::{Locks, Rules, Topology};
 use crate::base::types::{Session, ShardId, Value};
-use crate::journal::{Disclosure, Files};
+use crate::journal::{AuditedState, Files};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
-use crate::shard::Piece;
+use crate::shard::EventChunk;
 use crate::wal::{Disk, MemDisk};
 
 const TOPOLOGY: Topology =
@@ -78,7 +78,7 @@ impl Story {
 
     fn apply(&mut self, shard: u16, put: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         let index = ShardId(shard).index();
         put(&mut bytes);
         let bank = &mut self.banks[index];
@@ -94,7 +94,7 @@ impl Story {
     /// outcome.
     fn commit_in(&mut self, told: &[u16], shards: &[u16], request: &Request) {
         self.seq += 1;
-        let range = Range { session: Session::new(ShardId(1), 1), first: self.seq, count: 1 };
+        let range = TxnRange { session: Session::new(ShardId(1), 1), first: self.seq, count: 1 };
         let participants: Vec<_> = shards.iter().copied().map(ShardId).collect();
         let wall = self.seq * 1_000_000_000;
         for shard in &participants {
@@ -116,10 +116,10 @@ impl Story {
         }
     }
 
-    fn piece(&self, shard: u16) -> Piece {
+    fn piece(&self, shard: u16) -> EventChunk {
         let start = Anchor::default();
         let bytes = self.events[ShardId(shard).index()].concat();
-        Piece { start, end: start.follow(&bytes, u64::MAX), bytes: Value::from_slice(&bytes) }
+        EventChunk { start, end: start.follow(&bytes, u64::MAX), bytes: Value::from_slice(&bytes) }
     }
 
     fn disk(&self, shard: u16) -> MemDisk {
@@ -131,23 +131,23 @@ impl Story {
     }
 
     /// A server whose state has the hash of the story's events, even if they are forged.
-    fn source(&self, name: &str, shard: u16, disk: MemDisk) -> Source {
-        let state = Disclosure::of_bank(&self.banks[ShardId(shard).index()]);
-        let mut source = Source::on_disk(name.into(), state, disk).expect("a disk");
+    fn source(&self, name: &str, shard: u16, disk: MemDisk) -> AuditSource {
+        let state = AuditedState::of_bank(&self.banks[ShardId(shard).index()]);
+        let mut source = AuditSource::on_disk(name.into(), state, disk).expect("a disk");
         source.claim.head = self.piece(shard).end;
         source
     }
 
     /// One server for each shard.
-    fn sources(&self) -> Sources {
+    fn sources(&self) -> AuditSources {
         let source = |shard| vec![self.source(&format!("S{}", 3 * shard - 2), shard, self.disk(shard))];
-        Sources { shards: (1..=3).map(source).collect(), ..Sources::new(TOPOLOGY) }
+        AuditSources { shards: (1..=3).map(source).collect(), ..AuditSources::new(TOPOLOGY) }
     }
 
     /// The number of the event with this key in a shard.
     fn find(&self, shard: u16, key: &str) -> usize {
         let has_key = |bytes: &Vec<u8>| {
-            Event::decode(bytes)
+            JournalEvent::decode(bytes)
                 .and_then(|event| event.entry)
                 .is_some_and(|entry| entry.key == key.as_bytes())
         };
@@ -174,27 +174,27 @@ impl Story {
     fn place_of_deposit(&self, server: &str) -> String {
         let (before, rest) = self.events[0].split_at(self.find(1, "in"));
         let offset = HEADER_BYTES + before.concat().len();
-        let stamp = Event::decode(&rest[0]).expect("an event").stamp;
+        let stamp = JournalEvent::decode(&rest[0]).expect("an event").stamp;
         format!("D1, {server}/{FIRST_FILE} at offset {offset}, stamp {stamp}: ")
     }
 }
 
 /// One stopped server for each of these states, with its complete journal.
-pub(super) fn stopped(topology: Topology, banks: &[Bank], journals: &[Vec<u8>]) -> Sources {
+pub(super) fn stopped(topology: Topology, banks: &[Bank], journals: &[Vec<u8>]) -> AuditSources {
     let found = (1..).zip(banks).zip(journals).map(|((shard, bank), journal)| {
         let mut source =
-            Source::on_disk("S".into(), Disclosure::of_bank(bank), MemDisk::new()).expect("a disk");
+            AuditSource::on_disk("S".into(), AuditedState::of_bank(bank), MemDisk::new()).expect("a disk");
         let end = bank.ledger().head();
         let bytes = Value::from_slice(journal);
-        source.copy.tail.push(Piece { start: Anchor::default(), end, bytes });
+        source.copy.tail.push(EventChunk { start: Anchor::default(), end, bytes });
         (ShardId(shard), "S".into(), Ok(source))
     });
-    Sources::counted(topology, found.collect())
+    AuditSources::of_joined_clusters(topology, found.collect())
 }
 
 /// Checks that the audit finds one difference for each of these texts, and no other.
 #[track_caller]
-fn assert_finds(sources: Sources, proofs: &[Proof], expected: &[&str]) -> Report {
+fn assert_finds(sources: AuditSources, proofs: &[AuditProof], expected: &[&str]) -> AuditReport {
     let report = examine(sources, proofs);
     let found: Vec<String> = report.differences.listed().iter().map(ToString::to_string).collect();
     let fits =
@@ -213,7 +213,7 @@ fn honest_books_pass_also_after_a_restore() {
         [(10, 2), (4, 1), (4, 2)]
     );
     story.commit_in(&[2], &[1, 2], &Request::transfer("late", &account(1, 0), &account(2, 0), Amount(1)));
-    let added = begin_anew(&mut story.banks, 100).expect("numbers are left");
+    let added = begin_restored(&mut story.banks, 100).expect("numbers are left");
     for (events, added) in story.events.iter_mut().zip(added) {
         events.push(added);
     }
@@ -306,12 +306,13 @@ fn an_amount_that_is_changed_in_every_copy_is_named() {
 fn a_journal_that_is_rewritten_with_all_its_hashes_differs_from_the_earlier_audit() {
     let mut story = Story::new();
     let report = assert_finds(story.sources(), &[], &[]);
-    let proofs = Proof::find(&report.to_text()).expect("three hashes");
-    assert_eq!(Proof::find(&report.to_json().to_string()).as_ref(), Ok(&proofs));
+    let proofs = AuditProof::find(&report.to_text()).expect("three hashes");
+    assert_eq!(AuditProof::find(&report.to_json().to_string()).as_ref(), Ok(&proofs));
     let shortened = story.clone();
     let mut rewritten = story.clone();
     story.execute(&[1], &Request::deposit("more", &account(1, 0), Amount(1)));
-    let later = Proof::find(&assert_finds(story.sources(), &proofs, &[]).to_text()).expect("three hashes");
+    let later =
+        AuditProof::find(&assert_finds(story.sources(), &proofs, &[]).to_text()).expect("three hashes");
     assert_finds(shortened.sources(), &later, &["D1: the journal has "]);
 
     // Nothing else depends on this time.
@@ -320,7 +321,7 @@ fn a_journal_that_is_rewritten_with_all_its_hashes_differs_from_the_earlier_audi
     assert_finds(rewritten.sources(), &[], &[]);
     assert_finds(rewritten.sources(), &proofs, &["have another hash than at the earlier audit"]);
     for mutilated in [&report.to_text()[..report.to_text().len() - 1], "D1:5", "nothing"] {
-        assert_eq!(Proof::find(mutilated).map_err(|e| e.exit), Err(Exit::Usage), "{mutilated}");
+        assert_eq!(AuditProof::find(mutilated).map_err(|e| e.exit), Err(Exit::Usage), "{mutilated}");
     }
 }
 
@@ -374,9 +375,9 @@ fn too_many_keys_are_sampled() {
     for n in 0..200 {
         story.execute(&[1], &Request::cancel(&format!("key {n}"), &account(1, 0)));
     }
-    let mut keys = Keys::with_capacity(64);
+    let mut keys = KeyChecker::with_capacity(64);
     let journal = story.events[0].concat();
-    let mut repeated = || Event::all(&journal).filter_map(|event| keys.check(&event)).count();
+    let mut repeated = || JournalEvent::all(&journal).filter_map(|event| keys.check(&event)).count();
     assert_eq!(repeated(), 0);
     assert!((1..=64).contains(&repeated()) && keys.sample() > 1);
 }
@@ -402,15 +403,16 @@ fn a_side_without_a_lock_is_lost() {
 
 /// Changes the stamp of the event with this key to one of another shard.
 fn forge_issuer(story: &mut Story, shard: u16, key: &str, issuer: u8) {
-    let stamp =
-        Event::decode(&story.events[ShardId(shard).index()][story.find(shard, key)]).expect("an event").stamp;
+    let stamp = JournalEvent::decode(&story.events[ShardId(shard).index()][story.find(shard, key)])
+        .expect("an event")
+        .stamp;
     let [old, new] =
         [stamp.shard().0 as u8, issuer].map(|shard| [&stamp.nanos().to_le_bytes()[..], &[shard]].concat());
     story.forge(shard, key, &old, &new);
 }
 
 #[track_caller]
-fn assert_names(sources: Sources, problem: &str) {
+fn assert_names(sources: AuditSources, problem: &str) {
     let text = examine(sources, &[]).to_text();
     assert!(text.contains(problem) && text.contains("the audit fails"), "{problem}: {text}");
 }
@@ -432,7 +434,7 @@ fn every_fault_in_a_journal_is_found() {
     planted("does not give the hash under which it is found", |story| {
         story.forge(1, "brief", b"brief", b"grief")
     });
-    planted("the stamp is one of another shard", |story| forge_issuer(story, 1, "brief", 3));
+    planted("the stamp was issued by another shard", |story| forge_issuer(story, 1, "brief", 3));
     planted("D3, which takes no part", |story| forge_issuer(story, 1, "in", 3));
     planted("an earlier event has the same stamp", |story| {
         story.commit_in(&[], &[1, 2], &Request::transfer("open", &account(1, 0), &account(2, 0), Amount(1)));
@@ -444,7 +446,7 @@ fn every_fault_in_a_journal_is_found() {
 #[test]
 fn every_fault_in_a_state_or_a_file_is_found() {
     let story = Story::new();
-    let planted = |problem, plant: &dyn Fn(&mut Vec<Source>)| {
+    let planted = |problem, plant: &dyn Fn(&mut Vec<AuditSource>)| {
         let mut sources = story.sources();
         plant(&mut sources.shards[0]);
         assert_names(sources, problem);

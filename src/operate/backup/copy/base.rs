@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::bank::named::Anchor;
-use crate::bank::{Bank, Incoming, Sessions};
+use crate::bank::{Bank, IncomingImage, ShardSessions};
 use crate::base::config::{Topology, limits};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
@@ -15,18 +15,18 @@ use crate::operate::backup::spool::{Spool, Spooled};
 /// Identifies the snapshot and the log values from which a state was built. Any disk with the same
 /// snapshot and values leads to the same state (J6).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Lineage {
+pub(crate) struct StateLineage {
     pub snapshot: Slot,
     /// The hash of the snapshot's digest and of all later values.
     pub hash: LogHash,
 }
 
-impl Lineage {
+impl StateLineage {
     /// Returns the lineage of a snapshot without later values. For a log without a snapshot,
     /// `snapshot` is slot 0.
-    pub(super) fn of(snapshot: Slot, digest: u64) -> Lineage {
+    pub(super) fn of(snapshot: Slot, digest: u64) -> StateLineage {
         let digest = if snapshot == Slot::ZERO { 0 } else { digest };
-        Lineage { snapshot, hash: LogHash::default().after(&Value::from_slice(&digest.to_le_bytes())) }
+        StateLineage { snapshot, hash: LogHash::default().after(&Value::from_slice(&digest.to_le_bytes())) }
     }
 }
 
@@ -35,19 +35,19 @@ impl Lineage {
 #[derive(Debug)]
 pub(crate) struct Base {
     applied: Slot,
-    sessions: Sessions,
+    sessions: ShardSessions,
     pub(super) digest: u64,
     pub(super) members: BTreeMap<NodeId, Rejoined>,
     pub(super) counted_clusters: u16,
     pub(super) founders: u16,
-    pub lineage: Lineage,
+    pub lineage: StateLineage,
     /// The state's last slot that is known to be decided, and the end of the journal at that slot.
     pub decided: (Slot, Anchor),
-    content: Content,
+    content: BaseContent,
 }
 
 #[derive(Debug)]
-enum Content {
+enum BaseContent {
     Loaded(Box<Bank>),
     Image { info: SnapshotInfo, topology: Topology, shard: ShardId, pieces: Vec<Spooled<Value>> },
 }
@@ -59,11 +59,11 @@ impl Base {
             sessions: bank.sessions().clone(),
             digest: bank.digest(),
             members: bank.members().clone(),
-            counted_clusters: bank.ledger().counted_clusters(),
+            counted_clusters: bank.ledger().joined_clusters(),
             founders: bank.ledger().map().founders(),
-            lineage: Lineage::of(bank.applied(), bank.digest()),
+            lineage: StateLineage::of(bank.applied(), bank.digest()),
             decided: (bank.applied(), bank.ledger().head()),
-            content: Content::Loaded(bank.into()),
+            content: BaseContent::Loaded(bank.into()),
         }
     }
 
@@ -74,28 +74,28 @@ impl Base {
         shard: ShardId,
         dir: Option<&Path>,
     ) -> Result<Base, CommandError> {
-        let (Content::Loaded(bank), Some(_)) = (&self.content, dir) else { return Ok(self) };
+        let (BaseContent::Loaded(bank), Some(_)) = (&self.content, dir) else { return Ok(self) };
         let mut spool = Spool::new(dir);
         let mut image = bank.image(limits::PIECE_BYTES);
         let info = image.info();
         let pieces = (0..info.pieces()).map(|_| spool.put(Value(image.next_piece().into())));
         let pieces = pieces.collect::<Result<_, _>>()?;
-        Ok(Base { content: Content::Image { info, topology, shard, pieces }, ..self })
+        Ok(Base { content: BaseContent::Image { info, topology, shard, pieces }, ..self })
     }
 
     pub(super) fn applied(&self) -> Slot {
         self.applied
     }
 
-    pub(super) fn sessions(&self) -> &Sessions {
+    pub(super) fn sessions(&self) -> &ShardSessions {
         &self.sessions
     }
 
     pub(super) fn load(&self) -> Result<Bank, CommandError> {
         match &self.content {
-            Content::Loaded(bank) => Ok(Bank::clone(bank)),
-            Content::Image { info, topology, shard, pieces } => {
-                let mut incoming = Incoming::new(*info, topology, *shard).or_failure(shard)?;
+            BaseContent::Loaded(bank) => Ok(Bank::clone(bank)),
+            BaseContent::Image { info, topology, shard, pieces } => {
+                let mut incoming = IncomingImage::new(*info, topology, *shard).or_failure(shard)?;
                 for piece in pieces {
                     incoming.push(&piece.read()?.0);
                 }

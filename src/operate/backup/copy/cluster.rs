@@ -14,11 +14,11 @@ use std::fmt::Display;
 use std::rc::Rc;
 
 use super::base::Base;
-use super::server_log::ServerLog;
-use super::values::{DecidedValues, Run};
-use super::{Options, ShardLog, Source};
+use super::server_log::OpenedServerLog;
+use super::values::{DecidedValues, ValueChunk};
+use super::{AssembledLog, DiskSource, ReadOptions};
 use crate::bank::named::Anchor;
-use crate::bank::{Bank, Effects, command};
+use crate::bank::{Bank, SlotEffects, command};
 use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Rejoined, ShardId, Slot, SnapshotInfo, Value};
@@ -28,31 +28,31 @@ use crate::paxos::choose;
 use crate::paxos::message::Promise;
 use crate::shard::drive;
 use crate::shard::witness::Memory;
-use crate::wal::{Disk, Identity, StorageError};
+use crate::wal::{DirectoryIdentity, Disk, StorageError};
 
 /// The maximum number of ranges of lost slots that a message lists.
-const NAMED_RUNS: usize = 10;
+const MAX_LISTED_RANGES: usize = 10;
 
 /// The data directory of a server, with the identity that is stored in it.
-pub(super) type Directory<'a, F> = (Identity, &'a Source<F>);
+pub(super) type IdentifiedDisk<'a, F> = (DirectoryIdentity, &'a DiskSource<F>);
 
 /// The opened disks of one cluster.
-pub(super) struct Cluster<'a, D: Disk> {
+pub(super) struct ClusterDisks<'a, D: Disk> {
     topology: Topology,
     shard: ShardId,
-    disks: Vec<ServerLog<'a, D>>,
+    disks: Vec<OpenedServerLog<'a, D>>,
     /// Whether any single disk is accepted as a quorum, even one that may not vote. Decided slots
     /// may then be missing.
     pub trusts_any: bool,
     /// The faults of individual disks, including disks that cannot be opened.
     pub faults: Vec<String>,
-    pub fetched: Fetched,
+    pub fetched: FetchedLog,
 }
 
 /// The snapshots and decided values that have been read. They never change, so the next pass over
 /// the cluster only compares them.
 #[derive(Default)]
-pub(super) struct Fetched {
+pub(super) struct FetchedLog {
     spool: Spool,
     snapshots: BTreeMap<NodeId, (Option<SnapshotInfo>, Rc<Base>)>,
     values: DecidedValues,
@@ -64,7 +64,7 @@ pub(super) struct Decided {
     base: Rc<Base>,
     /// The last states of the disks whose logs do not reach `base`. Only the journal of `base` can
     /// show whether they belong to the same history.
-    pub behind: Vec<JournalEnd>,
+    pub lagging: Vec<JournalEnd>,
 }
 
 /// The end of the journal in one state of a disk or backup.
@@ -75,14 +75,18 @@ pub(super) struct JournalEnd {
     pub decided: Option<Slot>,
 }
 
-impl<'a, D: Disk> Cluster<'a, D> {
-    pub(crate) fn open<F: Fn() -> D>(topology: Topology, shard: ShardId, dirs: &[Directory<'a, F>]) -> Self {
-        Cluster::on_disks(
+impl<'a, D: Disk> ClusterDisks<'a, D> {
+    pub(crate) fn open<F: Fn() -> D>(
+        topology: Topology,
+        shard: ShardId,
+        dirs: &[IdentifiedDisk<'a, F>],
+    ) -> Self {
+        ClusterDisks::on_disks(
             topology,
             shard,
             dirs,
             dirs.iter().map(|(_, source)| (source.open)()).collect(),
-            &Options::default(),
+            &ReadOptions::default(),
         )
     }
 
@@ -91,44 +95,45 @@ impl<'a, D: Disk> Cluster<'a, D> {
     pub(super) fn on_disks<F>(
         topology: Topology,
         shard: ShardId,
-        dirs: &[Directory<'a, F>],
+        dirs: &[IdentifiedDisk<'a, F>],
         opened: Vec<D>,
-        options: &Options,
+        options: &ReadOptions,
     ) -> Self {
         let mut disks = Vec::new();
         let mut faults = Vec::new();
         for ((identity, source), disk) in dirs.iter().zip(opened) {
-            let named = |what: String| format!("{}/{what}", source.name);
-            match ServerLog::open(&source.name, *identity, disk, options.servers.get(&identity.server)) {
+            let with_source = |what: String| format!("{}/{what}", source.name);
+            match OpenedServerLog::open(&source.name, *identity, disk, options.servers.get(&identity.server))
+            {
                 Ok((disk, damaged)) => {
                     disks.push(disk);
-                    faults.extend(damaged.into_iter().map(named));
+                    faults.extend(damaged.into_iter().map(with_source));
                 }
-                Err(e) => faults.push(named(e.to_string())),
+                Err(e) => faults.push(with_source(e.to_string())),
             }
         }
-        let fetched = Fetched { spool: Spool::new(options.scratch.as_deref()), ..Fetched::default() };
-        Cluster { topology, shard, disks, trusts_any: false, faults, fetched }
+        let fetched = FetchedLog { spool: Spool::new(options.scratch.as_deref()), ..FetchedLog::default() };
+        ClusterDisks { topology, shard, disks, trusts_any: false, faults, fetched }
     }
 
     /// Skips the slots that the state of the previous backup covers, if every disk either leads to
     /// that state or has a newer snapshot (J6). Returns `false` if no disk does either.
     pub(super) fn continue_from(&mut self, previous: &Rc<Base>) -> bool {
-        let has_newer = |disk: &ServerLog<'_, D>| disk.snapshot_slot() > previous.lineage.snapshot;
-        let mut leading = Vec::new();
+        let has_newer = |disk: &OpenedServerLog<'_, D>| disk.snapshot_slot() > previous.lineage.snapshot;
+        let mut matching = Vec::new();
         let mut others = Vec::new();
         for disk in &mut self.disks {
-            if disk.leads_to(previous) { leading.push(disk) } else { others.push(&*disk) }
+            if disk.leads_to(previous) { matching.push(disk) } else { others.push(&*disk) }
         }
-        let has_decided = |disk: &ServerLog<'_, D>| disk.promise.known() >= previous.applied();
+        let has_decided = |disk: &OpenedServerLog<'_, D>| disk.promise.known() >= previous.applied();
         // The state may end with votes, which a disk with a newer snapshot may have overruled.
-        let is_chosen = others.is_empty() || leading.iter().any(|disk| has_decided(disk));
+        let is_chosen = others.is_empty() || matching.iter().any(|disk| has_decided(disk));
         if is_chosen && others.iter().all(|disk| has_newer(disk) && has_decided(disk)) {
-            for disk in &mut leading {
+            for disk in &mut matching {
                 disk.previous = Some(previous.clone());
             }
         }
-        !leading.is_empty() || others.into_iter().any(has_newer)
+        !matching.is_empty() || others.into_iter().any(has_newer)
     }
 
     /// Reads the log, starting from a snapshot at or before the slot `newest`.
@@ -136,7 +141,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// # Errors
     ///
     /// The disks contradict each other, or the voting disks are not a majority.
-    pub(crate) fn read(&mut self, newest: Slot) -> Result<ShardLog, CommandError> {
+    pub(crate) fn read(&mut self, newest: Slot) -> Result<AssembledLog, CommandError> {
         self.check_majority(self.disks.len())?;
         let decided = self.compare(newest)?;
         self.follow(decided.base, newest)
@@ -144,9 +149,9 @@ impl<'a, D: Disk> Cluster<'a, D> {
 
     /// Returns a log that starts from `base`, a state from elsewhere, and continues with the later
     /// slots that any disk has.
-    pub(super) fn read_behind(&mut self, base: Bank) -> Result<ShardLog, CommandError> {
+    pub(super) fn read_after(&mut self, base: Bank) -> Result<AssembledLog, CommandError> {
         if self.disks.is_empty() {
-            return Ok(ShardLog::of(self.shard, base, Slot::ZERO));
+            return Ok(AssembledLog::of(self.shard, base, Slot::ZERO));
         }
         self.trusts_any = true;
         self.fetch_values()?;
@@ -154,23 +159,23 @@ impl<'a, D: Disk> Cluster<'a, D> {
     }
 
     /// Builds the log after `base` from decided values and votes, up to the first gap.
-    fn follow(&self, base: Rc<Base>, newest: Slot) -> Result<ShardLog, CommandError> {
+    fn follow(&self, base: Rc<Base>, newest: Slot) -> Result<AssembledLog, CommandError> {
         let decided = &self.fetched.values;
         let mut members = base.members.clone();
         let known = self.known();
-        let mut log = ShardLog::new(self.shard, base, known);
+        let mut log = AssembledLog::new(self.shard, base, known);
         loop {
             let next = log.last().next();
-            let found = match decided.run_from(next) {
-                Some((_, run)) => run,
+            let found = match decided.chunk_from(next) {
+                Some((_, chunk)) => chunk,
                 None => {
-                    let promises = self.counted_promises(&members, log.last());
+                    let promises = self.voting_promises(&members, log.last());
                     if next > known {
                         self.check_majority(promises.len())?;
                     }
                     let (votes, doubtful) = choose(&promises, log.last(), self.quorum());
                     let vouched = (next.0..doubtful.map_or(u64::MAX, |slot| slot.0)).map(Slot);
-                    let open = vouched.take_while(|slot| decided.run_from(*slot).is_none());
+                    let open = vouched.take_while(|slot| decided.chunk_from(*slot).is_none());
                     let chosen: Vec<Value> =
                         open.map_while(|slot| Some(votes.get(&slot)?.1.clone())).collect();
                     if chosen.is_empty() {
@@ -180,7 +185,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
                         };
                         return Ok(log);
                     }
-                    Run::from(chosen)
+                    ValueChunk::from(chosen)
                 }
             };
             members.extend(found.read()?.iter().flat_map(command::rejoined));
@@ -189,7 +194,11 @@ impl<'a, D: Disk> Cluster<'a, D> {
     }
 
     fn check_majority(&self, found: usize) -> Result<(), CommandError> {
-        if found >= self.quorum() { Ok(()) } else { enough(&self.topology, self.shard, found, &self.faults) }
+        if found >= self.quorum() {
+            Ok(())
+        } else {
+            require_majority(&self.topology, self.shard, found, &self.faults)
+        }
     }
 
     fn quorum(&self) -> usize {
@@ -209,12 +218,12 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// Returns the promises of the disks that may vote on the slots after `decided`. A disk is
     /// excluded if a vote shows that it was replaced, even if no disk knows that slot to be decided
     /// (W3).
-    fn counted_promises(
+    fn voting_promises(
         &self,
         members: &BTreeMap<NodeId, Rejoined>,
         decided: Slot,
     ) -> BTreeMap<NodeId, Promise> {
-        let voters = self.disks.iter().filter(|disk| self.trusts_any || disk.votes(members));
+        let voters = self.disks.iter().filter(|disk| self.trusts_any || disk.may_vote(members));
         let mut promises: BTreeMap<_, _> = voters.map(|disk| (disk.server, disk.promise.clone())).collect();
         let (votes, _) = choose(&promises, decided, self.topology.roster().majority());
         for (server, known) in votes.values().flat_map(|(_, value)| command::rejoined(value)) {
@@ -237,21 +246,21 @@ impl<'a, D: Disk> Cluster<'a, D> {
                 "{shard}: it takes snapshots faster than it can be read; try again when it is less busy"
             )));
         }
-        let mut runs = Vec::new();
+        let mut ranges = Vec::new();
         let mut from = first;
-        let later = self.fetched.values.later_runs(first).take_while(|present| present.start <= known);
+        let later = self.fetched.values.later_chunks(first).take_while(|present| present.start <= known);
         for present in later.chain(std::iter::once(known.next()..known.next())) {
             if from < present.start {
-                runs.push(super::slots(from, Slot(present.start.0 - 1)));
+                ranges.push(super::slots(from, Slot(present.start.0 - 1)));
             }
             from = present.end;
         }
-        let more = if runs.len() > NAMED_RUNS { " and more" } else { "" };
-        runs.truncate(NAMED_RUNS);
+        let more = if ranges.len() > MAX_LISTED_RANGES { " and more" } else { "" };
+        ranges.truncate(MAX_LISTED_RANGES);
         Ok(format!(
             "{shard}: a copy lacks {}, because no disk has the decided value of {}{more} intact",
             super::slots(first, known),
-            runs.join(", ")
+            ranges.join(", ")
         ))
     }
 
@@ -278,7 +287,7 @@ impl<'a, D: Disk> Cluster<'a, D> {
         let mut lagging = Vec::new();
         for index in 0..self.disks.len() {
             let disk = &self.disks[index];
-            let ServerLog { name, snapshot, .. } = *disk;
+            let OpenedServerLog { name, snapshot, .. } = *disk;
             // A disk that is waiting for its first snapshot, or has lost it, holds no state.
             let is_blank = disk.start() == Slot::ZERO && disk.promise.decided == Slot::ZERO;
             if disk.snapshot_slot() > newest || is_blank || compared.contains(&snapshot) {
@@ -303,13 +312,13 @@ impl<'a, D: Disk> Cluster<'a, D> {
             }
         }
         let blank = || Base::new(Bank::new(self.topology, self.shard)).into();
-        Ok(Decided { base: base.map_or_else(blank, |(_, base)| base), behind: lagging })
+        Ok(Decided { base: base.map_or_else(blank, |(_, base)| base), lagging: lagging })
     }
 
     /// Returns the state from which the log of the disk at `index` continues, or `None` if it is
     /// damaged.
     fn fetch_base(&mut self, index: usize) -> Result<Option<Rc<Base>>, CommandError> {
-        let Cluster { topology, shard, .. } = *self;
+        let ClusterDisks { topology, shard, .. } = *self;
         let disk = &mut self.disks[index];
         let fetched = self.fetched.snapshots.get(&disk.server).filter(|(info, _)| *info == disk.snapshot);
         if let Some(base) = disk.previous.as_ref().or(fetched.map(|(_, base)| base)) {
@@ -347,18 +356,21 @@ impl<'a, D: Disk> Cluster<'a, D> {
     /// Fetches each decided value from the first disk that has it intact, including values after a
     /// damaged slot. The other disks send their values only if their hash differs.
     fn fetch_values(&mut self) -> Result<(), CommandError> {
-        let Fetched { spool, values, .. } = &mut self.fetched;
+        let FetchedLog { spool, values, .. } = &mut self.fetched;
         for disk in &mut self.disks {
             let mut next = disk.start().next();
             let known = disk.promise.known();
             while next <= known {
-                let (name, mut earlier) = match values.run_from(next) {
-                    Some((name, run)) => (name, run.read()?),
+                let (name, mut earlier) = match values.chunk_from(next) {
+                    Some((name, chunk)) => (name, chunk.read()?),
                     None => ("", Vec::new()),
                 };
                 earlier.truncate((known.next().0 - next.0) as usize);
                 let last = match earlier.len() as u64 {
-                    0 => values.later_runs(next).next().map_or(known, |run| known.min(Slot(run.start.0 - 1))),
+                    0 => values
+                        .later_chunks(next)
+                        .next()
+                        .map_or(known, |chunk| known.min(Slot(chunk.start.0 - 1))),
                     count => Slot(next.0 + count - 1),
                 };
                 let expected = earlier.iter().fold(LogHash::default(), LogHash::after);
@@ -366,8 +378,8 @@ impl<'a, D: Disk> Cluster<'a, D> {
                     next = last.next();
                     continue;
                 }
-                let own = match disk.values(next, last) {
-                    Ok(Ok(own)) => own,
+                let on_disk = match disk.values(next, last) {
+                    Ok(Ok(on_disk)) => on_disk,
                     Ok(Err(e)) => {
                         self.faults.push(format!("{}/{e}", disk.name));
                         Vec::new()
@@ -377,15 +389,19 @@ impl<'a, D: Disk> Cluster<'a, D> {
                         break;
                     }
                 };
-                if let Some(index) = earlier.iter().zip(&own).position(|(first, value)| first != value) {
+                if let Some(index) = earlier.iter().zip(&on_disk).position(|(first, value)| first != value) {
                     let what =
                         format!("they have different decided values for slot {}", next.0 + index as u64);
                     return Err(contradict(self.shard, name, disk.name, what));
                 }
                 let first = next;
-                next = if own.is_empty() { disk.behind_gap(first) } else { Slot(first.0 + own.len() as u64) };
+                next = if on_disk.is_empty() {
+                    disk.after_gap(first)
+                } else {
+                    Slot(first.0 + on_disk.len() as u64)
+                };
                 if earlier.is_empty() {
-                    values.insert(first, disk.name, own, spool)?;
+                    values.insert(first, disk.name, on_disk, spool)?;
                 }
             }
         }
@@ -405,10 +421,10 @@ fn difference(
     if bank.sessions().floor(shard) != later.sessions().floor(shard) {
         return Ok(Some("they do not stem from the same `bank restore`".into()));
     }
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     while bank.applied() < later.applied() {
-        let Some((_, run)) = values.run_from(bank.applied().next()) else { return Ok(None) };
-        for (slot, value) in (bank.applied().next().0..=later.applied().0).map(Slot).zip(run.read()?) {
+        let Some((_, chunk)) = values.chunk_from(bank.applied().next()) else { return Ok(None) };
+        for (slot, value) in (bank.applied().next().0..=later.applied().0).map(Slot).zip(chunk.read()?) {
             bank.apply(slot, &value, &mut effects);
             if let Some(newer_rules) = &effects.newer_rules {
                 return Err(CommandError::failure(newer_rules).about(shard));
@@ -420,14 +436,14 @@ fn difference(
 
 fn contradict(shard: ShardId, one: &str, other: &str, what: impl Display) -> CommandError {
     CommandError::failure(format!(
-        "{shard}: {one} and {other} contradict each other: {what}; one of them was restored or came back from \
+        "{shard}: {one} and {other} contradict each other: {what}; one of them was restored from a backup or from \
          an older copy, so use only the directories with which the bank last ran"
     ))
 }
 
 /// Checks that `found` disks are a majority of the cluster. `faults` go into the error, to explain
 /// why there are not more.
-pub(super) fn enough(
+pub(super) fn require_majority(
     topology: &Topology,
     shard: ShardId,
     found: usize,
@@ -439,7 +455,7 @@ pub(super) fn enough(
     let all = topology.servers_per_cluster;
     let why = if faults.is_empty() { String::new() } else { format!(" ({})", faults.join("; ")) };
     Err(CommandError::failure(format!(
-        "{shard}: {found} of {all} servers that vote are here; what it decided takes a majority{why}; a \
+        "{shard}: {found} of {all} voting servers were found, but a majority is needed to find all decided slots{why}; a \
          directory that waits for its readmission has no vote"
     )))
 }

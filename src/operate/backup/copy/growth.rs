@@ -12,7 +12,7 @@ use crate::base::types::ShardId;
 
 /// The steps of splits that one state has taken.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Stage {
+pub(super) struct GrowthStage {
     clusters: u16,
     map: BucketMap,
 }
@@ -22,20 +22,20 @@ pub(super) struct Stage {
 pub(super) enum MissingStep {
     #[error("{shard} lacks the cut by which {} gave accounts to {}", cut.parent, cut.child)]
     Cut { shard: ShardId, cut: Cut },
-    #[error("{shard} does not count {child}, which has accounts")]
+    #[error("{shard} has not recorded the joining of {child}, which has accounts")]
     Count { shard: ShardId, child: ShardId },
-    #[error("{0} has no accounts yet, but the next cluster is counted")]
+    #[error("{0} has no accounts yet, but the next cluster has joined already")]
     EarlierSplit(ShardId),
 }
 
-impl Stage {
-    pub(super) fn of(bank: &Bank) -> Stage {
-        Stage { clusters: bank.ledger().counted_clusters(), map: bank.ledger().map().clone() }
+impl GrowthStage {
+    pub(super) fn of(bank: &Bank) -> GrowthStage {
+        GrowthStage { clusters: bank.ledger().joined_clusters(), map: bank.ledger().map().clone() }
     }
 
     /// Returns a step that this stage requires and that some shard lacks. `all` has the stage of
     /// each shard.
-    pub(super) fn missing_step(&self, all: &[Stage]) -> Option<MissingStep> {
+    pub(super) fn missing_step(&self, all: &[GrowthStage]) -> Option<MissingStep> {
         let cut_in = |shard: ShardId, child| all.get(shard.index())?.map.cut_for(child).copied();
         for &cut in self.map.cuts() {
             let mut sides = [cut.parent, cut.child].into_iter();
@@ -55,11 +55,11 @@ impl Stage {
 /// Returns a step that one of the states requires and that another one lacks. `banks` are the
 /// states of all shards, in order.
 pub(super) fn missing_step<'a>(banks: impl Iterator<Item = &'a Bank>) -> Option<MissingStep> {
-    let all: Vec<Stage> = banks.map(Stage::of).collect();
+    let all: Vec<GrowthStage> = banks.map(GrowthStage::of).collect();
     all.iter().find_map(|stage| stage.missing_step(&all))
 }
 
 /// Returns the highest number of clusters that have joined according to any of these states (G2).
 pub(in crate::operate::backup) fn counted_clusters(banks: &[Bank]) -> usize {
-    banks.iter().map(|bank| bank.ledger().counted_clusters().into()).max().unwrap_or(0)
+    banks.iter().map(|bank| bank.ledger().joined_clusters().into()).max().unwrap_or(0)
 }

@@ -34,28 +34,28 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(super) use self::base::{Base, Lineage};
-use self::cluster::{Cluster, Directory, Fetched, enough};
+pub(super) use self::base::{Base, StateLineage};
+use self::cluster::{ClusterDisks, FetchedLog, IdentifiedDisk, require_majority};
 pub(super) use self::growth::counted_clusters;
-use self::growth::{MissingStep, Stage};
-use self::shard_log::{ShardLog, State, Trace};
+use self::growth::{GrowthStage, MissingStep};
+use self::shard_log::{AssembledLog, ReplayTrace, ReplayedState};
 use crate::bank::command::Command;
 use crate::bank::named::Anchor;
-use crate::bank::{Bank, Status};
+use crate::bank::{Bank, TxnStatus};
 use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::{NodeId, Session, ShardId, Slot, TxnId};
-use crate::net::admin::backup_log::AskLog;
+use crate::net::admin::backup_log::LogRequester;
 use crate::operate::backup::currencies;
 use crate::operate::backup::logged_events::LoggedEvents;
 use crate::shard::witness::Memory;
-use crate::wal::{Disk, Identity, newest_snapshot, read_identity};
+use crate::wal::{DirectoryIdentity, Disk, newest_snapshot, read_identity};
 
 /// The maximum number of passes over the logs. Passes are repeated if the servers advance too fast.
 const ATTEMPTS: usize = 10;
 
 /// The disk of one server, which can be opened repeatedly. Writes to an opened disk are discarded.
-pub struct Source<F> {
+pub struct DiskSource<F> {
     /// The name of the disk in messages.
     pub name: String,
     pub open: F,
@@ -63,28 +63,28 @@ pub struct Source<F> {
 
 /// Optional settings with which [`read`] saves memory and network traffic.
 #[derive(Default)]
-pub(super) struct Options {
+pub(super) struct ReadOptions {
     /// The directory for temporary files. Without one, the logs stay in memory.
     pub scratch: Option<PathBuf>,
     /// The servers that read their logs themselves, each with a function that queries it. The
     /// answers describe the log as it was when the server's source was last opened.
-    pub servers: BTreeMap<NodeId, AskLog>,
+    pub servers: BTreeMap<NodeId, LogRequester>,
     /// The states of the previous backup.
     pub previous: BTreeMap<ShardId, Rc<Base>>,
     /// The minimum time between the passes over running servers that follow the first two.
-    pub pause: Duration,
+    pub reread_interval: Duration,
 }
 
 /// A consistent state of a bank: its identity, and the states of all clusters that have joined, in
 /// shard order.
 #[derive(Debug)]
-pub struct Backup {
+pub struct BackupStates {
     pub cluster_id: u128,
     pub topology: Topology,
     pub banks: Vec<Bank>,
     /// For each shard, the events that its log adds between its snapshot and its state in `banks`.
     pub(super) events: Vec<LoggedEvents>,
-    pub(super) lineages: Vec<Lineage>,
+    pub(super) lineages: Vec<StateLineage>,
     /// For each shard, the last slot that a disk knows to be decided, and the end of the journal at
     /// that slot.
     pub decided: Vec<(Slot, Anchor)>,
@@ -102,16 +102,17 @@ pub struct Backup {
 /// The directories belong to different banks or contradict each other, a majority of a shard's
 /// servers is missing or unreadable, or the servers advance faster than they can be read.
 pub(super) fn read<D: Disk, F: Fn() -> D>(
-    sources: &[Source<F>],
-    options: Options,
-) -> Result<Backup, CommandError> {
-    let Sorted { identity: Identity { cluster_id, topology, .. }, shards, nameless } = sort(sources)?;
+    sources: &[DiskSource<F>],
+    options: ReadOptions,
+) -> Result<BackupStates, CommandError> {
+    let GroupedDirs { identity: DirectoryIdentity { cluster_id, topology, .. }, shards, unidentified } =
+        group_by_shard(sources)?;
     for shard in topology.roster().shards() {
-        enough(&topology, shard, shards.get(&shard).map_or(0, Vec::len), &nameless)?;
+        require_majority(&topology, shard, shards.get(&shard).map_or(0, Vec::len), &unidentified)?;
     }
-    let pause = options.pause;
-    let polls = crossbeam::channel::tick(pause);
-    let mut reader = Reader { topology, shards, options, fetched: BTreeMap::new() };
+    let reread_interval = options.reread_interval;
+    let polls = crossbeam::channel::tick(reread_interval);
+    let mut reader = BankLogReader { topology, shards, options, fetched: BTreeMap::new() };
     // The ends of the logs and the faults in the previous pass.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
     // The witness marks of the first pass are kept: a witness may be ahead of a log that is read in
@@ -130,11 +131,11 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
             Err(e) if attempt == ATTEMPTS => return Err(e),
             Err(_) => continue,
         };
-        let ends: Vec<Slot> = logs.iter().map(ShardLog::last).collect();
+        let ends: Vec<Slot> = logs.iter().map(AssembledLog::last).collect();
         let marks: &Vec<Slot> =
             earlier_marks.get_or_insert_with(|| logs.iter().map(|log| log.remembered).collect());
         let mut left_out = left_out(&logs, &banks, before.as_ref().map_or(&ends, |(ends, _)| ends));
-        left_out.extend(logs.iter().zip(marks).filter_map(|(log, mark)| log.behind(*mark)));
+        left_out.extend(logs.iter().zip(marks).filter_map(|(log, mark)| log.describe_staleness(*mark)));
         if let Some(step) = unfinished
             && !left_out.is_empty()
         {
@@ -143,7 +144,7 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
         }
         // A child copies its cut from its parent on its own, so another pass may succeed even if no
         // log has grown since the last one.
-        let may_finish = unfinished.is_some() && !pause.is_zero();
+        let may_finish = unfinished.is_some() && !reread_interval.is_zero();
         let is_final = match &before {
             None => left_out.is_empty() && faults.is_empty(),
             Some((earlier, _)) => left_out.is_empty() || *earlier == ends && !may_finish,
@@ -155,8 +156,17 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
             let (events, decided) = traces.into_iter().map(|trace| (trace.events, trace.decided)).unzip();
             let lineages = logs.iter().zip(&banks).map(|(log, bank)| log.lineage(bank.applied()));
             let lineages = lineages.collect::<Result<_, _>>()?;
-            let faults = [nameless, faults].concat();
-            return Ok(Backup { cluster_id, topology, banks, events, lineages, decided, left_out, faults });
+            let faults = [unidentified, faults].concat();
+            return Ok(BackupStates {
+                cluster_id,
+                topology,
+                banks,
+                events,
+                lineages,
+                decided,
+                left_out,
+                faults,
+            });
         }
         before = Some((ends, faults));
     }
@@ -164,8 +174,8 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
 
 /// Compares the disks within each cluster, and returns an error for each cluster whose disks
 /// contradict each other. The sources may belong to different banks.
-pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Vec<CommandError> {
-    let mut clusters: BTreeMap<_, Vec<Directory<'_, F>>> = BTreeMap::new();
+pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[DiskSource<F>]) -> Vec<CommandError> {
+    let mut clusters: BTreeMap<_, Vec<IdentifiedDisk<'_, F>>> = BTreeMap::new();
     for source in sources {
         if let Ok((identity, _)) = read_identity(&(source.open)()) {
             let shard = identity.topology.roster().shard_of(identity.server);
@@ -176,31 +186,33 @@ pub(crate) fn contradictions<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Ve
         }
     }
     let several = clusters.iter().filter(|(_, dirs)| dirs.len() > 1);
-    let opened = several.map(|((_, shard), dirs)| Cluster::open(dirs[0].0.topology, *shard, dirs));
+    let opened = several.map(|((_, shard), dirs)| ClusterDisks::open(dirs[0].0.topology, *shard, dirs));
     opened.filter_map(|mut cluster| cluster.compare(Slot(u64::MAX)).err()).collect()
 }
 
-type Shards<'a, F> = BTreeMap<ShardId, Vec<Directory<'a, F>>>;
+type Shards<'a, F> = BTreeMap<ShardId, Vec<IdentifiedDisk<'a, F>>>;
 
 /// The directories of one bank, grouped by shard.
-struct Sorted<'a, F> {
+struct GroupedDirs<'a, F> {
     /// The identity of any one of the directories.
-    identity: Identity,
+    identity: DirectoryIdentity,
     shards: Shards<'a, F>,
     /// The errors of the directories whose identity cannot be read.
-    nameless: Vec<String>,
+    unidentified: Vec<String>,
 }
 
 /// Groups the directories by shard, and checks that they belong to one bank.
-fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, CommandError> {
-    let mut first: Option<(Identity, &str)> = None;
+fn group_by_shard<D: Disk, F: Fn() -> D>(
+    sources: &[DiskSource<F>],
+) -> Result<GroupedDirs<'_, F>, CommandError> {
+    let mut first: Option<(DirectoryIdentity, &str)> = None;
     let mut shards = Shards::new();
-    let mut nameless = Vec::new();
+    let mut unidentified = Vec::new();
     for source in sources {
         let identity = match read_identity(&(source.open)()) {
             Ok((identity, _)) => identity,
             Err(e) => {
-                nameless.push(format!("{}/{}", source.name, e.what()));
+                unidentified.push(format!("{}/{}", source.name, e.what()));
                 continue;
             }
         };
@@ -211,41 +223,42 @@ fn sort<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Sorted<'_, F>, C
         }
         let servers = shards.entry(identity.topology.roster().shard_of(identity.server)).or_default();
         if let Some((_, other)) = servers.iter().find(|(known, _)| known.server == identity.server) {
-            let message = format!("{} and {} are both of {}", source.name, other.name, identity.server);
+            let message = format!("{} and {} both belong to {}", source.name, other.name, identity.server);
             return Err(CommandError::failure(message));
         }
         servers.push((identity, source));
     }
-    let none = || format!("no directory of a server can be read ({})", nameless.join("; "));
+    let none = || format!("no directory of a server can be read ({})", unidentified.join("; "));
     let (identity, _) = first.ok_or_else(|| CommandError::failure(none()))?;
-    Ok(Sorted { identity, shards, nameless })
+    Ok(GroupedDirs { identity, shards, unidentified })
 }
 
 /// Reads the logs of a bank, as often as necessary.
-struct Reader<'a, F> {
+struct BankLogReader<'a, F> {
     topology: Topology,
     shards: Shards<'a, F>,
-    options: Options,
-    fetched: BTreeMap<ShardId, Fetched>,
+    options: ReadOptions,
+    fetched: BTreeMap<ShardId, FetchedLog>,
 }
 
-impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
+impl<D: Disk, F: Fn() -> D> BankLogReader<'_, F> {
     /// Reads the log of each cluster that has joined. Also returns the faults of individual disks.
-    fn read_logs(&mut self) -> Result<(Vec<ShardLog>, Vec<String>), CommandError> {
-        let Reader { topology, shards, options, fetched } = self;
+    fn read_logs(&mut self) -> Result<(Vec<AssembledLog>, Vec<String>), CommandError> {
+        let BankLogReader { topology, shards, options, fetched } = self;
         // A directory that cannot be listed is reported later, when it is opened.
-        let snapshot = |(_, source): &Directory<'_, F>| newest_snapshot(&(source.open)()).ok();
+        let snapshot = |(_, source): &IdentifiedDisk<'_, F>| newest_snapshot(&(source.open)()).ok();
         let newest: Vec<Slot> =
             shards.values().map(|dirs| dirs.iter().filter_map(snapshot).max().unwrap_or_default()).collect();
 
         // Opening a remote disk freezes it, so open all disks first: the logs then end at nearly
         // the same time.
-        let open = |dirs: &Vec<Directory<'_, F>>| dirs.iter().map(|(_, source)| (source.open)()).collect();
+        let open =
+            |dirs: &Vec<IdentifiedDisk<'_, F>>| dirs.iter().map(|(_, source)| (source.open)()).collect();
         let opened: Vec<Vec<D>> = shards.values().map(open).collect();
         let mut counted = topology.clusters;
         let mut readings = BTreeMap::new();
         for (((shard, dirs), newest), disks) in shards.iter().zip(newest).zip(opened) {
-            let mut cluster = Cluster::on_disks(*topology, *shard, dirs, disks, options);
+            let mut cluster = ClusterDisks::on_disks(*topology, *shard, dirs, disks, options);
             if options.previous.get(shard).is_some_and(|previous| !cluster.continue_from(previous)) {
                 // This shard does not continue the previous backup. Read all shards in full: if it
                 // is stale, the slots that the others would skip reveal that.
@@ -258,7 +271,7 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
             let log = cluster.read(newest);
             // G2: if the founding shards are stale, only an added cluster itself knows that it has
             // joined.
-            counted = counted.max(log.as_ref().map_or(Ok(0), ShardLog::counted_clusters)?);
+            counted = counted.max(log.as_ref().map_or(Ok(0), AssembledLog::counted_clusters)?);
             let memories: Vec<Memory> = cluster.memories().collect();
             readings.insert(*shard, log.map(|log| (log, cluster.faults, memories)));
             fetched.insert(*shard, cluster.fetched);
@@ -268,19 +281,19 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
         let mut memories = Vec::new();
         for shard in topology.roster().with_clusters(counted).shards() {
             let reading = readings.remove(&shard).unwrap_or_else(|| Err(not_here(shard)));
-            let (log, own_faults, own_memories) = match reading {
+            let (log, shard_faults, shard_memories) = match reading {
                 // Only the cluster that joined last can be without buckets.
                 Err(e) if shard.0 == counted && counted > topology.clusters => {
-                    let empty = ShardLog::of(shard, Bank::new(*topology, shard), Slot::ZERO);
+                    let empty = AssembledLog::of(shard, Bank::new(*topology, shard), Slot::ZERO);
                     let fault =
                         format!("{shard} cannot be read, but has no accounts yet, so the copy has it empty");
-                    (ShardLog { unread: Some(e.message), ..empty }, vec![fault], Vec::new())
+                    (AssembledLog { read_error: Some(e.message), ..empty }, vec![fault], Vec::new())
                 }
                 reading => reading?,
             };
-            logs.push(ShardLog { scratch: options.scratch.clone(), ..log });
-            faults.extend(own_faults);
-            memories.extend(own_memories);
+            logs.push(AssembledLog { scratch: options.scratch.clone(), ..log });
+            faults.extend(shard_faults);
+            memories.extend(shard_memories);
         }
         for log in &mut logs {
             log.remembered = remembered(log.shard, &memories);
@@ -291,7 +304,7 @@ impl<D: Disk, F: Fn() -> D> Reader<'_, F> {
 
 fn not_here(shard: ShardId) -> CommandError {
     CommandError::failure(format!(
-        "{shard}: the bank counts this added cluster, but none of its servers is here; name their directories, \
+        "{shard}: this added cluster has joined the bank, but none of its servers is here; name their directories, \
          or start them and use a configuration that lists them"
     ))
 }
@@ -302,10 +315,10 @@ fn remembered(shard: ShardId, memories: &[Memory]) -> Slot {
 }
 
 /// Checks that no log predates a restore that the other logs have been through.
-fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result<(), CommandError> {
+fn check_origins<'a>(logs: impl Iterator<Item = &'a AssembledLog> + Clone) -> Result<(), CommandError> {
     for (log, other) in logs.clone().flat_map(|log| logs.clone().map(move |other| (log, other))) {
         // A restore records in every shard where the session numbers of each shard continue.
-        let floor = |at: &ShardLog, of: &ShardLog| at.base.sessions().floor(of.shard);
+        let floor = |at: &AssembledLog, of: &AssembledLog| at.base.sessions().floor(of.shard);
         let is_added_later = floor(log, other) == 0 && other.shard.0 > other.base.founders;
         if floor(other, log) < floor(log, log) && !is_added_later {
             return Err(CommandError::failure(format!(
@@ -319,8 +332,8 @@ fn check_origins<'a>(logs: impl Iterator<Item = &'a ShardLog> + Clone) -> Result
 }
 
 /// Returns the latest consistent state that the logs lead to.
-fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
-    if let Some(ShardLog { unread: Some(why), remembered, .. }) = logs.last() {
+fn state_of(topology: &Topology, logs: &[AssembledLog]) -> Result<Consistent, CommandError> {
+    if let Some(AssembledLog { read_error: Some(why), remembered, .. }) = logs.last() {
         // G12: an empty log may replace an unreadable one only if nothing indicates that the shard
         // has received buckets.
         return match state_of_all(topology, logs) {
@@ -331,7 +344,7 @@ fn state_of(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, Comman
     state_of_all(topology, logs)
 }
 
-fn state_of_all(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
+fn state_of_all(topology: &Topology, logs: &[AssembledLog]) -> Result<Consistent, CommandError> {
     check_origins(logs.iter())?;
     let lost: Vec<&str> = logs.iter().filter_map(|log| log.lost.as_deref()).collect();
     consistent(topology, logs).map_err(|e| match lost.is_empty() {
@@ -346,21 +359,21 @@ fn state_of_all(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, Co
 
 /// Describes the slots that `banks` lack although they were in the logs when those ended at `ends`,
 /// or would have been without damage.
-fn left_out(logs: &[ShardLog], banks: &[Bank], ends: &[Slot]) -> Vec<String> {
+fn left_out(logs: &[AssembledLog], banks: &[Bank], ends: &[Slot]) -> Vec<String> {
     let lost = logs.iter().filter_map(|log| log.lost.clone());
-    let cut = logs.iter().zip(banks).zip(ends).filter_map(|((log, bank), end)| {
+    let truncated = logs.iter().zip(banks).zip(ends).filter_map(|((log, bank), end)| {
         let first = bank.applied().next();
         let last = log.last();
         (first <= last.min(*end)).then(|| {
             format!(
                 "{}: a copy lacks {}, because the directories of another shard lack their part in these \
-                 transfers: they are damaged, or from an earlier moment",
+                 transfers: they are damaged, or stale",
                 log.shard,
                 slots(first, last)
             )
         })
     });
-    lost.chain(cut).collect()
+    lost.chain(truncated).collect()
 }
 
 /// Formats a range of slots for a message.
@@ -371,14 +384,14 @@ pub(crate) fn slots(first: Slot, last: Slot) -> String {
 /// States of all shards that are consistent with each other.
 struct Consistent {
     banks: Vec<Bank>,
-    traces: Vec<Trace>,
+    traces: Vec<ReplayTrace>,
     /// A step of a split that the logs lacked before they were truncated.
     unfinished: Option<MissingStep>,
 }
 
 /// Truncates the logs until none contains an effect without its cause, and returns the resulting
 /// states.
-fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, CommandError> {
+fn consistent(topology: &Topology, logs: &[AssembledLog]) -> Result<Consistent, CommandError> {
     let states: Result<Vec<_>, CommandError> = logs.iter().map(|log| log.at(topology, log.last())).collect();
     let mut states = states?;
     let unfinished = growth::missing_step(states.iter().map(|(bank, _)| bank));
@@ -391,13 +404,13 @@ fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Consistent, Comm
     // A step that is in a snapshot cannot be truncated.
     if let Some(step) = growth::missing_step(banks.iter()) {
         return Err(CommandError::failure(format!(
-            "{step}; let the servers finish the split, or use directories of one moment"
+            "{step}; let the servers finish the split, or use directories that were copied at the same time"
         )));
     }
     banks.truncate(counted_clusters(&banks));
     traces.truncate(banks.len());
     check_money(topology, &banks)?;
-    currencies::check(topology, &banks).map_err(from_different_moments)?;
+    currencies::check(topology, &banks).map_err(from_different_times)?;
     Ok(Consistent { banks, traces, unfinished })
 }
 
@@ -412,8 +425,8 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
             // The other shard's register may belong to a different transfer to which a client gave
             // the same id, so compare the fingerprints too.
             let done = |other: &Bank| {
-                other.sessions().status(id) == Some(Status::YesCommitted)
-                    && other.sessions().name(id) == lock.name()
+                other.sessions().status(id) == Some(TxnStatus::YesCommitted)
+                    && other.sessions().fingerprint(id) == lock.fingerprint()
             };
             if others.any(done) {
                 for transfer in lock.transfers() {
@@ -428,18 +441,21 @@ fn check_money(topology: &Topology, banks: &[Bank]) -> Result<(), CommandError> 
     if sum == opened {
         return Ok(());
     }
-    Err(from_different_moments(format!("{sum} units instead of {opened}")))
+    Err(from_different_times(format!("{sum} units instead of {opened}")))
 }
 
-fn from_different_moments(sign: impl Display) -> CommandError {
+fn from_different_times(symptom: impl Display) -> CommandError {
     CommandError::failure(format!(
-        "{sign}: these directories are copies from different moments; copy them again"
+        "{symptom}: these directories are copies from different times; copy them again"
     ))
 }
 
 /// Finds a log that is too long. Returns its index in `logs`, and the first slot to drop from it.
-fn contradiction(logs: &[ShardLog], states: &[State]) -> Result<Option<(usize, Slot)>, CommandError> {
-    let stages: Vec<Stage> = states.iter().map(|(bank, _)| Stage::of(bank)).collect();
+fn contradiction(
+    logs: &[AssembledLog],
+    states: &[ReplayedState],
+) -> Result<Option<(usize, Slot)>, CommandError> {
+    let stages: Vec<GrowthStage> = states.iter().map(|(bank, _)| GrowthStage::of(bank)).collect();
     for (index, (bank, trace)) in states.iter().enumerate() {
         // G10: truncating a log for another reason may have removed one side of a split's cut.
         if let Some((slot, _)) = trace.stages.iter().find(|(_, stage)| stage.missing_step(&stages).is_some())
@@ -465,7 +481,7 @@ fn contradiction(logs: &[ShardLog], states: &[State]) -> Result<Option<(usize, S
         for (id, lock) in bank.locks().iter() {
             for other in lock.participants().iter().map(|shard| shard.index()) {
                 let status = states.get(other).and_then(|(there, _)| there.sessions().status(id));
-                if other != index && matches!(status, Some(Status::Finished | Status::Expired)) {
+                if other != index && matches!(status, Some(TxnStatus::Finished | TxnStatus::Expired)) {
                     let lowest = passed.entry(other).or_default().entry(id.session).or_insert(id.seq);
                     *lowest = id.seq.min(*lowest);
                 }

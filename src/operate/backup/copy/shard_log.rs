@@ -3,49 +3,50 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use super::base::{Base, Lineage};
-use super::growth::Stage;
+use super::base::{Base, StateLineage};
+use super::growth::GrowthStage;
 use super::slots;
 use super::values::Values;
 use crate::bank::command::{self, Command, SplitStep};
 use crate::bank::named::Anchor;
 use crate::bank::numbered::transaction::validate;
-use crate::bank::{Bank, Effects};
+use crate::bank::{Bank, SlotEffects};
 use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::{ShardId, Slot, TxnId, Value};
 use crate::operate::backup::logged_events::LoggedEvents;
 use crate::operate::backup::spool::{CHUNK_BYTES, Spool, Spooled};
-use crate::shard::Piece;
+use crate::shard::EventChunk;
 
-pub(super) type State = (Bank, Trace);
+pub(super) type ReplayedState = (Bank, ReplayTrace);
 
 /// A cross-shard commit: (another participant, the slot of the commit in this log, the
 /// transaction).
-type Across = (ShardId, Slot, TxnId);
+type CrossShardCommit = (ShardId, Slot, TxnId);
 
 /// The facts that are collected while a log is replayed from its base to some slot.
 #[derive(Default, Debug)]
-pub(super) struct Trace {
+pub(super) struct ReplayTrace {
     /// The earlier cross-shard commits, in spooled chunks. `across` has the latest ones.
-    earlier_across: Vec<Spooled<Vec<Across>>>,
-    across: Vec<Across>,
+    earlier_across: Vec<Spooled<Vec<CrossShardCommit>>>,
+    across: Vec<CrossShardCommit>,
     /// The slots in which a split advanced, each with the resulting stage.
-    pub stages: Vec<(Slot, Stage)>,
+    pub stages: Vec<(Slot, GrowthStage)>,
     pub events: LoggedEvents,
     /// The last slot that is known to be decided, and the end of the journal at that slot.
     pub decided: (Slot, Anchor),
 }
 
-impl Trace {
+impl ReplayTrace {
     /// Returns the first slot that commits a transaction which another participant lacks, according
     /// to `lacks`.
     pub(super) fn first_commit(
         &self,
         lacks: impl Fn(&ShardId, TxnId) -> bool,
     ) -> Result<Option<Slot>, CommandError> {
-        let find =
-            |all: &[Across]| all.iter().find(|(other, _, id)| lacks(other, *id)).map(|(_, slot, _)| *slot);
+        let find = |all: &[CrossShardCommit]| {
+            all.iter().find(|(other, _, id)| lacks(other, *id)).map(|(_, slot, _)| *slot)
+        };
         for chunk in &self.earlier_across {
             if let Some(slot) = find(&chunk.read()?) {
                 return Ok(Some(slot));
@@ -57,7 +58,7 @@ impl Trace {
 
 /// The log of one shard since its snapshot, as assembled from the disks of its cluster.
 #[derive(Debug)]
-pub(super) struct ShardLog {
+pub(super) struct AssembledLog {
     pub shard: ShardId,
     pub base: Rc<Base>,
     /// The values of the slots after the snapshot.
@@ -70,37 +71,39 @@ pub(super) struct ShardLog {
     pub remembered: Slot,
     /// The error with which reading an added shard failed, if this empty log is a placeholder for
     /// it (G12).
-    pub unread: Option<String>,
+    pub read_error: Option<String>,
     /// The directory for temporary files.
     pub scratch: Option<PathBuf>,
 }
 
-impl ShardLog {
+impl AssembledLog {
     /// Creates a log that has no values after its snapshot.
-    pub(super) fn of(shard: ShardId, base: Bank, known: Slot) -> ShardLog {
-        ShardLog::new(shard, Base::new(base).into(), known)
+    pub(super) fn of(shard: ShardId, base: Bank, known: Slot) -> AssembledLog {
+        AssembledLog::new(shard, Base::new(base).into(), known)
     }
 
-    pub(super) fn new(shard: ShardId, base: Rc<Base>, known: Slot) -> ShardLog {
-        ShardLog {
+    pub(super) fn new(shard: ShardId, base: Rc<Base>, known: Slot) -> AssembledLog {
+        AssembledLog {
             shard,
             base,
             values: Values::default(),
             known,
             lost: None,
             remembered: Slot::ZERO,
-            unread: None,
+            read_error: None,
             scratch: None,
         }
     }
 
     /// Describes the missing slots if the log ends before the slot `decided`, and damage is not the
     /// cause.
-    pub(super) fn behind(&self, decided: Slot) -> Option<String> {
+    pub(super) fn describe_staleness(&self, decided: Slot) -> Option<String> {
         (self.lost.is_none() && self.last() < decided).then(|| {
             let shard = self.shard;
-let lacking = slots(self.last().next(), decided);
-            format!("{shard}: a copy lacks {lacking}, which other servers remember; its directories are from the past")
+            let lacking = slots(self.last().next(), decided);
+            format!(
+                "{shard}: a copy lacks {lacking}, which other servers remember; its directories are stale"
+            )
         })
     }
 
@@ -109,7 +112,7 @@ let lacking = slots(self.last().next(), decided);
     }
 
     /// Returns the slots after the base, up to and including `upto`, with their values.
-    pub(super) fn behind_base(
+    pub(super) fn after_base(
         &self,
         upto: Slot,
     ) -> impl Iterator<Item = Result<(Slot, Value), CommandError>> + '_ {
@@ -123,18 +126,18 @@ let lacking = slots(self.last().next(), decided);
     /// # Errors
     ///
     /// The log needs a later release, or a temporary file cannot be read or written.
-    pub(super) fn at(&self, topology: &Topology, slot: Slot) -> Result<State, CommandError> {
+    pub(super) fn at(&self, topology: &Topology, slot: Slot) -> Result<ReplayedState, CommandError> {
         let mut bank = self.base.load()?;
         let mut spool = Spool::new(self.scratch.as_deref());
-        let mut trace = Trace { decided: self.base.decided, ..Trace::default() };
+        let mut trace = ReplayTrace { decided: self.base.decided, ..ReplayTrace::default() };
         if bank.applied() <= self.known {
             trace.decided = (bank.applied(), bank.ledger().head());
         }
-        let mut effects = Effects::default();
-        for entry in self.behind_base(slot) {
+        let mut effects = SlotEffects::default();
+        for entry in self.after_base(slot) {
             let (slot, value) = entry?;
             let start = bank.ledger().head();
-            let stage = Stage::of(&bank);
+            let stage = GrowthStage::of(&bank);
             bank.apply(slot, &value, &mut effects);
             if let Some(newer_rules) = &effects.newer_rules {
                 return Err(CommandError::failure(newer_rules).about(self.shard));
@@ -157,14 +160,14 @@ let lacking = slots(self.last().next(), decided);
             if size_of_val(&trace.across[..]) >= CHUNK_BYTES {
                 trace.earlier_across.push(spool.put(std::mem::take(&mut trace.across))?);
             }
-            let new_stage = Stage::of(&bank);
+            let new_stage = GrowthStage::of(&bank);
             if new_stage != stage {
                 trace.stages.push((slot, new_stage));
             }
             let end = bank.ledger().head();
             if end != start {
                 trace.events.push(
-                    Piece { start, end, bytes: Value::from_slice(effects.events.bytes()) },
+                    EventChunk { start, end, bytes: Value::from_slice(effects.events.bytes()) },
                     &mut spool,
                 )?;
             }
@@ -176,9 +179,9 @@ let lacking = slots(self.last().next(), decided);
     }
 
     /// Returns the lineage of the state after `slot`.
-    pub(super) fn lineage(&self, slot: Slot) -> Result<Lineage, CommandError> {
-        self.behind_base(slot).try_fold(self.base.lineage, |lineage, entry| {
-            Ok(Lineage { hash: lineage.hash.after(&entry?.1), ..lineage })
+    pub(super) fn lineage(&self, slot: Slot) -> Result<StateLineage, CommandError> {
+        self.after_base(slot).try_fold(self.base.lineage, |lineage, entry| {
+            Ok(StateLineage { hash: lineage.hash.after(&entry?.1), ..lineage })
         })
     }
 
@@ -200,7 +203,7 @@ let lacking = slots(self.last().next(), decided);
         upto: Slot,
         found: impl Fn(&Command<'_>) -> bool,
     ) -> Result<Option<Slot>, CommandError> {
-        for entry in self.behind_base(upto) {
+        for entry in self.after_base(upto) {
             let (slot, value) = entry?;
             if command::blocks(&value.0).flatten().any(|command| found(&command)) {
                 return Ok(Some(slot));

@@ -10,18 +10,18 @@ use crate::operate::backup::spool::{Spool, Spooled};
 
 /// The values of a few consecutive slots.
 #[derive(Clone, Debug)]
-pub(super) struct Run {
+pub(super) struct ValueChunk {
     chunk: Spooled<Vec<Value>>,
     range: Range<usize>,
 }
 
-impl From<Vec<Value>> for Run {
-    fn from(values: Vec<Value>) -> Run {
-        Run { range: 0..values.len(), chunk: Spooled::Memory(values.into()) }
+impl From<Vec<Value>> for ValueChunk {
+    fn from(values: Vec<Value>) -> ValueChunk {
+        ValueChunk { range: 0..values.len(), chunk: Spooled::Memory(values.into()) }
     }
 }
 
-impl Run {
+impl ValueChunk {
     pub(super) fn read(&self) -> Result<Vec<Value>, CommandError> {
         Ok(self.chunk.read()?[self.range.clone()].to_vec())
     }
@@ -30,7 +30,7 @@ impl Run {
 /// The values of any number of consecutive slots.
 #[derive(Default, Debug)]
 pub(super) struct Values {
-    runs: Vec<Run>,
+    chunks: Vec<ValueChunk>,
     len: usize,
 }
 
@@ -43,20 +43,20 @@ impl Values {
         self.len == 0
     }
 
-    pub(super) fn push(&mut self, run: Run) {
-        self.len += run.range.len();
-        self.runs.push(run);
+    pub(super) fn push(&mut self, chunk: ValueChunk) {
+        self.len += chunk.range.len();
+        self.chunks.push(chunk);
     }
 
     pub(super) fn truncate(&mut self, len: usize) {
-        for mut run in std::mem::take(self).runs {
-            run.range.end = run.range.start + run.range.len().min(len - self.len);
-            self.push(run);
+        for mut chunk in std::mem::take(self).chunks {
+            chunk.range.end = chunk.range.start + chunk.range.len().min(len - self.len);
+            self.push(chunk);
         }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Result<Value, CommandError>> + '_ {
-        self.runs.iter().flat_map(|run| match run.read() {
+        self.chunks.iter().flat_map(|chunk| match chunk.read() {
             Ok(values) => values.into_iter().map(Ok).collect(),
             Err(e) => vec![Err(e)],
         })
@@ -66,7 +66,7 @@ impl Values {
 /// Decided values, which may have gaps. Each chunk is keyed by its first slot, and has the name of
 /// the disk from which it came.
 #[derive(Default)]
-pub(super) struct DecidedValues(BTreeMap<Slot, (String, Run)>);
+pub(super) struct DecidedValues(BTreeMap<Slot, (String, ValueChunk)>);
 
 impl DecidedValues {
     /// Adds `values` for the slots from `first` on, which must not have values yet.
@@ -78,20 +78,23 @@ impl DecidedValues {
         spool: &mut Spool,
     ) -> Result<(), CommandError> {
         if !values.is_empty() {
-            self.0.insert(first, (disk.into(), Run { range: 0..values.len(), chunk: spool.put(values)? }));
+            self.0.insert(
+                first,
+                (disk.into(), ValueChunk { range: 0..values.len(), chunk: spool.put(values)? }),
+            );
         }
         Ok(())
     }
 
     /// Returns the value of `slot` and the rest of its chunk, with the name of their disk.
-    pub(super) fn run_from(&self, slot: Slot) -> Option<(&str, Run)> {
-        let (first, (disk, run)) = self.0.range(..=slot).next_back()?;
-        let range = (slot.0 - first.0) as usize..run.range.end;
-        (!range.is_empty()).then(|| (disk.as_str(), Run { chunk: run.chunk.clone(), range }))
+    pub(super) fn chunk_from(&self, slot: Slot) -> Option<(&str, ValueChunk)> {
+        let (first, (disk, chunk)) = self.0.range(..=slot).next_back()?;
+        let range = (slot.0 - first.0) as usize..chunk.range.end;
+        (!range.is_empty()).then(|| (disk.as_str(), ValueChunk { chunk: chunk.chunk.clone(), range }))
     }
 
     /// Returns the slot range of each chunk that begins at or after `slot`.
-    pub(super) fn later_runs(&self, slot: Slot) -> impl Iterator<Item = Range<Slot>> + '_ {
-        self.0.range(slot..).map(|(first, (_, run))| *first..Slot(first.0 + run.range.len() as u64))
+    pub(super) fn later_chunks(&self, slot: Slot) -> impl Iterator<Item = Range<Slot>> + '_ {
+        self.0.range(slot..).map(|(first, (_, chunk))| *first..Slot(first.0 + chunk.range.len() as u64))
     }
 }

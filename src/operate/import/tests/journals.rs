@@ -31,7 +31,7 @@ fn an_overtaken_transaction_is_replayed_as_it_was() {
     let freeze = json!({"type": "freeze", "state": "frozen-out"});
     let file = journal(&[open(), freeze, debit("transfer", "k", 8)]);
     let [a, b] = ["a/E", "b/E"].map(|name| name.parse().expect("a name"));
-    assert_eq!(requests(file, Contents::Journal)[2], Request::transfer("k", &a, &b, Amount(8)).replayed());
+    assert_eq!(requests(file, FileKind::Journal)[2], Request::transfer("k", &a, &b, Amount(8)).replayed());
 }
 
 #[test]
@@ -39,14 +39,14 @@ fn a_post_keeps_the_hash_of_its_idempotency_key() {
     let key = crate::ledger::PostKey::of("parcel-1");
     let mut post = debit("post", "k", 1);
     post["post_key"] = key.to_text().into();
-    assert_eq!(requests(journal(&[post]), Contents::Journal)[0].labels.post_key(), Some(key));
+    assert_eq!(requests(journal(&[post]), FileKind::Journal)[0].labels.post_key(), Some(key));
 }
 
 #[test]
 fn a_freeze_keeps_its_direction() {
     let second = json!({"type": "freeze", "state": "frozen", "direction": "in"});
     let file = journal(&[second, json!({"type": "freeze", "state": "frozen"})]);
-    let kinds: Vec<Kind> = requests(file, Contents::Journal).iter().map(Request::kind).collect();
+    let kinds: Vec<Kind> = requests(file, FileKind::Journal).iter().map(Request::kind).collect();
     assert_eq!(kinds, [Direction::In, Direction::Both].map(Kind::Freeze));
 }
 
@@ -55,7 +55,7 @@ fn the_rest_of_a_partial_transaction_keeps_its_key_while_its_owner_pays() {
     let transfers = json!([{"from": "world/E", "to": "b/E", "amount": "1"}]);
     let rest = json!({"type": "post", "key": "lost", "transfers": transfers});
     let block = json!({"type": "cancel", "key": "lost", "forced": true});
-    let all = requests(journal(&[debit("transfer", "kept", 1), rest, block]), Contents::Journal);
+    let all = requests(journal(&[debit("transfer", "kept", 1), rest, block]), FileKind::Journal);
     let keys: Vec<&str> = all.iter().filter_map(|request| request.key.as_deref()).collect();
     assert_eq!(keys, ["kept", "~partial:1700000000001-100000000001", "lost"]);
     assert!(all[2].blocks_key());
@@ -65,7 +65,7 @@ fn the_rest_of_a_partial_transaction_keeps_its_key_while_its_owner_pays() {
 #[test]
 fn restores_expired_reservations_and_lost_holds_are_no_obstacle() {
     let file = journal(&[open(), debit("hold", "h", 1), json!({"type": "restore"}), debit("post", "k", 2)]);
-    let kinds: Vec<Kind> = requests(file, Contents::Journal).iter().map(Request::kind).collect();
+    let kinds: Vec<Kind> = requests(file, FileKind::Journal).iter().map(Request::kind).collect();
     assert_eq!(kinds, [Kind::Open(Limit::of(Amount(10))), Kind::Hold { seconds: 1 }, Kind::Post]);
 }
 
@@ -73,14 +73,14 @@ fn restores_expired_reservations_and_lost_holds_are_no_obstacle() {
 fn joined_exports_may_overlap_but_not_be_damaged() {
     let file = journal(&[open(), debit("transfer", "k", 1)]);
     let joined = format!("\u{feff}{file}\n{file}").replace('\n', "\r\n");
-    assert_eq!(requests(joined, Contents::Journal), requests(&file, Contents::Journal));
+    assert_eq!(requests(joined, FileKind::Journal), requests(&file, FileKind::Journal));
     for (damaged, start) in [
         (file.split_inclusive('\n').rev().collect(), "line 2: the stamp does not follow that of line 1"),
-        (file[..file.len() - 9].to_string(), "line 2: this is no whole entry"),
+        (file[..file.len() - 9].to_string(), "line 2: this is not a complete entry"),
         (file.replace("open", "merge"), "line 1: the type \"merge\" is unknown"),
         (file.replace("until", "balance"), "line 2: this line is from a statement"),
     ] {
-        assert_refused(damaged, Contents::Journal, start);
+        assert_refused(damaged, FileKind::Journal, start);
     }
-    assert_refused(file, Contents::Accounts, "is JSON; leave out --accounts");
+    assert_refused(file, FileKind::Accounts, "is JSON; leave out --accounts");
 }

@@ -6,22 +6,22 @@ pub(super) fn parsed<T: std::str::FromStr<Err = String>>(values: &[&str]) -> Vec
     values.iter().map(|value| value.parse().expect("a value of a flag")).collect()
 }
 
-pub(super) fn statement() -> Layout {
-    Layout {
+pub(super) fn statement() -> CsvLayout {
+    CsvLayout {
         decimals: parsed(&["2"]),
         counter_account: Some("world".into()),
         statement_of: Some("me/EUR".into()),
         key_columns: Some(Vec::new()),
-        ..Layout::default()
+        ..CsvLayout::default()
     }
 }
 
-fn transfers(file: &str, layout: &Layout) -> Vec<String> {
+fn transfers(file: &str, layout: &CsvLayout) -> Vec<String> {
     let transfers = requests_of(&valid(file, layout)).into_iter().flat_map(|request| request.transfers);
     transfers.map(|transfer| format!("{} {} {}", transfer.from, transfer.to, transfer.amount)).collect()
 }
 
-fn keys(file: &str, layout: &Layout) -> Vec<String> {
+fn keys(file: &str, layout: &CsvLayout) -> Vec<String> {
     requests_of(&valid(file, layout))
         .into_iter()
         .filter_map(|request| request.key)
@@ -32,7 +32,7 @@ fn keys(file: &str, layout: &Layout) -> Vec<String> {
 #[test]
 fn each_currency_has_its_decimals() {
     let file = "key,from,to,amount,currency\nk,world,a,7.5,eur\nl,a/JPY,b,700,JPY\n";
-    let layout = |decimals| Layout { decimals: parsed(decimals), ..Layout::default() };
+    let layout = |decimals| CsvLayout { decimals: parsed(decimals), ..CsvLayout::default() };
     assert_eq!(transfers(file, &layout(&["2", "JPY=0"])), ["world/EUR a/EUR 750", "a/JPY b/JPY 700"]);
     assert_starts(&error(file, &layout(&["EUR=2"])), "line 3: --decimals does not cover JPY");
     assert_starts(
@@ -40,7 +40,7 @@ fn each_currency_has_its_decimals() {
         "line 3: in the column from, a/USD is not",
     );
     assert_starts(
-        &error(file, &Layout { currency: Some("EUR".into()), ..layout(&["2"]) }),
+        &error(file, &CsvLayout { currency: Some("EUR".into()), ..layout(&["2"]) }),
         "line 3: the currency \"JPY\" contradicts",
     );
     assert!(layout(&["2", "3"]).check().is_err());
@@ -49,18 +49,18 @@ fn each_currency_has_its_decimals() {
 #[test]
 fn columns_go_by_other_names() {
     let file = "Ref,Account,Account,Sum,Date\nk,a,b,5,soon\nl,a,a,5,\nm,a,b,0,\n";
-    let layout = |from| Layout {
+    let layout = |from| CsvLayout {
         renamed: parsed(&["key=REF", from, "to=Account#2", "amount=Sum", "date="]),
         currency: Some("E".into()),
         skips_no_ops: true,
-        ..Layout::default()
+        ..CsvLayout::default()
     };
     assert_eq!(transfers(file, &layout("from=Account#1")), ["a/E b/E 5"]);
     assert_starts(&error(file, &layout("from=Account")), "line 1: two columns are called Account");
     assert_starts(&error(file, &layout("from=Payer")), "line 1: the header lacks Payer");
     assert_starts(
         &error(format!("j,a,b,1,\n{file}"), &layout("from=Account#1")),
-        "line 1: this row stands above",
+        "line 1: this row is above",
     );
     assert!(layout("debit=Sum").check().is_err());
 }
@@ -123,7 +123,7 @@ fn a_row_has_the_same_derived_key_in_every_file_and_release() {
         "line 6: this row equals line 2, and the header in line 5",
     );
 
-    let by_step = Layout { key_columns: Some(vec!["step".into()]), ..statement() };
+    let by_step = CsvLayout { key_columns: Some(vec!["step".into()]), ..statement() };
     assert_ne!(keys("step,amount\n1,5\n", &by_step), keys("step,amount\n2,5\n", &by_step));
     assert_starts(&valid("step,amount\n1,5\n", &statement()).warnings[0], "the rows have no date");
 }
@@ -149,7 +149,7 @@ fn the_error_proposes_the_flags() {
              --currency <code> --decimals 2",
         ),
     ] {
-        assert_eq!(error(file, &Layout::default()).lines().last().map(str::trim), Some(flags));
+        assert_eq!(error(file, &CsvLayout::default()).lines().last().map(str::trim), Some(flags));
     }
 }
 
@@ -168,7 +168,7 @@ fn legs_that_are_passed_over_leave_no_gap() {
     let rows = [0, 5, 0, 7].iter().zip(1..).map(|(amount, leg)| format!("k,a/E,a/E,b/E,{amount},{leg}\n"));
     let file = format!("key,account,from,to,amount,leg\n{}", rows.collect::<String>());
     assert_eq!(
-        transfers(&file, &Layout { skips_no_ops: true, ..Layout::default() }),
+        transfers(&file, &CsvLayout { skips_no_ops: true, ..CsvLayout::default() }),
         ["a/E b/E 5", "a/E b/E 7"]
     );
 }

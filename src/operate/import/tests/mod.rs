@@ -7,39 +7,39 @@ mod statements;
 use proptest::prelude::*;
 
 use super::dry_run::{TRANSFERS_HEADER, rows_of};
-use super::plan::Contents;
+use super::plan::FileKind;
 use super::*;
 use crate::client::{Error, Executed};
 use crate::ledger::{Account, Amount, Cause, Request, Stamp};
 
 const SAMPLE: &str = include_str!("../../../../data/import/transfers.csv");
 
-fn planned(file: impl AsRef<[u8]>, layout: &Layout) -> Result<Plan, Mistakes> {
-    plan_of(&Source::copy(file.as_ref())?, layout)
+fn planned(file: impl AsRef<[u8]>, layout: &CsvLayout) -> Result<ImportPlan, Mistakes> {
+    plan_of(&InputFile::copy(file.as_ref())?, layout)
 }
 
-fn valid(file: impl AsRef<[u8]>, layout: &Layout) -> Plan {
+fn valid(file: impl AsRef<[u8]>, layout: &CsvLayout) -> ImportPlan {
     planned(file, layout).unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn error(file: impl AsRef<[u8]>, layout: &Layout) -> String {
+fn error(file: impl AsRef<[u8]>, layout: &CsvLayout) -> String {
     planned(file, layout).map(|plan| requests_of(&plan)).expect_err("a mistake").to_string()
 }
 
-fn requests_of(plan: &Plan) -> Vec<Request> {
+fn requests_of(plan: &ImportPlan) -> Vec<Request> {
     let mut steps = plan.steps().expect("a copy");
     std::iter::from_fn(|| steps.read().expect("a copy")).map(|step| step.request).collect()
 }
 
-fn layout_of(contents: Contents) -> Layout {
-    Layout { lists_accounts: contents == Contents::Accounts, ..Layout::default() }
+fn layout_of(contents: FileKind) -> CsvLayout {
+    CsvLayout { lists_accounts: contents == FileKind::Accounts, ..CsvLayout::default() }
 }
 
-fn requests(file: impl AsRef<[u8]>, contents: Contents) -> Vec<Request> {
+fn requests(file: impl AsRef<[u8]>, contents: FileKind) -> Vec<Request> {
     requests_of(&valid(file, &layout_of(contents)))
 }
 
-fn assert_refused(file: impl AsRef<[u8]>, contents: Contents, start: &str) {
+fn assert_refused(file: impl AsRef<[u8]>, contents: FileKind, start: &str) {
     assert_starts(&error(file, &layout_of(contents)), start);
 }
 
@@ -61,10 +61,10 @@ fn huge_rows_and_lines_get_short_messages() {
         (format!("from,to,amount,key\n{wide}"), "line 2: the row has more than 1024 cells"),
         (format!("{}\n", "x".repeat(2 << 20)), "line 1: the row does not end within"),
         (format!("{{\"memo\":\"{}\"}}\n{{}}", "x".repeat(3 << 20)), "line 1: the line does not end within"),
-        (format!("{{\"forced\":\"{long}\"}}"), "line 1: this is no whole entry"),
+        (format!("{{\"forced\":\"{long}\"}}"), "line 1: this is not a complete entry"),
         (format!("{long},{long}\n1,2\n"), ""),
     ] {
-        let message = error(file, &Layout::default());
+        let message = error(file, &CsvLayout::default());
         assert!(message.starts_with(start) && message.len() < 5000, "{message:.300}");
     }
 }
@@ -74,7 +74,7 @@ fn adjacent_rows_of_one_account_and_key_are_one_transaction() {
     let [bob, shop, fees] = ["bob/EUR", "shop/EUR", "fees/EUR"].map(account);
     let order =
         Request::transfer("order-17", &bob, &shop, Amount(12990)).and_transfer(&bob, &fees, Amount(35));
-    let all = requests(SAMPLE, Contents::Transfers);
+    let all = requests(SAMPLE, FileKind::Transfers);
     assert_eq!(
         (all.len(), &all[2]),
         (5, &order.memo("Café table").date("2026-11-14".parse().expect("a date")))
@@ -82,15 +82,15 @@ fn adjacent_rows_of_one_account_and_key_are_one_transaction() {
 
     let file = "account,key,from,to,amount,memo\nb/E,k,a/E,b/E,1,\nb/E,k,b/E,c/E,2,m\na/E,k,a/E,b/E,3,\n";
     let rows: Vec<String> =
-        requests(file, Contents::Transfers).iter().map(|request| rows_of(request, false)).collect();
+        requests(file, FileKind::Transfers).iter().map(|request| rows_of(request, false)).collect();
     assert_eq!(rows, ["k,a/E,b/E,1,b/E,,m\nk,b/E,c/E,2,b/E,,m\n", "k,a/E,b/E,3,a/E,,\n"]);
 }
 
 #[test]
 fn a_row_that_was_pasted_twice_is_a_repetition() {
     let file = b"key,from,to,amount\nk,a/E,b/E,1\nk,a/E,b/E,1\nk,b/E,a/E,2\n";
-    assert!(requests(file, Contents::Transfers).iter().all(|request| request.transfers().len() == 1));
-    let plan = valid(file, &Layout::default());
+    assert!(requests(file, FileKind::Transfers).iter().all(|request| request.transfers().len() == 1));
+    let plan = valid(file, &CsvLayout::default());
     assert_eq!((plan.total(), requests_of(&plan).len()), (2, 2));
     assert_starts(&plan.notes[0], "line 3 repeats line 2");
 }
@@ -98,8 +98,8 @@ fn a_row_that_was_pasted_twice_is_a_repetition() {
 #[test]
 fn equal_rows_of_one_transaction_need_a_flag() {
     let file = "key,account,from,to,amount\nk,a/E,a/E,b/E,7\nk,a/E,a/E,c/E,1\nk,a/E,a/E,b/E,7\n";
-    assert_refused(file, Contents::Transfers, "line 4: this row equals line 2");
-    let plan = valid(file, &Layout { allows_equal_rows: true, ..Layout::default() });
+    assert_refused(file, FileKind::Transfers, "line 4: this row equals line 2");
+    let plan = valid(file, &CsvLayout { allows_equal_rows: true, ..CsvLayout::default() });
     assert_eq!(requests_of(&plan)[0].transfers().len(), 3);
 }
 
@@ -124,18 +124,18 @@ fn overlapping_exports_never_pay_twice() {
         old_export.clone(),
     ] {
         let legs: Vec<usize> =
-            requests(&file, Contents::Transfers).iter().map(|request| request.transfers().len()).collect();
+            requests(&file, FileKind::Transfers).iter().map(|request| request.transfers().len()).collect();
         assert_eq!(legs, [3], "{file}");
     }
-    assert_refused(old_export.repeat(2), Contents::Transfers, "line 3: this row equals line 2");
+    assert_refused(old_export.repeat(2), FileKind::Transfers, "line 3: this row equals line 2");
     assert_refused(
         export.replace(",3\n", ",4\n"),
-        Contents::Transfers,
-        "line 4: the leg \"4\" stands where leg 3",
+        FileKind::Transfers,
+        "line 4: the leg \"4\" appears where leg 3",
     );
     assert_refused(
         export.replace(",3\n", ",2\n"),
-        Contents::Transfers,
+        FileKind::Transfers,
         "line 4: the leg \"2\" is another transfer",
     );
 }
@@ -146,7 +146,7 @@ fn all_mistakes_are_named_in_the_order_of_their_lines() {
         "key,from,to,amount\nk,a/E,b/E,1\nk,a/E,b/E,2\nl,a/E,b/E,1,x\n{}",
         "m,a/E,a/E,1\n".repeat(11)
     );
-    let message = error(file, &Layout::default());
+    let message = error(file, &CsvLayout::default());
     let places: Vec<&str> = message.lines().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(places[..10], (3..13).map(|line| format!("line {line}")).collect::<Vec<_>>());
     assert_eq!(places[10..], ["and 3 more lines"]);
@@ -154,9 +154,9 @@ fn all_mistakes_are_named_in_the_order_of_their_lines() {
 
 #[test]
 fn round_amounts_and_lost_states_are_pointed_out() {
-    let plan = valid("key,from,to,amount\nk,a/E,b/E,40.0\n", &Layout::default());
+    let plan = valid("key,from,to,amount\nk,a/E,b/E,40.0\n", &CsvLayout::default());
     assert_starts(&plan.notes[0], "line 2: numbers such as 40.0 are read as minor units");
-    let plan = valid("account,state\na/E,Frozen-In\nb/E,open\nc/E,closed\n", &layout_of(Contents::Accounts));
+    let plan = valid("account,state\na/E,Frozen-In\nb/E,open\nc/E,closed\n", &layout_of(FileKind::Accounts));
     assert_starts(&plan.warnings[0], "a/E is frozen-in, c/E is closed, but");
 }
 
@@ -184,9 +184,9 @@ fn the_way_of_saving_changes_nothing() {
         utf16(SAMPLE, u16::to_be_bytes),
         SAMPLE.chars().map(|c| c as u8).collect(),
     ];
-    let expected = requests(SAMPLE, Contents::Transfers);
+    let expected = requests(SAMPLE, FileKind::Transfers);
     for file in texts.map(String::into_bytes).into_iter().chain(encoded) {
-        assert_eq!(requests(&file, Contents::Transfers), expected, "{}", String::from_utf8_lossy(&file));
+        assert_eq!(requests(&file, FileKind::Transfers), expected, "{}", String::from_utf8_lossy(&file));
     }
 }
 
@@ -194,7 +194,7 @@ fn the_way_of_saving_changes_nothing() {
 fn a_wrong_separator_does_not_spoil_the_search_for_the_header() {
     let rows = ["l", "m"].map(|key| format!("{key},a/E,b/E,1,,{}\n", "x".repeat(600_000))).concat();
     let file = format!("key,from,to,amount,memo,other\nk,a/E,b/E,1,\"a;\",\n{rows}");
-    assert_eq!(requests(file, Contents::Transfers).len(), 3);
+    assert_eq!(requests(file, FileKind::Transfers).len(), 3);
 }
 
 #[test]
@@ -225,10 +225,10 @@ fn a_mistake_in_a_row_names_its_line() {
         ("first,a/E,b/E,1,,2026-12-01,\n", "line 3: line 2 uses this key"),
     ] {
         let file = format!("key,from,to,amount,memo,date,account\r\nfirst,a/E,b/E,1,,,\r\n{rows}");
-        assert_refused(file, Contents::Transfers, said);
+        assert_refused(file, FileKind::Transfers, said);
     }
     let long_keys = "key,from,to,amount\n1234567890123450,a/E,b/E,1\n1234567890123451,a/E,b/E,1\n";
-    assert_eq!(requests(long_keys, Contents::Transfers).len(), 2);
+    assert_eq!(requests(long_keys, FileKind::Transfers).len(), 2);
 }
 
 #[test]
@@ -241,12 +241,12 @@ fn a_mistake_of_the_whole_file_is_named() {
         (b"account,limit\na/E,0\n", "line 1: no header was found"),
         (b"Title\nkey;from;to;sum\n", "line 2: the header lacks amount"),
         (b"key,from,to,amount,Amount\n", "line 1: two columns are called amount"),
-        (b"a,a/E,b/E,1\nkey,from,to,amount\n", "line 1: this row stands above the header of line 2"),
+        (b"a,a/E,b/E,1\nkey,from,to,amount\n", "line 1: this row is above the header of line 2"),
         (b"key,from,to,amount,memo\r\nk,a/E,b/E,1,\xcf\xeb\xe0\xf2\xe0\r\n", "line 2: the text is neither"),
         (b"key,from,to,amount\nk,\xc3\xa9/E,b/E,1\nl,\xe9/E,b/E,1\n", "line 3: the text is not UTF-8, but"),
         (b"key,from,to,amount\n\xe9,a/E,b/E,1\n", "line 2: the key \"é\" is in an unknown encoding"),
     ] {
-        assert_refused(file, Contents::Transfers, said);
+        assert_refused(file, FileKind::Transfers, said);
     }
 }
 
@@ -256,25 +256,25 @@ fn accounts_are_opened_with_their_limits() {
         "account;balance;limit;state\na/E;-5;1 000;open\nworld/E;5;none;open\nb/E;0;NONE;open\nc/E;0;;open\n";
     let expected = [("a/E", Limit::of(Amount(1000))), ("b/E", Limit::NONE), ("c/E", Limit::ZERO)];
     assert_eq!(
-        requests(file, Contents::Accounts),
+        requests(file, FileKind::Accounts),
         expected.map(|(name, limit)| Request::open(&account(name), limit))
     );
     assert_eq!(
-        requests("Account\na;b/E", Contents::Accounts),
+        requests("Account\na;b/E", FileKind::Accounts),
         [Request::open(&account("a;b/E"), Limit::ZERO)]
     );
-    assert_refused("account,limit\na/E,0\na/E,1\n", Contents::Accounts, "line 3: line 2 opens this account");
-    assert_refused(SAMPLE, Contents::Accounts, "line 1: this is the header of transfers");
+    assert_refused("account,limit\na/E,0\na/E,1\n", FileKind::Accounts, "line 3: line 2 opens this account");
+    assert_refused(SAMPLE, FileKind::Accounts, "line 1: this is the header of transfers");
 }
 
 /// Sends the sample, and answers its third transaction with `third`. Returns the sent lines, too.
 fn send_sample(keeps_going: bool, third: &Error) -> (CommandError, Vec<usize>) {
     let mut lines = Vec::new();
-    let mut answer = |step: &Step| {
+    let mut answer = |step: &ImportStep| {
         lines.push(step.line);
         if step.line == 4 { Err(third.clone()) } else { Ok(Executed::new(Stamp::ZERO, step.line == 2)) }
     };
-    let plan = valid(SAMPLE, &Layout::default());
+    let plan = valid(SAMPLE, &CsvLayout::default());
     let sent =
         send::send(std::time::SystemTime::now, &plan, keeps_going, &crossbeam::channel::never(), |steps| {
             steps.iter().map(&mut answer).collect()
@@ -301,8 +301,9 @@ fn only_refusals_are_passed_and_only_on_request() {
 
 #[test]
 fn a_row_that_was_booked_out_of_its_turn_fails_the_import() {
-    let answer = |step: &Step| Ok(Executed { is_late: step.line == 3, ..Executed::new(Stamp::ZERO, false) });
-    let plan = valid(SAMPLE, &Layout::default());
+    let answer =
+        |step: &ImportStep| Ok(Executed { is_late: step.line == 3, ..Executed::new(Stamp::ZERO, false) });
+    let plan = valid(SAMPLE, &CsvLayout::default());
     let sent = send::send(std::time::SystemTime::now, &plan, true, &crossbeam::channel::never(), |steps| {
         steps.iter().map(answer).collect()
     });
@@ -313,13 +314,13 @@ fn a_row_that_was_booked_out_of_its_turn_fails_the_import() {
 #[test]
 fn an_interrupted_import_says_how_far_it_has_got() {
     let (signal, interrupt) = crossbeam::channel::unbounded();
-    let execute = |steps: &[Step]| {
+    let execute = |steps: &[ImportStep]| {
         signal.send(()).expect("the import listens");
         vec![Ok(Executed::new(Stamp::ZERO, false)); steps.len()]
     };
     let stop = send::send(
         std::time::SystemTime::now,
-        &valid(SAMPLE, &Layout::default()),
+        &valid(SAMPLE, &CsvLayout::default()),
         false,
         &interrupt,
         execute,
@@ -339,6 +340,6 @@ proptest! {
     ) {
         let request = Request::deposit(&key, &account(&format!("{holder}/EUR")), Amount::MAX).memo(&memo);
         let file = format!("{TRANSFERS_HEADER}\n{}", rows_of(&request, false));
-        prop_assert_eq!(requests(file, Contents::Transfers), [request]);
+        prop_assert_eq!(requests(file, FileKind::Transfers), [request]);
     }
 }

@@ -9,12 +9,12 @@ const STATES: &str = "date,amount,Status,Balance\n2026-03-01,80.00,Done,80.00\n2
                       2026-03-03,-5.00,Done,75.00\n2026-03-04,-7.00,Pending,\n";
 const CARD: &str = "date,Amount,\n2026-03-01,30.00,\n2026-03-09,10.00,CR\n";
 
-fn with_columns(columns: &[&str]) -> Layout {
-    Layout { renamed: parsed(columns), skips_no_ops: true, ..statement() }
+fn with_columns(columns: &[&str]) -> CsvLayout {
+    CsvLayout { renamed: parsed(columns), skips_no_ops: true, ..statement() }
 }
 
 /// The sum that a file books on `me/EUR`, and its warnings.
-fn booked(file: &str, layout: &Layout) -> (i64, String) {
+fn booked(file: &str, layout: &CsvLayout) -> (i64, String) {
     let mut plan = valid(file, layout);
     plan.warnings.retain(|warning| !warning.starts_with("the rows have no date"));
     let mut sum = 0;
@@ -31,7 +31,7 @@ fn newest_first(file: &str) -> String {
 }
 
 fn proposal(file: &str) -> String {
-    error(file, &Layout::default())
+    error(file, &CsvLayout::default())
 }
 
 #[track_caller]
@@ -54,7 +54,7 @@ fn balances_that_fit_pass_in_either_direction_of_time() {
         }
     }
     let two_accounts = "account,amount,balance\nme/EUR,5,5\nyou/EUR,1,91\nme/EUR,2,7\nyou/EUR,1,92\n";
-    assert_eq!(booked(two_accounts, &Layout { statement_of: None, ..statement() }).0, 900);
+    assert_eq!(booked(two_accounts, &CsvLayout { statement_of: None, ..statement() }).0, 900);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_difference_names_its_line_and_its_likely_cause() {
         ("amount,Paid,balance\n9.00,8.70,8.70\n5.00,4.80,13.50\n", "try --column amount=Paid"),
         ("debit,credit,balance\n9,,9\n5,,14\n,1,13\n", "the wrong direction"),
         ("amount,balance\n9,9\n5,14\n1,18\n2,20\n", "line 4: the balance differs by 4.00"),
-        ("amount,balance\n9,many\n", "line 2: the balance \"many\" is no number"),
+        ("amount,balance\n9,many\n", "line 2: the balance \"many\" is not a number"),
     ] {
         assert_has(&error(file, &layout), &[cause]);
     }
@@ -110,7 +110,7 @@ fn fees_are_charged_only_on_request() {
 
 #[test]
 fn rows_are_left_out_by_a_value() {
-    let without = |values: &[&str]| Layout { skipped_rows: parsed(values), ..statement() };
+    let without = |values: &[&str]| CsvLayout { skipped_rows: parsed(values), ..statement() };
     assert_eq!(booked(STATES, &without(&["status=declined", "Status=PENDING"])), (7500, String::new()));
     assert_eq!(booked(STATES, &without(&["Balance="])).0, 7500);
     let (sum, warnings) = booked(STATES, &without(&["Status=Declined", "Status=Pendign"]));
@@ -122,7 +122,7 @@ fn rows_are_left_out_by_a_value() {
 #[test]
 fn unread_amounts_marks_and_states_get_a_warning_each() {
     let file = "amount,Fee,Side,Status,Phase,Row,Day\n5.00,0.10,CR,new,ok,1,30.11.26\n-2.00,0,DR,old,failed,2,1.12.26\n";
-    let warnings = valid(file, &Layout { key_columns: Some(vec!["Row".into()]), ..statement() }).warnings;
+    let warnings = valid(file, &CsvLayout { key_columns: Some(vec!["Row".into()]), ..statement() }).warnings;
     let kinds = ["has amounts", "has marks", "has several states", "has states"];
     assert_eq!(warnings.len(), kinds.len(), "{warnings:?}");
     for (warning, kind) in warnings.iter().zip(kinds) {

@@ -2,7 +2,7 @@
 //! accounts 2 and 3.
 
 use super::*;
-use crate::bank::Incoming;
+use crate::bank::IncomingImage;
 use crate::operate::audit::tests::growing::{FOUNDED, Growing, accounts, deposit, in_quarter, pay};
 use crate::operate::recover::NoJournal;
 
@@ -25,7 +25,7 @@ fn try_recover_with(bank: &Growing, failure: Option<bool>) -> Result<(Growing, S
         disks.push(disk);
     }
     let sources: Vec<_> =
-        disks.iter().map(|disk| Source { name: "S".into(), open: || disk.copy() }).collect();
+        disks.iter().map(|disk| DiskSource { name: "S".into(), open: || disk.copy() }).collect();
     let (identity, mut remains, _) = remains::read(&sources, &[])?;
     let journal = |shard, bank: &Bank, events| {
         if let Some(is_unavailable) =
@@ -39,7 +39,7 @@ fn try_recover_with(bank: &Growing, failure: Option<bool>) -> Result<(Growing, S
     let mut recovered = plan(&identity, &sources, &mut remains, &journal, &[])?;
     for (shard, bank) in (1..).map(ShardId).zip(&recovered.banks) {
         let mut image = bank.image(1 << 20);
-        let mut incoming = Incoming::new(image.info(), &FOUNDED, shard).expect("a likely size");
+        let mut incoming = IncomingImage::new(image.info(), &FOUNDED, shard).expect("a likely size");
         assert!(incoming.push(&image.next_piece()) && incoming.finish().as_ref() == Ok(bank));
     }
     let report = [recovered.summary.clone(), recovered.lines()].concat().join("\n");
@@ -101,7 +101,7 @@ fn a_child_that_was_still_copying_gets_its_cut() {
     bank.execute(&deposit("before", 3, 1));
     bank.cut(1, 2);
     bank.execute(&deposit("after", 0, 2));
-    assert_recovers(&bank, [102, 100, 100, 101], &["D2: whole", "extended: D2"]);
+    assert_recovers(&bank, [102, 100, 100, 101], &["D2: complete", "extended: D2"]);
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_parent_that_ran_on_without_its_cut_goes_back_to_the_fork() {
         assert_recovers(
             &bank.with(&[1], past),
             [101, 100, 100, 100],
-            &["cut back: D1 has run on without a split"],
+            &["cut back: D1 has continued without a split"],
         );
     }
     paid.wall = bank.wall;
@@ -295,7 +295,7 @@ fn no_surviving_event_is_lost_wherever_the_logs_of_a_growing_bank_end() {
         for (shard, log) in (1..).map(ShardId).zip(&mut bank.logs) {
             log.truncate(1 + rng.below(log.len() as u64 * 3 / 2) as usize);
             let mut state = Bank::new(FOUNDED, shard);
-            let mut effects = Effects::default();
+            let mut effects = SlotEffects::default();
             for value in log {
                 state.apply(state.applied().next(), value, &mut effects);
                 surviving.extend(effects.events.iter().map(|event| event.stamp));
@@ -308,7 +308,7 @@ fn no_surviving_event_is_lost_wherever_the_logs_of_a_growing_bank_end() {
         let kept = recovered
             .journals
             .iter()
-            .flat_map(|journal| Event::all(journal))
+            .flat_map(|journal| JournalEvent::all(journal))
             .map(|event| event.stamp)
             .collect();
         let differences = differences_in(FOUNDED, &recovered.banks, &recovered.journals);

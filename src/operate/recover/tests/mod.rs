@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::*;
-use crate::bank::command::{self, Deadline, Intent, Keyed, Range, hash_contents};
-use crate::bank::named::Event;
-use crate::bank::{BlockResult, Effects, Note, Status};
+use crate::bank::command::{self, AttemptKey, Deadline, Intent, TxnRange, hash_contents};
+use crate::bank::named::JournalEvent;
+use crate::bank::{BlockResult, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::{Locks, Rules, Topology};
 use crate::base::types::{Ballot, NodeId, Origin, Record, Session, Slot, Transfer, Value};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
@@ -27,7 +27,7 @@ const SHARDS: [ShardId; 3] = [ShardId(1), ShardId(2), ShardId(3)];
 struct History {
     banks: Vec<Bank>,
     logs: [Vec<Value>; 3],
-    range: Range,
+    range: TxnRange,
     wall: u64,
     /// Whether each participant gets all transfers, as from level 6 on.
     sends_whole_lists: bool,
@@ -53,8 +53,13 @@ fn transfer(from: u64, to: u64, amount: i64) -> Transfer {
 }
 
 fn blank_disk(topology: Topology, server: NodeId) -> (MemDisk, Wal<MemDisk>) {
-    let identity =
-        Identity { cluster_id: 7, topology, server, incarnation: server.0.into(), origin: Origin::Founder };
+    let identity = DirectoryIdentity {
+        cluster_id: 7,
+        topology,
+        server,
+        incarnation: server.0.into(),
+        origin: Origin::Founder,
+    };
     let disk = MemDisk::new();
     (disk.clone(), Wal::format(disk, identity, 1 << 17).expect("an empty disk"))
 }
@@ -66,7 +71,7 @@ fn vote(slot: u64, value: &Value) -> Record {
 impl History {
     fn new() -> History {
         let banks = SHARDS.iter().map(|shard| Bank::new(TOPOLOGY, *shard)).collect();
-        let range = Range { session: Session::new(SHARDS[0], 1), first: 0, count: 1 };
+        let range = TxnRange { session: Session::new(SHARDS[0], 1), first: 0, count: 1 };
         let mut history = History {
             banks,
             logs: Default::default(),
@@ -85,7 +90,7 @@ impl History {
     fn apply(&mut self, shard: ShardId, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
         let bank = &mut self.banks[shard.index()];
         let mut bytes = Vec::new();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         put(&mut bytes);
         command::set_wall_time(&mut bytes, self.wall);
         let value = Value(bytes.into());
@@ -95,14 +100,14 @@ impl History {
     }
 
     /// Collects the votes on the next transaction, and sends its outcomes on their way.
-    fn decide(&mut self, shards: &[ShardId], put: impl Fn(&mut Vec<u8>, Range, ShardId)) {
+    fn decide(&mut self, shards: &[ShardId], put: impl Fn(&mut Vec<u8>, TxnRange, ShardId)) {
         self.range.first += 1;
         let range = self.range;
         let votes: Vec<_> =
             shards.iter().map(|shard| self.apply(*shard, |out| put(out, range, *shard))).collect();
-        let commits = votes.iter().all(|vote| vote.has(Status::Yes));
+        let commits = votes.iter().all(|vote| vote.has(TxnStatus::Yes));
         let mut outcome = Vec::new();
-        match votes.iter().flat_map(BlockResult::notes).flatten().filter_map(Note::stamp).max() {
+        match votes.iter().flat_map(BlockResult::notes).flatten().filter_map(VoteNote::stamp).max() {
             Some(stamp) if commits => command::put_stamped_outcome(&mut outcome, range, &[Some(stamp)]),
             _ => command::put_outcome(&mut outcome, range, &[commits.into()]),
         }
@@ -192,7 +197,11 @@ impl History {
 
     /// Recovers from one disk of each shard that has only the given number of slots, and from all
     /// disks of the others. No disk knows its last slot as decided.
-    fn recover(&self, lengths: [Option<usize>; 3], difference_to: &[u64]) -> Result<Recovered, CommandError> {
+    fn recover(
+        &self,
+        lengths: [Option<usize>; 3],
+        difference_to: &[u64],
+    ) -> Result<RecoveredBank, CommandError> {
         let mut disks = Vec::new();
         for ((shard, log), length) in SHARDS.into_iter().zip(&self.logs).zip(lengths) {
             for server in TOPOLOGY.roster().servers_of(shard).take(if length.is_some() { 1 } else { 2 }) {
@@ -207,7 +216,7 @@ impl History {
             }
         }
         let sources: Vec<_> =
-            disks.iter().map(|disk| Source { name: "S".into(), open: || disk.copy() }).collect();
+            disks.iter().map(|disk| DiskSource { name: "S".into(), open: || disk.copy() }).collect();
         let (identity, mut remains, _) = remains::read(&sources, &[])?;
         let journal = |shard, bank: &Bank, events| {
             find_journal(&[], &[], shard, bank.ledger().head(), events)
@@ -218,9 +227,9 @@ impl History {
     }
 }
 
-impl Recovered {
+impl RecoveredBank {
     fn whole_journals(&mut self) -> Vec<Vec<u8>> {
-        let whole = |(journal, added): (&mut Verified, &Vec<u8>)| {
+        let whole = |(journal, added): (&mut VerifiedJournal, &Vec<u8>)| {
             let mut bytes = Vec::new();
             let add = |_, events: &[u8]| {
                 bytes.extend_from_slice(events);
@@ -239,13 +248,13 @@ impl Recovered {
     }
 
     fn lines(&self) -> Vec<String> {
-        self.items.iter().map(Item::to_string).collect()
+        self.items.iter().map(RecoveryItem::to_string).collect()
     }
 }
 
 /// The report of a recovery of a bank that was just restored.
-fn recover_again(banks: &[Bank], journals: &[Vec<u8>]) -> Vec<Item> {
-    let survivors = banks.iter().map(|bank| Survivor { bank: bank.clone(), is_whole: false }).collect();
+fn recover_again(banks: &[Bank], journals: &[Vec<u8>]) -> Vec<RecoveryItem> {
+    let survivors = banks.iter().map(|bank| Survivor { bank: bank.clone(), is_complete: false }).collect();
     let mut again = Reconciliation::new(TOPOLOGY, survivors);
     for (shard, journal) in SHARDS.into_iter().zip(journals) {
         again.add_events(shard, journal);
@@ -261,18 +270,18 @@ fn assert_keys_are_known(banks: Vec<Bank>, journals: &[Vec<u8>], partial: &[Stam
     };
     let paying = journals
         .iter()
-        .flat_map(|journal| Event::all(journal))
+        .flat_map(|journal| JournalEvent::all(journal))
         .filter(|event| event.entry.is_some_and(|entry| entry.kind.pays()));
     for (first, event) in (1..).zip(paying) {
         let entry = event.entry.expect("it pays");
         let owner = home(entry.to_request().account()).expect("no part of world");
         let put = |out: &mut Vec<u8>| {
-            command::put_ledger(out, Range { session, first, count: 1 }, &SHARDS, |out| {
+            command::put_ledger(out, TxnRange { session, first, count: 1 }, &SHARDS, |out| {
                 out.extend(entry.bytes)
             });
         };
         let vote = after.apply(owner, put);
-        let stamp: Option<Stamp> = vote.notes().flatten().find_map(Note::stamp);
+        let stamp: Option<Stamp> = vote.notes().flatten().find_map(VoteNote::stamp);
         assert_eq!(
             stamp,
             Some(event.stamp).filter(|stamp| !partial.contains(stamp)),
@@ -296,18 +305,19 @@ fn the_books_add_up_wherever_the_logs_end() {
         let partial: Vec<Stamp> = recovered
             .items
             .iter()
-            .filter_map(|item| if let Item::Partial(stamp, _) = item { Some(*stamp) } else { None })
+            .filter_map(|item| if let RecoveryItem::Partial(stamp, _) = item { Some(*stamp) } else { None })
             .collect();
         assert!(partial.is_empty() || !history.sends_whole_lists, "R2: seed {seed}");
         let differences = differences_in(TOPOLOGY, &recovered.banks, &journals);
         let are_named =
             differences.iter().zip(&partial).all(|(text, stamp)| text.contains(&format!("settles:{stamp}")));
         assert!(are_named && differences.len() == partial.len(), "R2: seed {seed}: {differences:?}");
-        let sum = |is_counted: fn(&Item) -> Option<i128>| {
+        let sum = |is_counted: fn(&RecoveryItem) -> Option<i128>| {
             recovered.items.iter().filter_map(is_counted).sum::<i128>()
         };
-        let owed = sum(|item| if let Item::Owes(_, amount) = item { Some(*amount) } else { None });
-        let absorbed = sum(|item| if let Item::Absorbs(_, change) = item { Some(*change) } else { None });
+        let owed = sum(|item| if let RecoveryItem::Owes(_, amount) = item { Some(*amount) } else { None });
+        let absorbed =
+            sum(|item| if let RecoveryItem::Absorbs(_, change) = item { Some(*change) } else { None });
         assert_eq!((recovered.numbered().iter().sum::<u64>(), owed + absorbed), (120, 0), "R3: seed {seed}");
         assert!(lengths != [None; 3] || recovered.items.is_empty(), "seed {seed}: {:?}", recovered.items);
         for line in recovered.lines() {
@@ -343,8 +353,8 @@ fn the_paying_shard_decides_about_a_transfer_of_numbered_accounts() {
         ["completed: D1-1:1 (1, 3, 5); D2 gets its side", "undone: D1-1:2 (4, 2, 7); D2 has lost its side"];
     assert_eq!(recovered.lines(), expected);
     let answers = recovered.banks.iter().map(|bank| bank.sessions().lookup(history.range.id(1)));
-    assert!(answers.eq([Some(Status::Expired); 3]), "R3: a client must not hear that its payment aborted");
-    assert!(recovered.summary[0].starts_with("D1: whole up to slot"), "{:?}", recovered.summary);
+    assert!(answers.eq([Some(TxnStatus::Expired); 3]), "R3: a client must not hear that its payment aborted");
+    assert!(recovered.summary[0].starts_with("D1: complete up to slot"), "{:?}", recovered.summary);
     assert!(
         recovered.summary[1].starts_with("D2: reaches slot 1, from S4; any later slots are lost"),
         "{:?}",
@@ -400,14 +410,14 @@ fn the_lock_of_the_attempt_that_committed_is_the_one_that_commits() {
     }
     let request = Request::transfer("rent", &payer, &payee, Amount(5));
     let session = history.range.session;
-    let attempt = |first| Range { session, first, count: 1 };
+    let attempt = |first| TxnRange { session, first, count: 1 };
     let mut stamp = None;
     for (shard, first) in [(2, 10), (2, 11), (1, 10)] {
         history.wall += 1000;
         let entry = |out: &mut Vec<u8>| command::put_entry(out, &request, "", |_| true);
         let vote = history
             .apply(ShardId(shard), |out| command::put_ledger(out, attempt(first), &SHARDS[..2], entry));
-        stamp = vote.notes().flatten().find_map(Note::stamp);
+        stamp = vote.notes().flatten().find_map(VoteNote::stamp);
     }
     history.apply(SHARDS[0], |out| command::put_stamped_outcome(out, attempt(10), &[stamp]));
     let recovered = history.recover([None; 3], &[]).expect("R2: one credit");
@@ -427,7 +437,7 @@ fn a_lock_behind_a_lost_shard_counts_for_the_whole_transaction() {
     let recovered = history.recover([None, Some(1), None], &[]).expect("the sum is right");
     assert_eq!(recovered.numbered(), [20; 6]);
     assert!(
-        matches!(recovered.items[..], [Item::Undone { shard: ShardId(2), needs_hold: false, .. }]),
+        matches!(recovered.items[..], [RecoveryItem::Undone { shard: ShardId(2), needs_hold: false, .. }]),
         "{:?}",
         recovered.items
     );
@@ -439,7 +449,7 @@ fn an_undone_post_asks_for_its_hold() {
     let both = [transfer(1, 2, 8), transfer(3, 4, 1)];
     for (count, intent) in [(1, Intent::Hold(Deadline(9000))), (2, Intent::Post)] {
         let contents = hash_contents(&both[..count]);
-        let key = Keyed { account: AccountId(1), text: b"card", contents, until: 9000, intent };
+        let key = AttemptKey { account: AccountId(1), text: b"card", contents, until: 9000, intent };
         history.decide(&SHARDS[..count], |out, range, shard| {
             let own = [both[shard.index()]];
             let key = (shard == SHARDS[0]).then_some(key);

@@ -1,11 +1,11 @@
 //! Sources of D2 that have run again from stale copies, have gaps, or differ from a backup.
 
 use super::*;
-use crate::bank::begin_anew;
+use crate::bank::begin_restored;
 use crate::base::config::limits::PIECE_BYTES;
 use crate::operate::recover::NoJournal;
-use crate::shard::drive::Checked;
-use crate::wal::{Seen, survey};
+use crate::shard::drive::VerifiedImage;
+use crate::wal::{SurveyedRecord, survey};
 
 const D2: ShardId = ShardId(2);
 
@@ -30,9 +30,9 @@ impl History {
     }
 
     /// The state and the journal of a shard after the given number of slots.
-    fn replay(&self, shard: ShardId, slots: usize) -> (Bank, Piece) {
+    fn replay(&self, shard: ShardId, slots: usize) -> (Bank, EventChunk) {
         let mut bank = Bank::new(TOPOLOGY, shard);
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         let mut bytes = Vec::new();
         let start = bank.ledger().head();
         for value in self.logs[shard.index()].iter().take(slots) {
@@ -40,7 +40,7 @@ impl History {
             bytes.extend_from_slice(effects.events.bytes());
         }
         let end = bank.ledger().head();
-        (bank, Piece { start, end, bytes: Value(bytes.into()) })
+        (bank, EventChunk { start, end, bytes: Value(bytes.into()) })
     }
 
     /// A disk that knows all slots as decided. It may have a snapshot of the last one, and the
@@ -62,7 +62,7 @@ impl History {
             wal.commit().expect("space");
         }
         if has_snapshot {
-            let image = Checked::new(self.banks[shard.index()].image(PIECE_BYTES), &TOPOLOGY, shard);
+            let image = VerifiedImage::new(self.banks[shard.index()].image(PIECE_BYTES), &TOPOLOGY, shard);
             wal.begin_snapshot(Box::new(image), false).expect("space");
             while wal.has_work() {
                 wal.prepare_ahead().expect("space");
@@ -85,12 +85,16 @@ impl History {
 
     /// Recovers from these sources of D2, one disk of each other shard, and this history's
     /// journals.
-    fn recover_from(&self, disks: &[MemDisk], backups: &[GivenBackup]) -> Result<Recovered, CommandError> {
+    fn recover_from(
+        &self,
+        disks: &[MemDisk],
+        backups: &[GivenBackup],
+    ) -> Result<RecoveredBank, CommandError> {
         let others = [1, 7].map(|server| self.disk(server, false, &[]));
         let sources: Vec<_> = others
             .iter()
             .chain(disks)
-            .map(|disk| Source { name: "S".into(), open: || disk.copy() })
+            .map(|disk| DiskSource { name: "S".into(), open: || disk.copy() })
             .collect();
         let (identity, mut remains, _) = remains::read(&sources, backups)?;
         let journal = |shard, bank: &Bank, _| {
@@ -102,11 +106,11 @@ impl History {
     }
 }
 
-fn balance(recovered: &Recovered) -> i128 {
+fn balance(recovered: &RecoveredBank) -> i128 {
     recovered.banks[1].ledger().account(&account_in(2)).expect("it is open").balance
 }
 
-fn refusal(result: Result<Recovered, CommandError>) -> String {
+fn refusal(result: Result<RecoveredBank, CommandError>) -> String {
     result.map(|recovered| recovered.summary).expect_err("the sources do not fit").message
 }
 
@@ -152,7 +156,7 @@ fn a_shard_that_has_run_on_without_a_side_is_cut_back() {
 #[test]
 fn a_partial_transaction_behind_the_time_of_all_shards_is_reported_once() {
     let mut recovered = run_on_without(&exchange(), false).recover([None; 3], &[]).expect("a part is left");
-    assert!(matches!(recovered.items[..], [Item::Partial(..)]), "R4: {:?}", recovered.items);
+    assert!(matches!(recovered.items[..], [RecoveryItem::Partial(..)]), "R4: {:?}", recovered.items);
     let journals = recovered.whole_journals();
     assert_eq!(recover_again(&recovered.banks, &journals), []);
 }
@@ -160,10 +164,10 @@ fn a_partial_transaction_behind_the_time_of_all_shards_is_reported_once() {
 #[test]
 fn a_side_that_a_restored_bank_never_had_is_reported() {
     let mut history = run_on_without(&exchange(), true);
-    let added = begin_anew(&mut history.banks, seconds_now()).expect("numbers are left");
+    let added = begin_restored(&mut history.banks, seconds_now()).expect("numbers are left");
     let journals = SHARDS
         .map(|shard| [&history.replay(shard, usize::MAX).1.bytes.0[..], &added[shard.index()]].concat());
-    assert!(matches!(recover_again(&history.banks, &journals)[..], [Item::Unmatched(D2, _)]));
+    assert!(matches!(recover_again(&history.banks, &journals)[..], [RecoveryItem::Unmatched(D2, _)]));
 }
 
 #[test]
@@ -176,12 +180,12 @@ fn a_gap_in_all_logs_is_reported_if_numbered_accounts_are_used() {
     assert_eq!(items(&history, [&[5], &[]]), []);
     let mut local = history.clone();
     history.pay(transfer(1, 2, 3));
-    assert_eq!(items(&history, [&[1, 4, 5], &[3]]), [Item::Unchecked(D2, Slot(3))]);
-    assert_eq!(items(&history, [&[1, 2, 3], &[]]), [Item::Unchecked(D2, Slot(6))]);
+    assert_eq!(items(&history, [&[1, 4, 5], &[3]]), [RecoveryItem::Unchecked(D2, Slot(3))]);
+    assert_eq!(items(&history, [&[1, 2, 3], &[]]), [RecoveryItem::Unchecked(D2, Slot(6))]);
     assert_eq!(items(&history, [&[1, 4, 5], &[2, 3]]), []);
     // Only the balances show this transfer, because its list cannot be decoded.
     local.pay(transfer(3, 4, 3));
-    assert_eq!(items(&local, [&[1, 2, 3, 4, 5, 6], &[]]), [Item::Unchecked(D2, Slot(7))]);
+    assert_eq!(items(&local, [&[1, 2, 3, 4, 5, 6], &[]]), [RecoveryItem::Unchecked(D2, Slot(7))]);
 }
 
 #[test]
@@ -225,7 +229,7 @@ fn a_backup_bridges_a_damaged_slot() {
     let history = copied.and_deposits(&[100, 200]);
     let disk = history.disk(4, false, &[]);
     let mut bytes = disk.contents(SEGMENT).expect("a segment");
-    let damage = |seen: Seen<'_>| {
+    let damage = |seen: SurveyedRecord<'_>| {
         if seen.kind == "accept" && seen.slot == Slot(3) {
             bytes[seen.offset as usize + 60] ^= 1;
         }

@@ -6,11 +6,11 @@ use super::*;
 impl Checker {
     /// Checks a shard that forgets `session`: all transactions of the session must be permanently
     /// finished, in all shards (T7).
-    pub(super) fn expired(&mut self, shard: ShardId, session: Session, status: Status) {
+    pub(super) fn check_expiry(&mut self, shard: ShardId, session: Session, status: TxnStatus) {
         if !self.sessions.expire(shard, session, status) {
             return;
         }
-        let counted = self
+        let joined = self
             .topology
             .roster()
             .with_clusters(self.topology.clusters + self.sessions.added_clusters(session));
@@ -18,13 +18,13 @@ impl Checker {
             let mut known = self.logs[other.index()].bank.sessions().known();
             self.sessions.is_closed(other, session) || known.any(|known| known == session)
         };
-        let mut others = counted.shards().filter(|other| *other != shard).peekable();
+        let mut others = joined.shards().filter(|other| *other != shard).peekable();
         if shard == session.shard() && others.peek().is_some() && !others.any(knows) {
             self.coverage.see(Seen::ForgottenUnheard);
-            return self.sessions.forget_unheard(session);
+            return self.sessions.forget_unused(session);
         }
         self.coverage.see_if(shard == session.shard(), Seen::SessionExpired);
-        for other in counted.shards() {
+        for other in joined.shards() {
             let closed = self.sessions.is_closed(other, session);
             assert!(closed, "T7: {session} expired in {shard} while it is open in {other}");
             let last = shard != session.shard() || self.sessions.is_expired(other, session);

@@ -22,7 +22,7 @@ impl Checker {
     }
 
     /// Whether some shard has not yet decided to grow the bank far enough to include `account`.
-    pub(crate) fn lacks(&self, account: AccountId) -> bool {
+    pub(crate) fn is_growth_pending(&self, account: AccountId) -> bool {
         self.logs.iter().any(|log| log.bank.total_accounts() < account.0)
     }
 

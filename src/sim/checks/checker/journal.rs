@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use zerocopy::IntoBytes;
 
-use crate::bank::Effects;
-use crate::bank::command::{self, Command, Finding};
+use crate::bank::SlotEffects;
+use crate::bank::command::{self, Command, KeyFinding};
 use crate::bank::named::Anchor;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Slot, Value};
@@ -22,7 +22,7 @@ const LATE_NANOS: u64 = 100_000_000;
 
 /// The journal of one shard, as the checker derives it from the log.
 #[derive(Default)]
-pub(super) struct Journal {
+pub(super) struct ExpectedJournal {
     bytes: Vec<u8>,
     head: Anchor,
     /// The hash of the journal after each event, by the position at which the event ends.
@@ -38,7 +38,7 @@ pub(super) struct Journal {
 impl Checker {
     /// Extends the journal with the events of a slot that the checker's bank has just applied, and
     /// checks the slot's blocks.
-    pub(super) fn follow_journal(&mut self, shard: ShardId, value: &Value, effects: &Effects) {
+    pub(super) fn follow_journal(&mut self, shard: ShardId, value: &Value, effects: &SlotEffects) {
         for block in command::blocks(&value.0).flatten() {
             self.check_journal_block(shard, block);
         }
@@ -72,8 +72,8 @@ impl Checker {
             }
             Command::Ledger(block) => {
                 let is_outdated = block.searched < self.logs[shard.index()].journal.forgotten;
-                let is_uncertain = |finding: &Finding| *finding == Finding::uncertain();
-                let is_hit = |finding: &Finding| finding.as_bytes()[0] != 0;
+                let is_uncertain = |finding: &KeyFinding| *finding == KeyFinding::uncertain();
+                let is_hit = |finding: &KeyFinding| finding.as_bytes()[0] != 0;
                 self.coverage.see_if(is_outdated, Seen::SearchOutdated);
                 for finding in block.findings.iter().filter(|finding| is_hit(finding)) {
                     self.coverage.see(if is_uncertain(finding) {
@@ -109,7 +109,7 @@ impl Checker {
     }
 
     /// Checks the bytes that a server appends to a file of its journal (J2).
-    pub(crate) fn appended(&self, server: &Shard, position: u64, bytes: &[u8]) {
+    pub(crate) fn check_appended(&self, server: &Shard, position: u64, bytes: &[u8]) {
         let id = server.id();
         let shard = server.shard();
         let end = position + bytes.len() as u64;
@@ -123,7 +123,7 @@ impl Checker {
     /// Checks that the accounts of a query are settled up to the time of its answer, so that no
     /// earlier stamp can still appear (J4). The contents of the answer are compared at the end of
     /// the run, when no event can be missing.
-    pub(crate) fn told_reading(&self, query: &Query, reading: &Reading) {
+    pub(crate) fn check_settled(&self, query: &Query, reading: &Reading) {
         let at = reading.at();
         for shard in self.map.owners().filter(|shard| !self.map.buckets_at(at.nanos(), *shard).is_empty()) {
             let ledger = self.logs[shard.index()].bank.ledger();

@@ -2,25 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::command::{Intent, Keyed, ShardTime, hash_contents};
+use crate::bank::command::{AttemptKey, Intent, ShardTime, hash_contents};
 use crate::bank::numbered::keys::hash_key;
 use crate::bank::numbered::transaction;
-use crate::bank::{KeyAnswer, Status};
+use crate::bank::{KeyAnswer, TxnStatus};
 use crate::base::types::{AccountId, ShardId, TxnId};
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::Seen;
 use crate::sim::world::clients::WithKey;
 use crate::two_phase::Outcome;
 
-type Key = (AccountId, Vec<u8>);
+type AccountKey = (AccountId, Vec<u8>);
 
-fn key_of(key: &Keyed<'_>) -> Key {
+fn key_of(key: &AttemptKey<'_>) -> AccountKey {
     (key.account, key.text.to_vec())
 }
 
-struct Attempt {
+struct KeyedAttempt {
     shard: ShardId,
-    key: Key,
+    key: AccountKey,
     /// The hash of the transfers.
     contents: u128,
     pays: bool,
@@ -28,26 +28,26 @@ struct Attempt {
 
 /// The requests that clients made with keys, and their results.
 #[derive(Default)]
-pub(super) struct Keys {
+pub(super) struct KeyHistory {
     /// The number of requests of each client with each key.
-    asked: BTreeMap<(u32, Key), u32>,
+    request_counts: BTreeMap<(u32, AccountKey), u32>,
     /// The attempts that each client sent.
-    sent: BTreeMap<(u32, Key), BTreeSet<TxnId>>,
+    sent: BTreeMap<(u32, AccountKey), BTreeSet<TxnId>>,
     /// Each attempt that was decided in the shard of its key.
-    attempts: BTreeMap<TxnId, Attempt>,
+    attempts: BTreeMap<TxnId, KeyedAttempt>,
     /// The attempt that took effect under each key, with its shard and that shard's time.
-    effects: BTreeMap<Key, (TxnId, ShardId, ShardTime)>,
+    effects: BTreeMap<AccountKey, (TxnId, ShardId, ShardTime)>,
     /// The keys under which money was reserved.
-    reserved: BTreeSet<Key>,
+    reserved: BTreeSet<AccountKey>,
     /// The keys that were cancelled.
-    cancelled: BTreeSet<Key>,
+    cancelled: BTreeSet<AccountKey>,
     /// The attempts in the current slot that were refused because their key belongs to another
     /// transaction.
     refused: Vec<TxnId>,
 }
 
-impl Keys {
-    pub(crate) fn sent(&mut self, client: u32, id: TxnId, key: &Keyed<'_>) {
+impl KeyHistory {
+    pub(crate) fn sent(&mut self, client: u32, id: TxnId, key: &AttemptKey<'_>) {
         self.sent.entry((client, key_of(key))).or_default().insert(id);
     }
 
@@ -55,7 +55,7 @@ impl Keys {
         let Some(attempt) = self.attempts.get(&id).filter(|attempt| attempt.shard == shard) else { return };
         let before = self.effects.insert(attempt.key.clone(), (id, shard, time));
         assert_eq!(before, None, "B4: {id} took effect with a key that another transaction had used");
-        assert!(!self.cancelled.contains(&attempt.key), "B4: {id} took effect with a key that was ruled out");
+        assert!(!self.cancelled.contains(&attempt.key), "B4: {id} took effect with a key that was cancelled");
     }
 
     /// Checks that each attempt that the slot refused has a key that is really in use.
@@ -63,7 +63,7 @@ impl Keys {
         for id in self.refused.drain(..) {
             let key = &self.attempts[&id].key;
             let is_used = self.effects.contains_key(key) || self.reserved.contains(key);
-            assert!(is_used, "B4: {id} was refused for good, although nothing took effect under its key");
+            assert!(is_used, "B4: {id} was refused permanently, although nothing took effect under its key");
         }
     }
 }
@@ -75,8 +75,8 @@ impl Checker {
         self.logs[shard.index()].bank.keys().clock().now
     }
 
-    pub(crate) fn asked_with_key(&mut self, client: u32, op: WithKey<'_>) {
-        *self.keys.asked.entry((client, (op.account, op.key.to_vec()))).or_default() += 1;
+    pub(crate) fn submitted_with_key(&mut self, client: u32, op: WithKey<'_>) {
+        *self.keys.request_counts.entry((client, (op.account, op.key.to_vec()))).or_default() += 1;
     }
 
     /// Whether `transfers` were paid under `key`, and the bank has not forgotten the key yet.
@@ -89,30 +89,36 @@ impl Checker {
     }
 
     /// Records an attempt that was decided in the shard of its key.
-    pub(super) fn attempted(&mut self, shard: ShardId, id: TxnId, key: &Keyed<'_>, statuses: &[Status]) {
+    pub(super) fn attempted(
+        &mut self,
+        shard: ShardId,
+        id: TxnId,
+        key: &AttemptKey<'_>,
+        statuses: &[TxnStatus],
+    ) {
         let pays = key.intent == Intent::Pay;
-        let attempt = Attempt { shard, key: key_of(key), contents: key.contents, pays };
+        let attempt = KeyedAttempt { shard, key: key_of(key), contents: key.contents, pays };
         let is_first = self.keys.attempts.insert(id, attempt).is_none();
         match (statuses, key.intent) {
-            ([Status::Keyed(KeyAnswer::Taken)], _) if is_first => self.keys.refused.push(id),
-            ([Status::Keyed(KeyAnswer::Done)], Intent::Hold(_)) => {
+            ([TxnStatus::Keyed(KeyAnswer::Taken)], _) if is_first => self.keys.refused.push(id),
+            ([TxnStatus::Keyed(KeyAnswer::Done)], Intent::Hold(_)) => {
                 self.keys.reserved.insert(key_of(key));
             }
-            ([Status::Keyed(KeyAnswer::Done)], Intent::Cancel) => {
+            ([TxnStatus::Keyed(KeyAnswer::Done)], Intent::Cancel) => {
                 let is_unused = !self.keys.effects.contains_key(&key_of(key));
-                assert!(is_unused, "B4: {id} rules out a key under which money has moved");
+                assert!(is_unused, "B4: {id} cancels a key under which money has moved");
                 self.keys.cancelled.insert(key_of(key));
             }
             _ => {}
         }
         let is_both = self.keys.cancelled.contains(&key_of(key)) && self.keys.reserved.contains(&key_of(key));
-        assert!(!is_both, "B4: the key of {id} is ruled out, and money was reserved under it");
+        assert!(!is_both, "B4: the key of {id} is cancelled, and money was reserved under it");
         for status in statuses {
             let reservation =
                 self.logs[shard.index()].bank.reservations().get(hash_key(key.account, key.text));
             let has_rest = reservation.is_some_and(|r| hash_contents(&[r.transfer]) != key.contents);
-            self.coverage.see_if(*status == Status::Yes && has_rest, Seen::PostedInPart);
-            let Status::Keyed(answer) = status else { continue };
+            self.coverage.see_if(*status == TxnStatus::Yes && has_rest, Seen::PostedInPart);
+            let TxnStatus::Keyed(answer) = status else { continue };
             let is_new = matches!(key.intent, Intent::Hold(_)) && reservation.is_some();
             self.coverage.see_if(is_new && *answer == KeyAnswer::Done, Seen::Reserved);
             self.coverage.see(match answer {
@@ -125,21 +131,21 @@ impl Checker {
         }
     }
 
-    pub(super) fn forgets(&mut self, shard: ShardId, forgotten: ShardTime) {
+    pub(super) fn see_forgotten_keys(&mut self, shard: ShardId, forgotten: ShardTime) {
         let mut effects = self.keys.effects.values();
         let forgets = effects.any(|(_, other, time)| *other == shard && *time < forgotten);
         self.coverage.see_if(forgets, Seen::KeyForgotten);
     }
 
     /// Checks the outcome that `client` received for a transaction with a key.
-    pub(crate) fn told_keyed(&mut self, client: u32, op: WithKey<'_>, outcome: &Outcome) {
+    pub(crate) fn check_keyed_outcome(&mut self, client: u32, op: WithKey<'_>, outcome: &Outcome) {
         let WithKey { account, key, transfers, intent } = op;
         let key = (account, key.to_vec());
         match outcome {
             Outcome::Committed if intent == Intent::Cancel => {
                 assert!(
                     self.keys.cancelled.contains(&key),
-                    "B4: K{client} was told that {key:?} is ruled out"
+                    "B4: K{client} was told that {key:?} is cancelled"
                 );
                 self.coverage.see(Seen::KeyCancelled);
             }
@@ -161,14 +167,14 @@ impl Checker {
             }
             // If the client used the key only once, no attempt that its coordinator sent may take
             // effect.
-            Outcome::Aborted(_) if self.keys.asked.get(&(client, key.clone())) == Some(&1) => {
+            Outcome::Aborted(_) if self.keys.request_counts.get(&(client, key.clone())) == Some(&1) => {
                 for id in self.keys.sent.remove(&(client, key)).unwrap_or_default() {
                     let txn = self.txns.entry((id, None)).or_default();
                     assert!(
                         txn.committed.is_empty(),
                         "T8: {id} reported aborted, committed in a log: {txn:?}"
                     );
-                    txn.told = Some(false);
+                    txn.reported_commit = Some(false);
                 }
             }
             _ => {}

@@ -8,25 +8,25 @@
 use std::collections::BTreeMap;
 
 use crate::bank::command::{self, Command};
-use crate::bank::{self, Bank, Effects, Status};
+use crate::bank::{self, Bank, SlotEffects, TxnStatus};
 use crate::base::config::{BucketMap, Cut};
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::{Account, AccountInfo, Kind, Request, Stamp};
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
 use crate::sim::faults::wall_clocks::YEAR_NANOS;
-use crate::sim::serializability::ledger::{Event, Part, Vote};
+use crate::sim::serializability::ledger::{AccountPart, AppliedEvent, ShardVote};
 
 /// A YES vote on a transaction whose outcome the shard has not applied yet.
-struct Lock {
-    vote: Vote,
+struct UndecidedYes {
+    vote: ShardVote,
     request: Request,
 }
 
 /// The state of one shard's named accounts, as the checker derives it from the log.
 #[derive(Default)]
-pub(super) struct Followed {
-    locks: BTreeMap<TxnId, Lock>,
+pub(super) struct ExpectedLedger {
+    locks: BTreeMap<TxnId, UndecidedYes>,
     /// The nanoseconds of the highest stamp of all votes and events.
     time: u64,
     /// The time up to which the shard has reported each account as settled.
@@ -39,9 +39,9 @@ pub(super) struct Followed {
     deadlines: BTreeMap<(Account, Vec<u8>), u64>,
 }
 
-impl Followed {
+impl ExpectedLedger {
     /// Checks a stamp that the shard issues itself, when its time is `before`.
-    fn check_issued(Vote { stamp, wall }: Vote, before: u64) {
+    fn check_issued(ShardVote { stamp, wall }: ShardVote, before: u64) {
         assert!(stamp.nanos() > before, "L3: {stamp} is issued after a vote or an event at {before}");
         assert!(stamp.nanos() >= wall, "L3: {stamp} is issued at the wall time {wall}");
     }
@@ -56,7 +56,7 @@ impl Followed {
         assert!(before <= time, "L3: a shard was settled up to {before}, and is now only up to {time}");
     }
 
-    fn follow_event(&mut self, event: &bank::named::Event<'_>, request: &Request) {
+    fn follow_event(&mut self, event: &bank::named::JournalEvent<'_>, request: &Request) {
         let stamp = event.stamp;
         for (account, line) in lines(event) {
             let settled = self.settled.get(&account).copied().unwrap_or_default().max(self.all_settled);
@@ -98,9 +98,9 @@ impl Followed {
         for (id, lock) in bank.locks().iter().filter_map(|(id, lock)| Some((id, lock.ledger()?))) {
             self.time = self.time.max(lock.vote.nanos());
             self.locks.entry(id).or_insert_with(|| {
-                let vote = Vote { stamp: lock.vote, wall };
-                Followed::check_issued(vote, before);
-                Lock { vote, request: lock.entry().to_request() }
+                let vote = ShardVote { stamp: lock.vote, wall };
+                ExpectedLedger::check_issued(vote, before);
+                UndecidedYes { vote, request: lock.entry().to_request() }
             });
         }
         let ledger = bank.ledger();
@@ -112,12 +112,18 @@ impl Followed {
     }
 
     /// Counts the situations of an event for the coverage. Call it before `follow_event`.
-    fn see(&self, event: &bank::named::Event<'_>, request: &Request, vote: Vote, coverage: &mut Coverage) {
+    fn see(
+        &self,
+        event: &bank::named::JournalEvent<'_>,
+        request: &Request,
+        vote: ShardVote,
+        coverage: &mut Coverage,
+    ) {
         let is_overtaken = |(account, _)| self.changed.get(&account).is_some_and(|at| *at > vote.stamp);
-        coverage.see_if(lines(event).any(is_overtaken), Seen::YesStood);
+        coverage.see_if(lines(event).any(is_overtaken), Seen::YesOutlivedFreeze);
         coverage.see_if(event.stamp.nanos() > self.time && event.stamp != vote.stamp, Seen::TimeRaised);
         coverage.see_if(event.stamp.nanos() < self.time, Seen::AppliedOutOfOrder);
-        coverage.see_if(event.details.is_expiry, Seen::ClientIdExpired);
+        coverage.see_if(event.details.is_expiry, Seen::NamedReservationExpired);
         coverage.see_if(
             event.details.is_expiry && event.stamp.nanos() > vote.wall + YEAR_NANOS,
             Seen::ExpiredYearsAhead,
@@ -128,26 +134,31 @@ impl Followed {
     }
 }
 
-fn lines<'a>(event: &bank::named::Event<'a>) -> impl Iterator<Item = (Account, bank::named::Line)> + use<'a> {
+fn lines<'a>(
+    event: &bank::named::JournalEvent<'a>,
+) -> impl Iterator<Item = (Account, bank::named::EventLine)> + use<'a> {
     event
-        .named_lines()
+        .lines_with_accounts()
         .map(|(name, line)| (Account::from_bytes(name).expect("P4: an event has valid names"), line))
 }
 
 /// Returns the transactions of named accounts that a slot reports as committed in `shard`,
 /// including duplicates of earlier ones. Panics if the shard has refused a stamp.
-fn executed(shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
+fn executed(shard: ShardId, value: &Value, effects: &SlotEffects) -> Vec<TxnId> {
     let mut all = Vec::new();
     for (block, result) in command::blocks(&value.0).flatten().zip(&effects.results) {
         match block {
             Command::Ledger(block) => {
                 let statuses = block.range.seqs().zip(result.unpack().unwrap_or_default());
                 all.extend(
-                    statuses.filter(|(_, s)| *s == Status::Committed).map(|(seq, _)| block.range.id(seq)),
+                    statuses.filter(|(_, s)| *s == TxnStatus::Committed).map(|(seq, _)| block.range.id(seq)),
                 );
             }
             Command::Outcome { range, stamps: [_, ..], .. } => {
-                assert!(!result.has(Status::Invalid), "L3: {shard} refuses the stamped outcome of {range:?}");
+                assert!(
+                    !result.has(TxnStatus::Invalid),
+                    "L3: {shard} refuses the stamped outcome of {range:?}"
+                );
             }
             _ => {}
         }
@@ -158,10 +169,15 @@ fn executed(shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
 impl Checker {
     /// Checks a slot that the checker's bank has just applied, and records its events. Returns the
     /// transactions of named accounts that have taken effect in the slot.
-    pub(super) fn follow_ledger(&mut self, shard: ShardId, value: &Value, effects: &Effects) -> Vec<TxnId> {
+    pub(super) fn follow_ledger(
+        &mut self,
+        shard: ShardId,
+        value: &Value,
+        effects: &SlotEffects,
+    ) -> Vec<TxnId> {
         let wall = self.check_wall_time(shard, value).unwrap_or_default();
         let log = &mut self.logs[shard.index()];
-        let followed = &mut log.ledger;
+        let expected = &mut log.ledger;
         if log.bank.ledger().time() == 0 {
             return Vec::new();
         }
@@ -172,36 +188,39 @@ impl Checker {
         // A slot may have several copies of one block.
         done.sort_unstable();
         done.dedup();
-        let ended = effects.tally.transactions.iter().filter_map(|(id, _)| followed.locks.remove_entry(id));
-        let ended: Vec<(TxnId, Lock)> = ended.collect();
-        let before: u64 = followed.time;
+        let ended = effects.tally.transactions.iter().filter_map(|(id, _)| expected.locks.remove_entry(id));
+        let ended: Vec<(TxnId, UndecidedYes)> = ended.collect();
+        let before: u64 = expected.time;
         done.extend(ended.iter().map(|(id, _)| *id));
         for event in effects.events.iter() {
             if let Some(cut) = event.cut() {
                 if [cut.parent, cut.child].contains(&shard) {
-                    followed.follow_cut(shard, cut, &self.map, &mut self.coverage);
+                    expected.follow_cut(shard, cut, &self.map, &mut self.coverage);
                 }
                 continue;
             }
-            let bank::named::Event { stamp, details: bank::named::Details { is_expiry, until, .. }, .. } =
-                event;
+            let bank::named::JournalEvent {
+                stamp,
+                details: bank::named::EventDetails { is_expiry, until, .. },
+                ..
+            } = event;
             let request = event.entry.expect("only a restore has no request").to_request();
             // An event that a child copies is recorded only for the shard that created it.
-            if self.map.buckets_at(followed.time + 1, shard).is_empty() {
-                followed.follow_event(&event, &request);
+            if self.map.buckets_at(expected.time + 1, shard).is_empty() {
+                expected.follow_event(&event, &request);
                 continue;
             }
             let lock = ended.iter().find(|(_, lock)| lock.request == request);
-            let vote = lock.map_or(Vote { stamp, wall }, |(_, lock)| lock.vote);
+            let vote = lock.map_or(ShardVote { stamp, wall }, |(_, lock)| lock.vote);
             if lock.is_none() {
-                Followed::check_issued(vote, followed.time);
+                ExpectedLedger::check_issued(vote, expected.time);
             }
-            followed.see(&event, &request, vote, &mut self.coverage);
-            followed.follow_event(&event, &request);
+            expected.see(&event, &request, vote, &mut self.coverage);
+            expected.follow_event(&event, &request);
             let lines = lines(&event).map(|(account, line)| (account, (line.change, line.balance))).collect();
-            self.events.push(Event {
+            self.events.push(AppliedEvent {
                 shard,
-                moment: self.moment,
+                decided_at: self.logical_time,
                 stamp,
                 vote,
                 request,
@@ -211,17 +230,17 @@ impl Checker {
             });
         }
         if log.bank.ledger().has_buckets() {
-            followed.follow_state(&log.bank, wall, before);
+            expected.follow_state(&log.bank, wall, before);
         }
         done
     }
 
     /// Checks that a freeze or a new limit is acknowledged only when every earlier YES on the
     /// account has its outcome (L6).
-    pub(crate) fn told_stamp(&self, request: &Request, stamp: Stamp) {
+    pub(crate) fn check_acknowledgement(&self, request: &Request, stamp: Stamp) {
         let (Kind::Freeze(_) | Kind::Limit(_), account) = (request.kind, &request.account) else { return };
         let Some(home) = account.home_in(&self.map) else { return };
-        for (id, Lock { vote, request: other }) in &self.logs[home.index()].ledger.locks {
+        for (id, UndecidedYes { vote, request: other }) in &self.logs[home.index()].ledger.locks {
             let takes_part = other.transfers.iter().any(|t| t.from == *account || t.to == *account);
             assert!(
                 !takes_part || vote.stamp > stamp,
@@ -236,7 +255,7 @@ impl Checker {
     }
 
     /// All named accounts, and each shard's part of `world`, after everything that was decided.
-    pub(crate) fn named_accounts(&self) -> BTreeMap<Part, AccountInfo> {
+    pub(crate) fn named_accounts(&self) -> BTreeMap<AccountPart, AccountInfo> {
         let of_shard = |shard: ShardId| {
             let bank = self.completed_bank(shard);
             bank.ledger()
@@ -250,7 +269,7 @@ impl Checker {
     /// Describes a remaining lock on named accounts of `shard`, or a reservation that should have
     /// ended by the wall time `wall`.
     pub(crate) fn unfinished_in_ledger(&self, shard: ShardId, wall: u64) -> Option<String> {
-        let Followed { locks, deadlines, .. } = &self.logs[shard.index()].ledger;
+        let ExpectedLedger { locks, deadlines, .. } = &self.logs[shard.index()].ledger;
         let lock =
             locks.iter().next().map(|(id, lock)| format!("T5: {id} {} is still in doubt", lock.request));
         let overdue = deadlines.iter().find(|(_, until)| **until <= wall && self.ledger(shard).has_buckets());

@@ -4,13 +4,13 @@ use super::*;
 use crate::two_phase::Found;
 
 impl Checker {
-    fn all_of(&self, id: TxnId) -> impl Iterator<Item = &Txn> {
+    fn all_of(&self, id: TxnId) -> impl Iterator<Item = &TxnHistory> {
         self.txns.range((id, None)..).take_while(move |((other, _), _)| *other == id).map(|(_, txn)| txn)
     }
 
     /// Whether every participant of a transfer with this id has decided a YES (T2).
     pub(crate) fn has_committed(&self, id: TxnId) -> bool {
-        let yes = |txn: &Txn| txn.participants.iter().all(|part| txn.votes.get(part) == Some(&true));
+        let yes = |txn: &TxnHistory| txn.participants.iter().all(|part| txn.votes.get(part) == Some(&true));
         self.all_of(id).any(|txn| !txn.participants.is_empty() && yes(txn))
     }
 

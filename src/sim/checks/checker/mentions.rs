@@ -4,15 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::Status;
-use crate::bank::command::{self, Command, Range};
+use crate::bank::TxnStatus;
+use crate::bank::command::{self, Command, TxnRange};
 use crate::base::types::{Reason, Session, ShardId, TxnId};
 use crate::sim::checks::checker::Checker;
 use crate::sim::coverage::{Coverage, Seen};
 
 /// Everything that the logs and the clients say about one transaction.
 #[derive(Default, Debug)]
-pub(super) struct Txn {
+pub(super) struct TxnHistory {
     pub participants: Vec<ShardId>,
     /// For each shard, whether the first decided reference to the transaction set its vote to YES
     /// (T1).
@@ -23,37 +23,38 @@ pub(super) struct Txn {
     /// register.
     pub fenced: BTreeSet<ShardId>,
     /// The final answer to its client, if there was one: `true` for committed.
-    pub told: Option<bool>,
+    pub reported_commit: Option<bool>,
 }
 
-impl Txn {
+impl TxnHistory {
     /// Counts, for the coverage, the situations in which a command met this transaction.
     fn see(
         &self,
         shard: ShardId,
         command: &Command<'_>,
-        is_named: bool,
-        status: Status,
+        has_client_id: bool,
+        status: TxnStatus,
         coverage: &mut Coverage,
     ) {
         let vote = self.votes.get(&shard).copied();
-        let asks = matches!(
+        let requests_vote = matches!(
             command,
-            Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
+            Command::Transfers { .. } | Command::Prepare { .. } | Command::NumberedTransaction { .. }
         );
         let is_fence = matches!(command, Command::Fence { .. });
         let was_fenced = vote == Some(false) && self.fenced.contains(&shard);
-        coverage.see_if(status == Status::Aborted(Reason::IdReused), Seen::IdReused);
-        coverage.see_if(asks && status == Status::Closed, Seen::ClosedRefused);
-        coverage.see_if(status == Status::Expired, Seen::AfterExpiry);
-        coverage.see_if(asks && was_fenced, Seen::FenceFirst);
-        coverage.see_if(asks && vote.is_some(), Seen::RetryRecorded);
-        let refuses = matches!(command, Command::Transaction { .. }) && matches!(status, Status::Aborted(_));
+        coverage.see_if(status == TxnStatus::Aborted(Reason::IdReused), Seen::IdReused);
+        coverage.see_if(requests_vote && status == TxnStatus::Closed, Seen::ClosedRefused);
+        coverage.see_if(status == TxnStatus::Expired, Seen::AfterExpiry);
+        coverage.see_if(requests_vote && was_fenced, Seen::FenceFirst);
+        coverage.see_if(requests_vote && vote.is_some(), Seen::RetryRecorded);
+        let refuses =
+            matches!(command, Command::NumberedTransaction { .. }) && matches!(status, TxnStatus::Aborted(_));
         coverage.see_if(refuses && self.votes.values().any(|yes| *yes), Seen::TransactionRefused);
-        coverage.see_if(asks && vote.is_some() && is_named, Seen::ClientIdAgain);
+        coverage.see_if(requests_vote && vote.is_some() && has_client_id, Seen::ClientIdAgain);
         coverage.see_if(is_fence && vote == Some(true), Seen::FenceAfterYes);
-        coverage.see_if(status == Status::Finished, Seen::Finished);
-        coverage.see_if(status == Status::Busy, Seen::BeyondWindow);
+        coverage.see_if(status == TxnStatus::Finished, Seen::Finished);
+        coverage.see_if(status == TxnStatus::Busy, Seen::BeyondWindow);
     }
 
     /// Returns the vote (`true` for YES) that `status` implies for `shard`, if it implies one. If
@@ -62,23 +63,23 @@ impl Txn {
         &mut self,
         id: TxnId,
         shard: ShardId,
-        status: Status,
+        status: TxnStatus,
         commits: Option<bool>,
     ) -> Option<bool> {
         match (status, commits) {
-            (Status::Invalid, _) => {
+            (TxnStatus::Invalid, _) => {
                 panic!("T2: {shard} got an outcome for {id} that contradicts {self:?}")
             }
-            (Status::Finished | Status::Expired | Status::Busy, _) => None,
-            (Status::Done, Some(false)) => {
+            (TxnStatus::Finished | TxnStatus::Expired | TxnStatus::Busy, _) => None,
+            (TxnStatus::Done, Some(false)) => {
                 let vote = *self.votes.entry(shard).or_insert(false);
                 let no = self.votes.values().any(|yes| !yes);
                 assert!(no, "T2: {id} is aborted in {shard}, and nobody voted NO: {self:?}");
                 self.aborted.insert(shard);
                 Some(vote)
             }
-            (Status::Aborted(_) | Status::Contended | Status::Closed, _) => Some(false),
-            (Status::Keyed(_) | Status::Declined, _) => Some(false),
+            (TxnStatus::Aborted(_) | TxnStatus::Contended | TxnStatus::Closed, _) => Some(false),
+            (TxnStatus::Keyed(_) | TxnStatus::Declined, _) => Some(false),
             _ => Some(true),
         }
     }
@@ -87,56 +88,58 @@ impl Txn {
 impl Checker {
     /// Records and checks a decided command with its results. `statuses` has one result for each
     /// transaction or session that the command names.
-    pub(super) fn mentions(&mut self, shard: ShardId, block: Command<'_>, statuses: &[Status]) {
+    pub(super) fn check_command(&mut self, shard: ShardId, block: Command<'_>, statuses: &[TxnStatus]) {
         if let Some(session) = block.session() {
-            self.sessions.named(shard, session);
+            self.sessions.check_reference(shard, session);
         }
         let (range, participants, commits) = match block {
             Command::Open { .. } | Command::Rejoin { .. } | Command::Level { .. } | Command::MoreSessions => {
                 return;
             }
-            Command::Clock { forgotten, .. } => return self.forgets(shard, forgotten),
+            Command::Clock { forgotten, .. } => return self.see_forgotten_keys(shard, forgotten),
             Command::Split { .. } | Command::Copy { .. } => return,
             Command::Grow { .. } => return self.coverage.see(Seen::Grown),
             Command::Touch { session } => {
                 for status in statuses {
-                    self.sessions.touched(shard, session, *status);
+                    self.sessions.check_touch(shard, session, *status);
                 }
                 let known = self.logs[shard.index()].bank.sessions().known().any(|s| s == session);
-                return self.coverage.see_if(known && statuses == [Status::Expired], Seen::NotForNames);
+                return self
+                    .coverage
+                    .see_if(known && statuses == [TxnStatus::Expired], Seen::NotForClientIds);
             }
             Command::Mark { session, mark } => {
                 let id = TxnId { session, seq: mark };
                 for status in statuses {
-                    self.sessions.mentioned(shard, id, *status, false);
+                    self.sessions.check_mention(shard, id, *status, false);
                 }
                 return;
             }
-            Command::Close { .. } if statuses == [Status::Busy] => return,
+            Command::Close { .. } if statuses == [TxnStatus::Busy] => return,
             Command::Close { session, .. } => {
-                self.sessions.counts_at_close(shard, session, self.logs[shard.index()].lineage.added);
+                self.sessions.record_joined_clusters(shard, session, self.logs[shard.index()].lineage.added);
                 for status in statuses {
                     self.sessions.close(shard, session, *status, &mut self.coverage);
                 }
                 return;
             }
             Command::Expire { session, live, expired } => {
-                self.sessions.span(session, expired);
+                self.sessions.check_expired_span(session, expired);
                 let several = expired.is_some_and(|span| span.first < span.last);
                 self.coverage.see_if(several && shard != session.shard(), Seen::SpanExpired);
                 let live = live.iter().map(|number| Session::new(session.shard(), number.get()));
                 for session in live {
-                    self.sessions.named(shard, session);
+                    self.sessions.check_reference(shard, session);
                 }
                 for status in statuses {
-                    self.expired(shard, session, *status);
+                    self.check_expiry(shard, session, *status);
                 }
                 return;
             }
             Command::Transfers { range, .. } => (range, vec![shard], None),
             Command::Prepare { range, participants, .. } => (range, participants.to_vec(), None),
-            Command::Transaction { id, transaction, .. } => {
-                (Range::one(id), transaction.participants().collect(), None)
+            Command::NumberedTransaction { id, transaction, .. } => {
+                (TxnRange::one(id), transaction.participants().collect(), None)
             }
             Command::Ledger(block) => (block.range, block.participants().collect(), None),
             Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => return,
@@ -149,24 +152,24 @@ impl Checker {
             Command::Fence { range, .. } => (range, Vec::new(), None),
             Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
         };
-        if let Command::Transaction { id, transaction, .. } = &block
+        if let Command::NumberedTransaction { id, transaction, .. } = &block
             && let Some(key) = &transaction.key
         {
             self.attempted(shard, *id, key, statuses);
         }
         for (i, (seq, status)) in range.seqs().zip(statuses).enumerate() {
             let id = TxnId { session: range.session, seq };
-            let name = block.name(i);
-            if name.is_some() {
+            let fingerprint = block.fingerprint(i);
+            if fingerprint.is_some() {
                 self.client_ids.insert(id);
             }
-            let txn = self.txns.entry((id, name)).or_default();
+            let txn = self.txns.entry((id, fingerprint)).or_default();
             if txn.participants.is_empty() {
                 txn.participants = participants.clone();
             }
             let is_first = !txn.votes.contains_key(&shard);
-            self.sessions.mentioned(shard, id, *status, is_first);
-            txn.see(shard, &block, name.is_some(), *status, &mut self.coverage);
+            self.sessions.check_mention(shard, id, *status, is_first);
+            txn.see(shard, &block, fingerprint.is_some(), *status, &mut self.coverage);
             let commits = commits.map(|commits| command::bit(commits, i));
             let Some(vote) = txn.implied_vote(id, shard, *status, commits) else { continue };
             if is_first && matches!(block, Command::Fence { .. }) {

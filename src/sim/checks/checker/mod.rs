@@ -18,27 +18,27 @@ mod wall_time;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bank::command::{self, Command, Range};
-use crate::bank::{Bank, BlockResult, Committed, Effects, Fingerprint, Status};
+use crate::bank::command::{self, Command, TxnRange};
+use crate::bank::{Bank, BlockResult, Committed, Fingerprint, SlotEffects, TxnStatus};
 use crate::base::config::{BucketMap, Limits, Roster, Topology};
 use crate::base::types::{
     AccountId, ClientId, NodeId, Session, ShardId, Slot, Transfer, Transfers, TxnId, Value,
 };
 use crate::shard::{Divergence, Shard};
 use crate::sim::checks::acceptances::Acceptances;
-use crate::sim::checks::checker::journal::Journal;
-use crate::sim::checks::checker::keys::Keys;
-use crate::sim::checks::checker::ledger::Followed;
-use crate::sim::checks::checker::mentions::Txn;
-use crate::sim::checks::checker::splits::Lineage;
+use crate::sim::checks::checker::journal::ExpectedJournal;
+use crate::sim::checks::checker::keys::KeyHistory;
+use crate::sim::checks::checker::ledger::ExpectedLedger;
+use crate::sim::checks::checker::mentions::TxnHistory;
+use crate::sim::checks::checker::splits::SplitHistory;
 use crate::sim::checks::checker::votes::SentVotes;
 use crate::sim::checks::checker::wall_time::WallTimes;
-use crate::sim::checks::sessions::Sessions;
+use crate::sim::checks::sessions::SessionHistory;
 use crate::sim::coverage::{Coverage, Seen};
-use crate::sim::serializability::ledger::Event;
+use crate::sim::serializability::ledger::AppliedEvent;
 use crate::sim::world::text;
 use crate::two_phase::Outcome;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// Identifies a transaction as its client knows it: the client's number, and the fingerprint of its
 /// transfers. A client never submits the same transfers twice.
@@ -46,10 +46,10 @@ type ClientTransfer = (u32, Fingerprint);
 
 /// Identifies a transaction in the logs: its id, and its fingerprint if a client chose the id.
 /// Clients may use one id for different transfers.
-type Key = (TxnId, Option<Fingerprint>);
+type TxnKey = (TxnId, Option<Fingerprint>);
 
 /// The log that all servers of a shard must have, and the state that follows from it.
-struct ShardLog {
+struct ExpectedShard {
     values: Vec<Value>,
     committed: Vec<Committed>,
     /// The digests after slots 0, 1, 2, …
@@ -57,9 +57,9 @@ struct ShardLog {
     bank: Bank,
     /// By account: the slot of each change, and the balance after it.
     balances: BTreeMap<AccountId, Vec<(Slot, u64)>>,
-    ledger: Followed,
-    journal: Journal,
-    lineage: Lineage,
+    ledger: ExpectedLedger,
+    journal: ExpectedJournal,
+    lineage: SplitHistory,
 }
 
 /// The circumstances in which a server is compared with the checker.
@@ -80,13 +80,13 @@ pub struct Checker {
     topology: Topology,
     roster: Roster,
     map: BucketMap,
-    logs: Vec<ShardLog>,
+    logs: Vec<ExpectedShard>,
     /// The last slot up to which each server's log has been compared.
     compared: BTreeMap<NodeId, Slot>,
     pub acceptances: Acceptances,
     /// Decided slots that only servers without durable records have reported.
     unchecked: BTreeSet<(ShardId, Slot)>,
-    txns: BTreeMap<Key, Txn>,
+    txns: BTreeMap<TxnKey, TxnHistory>,
     /// Ids that clients chose.
     client_ids: BTreeSet<TxnId>,
     /// The client-chosen ids that were submitted before the bank had all accounts of their
@@ -97,10 +97,10 @@ pub struct Checker {
     /// The fingerprint of the transaction to which a client's transfer belongs.
     transaction_of: BTreeMap<ClientTransfer, Fingerprint>,
     ids: BTreeMap<ClientTransfer, TxnId>,
-    keys: Keys,
+    keys: KeyHistory,
     /// The ids that their coordinator replaced by new ones, because their session was lost.
-    renamed: BTreeSet<TxnId>,
-    sessions: Sessions,
+    replaced_ids: BTreeSet<TxnId>,
+    sessions: SessionHistory,
     /// Transfers that were reported as aborted before they were sent.
     never_sent: BTreeSet<ClientTransfer>,
     /// Transfers whose outcome was reported as unknown.
@@ -115,11 +115,11 @@ pub struct Checker {
     stopped: BTreeMap<(ShardId, Slot, u64), BTreeSet<NodeId>>,
     walls: WallTimes,
     /// Everything that has happened to named accounts, in the order in which it was decided.
-    pub(crate) events: Vec<Event>,
+    pub(crate) events: Vec<AppliedEvent>,
     /// The number of blocks that have raised the time of a shard for a reader.
     pub(crate) raises: u64,
     /// The clients' logical clock, which counts their invocations and final answers.
-    moment: u64,
+    logical_time: u64,
     pub committed: u64,
     pub coverage: Coverage,
 }
@@ -130,15 +130,15 @@ impl Checker {
             let bank = Bank::new(topology, shard).with_limits(limits);
             let accounts = topology.placement().first_accounts(shard).map(AccountId);
             let opened = |a| (a, vec![(Slot::ZERO, topology.initial_balance)]);
-            ShardLog {
+            ExpectedShard {
                 values: Vec::new(),
                 committed: Vec::new(),
                 digests: vec![bank.digest()],
                 bank,
                 balances: accounts.map(opened).collect(),
-                ledger: Followed::default(),
-                journal: Journal::default(),
-                lineage: Lineage::default(),
+                ledger: ExpectedLedger::default(),
+                journal: ExpectedJournal::default(),
+                lineage: SplitHistory::default(),
             }
         });
         Checker {
@@ -155,9 +155,9 @@ impl Checker {
             transfers_of: BTreeMap::new(),
             transaction_of: BTreeMap::new(),
             ids: BTreeMap::new(),
-            keys: Keys::default(),
-            renamed: BTreeSet::new(),
-            sessions: Sessions::default(),
+            keys: KeyHistory::default(),
+            replaced_ids: BTreeSet::new(),
+            sessions: SessionHistory::default(),
             never_sent: BTreeSet::new(),
             unknown: BTreeSet::new(),
             arrivals: BTreeMap::new(),
@@ -167,7 +167,7 @@ impl Checker {
             walls: WallTimes::default(),
             events: Vec::new(),
             raises: 0,
-            moment: 0,
+            logical_time: 0,
             committed: 0,
             coverage: Coverage::default(),
         }
@@ -175,9 +175,9 @@ impl Checker {
 
     /// Returns the logical time for an invocation or a final answer, and advances the logical
     /// clock.
-    pub(crate) fn next_moment(&mut self) -> u64 {
-        self.moment += 1;
-        self.moment - 1
+    pub(crate) fn next_logical_time(&mut self) -> u64 {
+        self.logical_time += 1;
+        self.logical_time - 1
     }
 
     /// The transactions that committed in a shard, in log order.
@@ -210,8 +210,8 @@ impl Checker {
 
     /// Checks a server that has ended a turn or was just restored from its disk.
     ///
-    /// `read` returns a decided value from the server's log, for values that are no longer in its
-    /// memory.
+    /// `check_read` returns a decided value from the server's log, for values that are no longer in
+    /// its memory.
     pub(crate) fn observe(
         &mut self,
         server: &Shard,
@@ -289,7 +289,7 @@ impl Checker {
     /// Records the value of a slot that no server has reported as decided before.
     fn first_report(&mut self, who: NodeId, slot: Slot, value: &Value, durable: bool) {
         let shard = self.roster.shard_of(who);
-        self.acceptances.admits(shard, slot, value);
+        self.acceptances.record_admissions(shard, slot, value);
         if durable {
             self.acceptances.check_decided(who, slot, value);
         } else {
@@ -311,7 +311,7 @@ impl Checker {
     /// Checks that a server has a reason to stop because of a differing digest. `misled` says that
     /// its own state was wrong, and `peer_was_misled` that the state of another server of its
     /// cluster ever was.
-    pub(crate) fn stops(&mut self, divergence: &Divergence, misled: bool, peer_was_misled: bool) {
+    pub(crate) fn check_stop(&mut self, divergence: &Divergence, misled: bool, peer_was_misled: bool) {
         assert!(misled || peer_was_misled, "P4: nobody's state was wrong: {divergence}");
         self.coverage.see_if(misled && divergence.outvoted, Seen::Outvoted);
         self.coverage.see_if(!divergence.outvoted, Seen::StoppedInDispute);
@@ -332,7 +332,7 @@ impl Checker {
 
     /// Appends a newly decided value to the shard's log, applies it, and checks its effects.
     fn decide(&mut self, shard: ShardId, slot: Slot, value: &Value) {
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         let log = &mut self.logs[shard.index()];
         assert_eq!(log.values.len() as u64 + 1, slot.0, "P2: slots are decided in order");
         let held: BTreeMap<TxnId, Vec<Transfer>> =
@@ -362,14 +362,14 @@ impl Checker {
         self.follow_splits(shard, value, &effects);
         let of_ledger = self.follow_ledger(shard, value, &effects);
         self.follow_journal(shard, value, &effects);
-        self.coverage.see_if(effects.crowded, Seen::NoRoom);
+        self.coverage.see_if(effects.is_session_table_full, Seen::TooManySessions);
         for (block, result) in command::blocks(&value.0).zip(&effects.results) {
             let Ok(block) = block else { panic!("P4: slot {slot} of {shard} holds malformed bytes") };
             if let (Command::Open { has_client_ids }, BlockResult::Opened(session)) = (block, result) {
                 self.sessions.opened(*session, has_client_ids);
                 self.coverage.see_if(shard.0 > self.topology.clusters, Seen::IssuedByChild);
             }
-            self.mentions(shard, block, &result.unpack().unwrap_or_default());
+            self.check_command(shard, block, &result.unpack().unwrap_or_default());
         }
         for done in committed.chunk_by(|one, next| one.id == next.id) {
             let transfers: Vec<Transfer> = done.iter().map(|done| done.transfer).collect();
@@ -389,14 +389,14 @@ impl Checker {
     /// anywhere.
     fn is_dead(&self, id: TxnId, fingerprint: Fingerprint) -> bool {
         let votes = self.txns.get(&(id, None)).map(|txn| &txn.votes);
-        self.parts(fingerprint).into_iter().any(|part| match votes.and_then(|votes| votes.get(&part)) {
+        self.shards_of(fingerprint).into_iter().any(|part| match votes.and_then(|votes| votes.get(&part)) {
             Some(yes) => !yes,
             None => self.sessions.is_closed(part, id.session),
         })
     }
 
     /// The shards that take part in a transaction.
-    fn parts(&self, fingerprint: Fingerprint) -> BTreeSet<ShardId> {
+    fn shards_of(&self, fingerprint: Fingerprint) -> BTreeSet<ShardId> {
         let transfers = self.transfers_of.get(&fingerprint).cloned();
         let transfers = transfers.unwrap_or_else(|| fingerprint.transfer().into_iter().collect());
         let accounts = transfers.iter().flat_map(|t| [t.from, t.to]);
@@ -404,18 +404,19 @@ impl Checker {
     }
 
     /// Records the transfers of a transaction that `client` submits.
-    pub(crate) fn submitted(&mut self, client: u32, transfers: &[Transfer], is_named: bool) {
-        let name = Fingerprint::of(transfers);
-        self.transfers_of.insert(name, transfers.into());
-        if !is_named {
-            self.transaction_of.extend(transfers.iter().map(|transfer| ((client, (*transfer).into()), name)));
+    pub(crate) fn submitted(&mut self, client: u32, transfers: &[Transfer], has_client_id: bool) {
+        let fingerprint = Fingerprint::of(transfers);
+        self.transfers_of.insert(fingerprint, transfers.into());
+        if !has_client_id {
+            self.transaction_of
+                .extend(transfers.iter().map(|transfer| ((client, (*transfer).into()), fingerprint)));
         }
     }
 
     /// Whether every shard has forgotten the outcome of a transfer.
     pub(crate) fn is_forgotten(&self, client: u32, fingerprint: Fingerprint) -> bool {
         let Some(id) = self.ids.get(&(client, fingerprint)) else { return false };
-        self.parts(fingerprint).into_iter().all(|part| self.sessions.is_expired(part, id.session))
+        self.shards_of(fingerprint).into_iter().all(|part| self.sessions.is_expired(part, id.session))
     }
 
     /// The number of sessions that shards remember.
@@ -430,16 +431,16 @@ impl Checker {
         let time = self.logs[shard.index()].bank.keys().clock().now;
         self.keys.took_effect(shard, id, time);
         assert!(
-            !self.renamed.contains(&id),
+            !self.replaced_ids.contains(&id),
             "B3: {id} {transfers:?} took effect in {shard} although it had got another id"
         );
-        let name = self.logs[shard.index()].bank.sessions().name(id);
+        let fingerprint = self.logs[shard.index()].bank.sessions().fingerprint(id);
         // A client and a coordinator never use the same id at the same time here.
-        let txn = self.txns.entry((id, name)).or_default();
+        let txn = self.txns.entry((id, fingerprint)).or_default();
         assert!(txn.committed.insert(shard), "B3: {id} {transfers:?} took effect twice in {shard}");
         assert!(txn.aborted.is_empty(), "T2: {id} {transfers:?} was aborted elsewhere: {txn:?}");
         assert_ne!(
-            txn.told,
+            txn.reported_commit,
             Some(false),
             "T8: {id} {transfers:?} took effect in {shard} after its client was told that it was aborted"
         );
@@ -469,14 +470,14 @@ impl Checker {
                     Command::Transfers { range, records, has_client_ids: false }
                     | Command::Prepare { range, records, has_client_ids: false, .. },
                 ) => (range, records.iter().map(Into::into).collect()),
-                Ok(Command::Transaction { id, transaction, name: None }) => {
+                Ok(Command::NumberedTransaction { id, transaction, fingerprint: None }) => {
                     let one = transaction.transfers().next().expect("a transaction has transfers");
                     if let Some(key) = &transaction.key {
                         self.keys.sent(client, id, key);
                     }
                     // `transaction_of` has no entries for transactions with keys.
                     let name = self.transaction_of.get(&(client, one.into()));
-                    (Range::one(id), name.copied().into_iter().collect())
+                    (TxnRange::one(id), name.copied().into_iter().collect())
                 }
                 _ => continue,
             };
@@ -495,11 +496,11 @@ impl Checker {
                 if known != id {
                     let dead = self.is_dead(known, fingerprint);
                     assert!(dead, "B3: one transfer of K{client} was sent with two ids, {known} and {id}");
-                    self.renamed.insert(known);
-                    self.coverage.see(Seen::Renamed);
+                    self.replaced_ids.insert(known);
+                    self.coverage.see(Seen::IdReplaced);
                 }
                 assert!(
-                    !self.renamed.contains(&id),
+                    !self.replaced_ids.contains(&id),
                     "B3: {id} was sent after it had been replaced by another id"
                 );
             }
@@ -507,7 +508,7 @@ impl Checker {
     }
 
     /// Checks the outcome that `client` received for a transaction whose id its coordinator chose.
-    pub(crate) fn told(&mut self, client: u32, fingerprint: Fingerprint, outcome: &Outcome) {
+    pub(crate) fn check_outcome(&mut self, client: u32, fingerprint: Fingerprint, outcome: &Outcome) {
         let client_transfer = (client, fingerprint);
         let (commit, id) = match (outcome, self.ids.get(&client_transfer)) {
             (Outcome::Committed, Some(id)) => (true, *id),
@@ -525,20 +526,26 @@ impl Checker {
             }
             _ => return,
         };
-        self.told_of(client, id, false, fingerprint, commit);
+        self.check_final_outcome(client, id, false, fingerprint, commit);
     }
 
     /// Checks the outcome that `client` received for a transaction with a client-chosen id.
-    pub(crate) fn told_named(&mut self, client: u32, id: TxnId, fingerprint: Fingerprint, outcome: &Outcome) {
+    pub(crate) fn check_outcome_with_client_id(
+        &mut self,
+        client: u32,
+        id: TxnId,
+        fingerprint: Fingerprint,
+        outcome: &Outcome,
+    ) {
         let commit = match outcome {
             Outcome::Committed => true,
             Outcome::Aborted(_) | Outcome::Closed => false,
             _ => return,
         };
-        self.told_of(client, id, true, fingerprint, commit);
+        self.check_final_outcome(client, id, true, fingerprint, commit);
     }
 
-    fn told_of(
+    fn check_final_outcome(
         &mut self,
         client: u32,
         id: TxnId,
@@ -546,10 +553,13 @@ impl Checker {
         fingerprint: Fingerprint,
         commit: bool,
     ) {
-        let parts = self.parts(fingerprint);
+        let parts = self.shards_of(fingerprint);
         let txn = self.txns.entry((id, has_client_ids.then_some(fingerprint))).or_default();
-        assert!(txn.told.is_none_or(|t| t == commit), "T2: K{client} was told two outcomes of {id}: {txn:?}");
-        txn.told = Some(commit);
+        assert!(
+            txn.reported_commit.is_none_or(|t| t == commit),
+            "T2: K{client} was told two outcomes of {id}: {txn:?}"
+        );
+        txn.reported_commit = Some(commit);
         if commit {
             for part in parts {
                 assert_eq!(txn.votes.get(&part), Some(&true), "T2: {id} reported committed: {txn:?}");
@@ -569,20 +579,20 @@ impl Checker {
         self.logs[shard.index()].bank.balance(account).expect("its shard holds it")
     }
 
-    fn txn_of(&self, client: u32, fingerprint: Fingerprint) -> Option<&Txn> {
+    fn txn_of(&self, client: u32, fingerprint: Fingerprint) -> Option<&TxnHistory> {
         self.txns.get(&(*self.ids.get(&(client, fingerprint))?, None))
     }
 
     /// Returns the situation to count if `client` dies now, which depends on how far its unanswered
     /// transaction has got.
-    pub(crate) fn step_of(&self, client: u32, fingerprint: Fingerprint) -> Option<Seen> {
+    pub(crate) fn death_situation(&self, client: u32, fingerprint: Fingerprint) -> Option<Seen> {
         if !self.ids.contains_key(&(client, fingerprint)) {
             return Some(Seen::DiedUnsent);
         }
         let Some(txn) = self.txn_of(client, fingerprint).filter(|t| !t.votes.is_empty()) else {
             return Some(Seen::DiedUnvoted);
         };
-        let crosses = self.parts(fingerprint).len() > 1;
+        let crosses = self.shards_of(fingerprint).len() > 1;
         match (txn.votes.len(), txn.committed.len() + txn.aborted.len()) {
             _ if !crosses => None,
             (1, _) => Some(Seen::DiedBetweenVotes),
@@ -594,14 +604,14 @@ impl Checker {
 
     /// Whether a cross-shard transaction is committed or aborted in all of its participants.
     pub(crate) fn is_over(&self, client: u32, fingerprint: Fingerprint) -> bool {
-        let parts = self.parts(fingerprint).len();
+        let parts = self.shards_of(fingerprint).len();
         self.txn_of(client, fingerprint)
             .is_some_and(|t| parts > 1 && t.committed.len() + t.aborted.len() == parts)
     }
 
     /// Checks a linearizable read that began when slot `since` was decided. Some state since then
     /// must have had this balance (P5).
-    pub fn read(&self, account: AccountId, balance: u64, since: Slot) {
+    pub fn check_read(&self, account: AccountId, balance: u64, since: Slot) {
         let shard =
             self.topology.placement().home_of(account).expect("a read of a known account was answered");
         // An account that was added later has no recorded balances. The search for a serial order
@@ -613,17 +623,17 @@ impl Checker {
     }
 
     /// Records the arrival of a request at a server.
-    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request) {
+    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &ShardRequest) {
         let cuts = self.logs[self.roster.shard_of(server).index()].bank.ledger().map().cuts().len();
         self.sent_votes.arrived(server, client, request, cuts);
         if matches!(
             request,
-            Request::Read { .. }
-                | Request::Status { .. }
-                | Request::Account { .. }
-                | Request::Books { .. }
-                | Request::Key { .. }
-                | Request::Probe { .. }
+            ShardRequest::Read { .. }
+                | ShardRequest::Status { .. }
+                | ShardRequest::Account { .. }
+                | ShardRequest::Books { .. }
+                | ShardRequest::Key { .. }
+                | ShardRequest::Probe { .. }
         ) {
             let decided = self.decided(self.roster.shard_of(server));
             self.arrivals.insert((server, client, request.number()), decided);
@@ -632,16 +642,16 @@ impl Checker {
 
     /// Checks a server's answer. A server that claims to lead, or that reads a balance, must have
     /// applied everything that was decided when the request arrived (P5).
-    pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
+    pub(crate) fn check_response(&mut self, server: &Shard, client: ClientId, response: &ShardResponse) {
         self.sent_votes.replied(server, client, response);
         let me = server.id();
         let Some(decided) = self.arrivals.remove(&(me, client, response.number())) else { return };
         if matches!(
             response,
-            Response::Leading { .. }
-                | Response::Status { .. }
-                | Response::Account { info: Ok(_), .. }
-                | Response::Balance { balance: Ok(_), .. }
+            ShardResponse::Leading { .. }
+                | ShardResponse::Status { .. }
+                | ShardResponse::Account { info: Ok(_), .. }
+                | ShardResponse::Balance { balance: Ok(_), .. }
         ) {
             let applied = server.bank().applied();
             assert!(

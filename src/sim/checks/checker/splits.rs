@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use zerocopy::IntoBytes;
 
-use crate::bank::command::{self, Command, Finding, LedgerBlock, MAX_COPY_BYTES, SplitStep};
+use crate::bank::command::{self, Command, KeyFinding, LedgerBlock, MAX_COPY_BYTES, SplitStep};
 use crate::bank::named::{Ledger, SplitStatus};
-use crate::bank::{Bank, BlockResult, Effects, KeyAnswer, Note, Status};
+use crate::bank::{Bank, BlockResult, KeyAnswer, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::{BucketMap, Cut, Placement};
 use crate::base::types::{ShardId, Value};
 use crate::sim::checks::checker::Checker;
@@ -18,7 +18,7 @@ use crate::sim::coverage::Seen;
 
 /// The checker's record of one shard in a bank with added clusters.
 #[derive(Default)]
-pub(super) struct Lineage {
+pub(super) struct SplitHistory {
     /// The shard's ledger after each slot with events, by the length of its journal.
     ledgers: BTreeMap<u64, Ledger>,
     /// For a child: the length of its parent's journal including the cut, and the clients' logical
@@ -60,14 +60,18 @@ impl Checker {
             for (position, bytes) in (copy.next..).step_by(MAX_COPY_BYTES).zip(rest.chunks(MAX_COPY_BYTES)) {
                 command::put_copy(&mut blocks, position, bytes);
             }
-            bank.to_mut().apply(log.bank.applied().next(), &Value(blocks.into()), &mut Effects::default());
+            bank.to_mut().apply(
+                log.bank.applied().next(),
+                &Value(blocks.into()),
+                &mut SlotEffects::default(),
+            );
         }
         bank
     }
 
     /// Checks the cuts and copies in a slot that the checker's bank has just applied. Call it
     /// before `follow_ledger` and `follow_journal`.
-    pub(super) fn follow_splits(&mut self, shard: ShardId, value: &Value, effects: &Effects) {
+    pub(super) fn follow_splits(&mut self, shard: ShardId, value: &Value, effects: &SlotEffects) {
         if self.roster == self.topology.roster() {
             return;
         }
@@ -77,7 +81,7 @@ impl Checker {
             end += event.bytes.len() as u64;
             if let Some(cut) = event.cut().filter(|cut| cut.parent == shard) {
                 self.check_cut(cut);
-                self.logs[cut.child.index()].lineage.cut = Some((end, self.moment));
+                self.logs[cut.child.index()].lineage.cut = Some((end, self.logical_time));
             }
         }
         let fault = self.ledger(shard).copy_status().and_then(|copy| copy.fault);
@@ -101,7 +105,7 @@ impl Checker {
             "G4: the buckets that {parent} gives away"
         );
         assert!(self.map.learn(&[cut]), "G4: {child} gets buckets twice");
-        let unaware = self.map.owners().find(|shard| self.ledger(*shard).counted_clusters() < child.0);
+        let unaware = self.map.owners().find(|shard| self.ledger(*shard).joined_clusters() < child.0);
         assert_eq!(unaware, None, "G2: {parent} cuts before this shard counts {child}");
         let is_settled = self.ledger(parent).all_settled() >= cut.nanos;
         assert!(is_settled, "G3: {parent} cuts while a named account is locked");
@@ -162,10 +166,12 @@ impl Checker {
     fn see_split_block(&mut self, shard: ShardId, block: Command<'_>, result: &BlockResult) {
         let situation = match block {
             Command::Ledger(block) => return self.see_routing(shard, &block, result),
-            Command::Copy { .. } if result.has(Status::Invalid) => Seen::CopyVoid,
-            Command::Close { .. } if result.has(Status::Busy) => Seen::CloseOverlookedChild,
-            Command::Split { step: SplitStep::Cut { .. }, .. } if result.has(Status::Busy) => Seen::CutWaited,
-            Command::Split { step: SplitStep::Cut { .. }, .. } if result.has(Status::Invalid) => {
+            Command::Copy { .. } if result.has(TxnStatus::Invalid) => Seen::CopyVoid,
+            Command::Close { .. } if result.has(TxnStatus::Busy) => Seen::CloseOverlookedChild,
+            Command::Split { step: SplitStep::Cut { .. }, .. } if result.has(TxnStatus::Busy) => {
+                Seen::CutWaited
+            }
+            Command::Split { step: SplitStep::Cut { .. }, .. } if result.has(TxnStatus::Invalid) => {
                 Seen::CutRepeated
             }
             _ => return,
@@ -176,7 +182,7 @@ impl Checker {
     fn see_routing(&mut self, shard: ShardId, block: &LedgerBlock<'_>, result: &BlockResult) {
         let ledger = self.logs[shard.index()].bank.ledger();
         let is_stale = !ledger.has_range(block.range_code);
-        if result.has(Status::Keyed(KeyAnswer::Moved)) {
+        if result.has(TxnStatus::Keyed(KeyAnswer::Moved)) {
             self.coverage.see(match (ledger.has_buckets(), is_stale) {
                 (false, _) => Seen::BlockBeforeCut,
                 (true, true) => Seen::Moved,
@@ -184,16 +190,16 @@ impl Checker {
             });
         }
         self.coverage.see_if(
-            is_stale && (result.has(Status::Yes) || result.has(Status::Committed)),
+            is_stale && (result.has(TxnStatus::Yes) || result.has(TxnStatus::Committed)),
             Seen::VoteOutlivedCut,
         );
         if is_stale {
             return;
         }
         let Some(cut) = ledger.map().cuts().last() else { return };
-        let is_found = |finding: &Finding| finding.as_bytes()[0] != 0;
+        let is_found = |finding: &KeyFinding| finding.as_bytes()[0] != 0;
         for (note, finding) in result.notes().zip(block.findings) {
-            if note.and_then(Note::stamp).is_some_and(|stamp| stamp.nanos() < cut.nanos) {
+            if note.and_then(VoteNote::stamp).is_some_and(|stamp| stamp.nanos() < cut.nanos) {
                 self.coverage.see_if(cut.child == shard, Seen::InheritedKey);
                 self.coverage.see_if(cut.child == shard && is_found(finding), Seen::InheritedOldKey);
                 self.coverage

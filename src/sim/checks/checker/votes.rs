@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use crate::bank::command::{self, Command};
-use crate::bank::{AccountRef, Status};
+use crate::bank::{AccountRef, TxnStatus};
 use crate::base::types::{ClientId, NodeId, ShardId, TxnId};
 use crate::shard::Shard;
-use crate::two_phase::message::{Request, Response};
+use crate::two_phase::message::{ShardRequest, ShardResponse};
 
-struct Arrival {
-    request: Request,
+struct ArrivedRequest {
+    request: ShardRequest,
     /// The number of votes that had been sent when the request arrived.
     votes: usize,
     /// The number of cuts that the shard had decided when the request arrived.
@@ -24,31 +24,31 @@ struct Arrival {
 #[derive(Default)]
 pub(crate) struct SentVotes {
     /// Requests without an answer, by server, client and number.
-    asked: BTreeMap<(NodeId, ClientId, u64), Arrival>,
+    unanswered: BTreeMap<(NodeId, ClientId, u64), ArrivedRequest>,
     /// For each YES of a shard: the number of votes that were sent before it, and the servers that
     /// have sent it.
     sent: BTreeMap<(ShardId, TxnId), (usize, BTreeSet<NodeId>)>,
 }
 
 impl SentVotes {
-    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &Request, cuts: usize) {
-        if !matches!(request, Request::Probe { .. } | Request::LocalRead { .. }) {
-            let arrival = Arrival { request: request.clone(), votes: self.sent.len(), cuts };
-            self.asked.insert((server, client, request.number()), arrival);
+    pub(crate) fn arrived(&mut self, server: NodeId, client: ClientId, request: &ShardRequest, cuts: usize) {
+        if !matches!(request, ShardRequest::Probe { .. } | ShardRequest::LocalRead { .. }) {
+            let arrival = ArrivedRequest { request: request.clone(), votes: self.sent.len(), cuts };
+            self.unanswered.insert((server, client, request.number()), arrival);
         }
     }
 
-    pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &Response) {
+    pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &ShardResponse) {
         let me = server.id();
-        let Some(arrival) = self.asked.remove(&(me, client, response.number())) else { return };
+        let Some(arrival) = self.unanswered.remove(&(me, client, response.number())) else { return };
         match (arrival.request, response) {
-            (Request::Submit { blocks, .. }, Response::Done { results, .. }) => {
+            (ShardRequest::Submit { blocks, .. }, ShardResponse::Done { results, .. }) => {
                 let blocks = command::blocks(&blocks.0).map(|block| block.expect("P4: the leader took it"));
                 for (block, result) in blocks.zip(results) {
                     let is_voted_on = matches!(
                         block,
                         Command::Prepare { .. }
-                            | Command::Transaction { .. }
+                            | Command::NumberedTransaction { .. }
                             | Command::Ledger(_)
                             | Command::Fence { .. }
                     );
@@ -57,21 +57,24 @@ impl SentVotes {
                     }
                     let Some(range) = block.range() else { continue };
                     let statuses = result.unpack().expect("a status for each transaction");
-                    let votes = range.seqs().zip(statuses).filter(|(_, status)| *status == Status::Yes);
+                    let votes = range.seqs().zip(statuses).filter(|(_, status)| *status == TxnStatus::Yes);
                     for (seq, _) in votes {
-                        self.note(server, range.id(seq));
+                        self.record_yes(server, range.id(seq));
                     }
                 }
             }
-            (Request::Status { id, .. }, Response::Status { status, .. })
-                if *status == Some(Status::Yes.code()) =>
+            (ShardRequest::Status { id, .. }, ShardResponse::Status { status, .. })
+                if *status == Some(TxnStatus::Yes.code()) =>
             {
-                self.note(server, id);
+                self.record_yes(server, id);
             }
-            (Request::Read { account, .. }, Response::Balance { balance: Ok(_), .. }) => {
+            (ShardRequest::Read { account, .. }, ShardResponse::Balance { balance: Ok(_), .. }) => {
                 self.check_read(server, account.into(), account, arrival.votes);
             }
-            (Request::Account { account, settled: None, .. }, Response::Account { info: Ok(_), .. }) => {
+            (
+                ShardRequest::Account { account, settled: None, .. },
+                ShardResponse::Account { info: Ok(_), .. },
+            ) => {
                 // A cut may have moved the account to a child after the answer, in the same turn.
                 let ledger = server.bank().ledger();
                 let was_cut = ledger.map().cuts().len() > arrival.cuts;
@@ -97,7 +100,7 @@ impl SentVotes {
     }
 
     /// Records that `server` has sent a YES on the transaction `id`.
-    fn note(&mut self, server: &Shard, id: TxnId) {
+    fn record_yes(&mut self, server: &Shard, id: TxnId) {
         let order = self.sent.len();
         let sent = self.sent.entry((server.shard(), id));
         sent.or_insert_with(|| (order, BTreeSet::new())).1.insert(server.id());

@@ -18,14 +18,14 @@ const READING_LIFETIME: u32 = 5;
 
 /// The last reading of a server's wall clock and its greatest lead, in nanoseconds.
 #[derive(Clone, Copy, Default)]
-struct Shown {
+struct ClockReadings {
     last: u64,
     greatest_lead: u64,
 }
 
 #[derive(Default)]
 pub(super) struct WallTimes {
-    shown: BTreeMap<NodeId, Shown>,
+    shown: BTreeMap<NodeId, ClockReadings>,
     /// The true time of the last reading, in nanoseconds.
     now: u64,
     /// For each shard, the nanoseconds by which a leader with a faulty timer may overestimate the
@@ -41,7 +41,7 @@ impl Checker {
         self.walls.now = now.0 * 1000;
         let shown = self.walls.shown.entry(server).or_default();
         self.coverage.see_if(wall < shown.last, Seen::WallClockBack);
-        *shown = Shown { last: wall, greatest_lead: shown.greatest_lead.max(wall - self.walls.now) };
+        *shown = ClockReadings { last: wall, greatest_lead: shown.greatest_lead.max(wall - self.walls.now) };
     }
 
     /// Records that the timer of a server runs fast or jumps ahead.

@@ -10,12 +10,12 @@ mod named;
 mod numbered;
 mod splits;
 
-use crate::bank::numbered::commit_list::WithName;
-use crate::bank::{Bank, Effects};
+use crate::bank::numbered::commit_list::WithFingerprint;
+use crate::bank::{Bank, SlotEffects};
 use crate::base::config::rules::Feature;
 use crate::base::types::{NodeId, ShardId, Slot, Value};
 use crate::operate::reconcile::{
-    Irreconcilable, Item, Reconciled, Reconciliation, Survivor, extend_in_memory,
+    Irreconcilable, Reconciled, Reconciliation, RecoveryItem, Survivor, extend_in_memory,
 };
 use crate::sim::coverage::Seen;
 use crate::sim::workload::SplitMix64;
@@ -28,19 +28,19 @@ const SECONDS: u64 = 1_798_770_000;
 
 /// The log that survives a disaster: that of one server, or the intact log of a cluster.
 #[derive(Clone, Default)]
-struct Held {
+struct SurvivingLog {
     /// The number of decided slots.
     decided: usize,
     /// The values that the server has accepted for the slots after the decided ones.
     votes: Vec<Value>,
-    is_whole: bool,
+    is_intact: bool,
 }
 
 /// The result of applying a [`SurvivingLog`].
-struct Replayed {
+struct ReplayedShard {
     bank: Bank,
     values: Vec<Value>,
-    committed: Vec<WithName>,
+    committed: Vec<WithFingerprint>,
     journal: Vec<u8>,
 }
 
@@ -49,17 +49,17 @@ pub(crate) struct Disasters {
     /// A separate generator, so that sampling does not change the run.
     rng: SplitMix64,
     /// For each sample and shard: the number of decided slots, and the log of one server.
-    moments: Vec<Vec<(usize, Held)>>,
+    samples: Vec<Vec<(usize, SurvivingLog)>>,
     /// The number of submissions of named accounts before all shards had level 6.
     old_submissions: Option<u64>,
 }
 
 impl Disasters {
     pub(crate) fn new(seed: u64) -> Disasters {
-        Disasters { rng: SplitMix64::new(seed ^ 0xd15a), moments: Vec::new(), old_submissions: None }
+        Disasters { rng: SplitMix64::new(seed ^ 0xd15a), samples: Vec::new(), old_submissions: None }
     }
 
-    pub(crate) fn watch(&mut self, world: &World, submissions: u64) {
+    pub(crate) fn take_sample(&mut self, world: &World, submissions: u64) {
         if Feature::Recoveries.is_in(world.checker.lowest_level()) {
             self.old_submissions.get_or_insert(submissions);
         }
@@ -70,57 +70,67 @@ impl Disasters {
         let mut sample = Vec::new();
         for shard in roster.shards() {
             let server = roster.servers_of(shard).nth(self.rng.below(roster.cluster_size() as u64) as usize);
-            let log = server.and_then(|server| held_by(world, server)).unwrap_or_default();
+            let log = server.and_then(|server| log_of(world, server)).unwrap_or_default();
             sample.push((world.checker.values(shard).len(), log));
         }
-        self.moments.push(sample);
+        self.samples.push(sample);
     }
 
     pub(crate) fn check(&mut self, world: &mut World) {
-        if self.moments.is_empty() {
+        if self.samples.is_empty() {
             return;
         }
         for _ in 0..RECOVERIES {
-            let stop = self.rng.below(self.moments.len() as u64) as usize;
+            let stop = self.rng.below(self.samples.len() as u64) as usize;
             let of_shard = |index: usize| {
                 let lag = [1, 5, stop + 1][self.rng.below(3) as usize].min(stop + 1);
                 match self.rng.one_in(2) {
-                    true => Held { decided: self.moments[stop][index].0, votes: Vec::new(), is_whole: true },
-                    false => self.moments[stop - self.rng.below(lag as u64) as usize][index].1.clone(),
+                    true => SurvivingLog {
+                        decided: self.samples[stop][index].0,
+                        votes: Vec::new(),
+                        is_intact: true,
+                    },
+                    false => self.samples[stop - self.rng.below(lag as u64) as usize][index].1.clone(),
                 }
             };
-            let logs: Vec<Held> = (0..self.moments[stop].len()).map(of_shard).collect();
+            let logs: Vec<SurvivingLog> = (0..self.samples[stop].len()).map(of_shard).collect();
             check_recovery(world, &logs, self.old_submissions.unwrap_or(u64::MAX));
         }
     }
 }
 
-fn held_by(world: &World, server: NodeId) -> Option<Held> {
+fn log_of(world: &World, server: NodeId) -> Option<SurvivingLog> {
     let shard = &world.servers[&server].running.as_ref()?.shard;
     let decided = shard.replica().decided().min(world.checker.decided(shard.shard()));
     let votes = (decided.0 + 1..).map_while(|slot| Some(shard.replica().entry(Slot(slot))?.1.clone()));
-    Some(Held { decided: decided.0 as usize, votes: votes.collect(), is_whole: false })
+    Some(SurvivingLog { decided: decided.0 as usize, votes: votes.collect(), is_intact: false })
 }
 
-fn replay(world: &World, shard: ShardId, held: &Held) -> Replayed {
-    let values = [&world.checker.values(shard)[..held.decided], &held.votes].concat();
+fn replay(world: &World, shard: ShardId, log: &SurvivingLog) -> ReplayedShard {
+    let values = [&world.checker.values(shard)[..log.decided], &log.votes].concat();
     let mut bank = Bank::new(world.options.topology, shard).with_limits(&world.options.limits);
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     let mut committed = Vec::new();
     let mut journal = Vec::new();
     for (slot, value) in (1..).map(Slot).zip(&values) {
         bank.apply(slot, value, &mut effects);
-        committed.extend(effects.committed_with_names(slot, value));
+        committed.extend(effects.committed_with_fingerprints(slot, value));
         journal.extend_from_slice(effects.events.bytes());
     }
-    Replayed { bank, values, committed, journal }
+    ReplayedShard { bank, values, committed, journal }
 }
 
 /// Reconciles the shards as `bank recover` does. Replaces the journals in `shards` by those that
 /// the recovered bank continues (G10).
-fn reconcile(world: &World, logs: &[Held], shards: &mut [Replayed]) -> Result<Reconciled, Irreconcilable> {
-    let survivor =
-        |(held, shard): (&Held, &Replayed)| Survivor { bank: shard.bank.clone(), is_whole: held.is_whole };
+fn reconcile(
+    world: &World,
+    logs: &[SurvivingLog],
+    shards: &mut [ReplayedShard],
+) -> Result<Reconciled, Irreconcilable> {
+    let survivor = |(log, shard): (&SurvivingLog, &ReplayedShard)| Survivor {
+        bank: shard.bank.clone(),
+        is_complete: log.is_intact,
+    };
     let mut survivors: Vec<Survivor> = logs.iter().zip(&*shards).map(survivor).collect();
     let mut journals: Vec<Vec<u8>> = shards.iter().map(|shard| shard.journal.clone()).collect();
     extend_in_memory(&mut survivors, &mut journals)?;
@@ -133,16 +143,16 @@ fn reconcile(world: &World, logs: &[Held], shards: &mut [Replayed]) -> Result<Re
     reconciliation.finish(SECONDS, &[])
 }
 
-fn check_recovery(world: &mut World, logs: &[Held], old_submissions: u64) {
+fn check_recovery(world: &mut World, logs: &[SurvivingLog], old_submissions: u64) {
     let by_shard = || (1..).map(ShardId).zip(logs);
     world.note(|| {
         let ends = by_shard()
-            .map(|(shard, held)| format!("{shard} at {} with {} votes", held.decided, held.votes.len()));
+            .map(|(shard, log)| format!("{shard} at {} with {} votes", log.decided, log.votes.len()));
         format!("a recovery begins with {}", ends.collect::<Vec<_>>().join(", "))
     });
-    let mut shards: Vec<Replayed> = by_shard().map(|(shard, held)| replay(world, shard, held)).collect();
+    let mut shards: Vec<ReplayedShard> = by_shard().map(|(shard, log)| replay(world, shard, log)).collect();
     let is_overruled =
-        by_shard().any(|(shard, held)| !world.checker.values(shard)[held.decided..].starts_with(&held.votes));
+        by_shard().any(|(shard, log)| !world.checker.values(shard)[log.decided..].starts_with(&log.votes));
     world.coverage.see_if(is_overruled, Seen::RecoveryOverruled);
     let recovered = match reconcile(world, logs, &mut shards) {
         Ok(recovered) => recovered,
@@ -153,18 +163,19 @@ fn check_recovery(world: &mut World, logs: &[Held], old_submissions: u64) {
             return;
         }
         Err(_) if is_overruled => {
-            let decided: Vec<Held> = logs.iter().map(|held| Held { votes: Vec::new(), ..*held }).collect();
+            let decided: Vec<SurvivingLog> =
+                logs.iter().map(|log| SurvivingLog { votes: Vec::new(), ..*log }).collect();
             return check_recovery(world, &decided, old_submissions);
         }
         Err(e) => panic!("R2: decided slots cannot be recovered: {e}"),
     };
     for item in &recovered.items {
         world.note(|| item.to_string());
-        world.coverage.see_if(matches!(item, Item::Completed(..)), Seen::RecoveryCompleted);
-        world.coverage.see_if(matches!(item, Item::Undone { .. }), Seen::RecoveryUndid);
-        world.coverage.see_if(matches!(item, Item::Opened(_)), Seen::RecoveryOpened);
+        world.coverage.see_if(matches!(item, RecoveryItem::Completed(..)), Seen::RecoveryCompleted);
+        world.coverage.see_if(matches!(item, RecoveryItem::Undone { .. }), Seen::RecoveryUndid);
+        world.coverage.see_if(matches!(item, RecoveryItem::Opened(_)), Seen::RecoveryOpened);
     }
-    let is_lossless = logs.iter().all(|held| held.is_whole);
+    let is_lossless = logs.iter().all(|log| log.is_intact);
     assert!(!is_lossless || recovered.items.is_empty(), "R1: nothing is lost, but {:?}", recovered.items);
     if !is_overruled {
         numbered::check(world, &shards, &recovered);

@@ -3,31 +3,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Replayed;
-use crate::bank::command::{self, Finding, LedgerEntry, Range};
-use crate::bank::named::Event;
-use crate::bank::{Bank, BlockResult, Effects, KeyAnswer, Note, Status};
+use super::ReplayedShard;
+use crate::bank::command::{self, KeyFinding, LedgerEntry, TxnRange};
+use crate::bank::named::JournalEvent;
+use crate::bank::{Bank, BlockResult, KeyAnswer, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::{BucketMap, Limits};
 use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::{Account, Cause, Decline, Kind, Request, Stamp};
-use crate::operate::reconcile::{Item, Reconciled};
+use crate::operate::reconcile::{Reconciled, RecoveryItem};
 use crate::sim::serializability::ledger::home_at;
 use crate::sim::world::World;
 
 /// The requests that have moved money, each with the shards that have its event.
-type Payments = BTreeMap<Stamp, (Request, Vec<ShardId>)>;
+type PaymentsByStamp = BTreeMap<Stamp, (Request, Vec<ShardId>)>;
 
 /// A recovered shard to which clients send their requests again.
 struct Restarted<'a> {
     bank: Bank,
-    events: &'a [Event<'a>],
+    events: &'a [JournalEvent<'a>],
     session: Session,
     range_code: u16,
 }
 
 fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
     let mut bytes = Vec::new();
-    let mut effects = Effects::default();
+    let mut effects = SlotEffects::default();
     put(&mut bytes);
     bank.apply(bank.applied().next(), &Value(bytes.into()), &mut effects);
     effects.results.remove(0)
@@ -35,13 +35,13 @@ fn apply(bank: &mut Bank, put: impl FnOnce(&mut Vec<u8>)) -> BlockResult {
 
 impl Restarted<'_> {
     /// Retries a request whose idempotency key belongs to this shard, and returns the shard's vote.
-    fn repeat(&mut self, request: &Request, participants: &[ShardId]) -> BlockResult {
+    fn retry(&mut self, request: &Request, participants: &[ShardId]) -> BlockResult {
         let mut bytes = Vec::new();
         command::put_entry(&mut bytes, request, "", |_| true);
         let entry = LedgerEntry::decode(&bytes).expect("it was just encoded");
         let finding =
-            self.events.iter().rev().find_map(|event| Finding::of(&entry, event)).map(|found| (0, found));
-        let range = Range { session: self.session, first: self.bank.applied().0, count: 1 };
+            self.events.iter().rev().find_map(|event| KeyFinding::of(&entry, event)).map(|found| (0, found));
+        let range = TxnRange { session: self.session, first: self.bank.applied().0, count: 1 };
         let searched = self.bank.ledger().head().position;
         apply(&mut self.bank, |out| {
             command::put_ledger(out, range, participants, |out| out.extend(&bytes));
@@ -52,7 +52,7 @@ impl Restarted<'_> {
 }
 
 /// Starts the recovered shards. Added shards use sessions of the founding shards.
-fn restart<'a>(map: &BucketMap, banks: Vec<Bank>, events: &'a [Vec<Event<'a>>]) -> Vec<Restarted<'a>> {
+fn restart<'a>(map: &BucketMap, banks: Vec<Bank>, events: &'a [Vec<JournalEvent<'a>>]) -> Vec<Restarted<'a>> {
     let mut banks: Vec<Bank> = banks.into_iter().map(|bank| bank.with_limits(&Limits::default())).collect();
     let open = |bank| match apply(bank, command::put_open) {
         BlockResult::Opened(session) => session,
@@ -81,9 +81,9 @@ fn participants(map: &BucketMap, request: &Request, at: Stamp) -> Vec<ShardId> {
 
 /// Returns the remaining part of the transaction at `stamp`, if the recovery reported it as
 /// partial.
-fn part(items: &[Item], stamp: Stamp) -> Option<&Request> {
+fn part(items: &[RecoveryItem], stamp: Stamp) -> Option<&Request> {
     items.iter().find_map(|item| match item {
-        Item::Partial(other, part) if *other == stamp => Some(&**part),
+        RecoveryItem::Partial(other, part) if *other == stamp => Some(&**part),
         _ => None,
     })
 }
@@ -93,19 +93,19 @@ fn part(items: &[Item], stamp: Stamp) -> Option<&Request> {
 /// values that the real shards never decided.
 pub(super) fn check(
     world: &World,
-    shards: &[Replayed],
+    shards: &[ReplayedShard],
     recovered: Reconciled,
     old_submissions: u64,
     is_overruled: bool,
 ) {
     let Reconciled { banks, events: added, items, .. } = recovered;
     let map = &super::splits::joined_map(world, shards);
-    let events: Vec<Vec<Event<'_>>> = shards
+    let events: Vec<Vec<JournalEvent<'_>>> = shards
         .iter()
         .zip(&added)
-        .map(|(shard, added)| Event::all(&shard.journal).chain(Event::all(added)).collect())
+        .map(|(shard, added)| JournalEvent::all(&shard.journal).chain(JournalEvent::all(added)).collect())
         .collect();
-    let mut paid = Payments::new();
+    let mut paid = PaymentsByStamp::new();
     for (shard, event) in
         (1..).map(ShardId).zip(&events).flat_map(|(shard, all)| all.iter().map(move |event| (shard, event)))
     {
@@ -113,7 +113,11 @@ pub(super) fn check(
         let Some(entry) = event.entry.filter(|entry| entry.kind.pays() && !is_copy) else { continue };
         let memo = String::from_utf8_lossy(entry.memo);
         let is_old = memo.parse::<u64>().is_ok_and(|number| number <= old_submissions);
-        assert!(is_old || entry.is_whole(), "R2: at level 6, {shard} keeps only a part of {}", event.stamp);
+        assert!(
+            is_old || entry.has_all_transfers(),
+            "R2: at level 6, {shard} keeps only a part of {}",
+            event.stamp
+        );
         let new =
             || (world.submitted(&memo).expect("L5: a client has asked for each transaction"), Vec::new());
         paid.entry(event.stamp).or_insert_with(new).1.push(shard);
@@ -124,24 +128,24 @@ pub(super) fn check(
     // journals (J3).
     for _ in 0..2 {
         for (stamp, (request, _)) in &paid {
-            let vote = restarted[home(map, request).index()]
-                .repeat(request, &participants(map, request, Stamp::MAX));
+            let vote =
+                restarted[home(map, request).index()].retry(request, &participants(map, request, Stamp::MAX));
             let expected = part(&items, *stamp)
-                .map_or(Note::from(*stamp), |_| Note::from(Decline::from(Cause::KeyReused)));
+                .map_or(VoteNote::from(*stamp), |_| VoteNote::from(Decline::from(Cause::KeyReused)));
             assert_eq!(
                 vote.notes().next(),
                 Some(Some(expected)),
-                "R2: the repetition of {request} after a recovery"
+                "R2: the retry of {request} after a recovery"
             );
         }
         if !is_overruled {
-            let whole = paid.iter().filter(|(stamp, _)| part(&items, **stamp).is_none());
-            repeat_earlier(
+            let complete = paid.iter().filter(|(stamp, _)| part(&items, **stamp).is_none());
+            retry_earlier(
                 world,
                 map,
                 &mut restarted,
                 &items,
-                &whole.map(|(_, (request, _))| request).collect::<Vec<_>>(),
+                &complete.map(|(_, (request, _))| request).collect::<Vec<_>>(),
             );
         }
         for shard in &mut restarted {
@@ -152,7 +156,7 @@ pub(super) fn check(
 
 /// Checks that exactly the participants have each payment, and that the payments add up to the
 /// balances.
-fn check_sides(map: &BucketMap, paid: &Payments, items: &[Item], banks: &[Bank]) {
+fn check_sides(map: &BucketMap, paid: &PaymentsByStamp, items: &[RecoveryItem], banks: &[Bank]) {
     let mut balances = BTreeMap::<&Account, i128>::new();
     for (stamp, (request, found)) in paid {
         let kept = part(items, *stamp).unwrap_or(request);
@@ -175,11 +179,11 @@ fn check_sides(map: &BucketMap, paid: &Payments, items: &[Item], banks: &[Bank])
 
 /// Retries the lost requests that opened accounts, and the reservations that the requests in `paid`
 /// have posted.
-fn repeat_earlier(
+fn retry_earlier(
     world: &World,
     map: &BucketMap,
     restarted: &mut [Restarted<'_>],
-    items: &[Item],
+    items: &[RecoveryItem],
     paid: &[&Request],
 ) {
     for event in &world.checker.events {
@@ -190,16 +194,16 @@ fn repeat_earlier(
             (post.kind, &post.account, &post.key) == (Kind::Post, &request.account, &request.key)
         };
         match request.kind {
-            Kind::Open(limit) if items.contains(&Item::Opened(request.account.to_string())) => {
-                let stamp = shard.repeat(request, &[owner]).notes().flatten().find_map(Note::stamp);
+            Kind::Open(limit) if items.contains(&RecoveryItem::Opened(request.account.to_string())) => {
+                let stamp = shard.retry(request, &[owner]).notes().flatten().find_map(VoteNote::stamp);
                 let found =
                     shard.bank.ledger().account(&request.account).map(|info| (Some(info.opened), info.limit));
-                assert_eq!(found, Some((stamp, limit)), "R2: the repetition of {request} after a recovery");
+                assert_eq!(found, Some((stamp, limit)), "R2: the retry of {request} after a recovery");
             }
             Kind::Hold { .. } if paid.iter().any(spends) => {
-                let vote = shard.repeat(request, &[owner]);
+                let vote = shard.retry(request, &[owner]);
                 assert!(
-                    vote.has(Status::Keyed(KeyAnswer::Done)),
+                    vote.has(TxnStatus::Keyed(KeyAnswer::Done)),
                     "R2: {request} gets {vote:?} after a recovery"
                 );
             }

@@ -3,22 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Replayed;
+use super::ReplayedShard;
 use crate::bank::Committed;
 use crate::bank::command::{self, Command};
 use crate::bank::numbered::keys::hash_key;
 use crate::base::types::{AccountId, ShardId, TxnId};
-use crate::operate::reconcile::{Item, Reconciled};
+use crate::operate::reconcile::{Reconciled, RecoveryItem};
 use crate::sim::world::World;
 
-pub(super) fn check(world: &World, shards: &[Replayed], recovered: &Reconciled) {
+pub(super) fn check(world: &World, shards: &[ReplayedShard], recovered: &Reconciled) {
     let topology = world.options.topology;
     let applied: Vec<BTreeSet<TxnId>> =
         shards.iter().map(|shard| shard.committed.iter().map(|(done, _)| done.id).collect()).collect();
     let is_undone = |id: TxnId, participants: &[ShardId]| {
         let start = format!("{id} ");
         recovered.items.iter().any(|item| match item {
-            Item::Undone { shard, what, .. } => participants.contains(shard) && what.starts_with(&start),
+            RecoveryItem::Undone { shard, what, .. } => {
+                participants.contains(shard) && what.starts_with(&start)
+            }
             _ => false,
         })
     };
@@ -33,7 +35,7 @@ pub(super) fn check(world: &World, shards: &[Replayed], recovered: &Reconciled) 
             *changes.entry(transfer.to).or_default() += amount;
         }
         for item in &recovered.items {
-            let Item::Owes(account, debt) = item else { continue };
+            let RecoveryItem::Owes(account, debt) = item else { continue };
             *changes.entry(*account).or_default() += debt;
         }
         for (account, change) in changes {
@@ -48,7 +50,7 @@ pub(super) fn check(world: &World, shards: &[Replayed], recovered: &Reconciled) 
         }
         for block in shards[shard.index()].values.iter().flat_map(|value| command::blocks(&value.0)).flatten()
         {
-            if let Command::Transaction { id, transaction, .. } = block
+            if let Command::NumberedTransaction { id, transaction, .. } = block
                 && let Some(key) = transaction.key
                 && is_undone(id, &transaction.participants().collect::<Vec<_>>())
             {

@@ -2,7 +2,7 @@
 //! buckets to a child. Parent and child both have each cut that any shard has kept, and a child
 //! without a cut is empty.
 
-use super::Replayed;
+use super::ReplayedShard;
 use crate::bank::Bank;
 use crate::base::config::BucketMap;
 use crate::base::types::ShardId;
@@ -10,7 +10,7 @@ use crate::sim::coverage::Seen;
 use crate::sim::world::World;
 
 /// Returns the owners of the buckets, according to all cuts that have survived.
-pub(super) fn joined_map(world: &World, shards: &[Replayed]) -> BucketMap {
+pub(super) fn joined_map(world: &World, shards: &[ReplayedShard]) -> BucketMap {
     let mut map = world.options.topology.placement().founding_map();
     for shard in shards {
         map.learn(shard.bank.ledger().map().cuts());
@@ -18,7 +18,7 @@ pub(super) fn joined_map(world: &World, shards: &[Replayed]) -> BucketMap {
     map
 }
 
-pub(super) fn check(world: &mut World, shards: &[Replayed], recovered: &[Bank]) {
+pub(super) fn check(world: &mut World, shards: &[ReplayedShard], recovered: &[Bank]) {
     let map = joined_map(world, shards);
     for ((shard, survivor), bank) in (1..).map(ShardId).zip(shards).zip(recovered) {
         let [before, after] = [&survivor.bank, bank].map(Bank::ledger);
@@ -28,7 +28,7 @@ pub(super) fn check(world: &mut World, shards: &[Replayed], recovered: &[Bank]) 
             "G10: the buckets of {shard} after a recovery"
         );
         if after.has_buckets() {
-            let counts_all = map.owners().all(|owner| owner.0 <= after.counted_clusters());
+            let counts_all = map.owners().all(|owner| owner.0 <= after.joined_clusters());
             assert!(counts_all, "G2: {shard} overlooks a child after a recovery");
             let situation =
                 if before.has_buckets() { Seen::RecoveryCutParent } else { Seen::RecoveryCutChild };

@@ -8,7 +8,7 @@
 mod slow_payee;
 
 use crate::ledger::{Account, Amount, Direction, Limit, Request};
-use crate::sim::chaos::{OPEN_MAX, Run};
+use crate::sim::chaos::{MAX_OPEN_OPERATIONS, Simulation};
 use crate::sim::workload::SplitMix64;
 use crate::two_phase::{Op, PipelineId, PipelineMode};
 
@@ -76,20 +76,24 @@ impl PipelineLoad {
     }
 }
 
-impl Run {
-    pub(crate) fn go_on_pipelining(&mut self) {
+impl Simulation {
+    pub(crate) fn continue_pipelining(&mut self) {
         if !self.pipelines.is_on || self.plan.swarm.ledger == 0 {
             return;
         }
         let PipelineLoad { client, last_tag, left, .. } = self.pipelines;
-        let last = self.world.clients.get(&client).and_then(|client| client.asked.get(&last_tag));
+        let last = self.world.clients.get(&client).and_then(|client| client.submissions.get(&last_tag));
         if last.is_none_or(|last| left == 0 && !last.outcomes.is_empty()) {
             return self.begin_pipeline();
         }
         if self.pipelines.rng.one_in(8)
             && let Some(reader) = self.any_client()
-            && self.world.clients[&reader].asked.values().filter(|asked| asked.outcomes.is_empty()).count()
-                < OPEN_MAX
+            && self.world.clients[&reader]
+                .submissions
+                .values()
+                .filter(|submission| submission.outcomes.is_empty())
+                .count()
+                < MAX_OPEN_OPERATIONS
         {
             self.world.submit_in(reader, None, Op::Account(self.pipelines.any_account()));
         }
@@ -129,7 +133,7 @@ impl Run {
                 Op::Account(self.pipelines.any_account())
             } else {
                 let request = self.pipelines.next_request();
-                self.labelled(request)
+                self.next_submission(request)
             };
             self.pipelines.last_tag =
                 self.world.submit_in(self.pipelines.client, Some(self.pipelines.id), op);
@@ -146,7 +150,7 @@ impl Run {
         let amount = Amount(1 + load.rng.below(15));
         let key = format!("other{}", load.last_tag);
         let request = Request::transfer(&key, &load.any_account(), &load.account(nobody), amount);
-        let op = self.labelled(request);
+        let op = self.next_submission(request);
         self.world.submit_in(client, None, op);
     }
 }

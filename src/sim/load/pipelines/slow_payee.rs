@@ -6,7 +6,7 @@ use super::MAX_PIPELINES;
 use crate::base::config::rules::Feature;
 use crate::base::types::{ShardId, Time};
 use crate::ledger::{Account, Amount, Limit, Request};
-use crate::sim::chaos::{REST_LIMIT_US, Run};
+use crate::sim::chaos::{QUIESCENCE_LIMIT_US, Simulation};
 use crate::two_phase::{PipelineId, PipelineMode};
 
 const PIPELINE: PipelineId = PipelineId { number: MAX_PIPELINES + 1, mode: PipelineMode::Overlapping };
@@ -14,7 +14,7 @@ const PIPELINE: PipelineId = PipelineId { number: MAX_PIPELINES + 1, mode: Pipel
 /// world.
 const STALL_US: u64 = 25_000;
 
-impl Run {
+impl Simulation {
     /// Pays from the shard with the fastest clock into the one with the slowest, sends a payment
     /// that the payer's shard refuses, and withdraws the money. The payee's shard answers late.
     pub(in crate::sim) fn pay_slow_payee(&mut self) {
@@ -32,7 +32,7 @@ impl Run {
         let payee = self.account_in(slowest);
         // With its limit, the payee can withdraw before the outcome of the payment arrives.
         let limit = Limit::of(Amount(10));
-        self.run_calmly(client, [Request::open(&payer, limit), Request::open(&payee, limit)]);
+        self.run_pipeline(client, [Request::open(&payer, limit), Request::open(&payee, limit)]);
         for id in roster.servers_of(slowest) {
             self.world.stall(id, STALL_US);
         }
@@ -41,7 +41,7 @@ impl Run {
             Request::transfer("refused", &payer, &payee, Amount(1000)),
             Request::withdraw("withdrawn", &payee, Amount(10)),
         ];
-        self.run_calmly(client, requests);
+        self.run_pipeline(client, requests);
     }
 
     fn account_in(&self, shard: ShardId) -> Account {
@@ -52,16 +52,16 @@ impl Run {
     }
 
     /// Sends `requests` as one pipeline, and waits for their answers.
-    fn run_calmly(&mut self, client: u32, requests: impl IntoIterator<Item = Request>) {
+    fn run_pipeline(&mut self, client: u32, requests: impl IntoIterator<Item = Request>) {
         let mut tags = Vec::new();
         for request in requests {
-            let op = self.labelled(request);
+            let op = self.next_submission(request);
             tags.push(self.world.submit_in(client, Some(PIPELINE), op));
         }
-        let end = Time(self.world.now.0 + REST_LIMIT_US);
-        while tags.iter().any(|tag| self.world.clients[&client].asked[tag].outcomes.is_empty()) {
+        let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
+        while tags.iter().any(|tag| self.world.clients[&client].submissions[tag].outcomes.is_empty()) {
             assert!(self.world.now < end, "O1: a pipeline hangs in a healthy world");
-            self.calm(1_000);
+            self.pass_time(1_000);
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::model::repeats;
+use super::model::is_retry_of;
 use super::states::States;
-use super::{Broken, Read, Reply, Transaction, Transactions, Transcript, Write};
+use super::{AnsweredRead, AppliedTransaction, Broken, Transactions, Transcript, Write, WriteReply};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Cause, Decline, Kind, NamedTransfer, Request, Stamp, State};
 
-struct Judge<'a> {
+struct AnswerChecker<'a> {
     map: &'a BucketMap,
     transactions: &'a Transactions<'a>,
     states: &'a States,
@@ -23,24 +23,24 @@ pub(super) fn check(
     states: &States,
     known: &BTreeMap<Stamp, u64>,
 ) -> Result<(), Broken> {
-    let judge = Judge { map: &transcript.map, transactions, states, known };
+    let checker = AnswerChecker { map: &transcript.map, transactions, states, known };
     for write in &transcript.writes {
-        judge.check_write(write)?;
+        checker.check_write(write)?;
     }
     for read in &transcript.reads {
-        judge.check_read(read)?;
+        checker.check_read(read)?;
     }
     Ok(())
 }
 
-impl Transaction<'_> {
+impl AppliedTransaction<'_> {
     /// Whether `request` may be answered with the stamp of this transaction, as the original or as
     /// a retry.
     fn answers(&self, request: &Request) -> bool {
         if self.is_expiry {
             return request.kind == Kind::Void && self.shares_key(request);
         }
-        self.request == request || repeats(request, self.request)
+        self.request == request || is_retry_of(request, self.request)
     }
 
     fn shares_key(&self, request: &Request) -> bool {
@@ -49,10 +49,10 @@ impl Transaction<'_> {
     }
 }
 
-impl Judge<'_> {
+impl AnswerChecker<'_> {
     fn check_write(&self, write: &Write) -> Result<(), Broken> {
         let &Write { ref request, invoked, replied: Some((answered, reply)) } = write else { return Ok(()) };
-        if let Reply::Stamped(stamp) = reply {
+        if let WriteReply::Stamped(stamp) = reply {
             let found = self.transactions.get(&stamp);
             let other = found.map(|transaction| transaction.request);
             ensure!(
@@ -68,20 +68,19 @@ impl Judge<'_> {
                 .transactions
                 .values()
                 .any(|other| other.request.kind == Kind::Post && other.shares_key(request));
-        for transaction @ Transaction { stamp, .. } in self.transactions.values() {
+        for transaction @ AppliedTransaction { stamp, .. } in self.transactions.values() {
             ensure!(
                 transaction.request.memo != request.memo,
                 "T8",
                 "{request} was told {reply:?}, but has {stamp}"
             );
-            let is_repetition =
-                transaction.shares_key(request) && transaction.answers(request) && !is_overruled;
-            let is_denied = is_repetition && self.known[stamp] <= invoked && reply != Reply::Unsent;
+            let is_retry = transaction.shares_key(request) && transaction.answers(request) && !is_overruled;
+            let is_denied = is_retry && self.known[stamp] <= invoked && reply != WriteReply::Unsent;
             ensure!(!is_denied, "L5", "{request} was told {reply:?}, although it repeats {stamp}");
         }
-        if let Reply::Declined(decline @ Decline { cause, .. }) = reply {
-            let is_true = self.key_is_lookup_consistent(request, cause, invoked, answered)
-                || self.account_is_lookup_consistent(request, decline, invoked, answered);
+        if let WriteReply::Declined(decline @ Decline { cause, .. }) = reply {
+            let is_true = self.key_justifies(request, cause, invoked, answered)
+                || self.account_justifies(request, decline, invoked, answered);
             ensure!(
                 is_true,
                 "H1",
@@ -93,11 +92,12 @@ impl Judge<'_> {
 
     /// Whether the state of the request's idempotency key justified `cause` at some time between
     /// `invoked` and `answered`.
-    fn key_is_lookup_consistent(&self, request: &Request, cause: Cause, invoked: u64, answered: u64) -> bool {
+    fn key_justifies(&self, request: &Request, cause: Cause, invoked: u64, answered: u64) -> bool {
         let home = request.account.home_in(self.map);
         let uses = |until: u64| {
-            let was_applied =
-                move |t: &&Transaction<'_>| home.is_some_and(|home| t.event(self.map, home).moment <= until);
+            let was_applied = move |t: &&AppliedTransaction<'_>| {
+                home.is_some_and(|home| t.event(self.map, home).decided_at <= until)
+            };
             self.transactions
                 .values()
                 .filter(|transaction| transaction.shares_key(request))
@@ -116,13 +116,7 @@ impl Judge<'_> {
 
     /// Whether the state of the account that `decline` names justified its cause at some time
     /// between `invoked` and `answered`.
-    fn account_is_lookup_consistent(
-        &self,
-        request: &Request,
-        decline: Decline,
-        invoked: u64,
-        answered: u64,
-    ) -> bool {
+    fn account_justifies(&self, request: &Request, decline: Decline, invoked: u64, answered: u64) -> bool {
         let account = request.account_at(decline.mention);
         let Some(home) = account.home_in(self.map) else { return false };
         let sum = |side: fn(&NamedTransfer) -> &Account| -> i128 {
@@ -146,14 +140,14 @@ impl Judge<'_> {
                 _ => false,
             }
         };
-        let window = self.states.window(&(home, account.clone()), |moment, _| moment <= invoked, answered);
+        let window = self.states.window(&(home, account.clone()), |time, _| time <= invoked, answered);
         window.iter().any(|state| state.as_ref().map_or(decline.cause == Cause::UnknownAccount, holds))
     }
 
     /// Checks that a read shows a state that the account has had, including every transaction that
     /// was known when the read began. Each shard's part of `world` may be read at a different time.
-    fn check_read(&self, read: &Read) -> Result<(), Broken> {
-        let Read { account, invoked, answered, info } = read;
+    fn check_read(&self, read: &AnsweredRead) -> Result<(), Broken> {
+        let AnsweredRead { account, invoked, answered, info } = read;
         let window = |part| self.states.window(part, |_, stamp| self.known[&stamp] <= *invoked, *answered);
         if let Some(home) = account.home_in(self.map) {
             let part = (home, account.clone());

@@ -42,13 +42,13 @@ use crate::ledger::{Entry, EntryKind, Page};
 use readings::Past;
 use states::States;
 
-pub use model::{Expected, Model};
+pub use model::{ModelAnswer, NamedAccountsModel};
 pub use readings::expected_kind;
 
 /// An account with the shard that has it at the end of the run, or the part of `world` that belongs
 /// to the accounts of that shard. Because the final shard is used, the model moves nothing when a
 /// shard splits.
-pub type Part = (ShardId, Account);
+pub type AccountPart = (ShardId, Account);
 
 /// Returns the shard that had the accounts of `home` at the stamp `at`: `home` itself, or one of
 /// its ancestors (G9).
@@ -90,7 +90,7 @@ pub struct Broken {
 /// A shard's YES to a transaction. If no other shard takes part, the vote's stamp is the
 /// transaction's stamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Vote {
+pub struct ShardVote {
     pub stamp: Stamp,
     /// The wall time in the vote's slot.
     pub wall: u64,
@@ -98,12 +98,12 @@ pub struct Vote {
 
 /// A transaction or an expiry that has taken effect in one shard.
 #[derive(Clone, Debug)]
-pub struct Event {
+pub struct AppliedEvent {
     pub shard: ShardId,
     /// The first logical time of the clients at which the event was decided.
-    pub moment: u64,
+    pub decided_at: u64,
     pub stamp: Stamp,
-    pub vote: Vote,
+    pub vote: ShardVote,
     /// The request with at least the transfers that concern the shard. For an expiry it is the
     /// `HOLD`.
     pub request: Request,
@@ -116,7 +116,7 @@ pub struct Event {
 
 /// The final answer to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reply {
+pub enum WriteReply {
     Stamped(Stamp),
     Declined(Decline),
     /// The request had no effect, for a reason that has nothing to do with its accounts.
@@ -130,12 +130,12 @@ pub enum Reply {
 pub struct Write {
     pub request: Request,
     pub invoked: u64,
-    pub replied: Option<(u64, Reply)>,
+    pub replied: Option<(u64, WriteReply)>,
 }
 
 /// A read that was answered.
 #[derive(Clone, Debug)]
-pub struct Read {
+pub struct AnsweredRead {
     pub account: Account,
     pub invoked: u64,
     pub answered: u64,
@@ -145,7 +145,7 @@ pub struct Read {
 
 /// A query about the past that was answered.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct AnsweredQuery {
     pub query: Query,
     pub invoked: u64,
     pub answer: Result<Reading, Unread>,
@@ -157,27 +157,27 @@ pub struct Transcript {
     /// The owners of the buckets at the end, with all cuts.
     pub map: BucketMap,
     pub writes: Vec<Write>,
-    pub reads: Vec<Read>,
-    pub questions: Vec<Question>,
+    pub reads: Vec<AnsweredRead>,
+    pub queries: Vec<AnsweredQuery>,
     /// The events of each shard are in the order of their application. Events that a child copied
     /// from its parent are left out.
-    pub events: Vec<Event>,
+    pub events: Vec<AppliedEvent>,
     /// The accounts of all shards at the end.
-    pub accounts: BTreeMap<Part, AccountInfo>,
+    pub accounts: BTreeMap<AccountPart, AccountInfo>,
 }
 
 /// A submission that took effect, or the expiry of its reservation.
-struct Transaction<'a> {
+struct AppliedTransaction<'a> {
     stamp: Stamp,
     request: &'a Request,
     is_expiry: bool,
-    events: BTreeMap<ShardId, &'a Event>,
+    events: BTreeMap<ShardId, &'a AppliedEvent>,
 }
 
-impl Transaction<'_> {
+impl AppliedTransaction<'_> {
     /// Returns the transaction's event for the accounts that are in the shard `home` at the end of
     /// the run.
-    fn event(&self, map: &BucketMap, home: ShardId) -> &Event {
+    fn event(&self, map: &BucketMap, home: ShardId) -> &AppliedEvent {
         self.events[&owner_at(map, home, self.stamp)]
     }
 
@@ -188,7 +188,7 @@ impl Transaction<'_> {
     }
 }
 
-type Transactions<'a> = BTreeMap<Stamp, Transaction<'a>>;
+type Transactions<'a> = BTreeMap<Stamp, AppliedTransaction<'a>>;
 
 impl Transcript {
     /// # Errors
@@ -196,7 +196,7 @@ impl Transcript {
     /// Returns the first rule that the run has violated.
     pub fn check(&self) -> Result<(), Broken> {
         let transactions = self.transactions()?;
-        let mut model = Model::with_shards(self.map.clone());
+        let mut model = NamedAccountsModel::with_shards(self.map.clone());
         let mut changes = BTreeMap::new();
         for transaction in transactions.values() {
             self.check_participants(transaction)?;
@@ -207,8 +207,8 @@ impl Transcript {
         let known = self.known();
         answers::check(self, &transactions, &states, &known)?;
         let past = Past { map: &self.map, transactions: &transactions, changes: &changes, known: &known };
-        for question in &self.questions {
-            past.check(question)?;
+        for query in &self.queries {
+            past.check(query)?;
         }
         Ok(())
     }
@@ -216,15 +216,15 @@ impl Transcript {
     /// Returns, for each transaction, the first logical time at which a client had received its
     /// stamp or a shard had applied it.
     fn known(&self) -> BTreeMap<Stamp, u64> {
-        let applied = self.events.iter().map(|event| (event.stamp, event.moment));
+        let applied = self.events.iter().map(|event| (event.stamp, event.decided_at));
         let acknowledged = self.writes.iter().filter_map(|write| match write.replied? {
-            (moment, Reply::Stamped(stamp)) => Some((stamp, moment)),
+            (time, WriteReply::Stamped(stamp)) => Some((stamp, time)),
             _ => None,
         });
         let mut known = BTreeMap::new();
-        for (stamp, moment) in applied.chain(acknowledged) {
-            let first = known.entry(stamp).or_insert(moment);
-            *first = moment.min(*first);
+        for (stamp, time) in applied.chain(acknowledged) {
+            let first = known.entry(stamp).or_insert(time);
+            *first = time.min(*first);
         }
         known
     }
@@ -236,12 +236,12 @@ impl Transcript {
         let mut all = Transactions::new();
         let mut stamps = BTreeMap::new();
         for event in &self.events {
-            let Event { shard, stamp, is_expiry, request: ref part, .. } = *event;
+            let AppliedEvent { shard, stamp, is_expiry, request: ref part, .. } = *event;
             ensure!(by_memo.contains_key(part.memo.as_str()), "L5", "nobody asked for {part} at {stamp}");
             let request = by_memo[part.memo.as_str()];
             let first = *stamps.entry((&request.memo, is_expiry)).or_insert(stamp);
             ensure!(first == stamp, "L3", "one submission of {request} has the stamps {first} and {stamp}");
-            let new = Transaction { stamp, request, is_expiry, events: BTreeMap::new() };
+            let new = AppliedTransaction { stamp, request, is_expiry, events: BTreeMap::new() };
             let known = all.entry(stamp).or_insert(new);
             let is_same = (known.request, known.is_expiry) == (request, is_expiry);
             ensure!(is_same, "L3", "{stamp} is the stamp of {} and of {request}", known.request);
@@ -252,8 +252,8 @@ impl Transcript {
 
     /// Checks that exactly the participants have the transaction, each with its own transfers or
     /// with all.
-    fn check_participants(&self, transaction: &Transaction<'_>) -> Result<(), Broken> {
-        let Transaction { stamp, request, ref events, .. } = *transaction;
+    fn check_participants(&self, transaction: &AppliedTransaction<'_>) -> Result<(), Broken> {
+        let AppliedTransaction { stamp, request, ref events, .. } = *transaction;
         let homes = |t: &NamedTransfer| [&t.from, &t.to].map(|account| home_at(&self.map, account, stamp));
         let pays = matches!(request.kind, Kind::Transfer | Kind::Post);
         let others = request.transfers.iter().filter(|_| pays).flat_map(homes);

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Broken, Part, Transaction};
+use super::{AccountPart, AppliedTransaction, Broken};
 use crate::base::config::{BucketMap, Topology};
 use crate::base::types::ShardId;
 use crate::ledger::{
@@ -20,16 +20,16 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// The restrictions on an account.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Terms {
+pub(super) struct AccountTerms {
     pub limit: Limit,
     stops_credits: bool,
     stops_debits: bool,
     is_closed: bool,
 }
 
-impl Terms {
-    fn open(limit: Limit) -> Terms {
-        Terms { limit, stops_credits: false, stops_debits: false, is_closed: false }
+impl AccountTerms {
+    fn open(limit: Limit) -> AccountTerms {
+        AccountTerms { limit, stops_credits: false, stops_debits: false, is_closed: false }
     }
 
     pub(super) fn state(self) -> State {
@@ -45,13 +45,13 @@ impl Terms {
 
 /// The effect of a transaction on one account.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Change {
+pub(super) struct AccountChange {
     pub balance: i128,
     pub reserved: i128,
-    pub terms: Option<Terms>,
+    pub terms: Option<AccountTerms>,
 }
 
-pub(super) type Changes = BTreeMap<Part, Change>;
+pub(super) type AccountChanges = BTreeMap<AccountPart, AccountChange>;
 
 /// An account other than `world`.
 #[derive(Clone)]
@@ -59,19 +59,19 @@ struct Holder {
     balance: i128,
     reserved: i128,
     /// All terms since the opening, each with the stamp from which it holds.
-    terms: Vec<(Stamp, Terms)>,
+    terms: Vec<(Stamp, AccountTerms)>,
     /// The stamp of the last forced or replayed debit, which may exceed the limit.
     forced: Stamp,
 }
 
 impl Holder {
     /// Returns the terms that applied at the stamp `vote`, and all later ones.
-    fn terms_since(&self, vote: Stamp) -> impl Iterator<Item = Terms> + '_ {
+    fn terms_since(&self, vote: Stamp) -> impl Iterator<Item = AccountTerms> + '_ {
         let found = self.terms.iter().rposition(|(since, _)| *since < vote).unwrap_or(0);
         self.terms[found..].iter().map(|(_, terms)| *terms)
     }
 
-    fn present_terms(&self) -> Terms {
+    fn present_terms(&self) -> AccountTerms {
         self.terms[self.terms.len() - 1].1
     }
 
@@ -87,21 +87,21 @@ impl Holder {
 }
 
 #[derive(Clone)]
-struct Reservation {
+struct OpenReservation {
     transfer: NamedTransfer,
     until: Option<u64>,
 }
 
 /// The answer of the model to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Expected {
+pub enum ModelAnswer {
     New,
     Repeated,
     Declined,
 }
 
 /// Whether `request` is a retry of `earlier`, whatever their texts and times are (L5).
-pub(super) fn repeats(request: &Request, earlier: &Request) -> bool {
+pub(super) fn is_retry_of(request: &Request, earlier: &Request) -> bool {
     let bare = |request: &Request| {
         let kind =
             if let Kind::Hold { .. } = request.kind { Kind::Hold { seconds: 0 } } else { request.kind };
@@ -114,19 +114,19 @@ pub(super) fn repeats(request: &Request, earlier: &Request) -> bool {
             ..request.clone()
         }
     };
-    let is_repeatable = request.key.is_some() || matches!(request.kind, Kind::Open(_));
-    is_repeatable && request.account == earlier.account && bare(request) == bare(earlier)
+    let is_retryable = request.key.is_some() || matches!(request.kind, Kind::Open(_));
+    is_retryable && request.account == earlier.account && bare(request) == bare(earlier)
 }
 
 #[derive(Clone)]
-pub struct Model {
+pub struct NamedAccountsModel {
     map: BucketMap,
     holders: BTreeMap<Account, Holder>,
     /// The balance of `world` in each currency.
     worlds: BTreeMap<Account, i128>,
     /// The used idempotency keys, each with its account. The value is the key's reservation while
     /// that is open.
-    keys: BTreeMap<(Account, String), Option<Reservation>>,
+    keys: BTreeMap<(Account, String), Option<OpenReservation>>,
     /// The keys whose reservations have ended without a payment.
     released: BTreeSet<(Account, String)>,
     /// The requests that have taken effect through [`NamedAccountsModel::execute`].
@@ -134,16 +134,16 @@ pub struct Model {
 }
 
 /// A bank without accounts, for callers that know nothing of shards.
-impl Default for Model {
-    fn default() -> Model {
+impl Default for NamedAccountsModel {
+    fn default() -> NamedAccountsModel {
         let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 1, initial_balance: 0 };
-        Model::with_shards(topology.placement().founding_map())
+        NamedAccountsModel::with_shards(topology.placement().founding_map())
     }
 }
 
-impl Model {
-    pub(super) fn with_shards(map: BucketMap) -> Model {
-        Model {
+impl NamedAccountsModel {
+    pub(super) fn with_shards(map: BucketMap) -> NamedAccountsModel {
+        NamedAccountsModel {
             map,
             holders: BTreeMap::new(),
             worlds: BTreeMap::new(),
@@ -159,21 +159,22 @@ impl Model {
     ///
     /// Returns the rule that forbids the request. The request may have changed the model in part.
     pub fn book(&mut self, stamp: Stamp, request: &Request) -> Result<(), Broken> {
-        self.apply(&Transaction { stamp, request, is_expiry: false, events: BTreeMap::new() }).map(drop)
+        self.apply(&AppliedTransaction { stamp, request, is_expiry: false, events: BTreeMap::new() })
+            .map(drop)
     }
 
     /// Answers a request, and applies it if the rules allow that.
-    pub fn execute(&mut self, request: &Request) -> Expected {
-        if self.executed.iter().any(|earlier| repeats(request, earlier)) {
-            return Expected::Repeated;
+    pub fn execute(&mut self, request: &Request) -> ModelAnswer {
+        if self.executed.iter().any(|earlier| is_retry_of(request, earlier)) {
+            return ModelAnswer::Repeated;
         }
         let mut next = self.clone();
         if next.book(Stamp::new(1 + self.executed.len() as u64, ShardId(0)), request).is_err() {
-            return Expected::Declined;
+            return ModelAnswer::Declined;
         }
         *self = next;
         self.executed.push(request.clone());
-        Expected::New
+        ModelAnswer::New
     }
 
     /// The state of an account, or `None` if it was never opened.
@@ -204,15 +205,15 @@ impl Model {
     }
 
     /// Applies the transaction with the next stamp, and returns its effect on each account.
-    pub(super) fn apply(&mut self, transaction: &Transaction<'_>) -> Result<Changes, Broken> {
-        let Transaction { stamp, request, .. } = *transaction;
+    pub(super) fn apply(&mut self, transaction: &AppliedTransaction<'_>) -> Result<AccountChanges, Broken> {
+        let AppliedTransaction { stamp, request, .. } = *transaction;
         let owner = self.part(&request.account, &request.account);
-        let mut changes = Changes::new();
+        let mut changes = AccountChanges::new();
         if let Kind::Open(limit) = request.kind {
             let new = Holder {
                 balance: 0,
                 reserved: 0,
-                terms: vec![(stamp, Terms::open(limit))],
+                terms: vec![(stamp, AccountTerms::open(limit))],
                 forced: Stamp::ZERO,
             };
             ensure!(
@@ -220,7 +221,11 @@ impl Model {
                 "B3",
                 "{request} came twice"
             );
-            return Ok([(owner, Change { terms: Some(Terms::open(limit)), ..Change::default() })].into());
+            return Ok([(
+                owner,
+                AccountChange { terms: Some(AccountTerms::open(limit)), ..AccountChange::default() },
+            )]
+            .into());
         }
         self.holder(transaction, &owner)?;
         if let Some(NamedTransfer { from, to, amount }) = self.use_key(transaction, &owner)? {
@@ -254,13 +259,17 @@ impl Model {
 
     /// Returns `account` with its shard. For `world`, that is the shard of `other`, the other
     /// account of the transfer.
-    fn part(&self, account: &Account, other: &Account) -> Part {
+    fn part(&self, account: &Account, other: &Account) -> AccountPart {
         let home = account.home_in(&self.map).or(other.home_in(&self.map));
         (home.expect("a valid request names an account other than world"), account.clone())
     }
 
     /// Returns an account, and checks that it was opened before its shard voted on the transaction.
-    fn holder(&self, transaction: &Transaction<'_>, (shard, account): &Part) -> Result<&Holder, Broken> {
+    fn holder(
+        &self,
+        transaction: &AppliedTransaction<'_>,
+        (shard, account): &AccountPart,
+    ) -> Result<&Holder, Broken> {
         let vote = transaction.vote(&self.map, *shard);
         let is_open = self.holders.get(account).is_some_and(|holder| holder.terms[0].0 < vote);
         ensure!(is_open, "L3", "{} has its vote at {vote}, before {account} is opened", transaction.request);
@@ -271,10 +280,10 @@ impl Model {
     /// transaction ends, if it ends one.
     fn use_key(
         &mut self,
-        transaction: &Transaction<'_>,
-        owner: &Part,
+        transaction: &AppliedTransaction<'_>,
+        owner: &AccountPart,
     ) -> Result<Option<NamedTransfer>, Broken> {
-        let Transaction { stamp, request, is_expiry, .. } = *transaction;
+        let AppliedTransaction { stamp, request, is_expiry, .. } = *transaction;
         let Some(key) = &request.key else { return Ok(None) };
         let key = (request.account.clone(), key.to_string());
         let event = (!transaction.events.is_empty()).then(|| transaction.event(&self.map, owner.0));
@@ -284,7 +293,8 @@ impl Model {
             let until = wall.zip(seconds).map(|(wall, seconds)| wall + seconds * NANOS_PER_SECOND);
             let found = event.and_then(|event| event.until);
             ensure!(found == until, "L4", "{request} at the wall time {wall:?} ends at {found:?}");
-            let reservation = seconds.map(|_| Reservation { transfer: request.transfers[0].clone(), until });
+            let reservation =
+                seconds.map(|_| OpenReservation { transfer: request.transfers[0].clone(), until });
             ensure!(
                 self.keys.insert(key, reservation).is_none(),
                 "L5",
@@ -297,7 +307,7 @@ impl Model {
         } else if request.is_replayed && self.released.remove(&key) {
             return Ok(None);
         }
-        let Some(Reservation { transfer: held, until }) = self.keys.get_mut(&key).and_then(Option::take)
+        let Some(OpenReservation { transfer: held, until }) = self.keys.get_mut(&key).and_then(Option::take)
         else {
             return Err(Broken { rule: "L5", text: format!("{request} at {stamp} ends no reservation") });
         };
@@ -323,12 +333,12 @@ impl Model {
     /// account with its shard.
     fn admit(
         &self,
-        transaction: &Transaction<'_>,
+        transaction: &AppliedTransaction<'_>,
         account: &Account,
         other: &Account,
         side: Direction,
-    ) -> Result<Part, Broken> {
-        let Transaction { stamp, request, .. } = *transaction;
+    ) -> Result<AccountPart, Broken> {
+        let AppliedTransaction { stamp, request, .. } = *transaction;
         let part = self.part(account, other);
         if !account.is_world() {
             let holder = self.holder(transaction, &part)?;
@@ -338,8 +348,9 @@ impl Model {
                 "L6",
                 "{account} is closed before {request} at {stamp}"
             );
-            let stops =
-                |terms: Terms| if side == Direction::In { terms.stops_credits } else { terms.stops_debits };
+            let stops = |terms: AccountTerms| {
+                if side == Direction::In { terms.stops_credits } else { terms.stops_debits }
+            };
             let is_frozen = holder.terms_since(vote).take(1).any(stops);
             ensure!(
                 request.is_forced || request.is_replayed || !is_frozen,
@@ -351,25 +362,25 @@ impl Model {
     }
 
     /// The terms after a request that moves no money, if it changes them.
-    fn new_terms(&self, transaction: &Transaction<'_>) -> Result<Option<Terms>, Broken> {
-        let Transaction { stamp, request, .. } = *transaction;
+    fn new_terms(&self, transaction: &AppliedTransaction<'_>) -> Result<Option<AccountTerms>, Broken> {
+        let AppliedTransaction { stamp, request, .. } = *transaction;
         let holder @ Holder { balance, reserved, .. } = &self.holders[&request.account];
         let before = holder.present_terms();
         let terms = match request.kind {
-            Kind::Limit(limit) => Terms { limit, ..before },
-            Kind::Freeze(direction) => Terms {
+            Kind::Limit(limit) => AccountTerms { limit, ..before },
+            Kind::Freeze(direction) => AccountTerms {
                 stops_credits: before.stops_credits || direction != Direction::Out,
                 stops_debits: before.stops_debits || direction != Direction::In,
                 ..before
             },
-            Kind::Unfreeze => Terms::open(before.limit),
+            Kind::Unfreeze => AccountTerms::open(before.limit),
             Kind::Close => {
                 ensure!(
                     (*balance, *reserved) == (0, 0),
                     "L2",
                     "{request} at {stamp} finds {balance}, {reserved} reserved"
                 );
-                Terms { is_closed: true, ..before }
+                AccountTerms { is_closed: true, ..before }
             }
             _ => return Ok(None),
         };
@@ -380,11 +391,11 @@ impl Model {
     /// Applies `change` to an account. Only the net change has to stay within the limit.
     fn change(
         &mut self,
-        transaction: &Transaction<'_>,
-        (shard, account): &Part,
-        change: Change,
+        transaction: &AppliedTransaction<'_>,
+        (shard, account): &AccountPart,
+        change: AccountChange,
     ) -> Result<(), Broken> {
-        let Transaction { stamp, request, .. } = *transaction;
+        let AppliedTransaction { stamp, request, .. } = *transaction;
         let Some(holder) = self.holders.get_mut(account) else {
             *self.worlds.entry(account.clone()).or_default() += change.balance;
             return Ok(());

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::model::{Change, Changes};
-use super::{Broken, Question, Transaction, Transactions, home_at, owner_at};
+use super::model::{AccountChange, AccountChanges};
+use super::{AnsweredQuery, AppliedTransaction, Broken, Transactions, home_at, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{
     Account, Direction, Entry, EntryKind, Kind, ListCursor, ListedAccount, Page, Query, Reading, Request,
@@ -18,13 +18,13 @@ use crate::ledger::{
 pub(super) struct Past<'a> {
     pub map: &'a BucketMap,
     pub transactions: &'a Transactions<'a>,
-    pub changes: &'a BTreeMap<Stamp, Changes>,
+    pub changes: &'a BTreeMap<Stamp, AccountChanges>,
     /// For each transaction, the first logical time at which a client had received its stamp or a
     /// shard had applied it.
     pub known: &'a BTreeMap<Stamp, u64>,
 }
 
-impl Transaction<'_> {
+impl AppliedTransaction<'_> {
     fn entry_kind(&self) -> EntryKind {
         if self.is_expiry { EntryKind::Expire } else { expected_kind(self.request.kind) }
     }
@@ -59,8 +59,8 @@ fn select<T>(all: impl Iterator<Item = (Stamp, T)>, selection: Selection, settle
 }
 
 impl Past<'_> {
-    pub(super) fn check(&self, question: &Question) -> Result<(), Broken> {
-        let Question { query, invoked, answer } = question;
+    pub(super) fn check(&self, answered: &AnsweredQuery) -> Result<(), Broken> {
+        let AnsweredQuery { query, invoked, answer } = answered;
         let reading = match answer {
             // A list of reservations is not a consistent snapshot, so its reader checks it instead.
             Ok(Reading::List(_)) => return Ok(()),
@@ -68,18 +68,17 @@ impl Past<'_> {
             Err(why) => return self.check_refusal(query, *invoked, why),
         };
         let at = reading.at();
-        ensure!(query.at().is_none_or(|asked| asked == at), "J4", "{query:?} is answered for {at}");
+        ensure!(query.at().is_none_or(|requested| requested == at), "J4", "{query:?} is answered for {at}");
         let concerns = |stamp: &Stamp| {
             let mut changed = self.changes[stamp].keys().map(|(_, account)| account);
             // A reservation has no line on `world`.
             let pays = self.transactions[stamp].entry_kind().moves_money();
-            query
-                .accounts()
-                .is_none_or(|asked| changed.any(|one| asked.contains(one) && (pays || !one.is_world())))
+            query.accounts().is_none_or(|requested| {
+                changed.any(|one| requested.contains(one) && (pays || !one.is_world()))
+            })
         };
         let later = self.known.range(at..).filter(|(stamp, _)| at < **stamp && **stamp <= query.end());
-        let missed =
-            later.filter(|(_, moment)| *moment <= invoked).map(|(stamp, _)| stamp).find(|s| concerns(s));
+        let missed = later.filter(|(_, time)| *time <= invoked).map(|(stamp, _)| stamp).find(|s| concerns(s));
         ensure!(
             missed.is_none(),
             "J4",
@@ -89,7 +88,7 @@ impl Past<'_> {
     }
 
     fn check_refusal(&self, query: &Query, invoked: u64, why: &Unread) -> Result<(), Broken> {
-        let mut known = self.known.iter().filter(|(_, moment)| **moment <= invoked).map(|(stamp, _)| stamp);
+        let mut known = self.known.iter().filter(|(_, time)| **time <= invoked).map(|(stamp, _)| stamp);
         let is_true = match why {
             Unread::UnknownAccount(account) => {
                 !known.any(|stamp| self.transactions[stamp].request.account == *account)
@@ -144,7 +143,7 @@ impl Past<'_> {
                 let is_last = || {
                     self.changes
                         .values()
-                        .flat_map(Changes::keys)
+                        .flat_map(AccountChanges::keys)
                         .all(|part| owner_at(self.map, part.0, at) <= first.shard)
                 };
                 let follows = |next: ListCursor| (next.shard.0, next.position) == (first.shard.0 + 1, 0);
@@ -156,7 +155,7 @@ impl Past<'_> {
     }
 
     /// Returns the changes of an account in order. Several changes of `world` may share a stamp.
-    fn changes_of<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = (Stamp, &'a Change)> {
+    fn changes_of<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = (Stamp, &'a AccountChange)> {
         self.changes.iter().flat_map(move |(stamp, changes)| {
             changes.iter().filter(move |(part, _)| part.1 == *account).map(|(_, change)| (*stamp, change))
         })
@@ -214,7 +213,7 @@ impl Past<'_> {
     /// Returns the entry of a transaction, with all its transfers or with only those of the account
     /// `only`.
     fn entry(&self, stamp: Stamp, only: Option<&Account>) -> Entry {
-        let transaction @ Transaction { request, is_expiry, events, .. } = &self.transactions[&stamp];
+        let transaction @ AppliedTransaction { request, is_expiry, events, .. } = &self.transactions[&stamp];
         let mut entry = Entry::new(stamp, transaction.entry_kind());
         entry.account = Some(request.account.clone());
         entry.key = request.key.as_deref().unwrap_or("").into();
@@ -231,7 +230,7 @@ impl Past<'_> {
             matches!(other.kind, Kind::Hold { .. })
                 && (&other.account, &other.key) == (&request.account, &request.key)
         };
-        let is_release = |other: &Transaction<'_>| {
+        let is_release = |other: &AppliedTransaction<'_>| {
             (other.is_expiry || other.request.kind == Kind::Void)
                 && (&other.request.account, &other.request.key) == (&request.account, &request.key)
         };
@@ -247,7 +246,7 @@ impl Past<'_> {
         }
         let voided = if request.kind == Kind::Void { hold } else { None };
         let all = (0..).zip(voided.unwrap_or(request).transfers.iter().cloned());
-        (entry.annex.places, entry.transfers) =
+        (entry.annex.indices, entry.transfers) =
             all.filter(|(_, one)| only.is_none_or(|own| [&one.from, &one.to].contains(&own))).unzip();
         entry.until = events.values().find_map(|event| event.until);
         let terms = self.changes[&stamp].values().find_map(|change| change.terms);
@@ -274,11 +273,11 @@ impl Past<'_> {
     /// Returns all accounts of a shard, in the order in which they were opened. In every run they
     /// fit on one page.
     fn listing(&self, first: ListCursor, at: Stamp) -> Vec<ListedAccount> {
-        let opens = |one: &&Transaction<'_>| {
+        let opens = |one: &&AppliedTransaction<'_>| {
             matches!(one.request.kind, Kind::Open(_))
                 && home_at(self.map, &one.request.account, at) == Some(first.shard)
         };
-        let listed = |opening: &Transaction<'_>| {
+        let listed = |opening: &AppliedTransaction<'_>| {
             let account = opening.request.account.clone();
             let until_then = self.changes_of(&account).take_while(|(stamp, _)| *stamp <= at);
             let terms = until_then.filter_map(|(_, change)| change.terms).last()?;

@@ -4,23 +4,23 @@
 
 use std::collections::BTreeMap;
 
-use super::model::Changes;
-use super::{Broken, Event, Part, owner_at};
+use super::model::AccountChanges;
+use super::{AccountPart, AppliedEvent, Broken, owner_at};
 use crate::base::config::BucketMap;
 use crate::ledger::{Account, AccountInfo, Kind, Stamp};
 
 /// The state of an account after an event.
-struct After {
-    moment: u64,
+struct StateAfter {
+    decided_at: u64,
     stamp: Stamp,
     info: AccountInfo,
 }
 
 pub(super) struct States {
-    parts: BTreeMap<Part, Vec<After>>,
+    parts: BTreeMap<AccountPart, Vec<StateAfter>>,
     /// The balance of `world` in each shard. In a split, the parent keeps its whole balance of
     /// `world` (G5).
-    worlds: BTreeMap<Part, i128>,
+    worlds: BTreeMap<AccountPart, i128>,
 }
 
 /// Returns the state of an account before its first event. Only `world` exists then.
@@ -32,12 +32,12 @@ impl States {
     /// Adds up the changes that the model has made, and compares them with the lines of the events.
     pub(super) fn of(
         map: &BucketMap,
-        events: &[Event],
-        changes: &BTreeMap<Stamp, Changes>,
+        events: &[AppliedEvent],
+        changes: &BTreeMap<Stamp, AccountChanges>,
     ) -> Result<States, Broken> {
-        let mut all: BTreeMap<Part, Vec<After>> = BTreeMap::new();
+        let mut all: BTreeMap<AccountPart, Vec<StateAfter>> = BTreeMap::new();
         let mut worlds = BTreeMap::new();
-        for &Event { shard, moment, stamp, ref request, ref lines, .. } in events {
+        for &AppliedEvent { shard, decided_at, stamp, ref request, ref lines, .. } in events {
             let mut expected = BTreeMap::new();
             for (part, change) in
                 changes[&stamp].iter().filter(|((home, _), _)| owner_at(map, *home, stamp) == shard)
@@ -62,7 +62,7 @@ impl States {
                     let line = expected.entry(part.1.clone()).or_insert((0, 0));
                     *line = (line.0 + change.balance, *balance);
                 }
-                states.push(After { moment, stamp, info });
+                states.push(StateAfter { decided_at, stamp, info });
             }
             ensure!(
                 *lines == expected,
@@ -74,7 +74,7 @@ impl States {
     }
 
     /// Checks the accounts that the shards have at the end.
-    pub(super) fn check_end(&self, accounts: &BTreeMap<Part, AccountInfo>) -> Result<(), Broken> {
+    pub(super) fn check_end(&self, accounts: &BTreeMap<AccountPart, AccountInfo>) -> Result<(), Broken> {
         for part in accounts.keys().chain(self.parts.keys()) {
             let last = self.parts.get(part).and_then(|states| states.last());
             let found = accounts.get(part);
@@ -99,19 +99,19 @@ impl States {
     /// stamp. `None` stands for an account that is not opened yet.
     pub(super) fn window(
         &self,
-        part: &Part,
+        part: &AccountPart,
         is_needed: impl Fn(u64, Stamp) -> bool,
         end: u64,
     ) -> Vec<Option<AccountInfo>> {
         let states = self.parts.get(part).map_or(&[][..], Vec::as_slice);
-        let first = states.iter().rposition(|after| is_needed(after.moment, after.stamp));
-        let reached = states[first.unwrap_or(0)..].iter().take_while(|after| after.moment <= end);
+        let first = states.iter().rposition(|after| is_needed(after.decided_at, after.stamp));
+        let reached = states[first.unwrap_or(0)..].iter().take_while(|after| after.decided_at <= end);
         let before = first.is_none().then(|| at_first(&part.1));
         before.into_iter().chain(reached.map(|after| Some(after.info.clone()))).collect()
     }
 
     /// The parts of `world` through which money has passed.
-    pub(super) fn parts_of<'a>(&'a self, world: &'a Account) -> impl Iterator<Item = &'a Part> {
+    pub(super) fn parts_of<'a>(&'a self, world: &'a Account) -> impl Iterator<Item = &'a AccountPart> {
         self.parts.keys().filter(move |(_, account)| account == world)
     }
 }

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use shardpaxosbank::lab::history::ledger::Model;
+use shardpaxosbank::lab::history::ledger::NamedAccountsModel;
 use shardpaxosbank::ledger::{Account, Kind, Request, Stamp};
 use shardpaxosbank::types::Reason;
 
@@ -138,7 +138,7 @@ impl<'a> Effects<'a> {
         let mut faults: Vec<String> = twins
             .map(|[(stamp, a), (_, b)]| format!("{} and {} share the stamp {stamp}", a.request, b.request))
             .collect();
-        let mut model = Model::default();
+        let mut model = NamedAccountsModel::default();
         for (stamp, one) in order {
             if let Err(broken) = model.book(stamp, one.request) {
                 faults.push(format!("in the order of stamps, {broken}"));
@@ -149,7 +149,7 @@ impl<'a> Effects<'a> {
 }
 
 /// The accounts of the model, and `world` of their currencies.
-fn funds_of(model: &Model) -> BTreeMap<Account, NamedFunds> {
+fn funds_of(model: &NamedAccountsModel) -> BTreeMap<Account, NamedFunds> {
     let mut funds = BTreeMap::new();
     for account in model.accounts().flat_map(|account| [account.clone(), account.world()]) {
         let info = model.account(&account).expect("the model has listed it");

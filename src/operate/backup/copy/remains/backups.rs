@@ -9,9 +9,9 @@ use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::types::Slot;
 use crate::operate::backup::GivenBackup;
-use crate::operate::backup::copy::ShardLog;
-use crate::operate::backup::copy::cluster::{Cluster, JournalEnd};
-use crate::operate::backup::journal::Verified;
+use crate::operate::backup::copy::AssembledLog;
+use crate::operate::backup::copy::cluster::{ClusterDisks, JournalEnd};
+use crate::operate::backup::journal::VerifiedJournal;
 use crate::wal::Disk;
 
 const REMEDY: &str = "leave out the source whose transactions you give up";
@@ -21,7 +21,7 @@ impl Remains {
     pub(super) fn add_backups<D: Disk>(
         &mut self,
         topology: &Topology,
-        cluster: &mut Cluster<'_, D>,
+        cluster: &mut ClusterDisks<'_, D>,
         backups: &[GivenBackup],
     ) -> Result<(), CommandError> {
         let mut backups: Vec<&GivenBackup> =
@@ -38,7 +38,7 @@ impl Remains {
     fn consider<D: Disk>(
         &mut self,
         topology: &Topology,
-        cluster: &mut Cluster<'_, D>,
+        cluster: &mut ClusterDisks<'_, D>,
         backup: &GivenBackup,
     ) -> Result<(), CommandError> {
         let shard = self.shard();
@@ -51,10 +51,12 @@ impl Remains {
                 "{name} and the directories of {shard} do not stem from the same `bank restore`; name a backup of this bank"
             )));
         }
-        let differs = self.state_at(topology, slot)?.is_some_and(|own| own.digest() != bank.digest());
+        let differs = self.state_at(topology, slot)?.is_some_and(|in_log| in_log.digest() != bank.digest());
         let differs_when_decided = match decided == slot {
             true => differs,
-            false => self.state_at(topology, decided)?.is_some_and(|own| own.ledger().head() != decided_head),
+            false => {
+                self.state_at(topology, decided)?.is_some_and(|in_log| in_log.ledger().head() != decided_head)
+            }
         };
         if differs_when_decided && decided <= self.certain {
             return Err(self.contradiction(&name, decided));
@@ -64,7 +66,7 @@ impl Remains {
         }
         // The votes of a single disk have less weight than the backup, for which a majority has
         // vouched.
-        let outranks_backup = slot <= self.certain || self.is_whole && decided < slot;
+        let outranks_backup = slot <= self.certain || self.is_complete && decided < slot;
         if slot > self.last() || differs && !outranks_backup {
             self.continue_from(topology, cluster, bank, decided)?;
             self.backup = Some(name);
@@ -82,24 +84,24 @@ impl Remains {
     fn continue_from<D: Disk>(
         &mut self,
         topology: &Topology,
-        cluster: &mut Cluster<'_, D>,
+        cluster: &mut ClusterDisks<'_, D>,
         bank: &Bank,
         decided: Slot,
     ) -> Result<(), CommandError> {
-        if let Some(own) = self.state_at(topology, self.certain)? {
-            let head = own.ledger().head();
+        if let Some(in_log) = self.state_at(topology, self.certain)? {
+            let head = in_log.ledger().head();
             self.journal_ends.push(JournalEnd { source: self.source(), head, decided: Some(self.certain) });
         }
         let slot = bank.applied();
         let has_overruled_votes = cluster.known() < slot && slot <= self.last();
         self.log = match has_overruled_votes {
-            true => ShardLog::of(self.shard(), bank.clone(), slot),
-            false => cluster.read_behind(bank.clone())?,
+            true => AssembledLog::of(self.shard(), bank.clone(), slot),
+            false => cluster.read_after(bank.clone())?,
         };
         // Slots that follow the backup's undecided votes are no more certain than those votes.
         self.certain = if decided < slot { decided } else { cluster.known().clamp(slot, self.last()) };
         self.known = self.certain.max(slot);
-        self.is_whole = false;
+        self.is_complete = false;
         Ok(())
     }
 
@@ -111,7 +113,7 @@ impl Remains {
 
     /// Checks that the journal of the last state continues the journals of all sources. Later calls
     /// do nothing, because the log may have been truncated since.
-    pub(crate) fn compare_journal(&mut self, journal: &mut Verified) -> Result<(), CommandError> {
+    pub(crate) fn compare_journal(&mut self, journal: &mut VerifiedJournal) -> Result<(), CommandError> {
         if self.journal_ends.is_empty() {
             return Ok(());
         }

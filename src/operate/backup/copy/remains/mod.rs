@@ -7,24 +7,24 @@ mod backups;
 
 use std::collections::BTreeSet;
 
-use super::cluster::{Cluster, JournalEnd};
-use super::{ShardLog, Sorted, Source, check_origins, remembered, sort};
+use super::cluster::{ClusterDisks, JournalEnd};
+use super::{AssembledLog, DiskSource, GroupedDirs, check_origins, group_by_shard, remembered};
 use crate::bank::named::Anchor;
 use crate::bank::numbered::commit_list;
-use crate::bank::numbered::commit_list::WithName;
-use crate::bank::{Bank, Effects};
+use crate::bank::numbered::commit_list::WithFingerprint;
+use crate::bank::{Bank, SlotEffects};
 use crate::base::config::Topology;
 use crate::base::exit::CommandError;
 use crate::base::print::layout::joined;
 use crate::base::types::{NodeId, ShardId, Slot, Value};
 use crate::operate::backup::GivenBackup;
 use crate::operate::reconcile::Survivor;
-use crate::shard::Piece;
-use crate::wal::{DecidedReader, Disk, Entry, Identity};
+use crate::shard::EventChunk;
+use crate::wal::{AuditEntry, DecidedReader, DirectoryIdentity, Disk};
 
 /// The longest log of one shard that can be assembled from its surviving disks and backups.
 pub(crate) struct Remains {
-    log: ShardLog,
+    log: AssembledLog,
     /// The servers whose directories were found.
     servers: Vec<NodeId>,
     /// The name of the backup from whose state the log starts, if the directories do not lead to
@@ -32,7 +32,7 @@ pub(crate) struct Remains {
     backup: Option<String>,
     /// Whether the log is known to be complete: a majority of the disks vouches for every slot, and
     /// no witness remembers a later one.
-    pub is_whole: bool,
+    pub is_complete: bool,
     /// The last slot that a disk knows to be decided. Later slots are only votes.
     pub known: Slot,
     /// The last slot that any server remembers as decided (W4).
@@ -44,23 +44,23 @@ pub(crate) struct Remains {
     /// The sources that differ from the log, but perhaps only by votes that were overruled.
     pub differing: BTreeSet<String>,
     /// If the log was truncated: its last slot before that, and the reason.
-    pub cut: Option<(Slot, String)>,
+    pub truncation: Option<(Slot, String)>,
 }
 
 impl Remains {
     /// Returns the remains of a shard of which nothing is left.
     pub(crate) fn blank(topology: Topology, shard: ShardId) -> Remains {
         Remains {
-            log: ShardLog::of(shard, Bank::new(topology, shard), Slot::ZERO),
+            log: AssembledLog::of(shard, Bank::new(topology, shard), Slot::ZERO),
             servers: Vec::new(),
             backup: None,
-            is_whole: false,
+            is_complete: false,
             known: Slot::ZERO,
             remembered: Slot::ZERO,
             certain: Slot::ZERO,
             journal_ends: Vec::new(),
             differing: BTreeSet::new(),
-            cut: None,
+            truncation: None,
         }
     }
 
@@ -73,10 +73,13 @@ impl Remains {
     }
 
     /// Returns the last state, and the events since the snapshot.
-    pub(crate) fn state(&self, identity: &Identity) -> Result<(Survivor, Vec<Piece>), CommandError> {
+    pub(crate) fn state(
+        &self,
+        identity: &DirectoryIdentity,
+    ) -> Result<(Survivor, Vec<EventChunk>), CommandError> {
         let (bank, trace) = self.log.at(&identity.topology, self.last())?;
         let events = trace.events.tail;
-        Ok((Survivor { bank, is_whole: self.is_whole }, events))
+        Ok((Survivor { bank, is_complete: self.is_complete }, events))
     }
 
     /// Returns the first slot that the disks add after a backup, if the log starts from a backup
@@ -87,7 +90,7 @@ impl Remains {
 
     /// Returns the state from which the log starts, and its later slots with their values.
     fn unpack(&self) -> (Bank, Vec<(Slot, Value)>) {
-        let values = self.log.behind_base(self.last()).collect::<Result<_, _>>();
+        let values = self.log.after_base(self.last()).collect::<Result<_, _>>();
         self.log
             .base
             .load()
@@ -108,7 +111,7 @@ impl Remains {
     /// snapshot, and then that after each slot.
     pub(crate) fn ledger_ends(&self) -> Vec<(u64, Anchor)> {
         let (mut bank, values) = self.unpack();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         let mut ends = vec![(bank.ledger().time(), bank.ledger().head())];
         for (slot, value) in values {
             bank.apply(slot, &value, &mut effects);
@@ -120,12 +123,12 @@ impl Remains {
     /// Truncates the log to the first `states` of the states that [`Remains::ledger_ends`] lists
     /// (R2). Returns `false`, and changes nothing, if that would drop no slot or would drop the
     /// snapshot too.
-    pub(crate) fn cut_back(&mut self, states: usize, reason: String) -> bool {
+    pub(crate) fn truncate(&mut self, states: usize, reason: String) -> bool {
         let is_possible = (1..=self.log.values.len()).contains(&states);
         if is_possible {
-            self.cut = Some((self.cut.as_ref().map_or(self.last(), |(last, _)| *last), reason));
+            self.truncation = Some((self.truncation.as_ref().map_or(self.last(), |(last, _)| *last), reason));
             self.log.values.truncate(states - 1);
-            self.is_whole = false;
+            self.is_complete = false;
         }
         is_possible
     }
@@ -134,7 +137,7 @@ impl Remains {
     /// those slots. Returns whether there were any.
     pub(crate) fn drop_votes(&mut self) -> bool {
         let decided = self.known.0.saturating_sub(self.log.base.applied().0) as usize;
-        let has_votes = !self.is_whole && self.log.values.len() > decided;
+        let has_votes = !self.is_complete && self.log.values.len() > decided;
         if has_votes {
             self.log.values.truncate(decided);
         }
@@ -146,40 +149,41 @@ impl Remains {
     /// Returns the first slot from which on no slot is missing.
     pub(crate) fn list<D: Disk, F: Fn() -> D>(
         &self,
-        sources: &[Source<F>],
-        mut take: impl FnMut(&[Value], &[WithName]),
+        sources: &[DiskSource<F>],
+        mut take: impl FnMut(&[Value], &[WithFingerprint]),
     ) -> Slot {
         // The ranges of slots that were passed to `take`, as (first slot, slot after the last).
-        let mut runs: Vec<(Slot, Slot)> = Vec::new();
+        let mut ranges: Vec<(Slot, Slot)> = Vec::new();
         for disk in sources.iter().map(|source| (source.open)()) {
-            let Ok((mut audit, identity)) = DecidedReader::open(&disk) else { continue };
+            let Ok((mut reader, identity)) = DecidedReader::open(&disk) else { continue };
             if !self.servers.contains(&identity.server) {
                 continue;
             }
-            while let Ok(Some(entries)) = audit.advance(&disk) {
+            while let Ok(Some(entries)) = reader.advance(&disk) {
                 for entry in entries {
-                    let Entry::History { from, values, bytes } = entry else { continue };
-                    let Ok(mut committed) = commit_list::decode_with_names(from, &values, &bytes) else {
+                    let AuditEntry::History { from, values, bytes } = entry else { continue };
+                    let Ok(mut committed) = commit_list::decode_with_fingerprints(from, &values, &bytes)
+                    else {
                         take(&values, &[]);
                         continue;
                     };
                     committed.retain(|(committed, _)| committed.slot <= self.log.base.applied());
-                    let start = runs.pop_if(|(_, end)| *end == from).map_or(from, |(start, _)| start);
-                    runs.push((start, Slot(from.0 + values.len() as u64)));
+                    let start = ranges.pop_if(|(_, end)| *end == from).map_or(from, |(start, _)| start);
+                    ranges.push((start, Slot(from.0 + values.len() as u64)));
                     take(&values, &committed);
                 }
             }
         }
         let (mut bank, values) = self.unpack();
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         for &(slot, ref value) in &values {
             bank.apply(slot, value, &mut effects);
-            take(std::slice::from_ref(value), &effects.committed_with_names(slot, value));
+            take(std::slice::from_ref(value), &effects.committed_with_fingerprints(slot, value));
         }
-        runs.sort_unstable_by_key(|(_, end)| *end);
+        ranges.sort_unstable_by_key(|(_, end)| *end);
         let extend =
             |first: Slot, (start, end): (Slot, Slot)| if end >= first { first.min(start) } else { first };
-        runs.into_iter().rfold(self.log.base.applied().next(), extend)
+        ranges.into_iter().rfold(self.log.base.applied().next(), extend)
     }
 }
 
@@ -191,10 +195,10 @@ impl Remains {
 /// The directories belong to different banks or contradict each other, or nothing is left of a
 /// founding shard.
 pub(crate) fn read<D: Disk, F: Fn() -> D>(
-    sources: &[Source<F>],
+    sources: &[DiskSource<F>],
     backups: &[GivenBackup],
-) -> Result<(Identity, Vec<Remains>, Vec<String>), CommandError> {
-    let Sorted { identity, shards, nameless: mut faults } = sort(sources)?;
+) -> Result<(DirectoryIdentity, Vec<Remains>, Vec<String>), CommandError> {
+    let GroupedDirs { identity, shards, unidentified: mut faults } = group_by_shard(sources)?;
     let topology = identity.topology;
     let is_foreign = |backup: &&GivenBackup| {
         backup.cluster_id != format!("{:032x}", identity.cluster_id)
@@ -211,12 +215,12 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         backups.iter().map(|backup| backup.banks.len() as u16).chain(shards.keys().map(|shard| shard.0));
     for shard in topology.roster().with_clusters(known.max().unwrap_or_default()).shards() {
         let dirs = shards.get(&shard).map_or(&[][..], Vec::as_slice);
-        let mut cluster = Cluster::open(topology, shard, dirs);
-        let whole = cluster.read(Slot(u64::MAX)).ok().filter(|log| log.lost.is_none());
-        cluster.trusts_any = whole.is_none();
-        let journal_ends = cluster.compare(Slot(u64::MAX))?.behind;
-        let log = whole.or_else(|| cluster.read(Slot(u64::MAX)).ok());
-        let log = log.unwrap_or_else(|| ShardLog::of(shard, Bank::new(topology, shard), Slot::ZERO));
+        let mut cluster = ClusterDisks::open(topology, shard, dirs);
+        let complete = cluster.read(Slot(u64::MAX)).ok().filter(|log| log.lost.is_none());
+        cluster.trusts_any = complete.is_none();
+        let journal_ends = cluster.compare(Slot(u64::MAX))?.lagging;
+        let log = complete.or_else(|| cluster.read(Slot(u64::MAX)).ok());
+        let log = log.unwrap_or_else(|| AssembledLog::of(shard, Bank::new(topology, shard), Slot::ZERO));
         faults.append(&mut cluster.faults);
         faults.dedup();
         memories.extend(cluster.memories());
@@ -226,7 +230,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
             certain: known.clamp(log.base.applied(), log.last()),
             log,
             servers,
-            is_whole: !cluster.trusts_any,
+            is_complete: !cluster.trusts_any,
             known,
             remembered: known,
             journal_ends,
@@ -236,7 +240,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
     }
     for (remains, mut cluster) in all.iter_mut().zip(clusters) {
         remains.remembered = remains.remembered.max(remembered(remains.shard(), &memories));
-        remains.is_whole &= remains.remembered <= remains.last();
+        remains.is_complete &= remains.remembered <= remains.last();
         remains.add_backups(&topology, &mut cluster, backups)?;
         // G10: only a founding shard must have a state. Before its cut, an added shard has nothing
         // that its parent's journal lacks.

@@ -1,10 +1,10 @@
 //! Disks that are damaged, stale, or in conflict with each other.
 
 use super::*;
-use crate::bank::begin_anew;
+use crate::bank::begin_restored;
 use crate::base::config::limits;
 use crate::base::types::{Ballot, NodeId, Origin, Record};
-use crate::shard::drive::Checked;
+use crate::shard::drive::VerifiedImage;
 use crate::wal::{MemDisk, Wal, survey};
 
 pub(super) const ONE_CLUSTER: Topology = Topology { clusters: 1, accounts: 4, ..TOPOLOGY };
@@ -39,11 +39,15 @@ pub(super) fn disk_from(
     let disk = MemDisk::new();
     let server = NodeId(server);
     let incarnation = server.0.into();
-    let identity = Identity { cluster_id: 7, topology, server, incarnation, origin: Origin::Founder };
+    let identity =
+        DirectoryIdentity { cluster_id: 7, topology, server, incarnation, origin: Origin::Founder };
     let mut wal = Wal::format(disk.clone(), identity, 1 << 16).expect("format");
     if let Some(bank) = start {
-        let image =
-            Checked::new(bank.image(limits::PIECE_BYTES), &topology, topology.roster().shard_of(server));
+        let image = VerifiedImage::new(
+            bank.image(limits::PIECE_BYTES),
+            &topology,
+            topology.roster().shard_of(server),
+        );
         wal.begin_snapshot(Box::new(image), true).expect("a snapshot");
         while wal.has_work() {
             wal.prepare_ahead().expect("a snapshot");
@@ -67,7 +71,7 @@ pub(super) const VALUE: usize = 56;
 /// Overwrites four bytes of the vote for a slot.
 pub(super) fn damage(disk: &MemDisk, slot: u64, part: usize) {
     let mut at = 0;
-    let find = |seen: crate::wal::Seen<'_>| {
+    let find = |seen: crate::wal::SurveyedRecord<'_>| {
         if seen.kind == "accept" && seen.slot == Slot(slot) {
             at = seen.offset as usize + part;
         }
@@ -80,11 +84,11 @@ pub(super) fn damage(disk: &MemDisk, slot: u64, part: usize) {
     disk.overwrite(SEGMENT, bytes);
 }
 
-pub(super) fn sources(disks: &[MemDisk]) -> Vec<Source<impl Fn() -> MemDisk>> {
-    (1..).zip(disks).map(|(n, disk)| Source { name: format!("S{n}"), open: || disk.copy() }).collect()
+pub(super) fn sources(disks: &[MemDisk]) -> Vec<DiskSource<impl Fn() -> MemDisk>> {
+    (1..).zip(disks).map(|(n, disk)| DiskSource { name: format!("S{n}"), open: || disk.copy() }).collect()
 }
 
-pub(super) fn copy_of(disks: &[MemDisk]) -> Backup {
+pub(super) fn copy_of(disks: &[MemDisk]) -> BackupStates {
     read(&sources(disks)).expect("a copy")
 }
 
@@ -94,7 +98,7 @@ pub(super) fn state_after(values: &[Value]) -> Bank {
 }
 
 #[track_caller]
-pub(super) fn assert_whole(copy: &Backup, values: &[Value]) {
+pub(super) fn assert_whole(copy: &BackupStates, values: &[Value]) {
     assert_eq!(copy.left_out, Vec::<String>::new());
     let expected = state_after(values);
     assert_eq!((copy.banks[0].applied(), copy.banks[0].digest()), (expected.applied(), expected.digest()));
@@ -196,7 +200,7 @@ fn disks_with_different_pasts_give_no_copy() {
 fn a_restored_disk_does_not_mix_with_those_of_the_copied_bank() {
     for slots in [2, 6] {
         let mut restored = [state_after(&six()[..slots])];
-        begin_anew(&mut restored, 1_800_000_000).expect("numbers are left");
+        begin_restored(&mut restored, 1_800_000_000).expect("numbers are left");
         let log = votes(&six()[..4], 4);
         let mut disks = cluster([&log, &log, &[]]);
         disks[2] = disk_from(ONE_CLUSTER, 3, Some(&restored[0]), &[]);
@@ -209,7 +213,7 @@ pub(super) const TWO_ALONE: Topology = Topology { servers_per_cluster: 1, ..TOPO
 #[test]
 fn a_restored_shard_does_not_mix_with_those_of_the_copied_bank() {
     let mut restored = BOTH.map(|shard| Bank::new(TWO_ALONE, shard));
-    begin_anew(&mut restored, 1_800_000_000).expect("numbers are left");
+    begin_restored(&mut restored, 1_800_000_000).expect("numbers are left");
     let disk = |server: u16| disk_from(TWO_ALONE, server, Some(&restored[usize::from(server) - 1]), &[]);
     assert_eq!(copy_of(&[disk(1), disk(2)]).left_out, Vec::<String>::new());
     let refused = read(&sources(&[disk_from(TWO_ALONE, 1, None, &[]), disk(2)])).expect_err("two banks");
@@ -233,6 +237,6 @@ fn a_cut_that_stays_is_a_loss() {
     let running = || if opened.replace(opened.get() + 1) < 3 { early.copy() } else { late.copy() };
     let standing = || paid.copy();
     let opens: [&dyn Fn() -> MemDisk; 2] = [&running, &standing];
-    let copy = read(&opens.map(|open| Source { name: "S".into(), open })).expect("a copy");
+    let copy = read(&opens.map(|open| DiskSource { name: "S".into(), open })).expect("a copy");
     assert_eq!((copy.banks[1].applied(), copy.left_out, opened.get()), (Slot(2), vec![], 5));
 }

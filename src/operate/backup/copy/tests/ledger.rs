@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::*;
-use crate::bank::named::Event;
-use crate::bank::{BlockResult, Note, begin_anew};
+use crate::bank::named::JournalEvent;
+use crate::bank::{BlockResult, VoteNote, begin_restored};
 use crate::ledger::{Account, Amount, Limit, NamedTransfer, Request, Stamp};
 
 const THREE: Topology = Topology { clusters: 3, accounts: 12, ..TOPOLOGY };
@@ -34,7 +34,7 @@ fn payroll() -> Request {
 }
 
 /// The block with the part of `shard` in a request, at a wall time in seconds.
-fn block(range: Range, shard: u16, participants: &[u16], request: &Request, seconds: u64) -> Value {
+fn block(range: TxnRange, shard: u16, participants: &[u16], request: &Request, seconds: u64) -> Value {
     let is_here = |account: &Account| account.home(&THREE.placement()) == Some(ShardId(shard));
     let is_own = |transfer: &NamedTransfer| is_here(&transfer.from) || is_here(&transfer.to);
     let participants: Vec<ShardId> = participants.iter().copied().map(ShardId).collect();
@@ -83,7 +83,7 @@ impl Logs {
         self
     }
 
-    fn logs(&self) -> Vec<ShardLog> {
+    fn logs(&self) -> Vec<AssembledLog> {
         (1..).zip(&self.values).map(|(shard, values)| log_of(THREE, shard, values)).collect()
     }
 
@@ -94,7 +94,7 @@ impl Logs {
     /// The bank that is restored from the copy, a minute after the beginning.
     fn restored(&self) -> Vec<Bank> {
         let mut banks = self.copy();
-        begin_anew(&mut banks, BEGIN + 60).expect("numbers are left");
+        begin_restored(&mut banks, BEGIN + 60).expect("numbers are left");
         assert_eq!(currencies::check(&THREE, &banks), Ok(()));
         assert!(banks.iter().all(|bank| bank.locks().is_empty()));
         banks
@@ -114,13 +114,13 @@ fn balances(banks: &[Bank]) -> Vec<i128> {
 /// Gives a request to D1 of a restored bank, in a new session. Returns the stamp in the answer.
 fn ask(banks: &mut [Bank], participants: &[u16], request: &Request, seconds: u64) -> Option<Stamp> {
     let mut apply = |value: Value| {
-        let mut effects = Effects::default();
+        let mut effects = SlotEffects::default();
         banks[0].apply(banks[0].applied().next(), &value, &mut effects);
         effects.results.remove(0)
     };
     let BlockResult::Opened(session) = apply(open()) else { panic!("no session") };
-    let result = apply(block(Range { session, first: 1, count: 1 }, 1, participants, request, seconds));
-    [&result].into_iter().flat_map(BlockResult::notes).flatten().find_map(Note::stamp)
+    let result = apply(block(TxnRange { session, first: 1, count: 1 }, 1, participants, request, seconds));
+    [&result].into_iter().flat_map(BlockResult::notes).flatten().find_map(VoteNote::stamp)
 }
 
 #[test]
@@ -200,10 +200,13 @@ fn a_copy_has_the_events_up_to_its_state() {
 fn a_restore_journals_what_it_finishes_and_up_to_when_the_copy_was_settled() {
     let mut banks = Logs::new().vote(&[1, 2, 3]).commit(&[2]).copy();
     let heads: Vec<_> = banks.iter().map(|bank| bank.ledger().head()).collect();
-    let added = begin_anew(&mut banks, BEGIN + 60).expect("numbers are left");
+    let added = begin_restored(&mut banks, BEGIN + 60).expect("numbers are left");
     for ((bank, head), (added, count)) in banks.iter().zip(heads).zip(added.iter().zip([2, 1, 2])) {
-        assert_eq!((head.follow(added, u64::MAX), Event::all(added).count()), (bank.ledger().head(), count));
-        let restore = Event::all(added).last().expect("an event");
+        assert_eq!(
+            (head.follow(added, u64::MAX), JournalEvent::all(added).count()),
+            (bank.ledger().head(), count)
+        );
+        let restore = JournalEvent::all(added).last().expect("an event");
         assert_eq!(restore.details.backup, Some((BEGIN + 86_400) * SECOND - 1), "the vote of D1 is in doubt");
         assert!(restore.stamp > payday());
     }

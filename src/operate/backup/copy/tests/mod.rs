@@ -7,8 +7,8 @@ mod splits;
 mod traffic;
 
 use super::*;
-use crate::bank::Effects;
-use crate::bank::command::{self, Range};
+use crate::bank::SlotEffects;
+use crate::bank::command::{self, TxnRange};
 use crate::base::config::{Locks, Rules};
 use crate::base::types::{AccountId, Transfer, Value};
 
@@ -19,8 +19,8 @@ fn session(number: u64) -> Session {
     Session::new(ShardId(1), number)
 }
 
-fn one(number: u64, seq: u64) -> Range {
-    Range { session: session(number), first: seq, count: 1 }
+fn one(number: u64, seq: u64) -> TxnRange {
+    TxnRange { session: session(number), first: seq, count: 1 }
 }
 
 fn value(put: impl FnOnce(&mut Vec<u8>)) -> Value {
@@ -47,28 +47,28 @@ fn mark(number: u64, mark: u64) -> Value {
     value(|out| command::put_mark(out, session(number), mark))
 }
 
-fn log(shard: u16, values: &[Value]) -> ShardLog {
+fn log(shard: u16, values: &[Value]) -> AssembledLog {
     log_of(TOPOLOGY, shard, values)
 }
 
-fn log_of(topology: Topology, shard: u16, values: &[Value]) -> ShardLog {
+fn log_of(topology: Topology, shard: u16, values: &[Value]) -> AssembledLog {
     let shard = ShardId(shard);
-    let mut log = ShardLog::of(shard, Bank::new(topology, shard), Slot::ZERO);
+    let mut log = AssembledLog::of(shard, Bank::new(topology, shard), Slot::ZERO);
     log.values.push(values.to_vec().into());
     log
 }
 
 /// Replaces a log by a snapshot of its last state.
-fn compacted(topology: &Topology, log: &ShardLog) -> ShardLog {
-    ShardLog::of(log.shard, log.at(topology, log.last()).expect("known rules").0, log.last())
+fn compacted(topology: &Topology, log: &AssembledLog) -> AssembledLog {
+    AssembledLog::of(log.shard, log.at(topology, log.last()).expect("known rules").0, log.last())
 }
 
-fn consistent(topology: &Topology, logs: &[ShardLog]) -> Result<Vec<Bank>, CommandError> {
+fn consistent(topology: &Topology, logs: &[AssembledLog]) -> Result<Vec<Bank>, CommandError> {
     super::consistent(topology, logs).map(|states| states.banks)
 }
 
-fn read<D: Disk, F: Fn() -> D>(sources: &[Source<F>]) -> Result<Backup, CommandError> {
-    super::read(sources, Options::default())
+fn read<D: Disk, F: Fn() -> D>(sources: &[DiskSource<F>]) -> Result<BackupStates, CommandError> {
+    super::read(sources, ReadOptions::default())
 }
 
 /// The number of slots of each log that remain in the copy.

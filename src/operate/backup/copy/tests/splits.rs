@@ -2,7 +2,7 @@
 
 use super::disks::{TWO_ALONE, copy_of, disk_from, sources, votes};
 use super::*;
-use crate::bank::begin_anew;
+use crate::bank::begin_restored;
 use crate::bank::command::{Parent, SplitStep};
 use crate::wal::MemDisk;
 
@@ -93,7 +93,7 @@ fn a_copy_has_exactly_the_clusters_that_any_state_counts() {
     assert_eq!((without_child.banks[2].applied(), without_child.left_out), (Slot::ZERO, vec![]), "G12");
     assert!(without_child.faults[0].starts_with("D3 cannot be read, but has no accounts yet"));
     let refused = read(&sources(&disks(&[&parent, &other]))).expect_err("G12: D3 has accounts");
-    assert!(refused.message.starts_with("D3: the bank counts this added cluster"), "{refused}");
+    assert!(refused.message.starts_with("D3: this added cluster has joined the bank"), "{refused}");
 
     // The founders are from before the split.
     let left_out = copy_of(&disks(&[&parent[..1], &other[..1], &child])).left_out.concat();
@@ -112,8 +112,8 @@ fn a_running_child_gets_time_to_copy_its_cut() {
     let opened = std::cell::Cell::new(0);
     let now = &|| if opened.replace(opened.get() + 1) < 3 * 7 { &early } else { &late };
     let sources =
-        [0, 1, 2].map(|index: usize| Source { name: "S".into(), open: move || now()[index].copy() });
-    let options = Options { pause: Duration::from_nanos(1), ..Options::default() };
+        [0, 1, 2].map(|index: usize| DiskSource { name: "S".into(), open: move || now()[index].copy() });
+    let options = ReadOptions { reread_interval: Duration::from_nanos(1), ..ReadOptions::default() };
     let copy = super::super::read(&sources, options).expect("a copy");
     assert!(copy.left_out.is_empty() && copy.banks[2].ledger().has_buckets(), "{:?}", copy.left_out);
 }
@@ -121,10 +121,10 @@ fn a_running_child_gets_time_to_copy_its_cut() {
 #[test]
 fn only_a_cluster_that_was_added_later_may_know_nothing_of_a_restore() {
     let [parent, other, child] = split();
-    let with_child = |logs: &[ShardLog]| {
+    let with_child = |logs: &[AssembledLog]| {
         let mut banks = consistent(&TOPOLOGY, logs).expect("whole logs");
-        begin_anew(&mut banks, 1_800_000_000).expect("numbers are left");
-        let founders = BOTH.map(|shard| ShardLog::of(shard, banks[shard.index()].clone(), Slot::ZERO));
+        begin_restored(&mut banks, 1_800_000_000).expect("numbers are left");
+        let founders = BOTH.map(|shard| AssembledLog::of(shard, banks[shard.index()].clone(), Slot::ZERO));
         check_origins(founders.iter().chain([&log(3, &child)]))
     };
     assert_eq!(with_child(&[log(1, &[]), log(2, &[])]), Ok(()));

@@ -12,10 +12,10 @@ use crate::net::admin::backup_log::{LogAnswer, OpenLog};
 use crate::wal::MemDisk;
 
 /// Reads the disks as those of servers. Also returns how many values and pieces they have sent.
-fn fetch(disks: &[MemDisk], previous: Option<&Backup>) -> Result<(Backup, usize), CommandError> {
+fn fetch(disks: &[MemDisk], previous: Option<&BackupStates>) -> Result<(BackupStates, usize), CommandError> {
     let dir = tempfile::tempdir().expect("a directory");
     let sent = Rc::new(Cell::new(0));
-    let mut options = Options { scratch: Some(dir.path().into()), ..Options::default() };
+    let mut options = ReadOptions { scratch: Some(dir.path().into()), ..ReadOptions::default() };
     for disk in disks {
         let (identity, _) = read_identity(disk).expect("an identity");
         let log = RefCell::new(OpenLog::open(disk.copy(), identity).expect("a log"));
@@ -29,7 +29,7 @@ fn fetch(disks: &[MemDisk], previous: Option<&Backup>) -> Result<(Backup, usize)
         };
         options.servers.insert(identity.server, Rc::new(ask));
     }
-    if let Some(Backup { banks, lineages, decided, .. }) = previous {
+    if let Some(BackupStates { banks, lineages, decided, .. }) = previous {
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
             let mut base = Base::new(bank.clone());
             base.lineage = lineages[shard.index()];
@@ -52,7 +52,7 @@ fn with_snapshot(server: u16, slots: usize) -> MemDisk {
 
 /// Returns the traffic of a backup, after comparing it with one that reads everything.
 #[track_caller]
-fn traffic(disks: &[MemDisk], previous: Option<&Backup>) -> usize {
+fn traffic(disks: &[MemDisk], previous: Option<&BackupStates>) -> usize {
     let (copy, sent) = fetch(disks, previous).expect("a copy");
     let whole = copy_of(disks);
     assert_eq!(copy.banks, whole.banks);
