@@ -232,7 +232,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         }
         if end.kind == EntryKind::Void {
             end.transfers = hold.transfers;
-            end.annex.indices = hold.annex.indices;
+            end.annex.places = hold.annex.places;
         }
         Ok(())
     }

@@ -396,7 +396,8 @@ mod tests {
         #[test]
         fn records_of_all_topics_are_sorted(topics in prop::collection::vec((0..5_usize, any::<u64>(), 0..64_u32), 0..300)) {
             let topic = |(kind, number, shift): (usize, u64, u32)| {
-                let (number, account) = (number >> shift, (number >> shift.max(32)) as u32);
+                let account = (number >> shift.max(32)) as u32;
+                let number = number >> shift;
                 [Topic::Key(number), Topic::Account(account), Topic::Terms(account), Topic::Late, Topic::Time(number)][kind]
             };
             let mut records: Vec<IndexRecord> = topics.into_iter().zip(0..).map(|(one, at)| IndexRecord::new(topic(one), at)).collect();

@@ -188,11 +188,10 @@ impl Entry {
     pub(crate) fn join(&mut self, other: Entry) {
         // Only the shard that holds a reservation has its memo and reference.
         self.inherit(&other);
-        let own =
-            std::mem::take(&mut self.annex.indices).into_iter().zip(std::mem::take(&mut self.transfers));
-        let mut all: Vec<_> = own.chain(other.annex.indices.into_iter().zip(other.transfers)).collect();
+        let own = std::mem::take(&mut self.annex.places).into_iter().zip(std::mem::take(&mut self.transfers));
+        let mut all: Vec<_> = own.chain(other.annex.places.into_iter().zip(other.transfers)).collect();
         all.sort_by_key(|(index, _)| *index);
         all.dedup_by_key(|(index, _)| *index);
-        (self.annex.indices, self.transfers) = all.into_iter().unzip();
+        (self.annex.places, self.transfers) = all.into_iter().unzip();
     }
 }

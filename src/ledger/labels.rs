@@ -83,7 +83,7 @@ impl Labels {
 pub(crate) struct Annex {
     /// The index of each transfer in the request. The parts of several shards are merged by these
     /// indices.
-    pub indices: Vec<u16>,
+    pub places: Vec<u16>,
     pub labels: Labels,
     /// Whether an import has [replayed](super::Request::replayed) the request.
     pub is_replayed: bool,

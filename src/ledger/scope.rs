@@ -38,8 +38,8 @@ impl Scope {
         if !entry.kind.moves_money() {
             return self.covers(entry.account.as_ref()?).then_some(entry);
         }
-        let all = entry.annex.indices.into_iter().zip(entry.transfers);
-        (entry.annex.indices, entry.transfers) = all.filter(|(_, one)| self.covers_transfer(one)).unzip();
+        let all = entry.annex.places.into_iter().zip(entry.transfers);
+        (entry.annex.places, entry.transfers) = all.filter(|(_, one)| self.covers_transfer(one)).unzip();
         (!entry.transfers.is_empty()).then_some(entry)
     }
 }

@@ -122,7 +122,8 @@ mod tests {
         #[test]
         fn a_log_is_a_table_that_forgets_what_is_decided(steps in prop::collection::vec(step(), 1..60)) {
             let first = Slot(5);
-            let (mut log, mut table) = (Log::new(first), BTreeMap::new());
+            let mut log = Log::new(first);
+            let mut table = BTreeMap::new();
             let mut floor = first;
             for (round, step) in (1..).zip(steps) {
                 match step {
@@ -144,7 +145,8 @@ mod tests {
                         }
                     }
                     Step::Slice(a, b, bytes) => {
-                        let (mut expected, mut full) = (Vec::new(), 0);
+                        let mut expected = Vec::new();
+                        let mut full = 0;
                         for slot in (a..=b).map(Slot) {
                             let Some(vote) = table.get(&slot) else { break };
                             full += vote.1.len();

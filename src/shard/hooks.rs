@@ -1,7 +1,7 @@
 //! The points at which the core of a server calls code that is specific to a kind of account.
 //!
 //! Paxos, two-phase commit and numbered accounts need nothing outside the log. Named accounts need
-//! more: a wall clock, files with their history (the *journal*), and a copy of these files when a
+//! more: a wall clock, files with their history, and a copy of these files when a
 //! shard splits. The module `named` implements this trait to do that work. Only the reads of named
 //! accounts bypass the trait; they are in `reads`.
 

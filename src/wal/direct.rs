@@ -163,7 +163,8 @@ mod tests {
             file.direct.is_unsupported = !allowed;
             let allowed = allowed && os::set_direct_writes(&file.file, true).is_ok();
             os::set_direct_writes(&file.file, false).expect("the usual way");
-            let (mut model, mut at) = (vec![0; len as usize], 0);
+            let mut model = vec![0; len as usize];
+            let mut at = 0;
             for (i, (kind, bytes)) in steps.into_iter().enumerate() {
                 let bytes = bytes.min(len as usize - at);
                 let piece: Vec<u8> = (0..bytes).map(|b| (b * 7 + i + 1) as u8).collect();

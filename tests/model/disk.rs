@@ -302,7 +302,8 @@ mod tests {
             let mut wal = Wal::format(disk.clone(), IDENTITY, 1 << 16).expect("an empty disk");
             wal.record_founding_level(HIGHEST_LEVEL).expect("a sound disk");
             let mut model = ModelLog::default();
-            let (mut last, mut decided) = (0, 0);
+            let mut last = 0;
+            let mut decided = 0;
             for (step, op) in ops.iter().chain([&Op::Restart]).enumerate() {
                 model.begin_turn(None);
                 if let Op::Restart = op {

@@ -134,7 +134,8 @@ mod tests {
             };
             let transfers: Vec<Transfer> = rows.into_iter().map(transfer).collect();
             for widths in [Widths::of(&transfers), Widths::FULL] {
-                let (mut bytes, count) = (Vec::new(), transfers.len() as u32);
+                let mut bytes = Vec::new();
+                let count = transfers.len() as u32;
                 widths.put(&mut bytes, &transfers);
                 prop_assert!(bytes.len() <= 24 * transfers.len());
                 prop_assert_eq!(Widths::from_code(widths.code()), Some(widths));

@@ -89,7 +89,8 @@ proptest! {
         let topology = topology(if large { 20_000 } else { 16 });
         let piece = if large { 65_536 } else { 8 * words };
         let mut bank = Bank::new(topology, D1);
-        let (own, foreign) = (Session::new(D1, 1), Session::new(ShardId(2), 7));
+        let own = Session::new(D1, 1);
+        let foreign = Session::new(ShardId(2), 7);
         let session = |n: u64| if n.is_multiple_of(3) { foreign } else { own };
         let apply = |bank: &mut Bank, session, step| apply(bank, topology.accounts, session, step);
         apply(&mut bank, own, (0, 1, 0));
@@ -98,7 +99,8 @@ proptest! {
             let used: u64 = (1..=8).filter_map(|account| bank.balance(AccountId(account))).sum();
             prop_assert_eq!(u128::from(used + 10 * (topology.accounts / 2 - 8)), bank.total());
         }
-        let (image, before) = (bank.image(piece), bank.clone());
+        let image = bank.image(piece);
+        let before = bank.clone();
         for step in &more {
             apply(&mut bank, session(step.2), *step);
         }

@@ -360,7 +360,7 @@ impl<'a> JournalEvent<'a> {
             let from = account(transfer.from)?;
             let to = account(transfer.to)?;
             entry.transfers.push(NamedTransfer { from, to, amount: Amount(transfer.amount) });
-            entry.annex.indices.push(transfer.index);
+            entry.annex.places.push(transfer.index);
         }
         Some(entry)
     }

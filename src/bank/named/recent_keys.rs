@@ -284,7 +284,8 @@ mod tests {
                 u128::from(spread >> 40 & buckets) << 64 | u128::from(n) << 32 | u128::from(spread as u32 & tags)
             };
             let mut keys = RecentKeys { uses: KeyUseLog { first, ..KeyUseLog::default() }, ..RecentKeys::default() };
-            let (mut model, mut events) = (VecDeque::new(), 0..);
+            let mut model = VecDeque::new();
+            let mut events = 0..;
             for (added, kept) in steps {
                 for event in events.by_ref().take(added) {
                     model.push_back(KeyUseRecord::new(key(event % 1100), 0, KeyPurpose::Other, Stamp::ZERO, event));
@@ -295,7 +296,8 @@ mod tests {
                 let latest: BTreeMap<u128, &KeyUseRecord> = model.iter().map(|used| (used.key, used)).collect();
                 prop_assert!((0..1200).map(key).all(|key| keys.get(key) == latest.get(&key).copied()));
             }
-            let (parts, mut restored) = (image(&keys), RecentKeys::default());
+            let parts = image(&keys);
+            let mut restored = RecentKeys::default();
             prop_assert_eq!(parts.iter().map(part_bytes).sum::<u64>(), keys.table().image_bytes(0));
             prop_assert_eq!(parts.iter().flatten().map(KeyUseRecord::contribution).collect::<DigestSum>().sum(), keys.table().contribution());
             for part in &parts {

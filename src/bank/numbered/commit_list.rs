@@ -310,7 +310,8 @@ mod tests {
                 Committed { slot: Slot(9), id, transfer }
             }).collect();
             let command = command::blocks(&value.0).next().expect("a block").expect("of ours");
-            let (mut bytes, mut commits) = (Vec::new(), BlockCommits::default());
+            let mut bytes = Vec::new();
+            let mut commits = BlockCommits::default();
             commits.begin(committed.len());
             for (i, committed) in committed.iter().enumerate() {
                 commits.add_cross_shard(i, committed.transfer);

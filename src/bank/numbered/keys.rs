@@ -128,8 +128,10 @@ mod tests {
         fn keys_are_a_map_that_forgets(
             steps in prop::collection::vec((0u8..5, 0u64..30, 0u64..40), 1..200)
         ) {
-            let (mut keys, mut model) = (NumberedKeys::default(), BTreeMap::new());
-            let (mut snapshot, mut forgotten) = ((keys.clone(), 0), 0);
+            let mut keys = NumberedKeys::default();
+            let mut model = BTreeMap::new();
+            let mut snapshot = (keys.clone(), 0);
+            let mut forgotten = 0;
             for (kind, n, time) in steps {
                 // Some keys share a bucket.
                 let key = u128::from(n) | u128::from(n % 3) << 64;

@@ -96,7 +96,8 @@ mod tests {
     proptest! {
         #[test]
         fn spans_are_a_set(steps in prop::collection::vec((1u16..3, 1u64..40, 0u64..6), 1..40)) {
-            let (mut expired, mut model) = (ExpiredSessions::default(), BTreeSet::new());
+            let mut expired = ExpiredSessions::default();
+            let mut model = BTreeSet::new();
             for (shard, first, more) in steps {
                 let session = |number| Session::new(ShardId(shard), number);
                 let touches = (first - 1..=first + more + 1).any(|number| model.contains(&session(number)));

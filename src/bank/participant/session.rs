@@ -474,7 +474,8 @@ mod tests {
         fn registers_are_kept_up_to_the_mark_and_no_longer(
             steps in prop::collection::vec((distance(), prop::option::weighted(0.7, register())), 1..40)
         ) {
-            let (mut state, mut model) = (SessionState::new(SESSION_WINDOW), Model { mark: 1, ..Model::default() });
+            let mut state = SessionState::new(SESSION_WINDOW);
+            let mut model = Model { mark: 1, ..Model::default() };
             for (distance, register) in steps {
                 let seq = model.mark + distance;
                 match register {

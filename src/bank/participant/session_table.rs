@@ -324,7 +324,8 @@ mod tests {
         fn totals_are_those_of_all_sessions(
             steps in prop::collection::vec((0u8..5, 1u16..3, 1u64..40, 1u64..9), 1..100)
         ) {
-            let (mut table, mut model) = (SessionTable::default(), BTreeMap::new());
+            let mut table = SessionTable::default();
+            let mut model = BTreeMap::new();
             let mut snapshot = (table.clone(), model.clone());
             for (kind, shard, number, seq) in steps {
                 let session = Session::new(ShardId(shard), number);
@@ -355,7 +356,8 @@ mod tests {
                         let all: Vec<_> = model.iter().filter(of).collect();
                         let bytes = all.iter().map(|(_, state)| state.image_bytes()).sum();
                         prop_assert_eq!(table.totals(shard), SessionTotals { sessions: all.len(), bytes });
-                        let (first, last) = (Session::new(shard, 5), Session::new(shard, 20));
+                        let first = Session::new(shard, 5);
+                        let last = Session::new(shard, 20);
                         let range = all.iter().map(|(s, _)| **s).filter(|s| (first..=last).contains(s));
                         prop_assert!(table.range(first, last).map(|(s, _)| s).eq(range));
                     }

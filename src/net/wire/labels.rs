@@ -87,7 +87,7 @@ encode_as!(Annex => FrozenAnnex);
 
 impl From<&Annex> for FrozenAnnex {
     fn from(annex: &Annex) -> FrozenAnnex {
-        let mut numbers = annex.indices.clone();
+        let mut numbers = annex.places.clone();
         if annex.is_replayed {
             numbers.push(REPLAYED);
         }
@@ -118,6 +118,6 @@ impl From<FrozenAnnex> for Annex {
                 _ => {}
             }
         }
-        Annex { indices, ..annex }
+        Annex { places: indices, ..annex }
     }
 }

@@ -112,7 +112,9 @@ mod tests {
             settled in prop::collection::vec((1u64..40, 1u32..12), 0..12),
         ) {
             let session = Session::new(ShardId(1), 1);
-            let (mut in_doubt, mut model, mut first) = (InDoubtTracker::default(), BTreeMap::new(), 1);
+            let mut in_doubt = InDoubtTracker::default();
+            let mut model = BTreeMap::new();
+            let mut first = 1;
             for (count, deadline) in sizes {
                 let range = TxnRange { session, first, count };
                 in_doubt.add(Time(0), range, Time(deadline));

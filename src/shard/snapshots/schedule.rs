@@ -31,8 +31,8 @@ pub(crate) struct SnapshotSchedule {
     piece_bytes: u32,
     /// The number of bytes of decided values since the last snapshot.
     bytes: u64,
-    /// A snapshot that no majority has confirmed yet, and the journal position at which its events
-    /// end.
+    /// A snapshot that no majority has confirmed yet, and the position in the history at which its
+    /// events end.
     waiting: Option<(StateImage, u64)>,
 }
 

@@ -110,7 +110,7 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
         let indices = indices.to_vec();
         Entry {
             transfers,
-            annex: Annex { indices, ..Annex::default() },
+            annex: Annex { places: indices, ..Annex::default() },
             ..Entry::new(Stamp::new(nanos, ShardId(1)), EntryKind::Transfer)
         }
     };
@@ -147,7 +147,7 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
     let part = |count: u16| {
         let entry = Entry {
             transfers: request.transfers[..count.into()].to_vec(),
-            annex: Annex { indices: (0..count).collect(), ..Annex::default() },
+            annex: Annex { places: (0..count).collect(), ..Annex::default() },
             ..Entry::new(stamp, EntryKind::Transfer)
         };
         QueryRoundAnswer::Reading(Reading::Partial(

@@ -213,12 +213,14 @@ scenes! {
 
     two_readers_see_two_transfers_in_opposite_orders: |s, wrong| {
         let [a, b, c, d, ..] = s.accounts();
-        let (old, new) = (s.balance(b), s.balance(b) + 3);
+        let old = s.balance(b);
+        let new = s.balance(b) + 3;
         s.commit(a, c, 5);
         let t = s.tick();
         s.transfer(t, t + 100, a, b, 3, DONE);
         s.transfer(t, t + 100, c, d, 2, DONE);
-        let (older, newer) = (s.balance(d), s.balance(d) + 2);
+        let older = s.balance(d);
+        let newer = s.balance(d) + 2;
         s.read(t + 10, t + 40, b, new);
         s.read(t + 41, t + 80, d, if wrong { older } else { newer });
         s.read(t + 11, t + 40, d, newer);

@@ -184,7 +184,8 @@ proptest! {
             let mut row = ServerRow { disk_full: n == 2, ..server(n, ServerState::Live) };
             row.metrics.record_led(1, us(9000), us(1230));
             row.metrics.record_sync(us(1230));
-            (row.metrics.counts.committed, row.metrics.syncs) = (commits, commits / 100);
+            row.metrics.counts.committed = commits;
+            row.metrics.syncs = commits / 100;
             row
         };
         run.servers = (1..=9).map(busy).collect();

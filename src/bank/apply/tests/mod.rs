@@ -570,7 +570,8 @@ proptest! {
         steps in prop::collection::vec((0u8..8, 1u64..6, 1u64..5, any::<bool>()), 1..150)
     ) {
         let mut log = Log { bank: bank(), effects: SlotEffects::default(), committed: Vec::new() };
-        let (mut closed, mut expired) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
+        let mut closed = std::collections::BTreeSet::new();
+        let mut expired = std::collections::BTreeSet::new();
         let used = (1..6).map(foreign).collect::<Vec<_>>();
         for (kind, number, seq, commit) in steps {
             let session = foreign(number);

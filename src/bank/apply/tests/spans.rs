@@ -158,9 +158,11 @@ proptest! {
         steps in prop::collection::vec((0u8..6, any::<prop::sample::Index>()), 1..150)
     ) {
         let limits = Limits { more_sessions: 8, ..Limits::default() };
-        let (mut issuer, mut other) = (at_level_1(ShardId(2), &limits), at_level_1(D1, &limits));
+        let mut issuer = at_level_1(ShardId(2), &limits);
+        let mut other = at_level_1(D1, &limits);
         issuer.issue_more();
-        let (mut sent, mut retired) = (Vec::new(), std::collections::BTreeSet::new());
+        let mut sent = Vec::new();
+        let mut retired = std::collections::BTreeSet::new();
         for (kind, index) in steps {
             let live: Vec<Session> = issuer.bank.sessions().issued().map(|(session, _)| session).collect();
             match kind {

@@ -246,7 +246,7 @@ impl Past<'_> {
         }
         let voided = if request.kind == Kind::Void { hold } else { None };
         let all = (0..).zip(voided.unwrap_or(request).transfers.iter().cloned());
-        (entry.annex.indices, entry.transfers) =
+        (entry.annex.places, entry.transfers) =
             all.filter(|(_, one)| only.is_none_or(|own| [&one.from, &one.to].contains(&own))).unzip();
         entry.until = events.values().find_map(|event| event.until);
         let terms = self.changes[&stamp].values().find_map(|change| change.terms);
