@@ -13,10 +13,10 @@
 //! undecided YES vote, no session expires with such a vote, and an expired session is never
 //! reopened.
 //!
-//! Each folder depends only on those before it: `tables` has the collections and the digest,
-//! `command` the blocks of the log, and `participant` the votes and the locks. `numbered` and
-//! `named` are the two kinds of accounts, which are independent of each other. `apply` joins all of
-//! them into a [`Bank`], and `image` serializes a bank for a snapshot.
+//! Except for one error type, each folder depends only on those before it: `tables` has the
+//! collections and the digest, `command` the blocks of the log, and `participant` the votes and the
+//! locks. `numbered` and `named` are the two kinds of accounts, which are independent of each
+//! other. `apply` joins all of them into a [`Bank`], and `image` serializes a bank for a snapshot.
 //!
 //! This module deliberately has no clocks, timeouts or messages. [`crate::shard`] and
 //! [`crate::two_phase`] handle requests and responses.

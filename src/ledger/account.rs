@@ -47,8 +47,8 @@ impl Account {
         is_world(self.as_bytes())
     }
 
-    /// The shard that holds the account before any split. `world` has a part in every shard, so it
-    /// gives `None`.
+    /// The shard that holds the account before any split. `world` may have a part in every shard,
+    /// so it gives `None`.
     pub fn home(&self, placement: &Placement) -> Option<ShardId> {
         self.home_in(&placement.founding_map())
     }
@@ -205,8 +205,11 @@ named_enum! {
     #[non_exhaustive]
     pub enum State {
         Open => "open",
+        /// Credits are stopped.
         FrozenIn => "frozen-in",
+        /// Debits are stopped.
         FrozenOut => "frozen-out",
+        /// Credits and debits are stopped.
         Frozen => "frozen",
         Closed => "closed",
     }

@@ -21,7 +21,7 @@ pub struct Bookmark {
     /// The shard to continue with. In a list of reservations it is a founding shard, and includes
     /// the shards that have split from it.
     pub(crate) shard: ShardId,
-    /// The position of an account, or the hash of a reservation's key. It is `None` before the
+    /// The row position of an account, or the hash of a reservation's key. It is `None` before the
     /// first item.
     pub(crate) item: Option<u128>,
 }

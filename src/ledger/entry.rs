@@ -23,7 +23,7 @@ named_enum! {
         Freeze => "freeze",
         Unfreeze => "unfreeze",
         Close => "close",
-        /// The bank was restored from a backup: see [`Entry::backup`].
+        /// The bank was restored from a backup, or recovered: see [`Entry::backup`].
         Restore => "restore",
     }
 }
@@ -55,7 +55,7 @@ pub struct Entry {
     pub user: String,
     pub date: Option<Date>,
     pub is_forced: bool,
-    /// The transfers, in the order of the request.
+    /// The transfers, in the order of the request. Those that the reader may not see are left out.
     pub transfers: Vec<NamedTransfer>,
     #[serde(rename = "places")]
     pub(crate) annex: Annex,

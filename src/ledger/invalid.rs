@@ -70,7 +70,8 @@ pub enum Invalid {
     NoPayer(String),
     #[error("POST spends a reservation of {payer}, but the key belongs to {account}; name {payer} first")]
     ForeignReservation { account: String, payer: String },
-    /// The request does not follow the syntax of its command.
+    /// Any other mistake, such as words that do not follow the syntax of their command. The text is
+    /// the whole message.
     #[error("{0}")]
     Syntax(String),
 }

@@ -80,7 +80,7 @@ impl Moment {
         }
     }
 
-    /// Parses a time without `(`. The error is the cause and the remedy.
+    /// Parses a time without `(`. The error tells the user what to write instead.
     fn parse(text: &str) -> Result<Moment, &'static str> {
         const FORMS: &str =
             "write a stamp, Unix milliseconds, a day such as 2026-11-30, or 2026-11-30T14:05:00Z";

@@ -63,7 +63,8 @@ pub struct Page {
     pub entries: Vec<Entry>,
     /// The stamp up to which the history was final. Later entries are not part of the answer.
     pub settled: Stamp,
-    /// Whether the page is truncated, because more entries would not fit.
+    /// Whether the page is truncated, because more entries would not fit. Reaching the selection's
+    /// count does not set this.
     pub is_cut: bool,
 }
 
@@ -153,6 +154,7 @@ pub enum Query {
         accounts: Vec<Account>,
         at: Option<Stamp>,
     },
+    /// The [`Totals`] of every currency.
     Books,
     /// Some accounts of one shard, in the order of their opening.
     Accounts {
@@ -182,7 +184,7 @@ impl Query {
         }
     }
 
-    /// The accounts that the query reads, or `None` if it reads all of them.
+    /// The accounts that the query reads, or `None` if it may read any of them.
     pub(crate) fn accounts(&self) -> Option<&[Account]> {
         match self {
             Query::Statement { account, .. } | Query::Lookup { account, .. } => {
@@ -282,7 +284,8 @@ pub struct Balances {
     pub balances: Vec<i128>,
 }
 
-/// The totals of all currencies at one stamp.
+/// The totals of each currency at one stamp. A filter or a user's rights may limit them to some
+/// currencies or accounts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Books {
@@ -296,7 +299,7 @@ pub struct Books {
 pub struct Totals {
     /// The net amount that has come from `world`.
     pub issued: i128,
-    /// The sum of the balances of all other accounts.
+    /// The sum of the balances of all other accounts, whether the money is reserved or not.
     pub held: i128,
 }
 
@@ -326,7 +329,7 @@ impl ListedAccount {
 /// The answer to a [`Query`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Reading {
-    /// For a statement, a look-up and the stream.
+    /// For a statement, a look-up, the stream, and searches for entries.
     Page(Page),
     Balances(Balances),
     Books(Books),
@@ -386,7 +389,8 @@ pub enum Unread {
 }
 
 impl Unread {
-    /// Whether the same query may succeed later.
+    /// Whether the cause lies in the bank and will pass, so that the same query is worth repeating.
+    /// It is false for a time in the future, which is treated as a mistake.
     pub fn is_temporary(&self) -> bool {
         !matches!(self, Unread::UnknownAccount(_) | Unread::Future | Unread::TooManyCurrencies)
     }

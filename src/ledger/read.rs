@@ -119,7 +119,8 @@ impl Read {
         Read { block: Some(block), count_from_now: from.is_none().then_some(count), ..read }
     }
 
-    /// The current query, without its wait. All queries of a request need the same rights.
+    /// The current query, whose wait may be out of date. [`Read::next_query`] returns the one to
+    /// send. All queries of a request need the same rights.
     pub(crate) fn query(&self) -> &Query {
         &self.query
     }

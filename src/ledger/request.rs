@@ -111,9 +111,9 @@ impl Kind {
 /// One transaction of named accounts.
 ///
 /// Every request that moves or reserves money has an idempotency *key* of 1 to 128 bytes, such as
-/// the number of an order. The key belongs to the request's first account other than `world`, and
-/// is remembered forever. A retry under the same key changes nothing, and gets the stamp of the
-/// original.
+/// the number of an order. The key belongs to the request's [account](Request::account), which for
+/// a single transfer is the sender, or the receiver if the sender is `world`. The key is remembered
+/// forever. A retry under the same key changes nothing, and gets the stamp of the original.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[must_use = "a request does nothing until a bank executes it"]
 pub struct Request {
@@ -337,7 +337,8 @@ impl Request {
         Ok(())
     }
 
-    /// Like [`Request::check`], for a request that may get further transfers.
+    /// Like [`Request::check`], for a request that may get further transfers. It does not check the
+    /// key of a reversal, which depends on all of them.
     #[inline]
     pub(crate) fn check_fields(&self) -> Result<(), Invalid> {
         self.check_transfers()?;

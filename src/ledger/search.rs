@@ -55,6 +55,7 @@ pub enum Subject {
         cursor: HoldCursor,
         count: usize,
     },
+    /// The totals of each currency, over the accounts that the filter selects.
     Books(Filter),
     /// Like `Books`, without `world`.
     Sum(Filter),
@@ -65,8 +66,8 @@ pub enum Subject {
     },
     /// The entry with this stamp.
     Entry(Stamp),
-    /// Like `Entry`, for a reversal. The answer never has only the transfers that the user may see
-    /// (L8).
+    /// Like `Entry`, for the entry that a reversal undoes. If the user may not see all of its
+    /// transfers, the answer is `Hidden` instead of a part of the entry (L8).
     Original(Stamp),
     /// The memos and references of the `HOLD`s under these keys, which their posts and voids
     /// inherit. Only coordinators send this, from level 7 on.

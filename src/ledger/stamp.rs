@@ -79,7 +79,8 @@ impl Stamp {
         text + itoa::Buffer::new().format(rest)
     }
 
-    /// The shard that issued the stamp.
+    /// The shard that issued the stamp. It is no real shard in the stamp of a restore, or in one
+    /// that only bounds a range.
     pub fn shard(self) -> ShardId {
         self.shard
     }

@@ -31,15 +31,16 @@ impl NewerRules {
 pub struct SlotEffects {
     /// One result for each block of the slot, in order.
     pub results: Vec<BlockResult>,
-    /// The number of transactions that committed in this shard.
+    /// The number of transactions that committed in this shard and moved money.
     pub commits: u64,
     /// The number of those commits that are plain cross-shard transfers.
     pub plain_cross_shard_commits: u64,
-    /// The committed transactions, encoded for the log. See [`crate::bank::numbered::commit_list`].
+    /// The committed transactions of numbered accounts, encoded for the log. See
+    /// [`crate::bank::numbered::commit_list`].
     pub history: Vec<u8>,
     pub tally: SlotTally,
-    /// The journal events of named accounts. Transactions of named accounts are included in
-    /// `commits` and `tally` if they move money, but never in `history`.
+    /// The journal events of named accounts. Transactions of named accounts never appear in
+    /// `history`.
     pub events: EventBuffer,
     /// The sessions issued by this shard that were opened or used in the slot.
     pub used_sessions: Vec<Session>,
@@ -47,14 +48,14 @@ pub struct SlotEffects {
     pub is_session_table_full: bool,
     /// Set if the slot could not be applied. The server then has to stop.
     pub newer_rules: Option<NewerRules>,
-    /// Scratch space for the current block.
+    /// Scratch space for the current block, like `block_commits`.
     pub(super) legs: Vec<NumberedLeg>,
     pub(super) block_commits: commit_list::BlockCommits,
 }
 
 impl SlotEffects {
-    /// Returns the transfers that committed. `slot` and `value` must be the slot that produced
-    /// these effects, and its value.
+    /// Returns the transfers of numbered accounts that committed. `slot` and `value` must be the
+    /// slot that produced these effects, and its value.
     pub fn committed(&self, slot: Slot, value: &Value) -> Vec<Committed> {
         let committed = commit_list::decode(slot, std::slice::from_ref(value), &self.history);
         committed.expect("a history fits the value that it was written for")

@@ -203,7 +203,8 @@ impl Settle<Lock> for AnySettler<'_> {
 
 impl Bank {
     /// Passes a block of transactions to the participant, together with the accounts that it
-    /// concerns. `key` is the hash of the block's idempotency key, if it has one.
+    /// concerns. `key` is the hash of the idempotency key, if the block has one of a numbered
+    /// account.
     pub(super) fn execute_block(
         &mut self,
         command: &Command<'_>,
@@ -265,8 +266,8 @@ impl Bank {
         }
     }
 
-    /// Applies a block by which a leader maintains the accounts: it advances a clock, adds
-    /// accounts, forgets keys, or takes a step of a split.
+    /// Applies a block by which a leader maintains the accounts: it advances a clock, ends overdue
+    /// reservations, adds accounts, forgets keys, or advances a split.
     pub(super) fn maintain_accounts(
         &mut self,
         command: &Command<'_>,
@@ -297,12 +298,13 @@ impl Bank {
         TxnStatus::Done
     }
 
-    /// Raises the shard's time, so that all later votes get stamps after `nanos` (O3).
+    /// Raises the shard's time, so that all later votes get stamps after `nanos` (O3). This does
+    /// nothing in an added shard before its cut.
     pub(super) fn raise_time(&mut self, nanos: u64) {
         self.accounts.named.raise_time(nanos);
     }
 
-    /// The time of the shard's latest stamp, in whole seconds since 1970.
+    /// The time of the shard, from which its stamps continue, in whole seconds since 1970.
     pub(super) fn time_in_seconds(&self) -> u64 {
         self.ledger().time() / 1_000_000_000
     }
@@ -332,8 +334,8 @@ impl Bank {
         &self.accounts.named
     }
 
-    /// Returns the shard's state as the parent or the child of a split. The floor of the shard's
-    /// own sessions identifies the restoration, because only a restore sets that floor.
+    /// Returns the shard's state as the parent or the child of a split. Its `restoration` is the
+    /// floor of the shard's own sessions, which only a restore or a recovery changes.
     pub fn split_status(&self) -> SplitStatus {
         self.ledger().split_status(self.sessions().floor(self.shard))
     }
@@ -355,8 +357,9 @@ impl Bank {
         numbered.legs().iter().filter_map(|leg| Some((account_at(leg.index)?, leg.change))).collect()
     }
 
-    /// Whether this is an added shard that may have been started on empty disks after its cut
-    /// (G12). A fault-free copy of its parent proves that it was not, and so does a restore.
+    /// Whether this added shard may be an empty replacement for one that lost all its disks after
+    /// its cut (G12). It is not if it has buckets, has a fault-free copy of its parent, or was
+    /// restored.
     pub(crate) fn may_replace_lost_shard(&self) -> bool {
         !self.ledger().has_buckets()
             && self.ledger().copy_status().is_none_or(|copy| copy.fault.is_some())

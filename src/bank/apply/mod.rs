@@ -2,8 +2,9 @@
 //!
 //! [`Bank::apply`] iterates over the blocks (batches of commands) of a slot. A block of
 //! transactions goes to the [participant](crate::bank::participant), and `kinds.rs` supplies the
-//! accounts that the block concerns. Any other block changes the sessions, the rules, the members
-//! or the users of the shard, or maintains its accounts.
+//! accounts that the block concerns. A block of guards sets conditions for the transactions after
+//! it. Any other block changes the sessions, the rules, the members or the users of the shard, or
+//! maintains its accounts.
 //!
 //! `parts.rs` lists the state for digests and snapshots. `restored.rs` turns a copy of a bank into
 //! a new bank, with the help of `stopped.rs`.
@@ -114,8 +115,8 @@ impl Bank {
         self.applied = slot;
     }
 
-    /// Applies a block of transactions. `key` is the hash of the block's idempotency key, if it has
-    /// one.
+    /// Applies a block of transactions. `key` is the hash of the idempotency key, if the block has
+    /// one of a numbered account.
     fn apply_transactions(
         &mut self,
         command: &Command<'_>,

@@ -11,7 +11,7 @@ use crate::base::types::{AccountId, ShardId, Slot, Transfer, TxnId};
 /// fits into a client's frame.
 pub(crate) const MAX_LISTED: usize = 10_000;
 
-/// The money of a shard, as one server has it.
+/// The money in the numbered accounts of a shard, as one server has it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Money {
     /// The last applied slot when the money was counted.
@@ -20,17 +20,19 @@ pub struct Money {
     pub total: u128,
     /// The part of `total` that is reserved.
     pub reserved: u128,
-    /// The transactions in doubt, each with the change of `total` if it commits.
+    /// The transactions in doubt, each with the change of `total` if it commits. The change is 0
+    /// for a transaction of named accounts.
     pub in_doubt: Vec<(TxnId, i128)>,
     /// The number of transactions in doubt that did not fit into `in_doubt`.
     pub unlisted: u64,
-    /// The transactions listed in the request whose commit this shard has applied.
+    /// The transactions listed in the request whose commit this shard has applied and still
+    /// remembers.
     pub committed: Vec<TxnId>,
 }
 
 impl Money {
     /// Counts the money of a shard, and looks up the transactions in `about`. This visits every
-    /// account.
+    /// numbered account.
     pub fn count(bank: &Bank, topology: &Topology, shard: ShardId, mut about: Vec<TxnId>) -> Money {
         let is_here = |account: AccountId| i128::from(topology.placement().home_of(account) == Some(shard));
         let change = |t: &Transfer| i128::from(t.amount) * (is_here(t.to) - is_here(t.from));

@@ -294,6 +294,7 @@ impl Bank {
         digest_sum.sum().wrapping_add(self.balances().contribution())
     }
 
+    /// The available balances of the numbered accounts.
     pub(crate) fn balances(&self) -> &NumberedBalances {
         &self.accounts.numbered.balances
     }
@@ -307,8 +308,9 @@ impl Bank {
         [expired, reservations, known, rows, named_keys, holds, locks, &self.keys().table, notes, &self.users]
     }
 
-    /// Returns the few parts that an image stores before the tables. A part that still has its
-    /// initial value is left out, so that the states of old logs keep their digests.
+    /// Returns the few parts that an image stores before the tables. Apart from the first two, a
+    /// part that still has its initial value is left out, so that the states of old logs keep their
+    /// digests.
     pub(in crate::bank) fn first_parts(&self) -> impl Iterator<Item = ImagePart> + '_ {
         let clock = self.keys().clock();
         let ledger = self.ledger();

@@ -49,8 +49,8 @@ pub(crate) enum NewBankError {
     LacksCut(ShardId),
 }
 
-/// Turns all shards of a copy into the initial state of a new bank. `seconds` is the current time
-/// since 1970. Returns the encoded events that this adds to the journal of each shard.
+/// Turns all shards of a copy into the initial state of a new bank. `seconds` is the current Unix
+/// time. Returns the encoded events that this adds to the journal of each shard.
 ///
 /// # Errors
 ///
@@ -62,7 +62,7 @@ pub(crate) fn begin_restored(banks: &mut [Bank], seconds: u64) -> Result<Vec<Vec
 
 /// Like [`begin_restored`], for shards that may be inconsistent with each other. `repair` makes
 /// them consistent and finishes all transactions in doubt. Its result is returned with the events.
-/// Shards of level 7 prolong their reservations.
+/// From level 7 on, shards prolong their reservations.
 ///
 /// # Errors
 ///
@@ -124,7 +124,7 @@ fn begin<T>(
 }
 
 /// Empties the ledgers of the shards without buckets, and gives all shards the same number of
-/// joined clusters (G10).
+/// joined clusters (G10). Fails if a shard is missing, or does not have its side of a cut.
 fn align_clusters(banks: &mut [Bank]) -> Result<(), NewBankError> {
     let joined = banks.iter().map(|bank| bank.accounts.named.joined_clusters()).max().unwrap_or_default();
     if banks.iter().any(|bank| bank.accounts.named.added_clusters() > 0) && banks.len() < usize::from(joined)
@@ -154,8 +154,10 @@ fn align_clusters(banks: &mut [Bank]) -> Result<(), NewBankError> {
 
 /// Gives all shards the same new time, and records in their journals that the shards of the copy
 /// were settled up to the time `settled`. A copy without any stamp needs this too, because its bank
-/// may have issued stamps later. In a recovery, `outages` has the time from which each shard may
-/// have lost requests.
+/// may have issued stamps later. Shards whose rules have no named accounts are skipped.
+///
+/// In a recovery, `outages` has the time from which each shard may have lost requests, and
+/// reservations are prolonged accordingly.
 fn raise_times(
     banks: &mut [Bank],
     seconds: u64,
@@ -177,9 +179,9 @@ fn raise_times(
     }
 }
 
-/// Returns the nanoseconds that a shard adds to its reservations after an outage that lasted from
-/// `outage` to `clock`. Returns `None` if no reservation is waiting for its deadline, or if the
-/// shard's rules do not prolong reservations.
+/// Returns the nanoseconds that a shard adds to its reservations: the length of the outage from
+/// `outage` to `clock`, plus [`RESTART_NANOS`]. Returns `None` if no reservation is waiting for its
+/// deadline, or if the shard's rules do not prolong reservations.
 fn prolongation(bank: &Bank, outage: u64, clock: u64) -> Option<u64> {
     if !bank.participant.rules.has(Feature::ProlongedReservations) {
         return None;

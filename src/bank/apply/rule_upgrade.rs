@@ -22,7 +22,8 @@ impl Bank {
     }
 
     /// Changes the rules for all later blocks. A lower level is refused, because a leader of an
-    /// earlier ballot may have proposed the block.
+    /// earlier ballot may have proposed the block. A level that this server does not support sets
+    /// [`SlotEffects::newer_rules`].
     pub(super) fn set_rules(&mut self, rules: Rules, release: &str, effects: &mut SlotEffects) -> TxnStatus {
         if rules.level > self.highest_level {
             effects.newer_rules = Some(NewerRules { level: rules.level, release: Some(release.into()) });

@@ -46,7 +46,8 @@ impl Bank {
     }
 
     /// Returns the balance of a numbered account, or `None` if the account is not in this shard.
-    /// The balance includes the money of undecided debits, but not reserved money.
+    /// Reserved money is subtracted from the balance. Undecided transactions have not changed it
+    /// yet.
     pub fn balance(&self, id: AccountId) -> Option<u64> {
         self.accounts.numbered.balance(id, self.locks())
     }
@@ -86,6 +87,7 @@ impl Bank {
         &self.accounts.numbered.keys
     }
 
+    /// The open reservations of numbered accounts.
     pub(crate) fn reservations(&self) -> &ReservationTable {
         &self.accounts.numbered.reservations
     }

@@ -73,8 +73,8 @@ impl StoppedShards<'_> {
         self.apply(shard, |out| put_outcome(out, id, fingerprint, commits, stamp));
     }
 
-    /// Removes a session that has no locks from the shard that issued it. The other shards drop it
-    /// when the new bank begins.
+    /// Removes a session from the shard that issued it. The session must have no locks. The other
+    /// shards drop it when the new bank begins.
     pub(crate) fn expire(&mut self, session: Session) {
         for bank in self.banks.iter_mut().filter(|bank| bank.shard == session.shard()) {
             bank.participant.sessions.forget(session);
@@ -123,7 +123,7 @@ impl StoppedShards<'_> {
     }
 
     /// Sets whether all shards expect lost sides. While they do, their settled times do not advance
-    /// beyond their current times.
+    /// beyond the times that they had at this call.
     pub(crate) fn expect_lost_sides(&mut self, expects_lost: bool) {
         for bank in self.banks.iter_mut() {
             bank.accounts.named.expect_lost_sides(expects_lost);
@@ -142,8 +142,8 @@ impl StoppedShards<'_> {
         self.change_ledger(shard, |ledger, events| ledger.open_lost(side, earliest, is_taken, events))
     }
 
-    /// Blocks the idempotency key of a partial transaction in the key's shard, so that every retry
-    /// is refused (R4). The event gets a stamp after all others.
+    /// Blocks the idempotency key of a transaction that has survived only in part, so that every
+    /// retry is refused (R4). `shard` is the key's shard. The event gets a stamp after all others.
     pub(crate) fn block_key(&mut self, shard: ShardId, partial: &LedgerEntry<'_>, memo: &str) {
         let latest = self.banks.iter().map(|bank| bank.accounts.named.time()).max().unwrap_or_default();
         self.change_ledger(shard, |ledger, events| ledger.block_key(partial, memo, latest + 1, events));
@@ -183,8 +183,7 @@ impl Bank {
         self.members.clear();
     }
 
-    /// Empties the ledger of a shard that has no buckets, which is only a copy of its parent's
-    /// ledger.
+    /// If the shard has no buckets, empties its ledger, which is then only a copy of its parent's.
     pub(crate) fn drop_copy(&mut self) {
         if !self.accounts.named.has_buckets() {
             let joined = self.accounts.named.joined_clusters();
@@ -194,8 +193,9 @@ impl Bank {
     }
 
     /// Applies events that this shard has lost, and that a shard related to it by splits has kept
-    /// (G10). Only the last event may be a cut. `bucket` is this shard's first bucket. The related
-    /// shard has left the keys before the journal position `forgotten` to its index.
+    /// (G10). Only the last event may be a cut. `bucket` is this shard's first bucket. The keys of
+    /// the events before the journal position `forgotten` are removed from the state, as they are
+    /// in the related shard.
     pub(crate) fn apply_lost_events(
         &mut self,
         events: &[u8],

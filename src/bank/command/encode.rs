@@ -1,4 +1,4 @@
-//! Encodes blocks. Each `put_*` function appends one block to the value of a slot.
+//! Encodes blocks. The public `put_*` functions each append one block to the value of a slot.
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64, U128};
@@ -79,7 +79,8 @@ pub(super) const NO_PARTICIPANTS: [ShardId; 2] = [ShardId(0), ShardId(0)];
 /// The header's range in a block that has no transactions.
 pub(super) const NO_RANGE: TxnRange = TxnRange { session: Session(0), first: 0, count: 0 };
 
-/// Returns the size in bytes of a block of `count` transfers.
+/// Returns the size in bytes of a block of `count` transfers at full width. A narrow block is
+/// smaller.
 pub(crate) const fn transfers_bytes(count: usize) -> usize {
     HEADER + count * size_of::<TransferRecord>()
 }

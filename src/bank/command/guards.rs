@@ -43,7 +43,8 @@ pub struct GuardBlock<'a> {
     pub range: TxnRange,
     /// Whether a refused predecessor stops its successors, too (O4).
     pub needs_success: bool,
-    /// Whether an undecided YES fails a guard, because the leader may withhold it (T6).
+    /// Whether a predecessor's YES fails the guard until its outcome is applied. The leader sets
+    /// this when it may withhold that YES from the coordinator (T6).
     pub needs_outcome: bool,
     /// The votes get stamps after this time, in nanoseconds since 1970 (O3).
     pub not_before: u64,

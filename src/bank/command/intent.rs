@@ -10,7 +10,8 @@ use crate::base::config::rules::Feature;
 use crate::base::hash::sha256;
 use crate::base::types::Transfer;
 
-/// The time of a shard in milliseconds. Only the shard's log advances it (see
+/// The time in milliseconds by which a shard's keys and reservations of numbered accounts expire.
+/// It is unrelated to wall time and to stamps. Only the shard's log advances it (see
 /// `NumberedKeys::tick`), so it stops while the shard has no leader or remembers no keys.
 pub(crate) type ShardTime = u64;
 
@@ -39,7 +40,8 @@ pub enum Intent<End = Ttl> {
     Post,
     /// Release the reservation.
     Void,
-    /// Cancel the key, so that no later request with it takes effect.
+    /// Cancel an unused key, so that no later request with it takes effect while the key is
+    /// remembered.
     Cancel,
 }
 

@@ -1,9 +1,9 @@
 //! The commands of the log, in a fixed little-endian layout that is decoded in place.
 //!
 //! A slot's value is a sequence of *blocks*. A leader builds the value by concatenating the blocks
-//! of its clients, so each block is copied once. A block refers to a session and a range of
-//! sequence numbers. One block can therefore carry thousands of transactions, and its response can
-//! be a bit set. An empty value is the no-op.
+//! of its clients, so each block is copied once. A block of transactions refers to a session and a
+//! range of sequence numbers. One block can therefore carry thousands of transactions, and its
+//! response can be a bit set. An empty value is the no-op.
 //!
 //! Usually the coordinator assigns the id (session and sequence number) of a transaction. If a
 //! client chooses the id instead, the block also carries the transaction's [`Fingerprint`].
@@ -82,8 +82,8 @@ pub(crate) const HEADER: usize = size_of::<CommandHeader>();
 /// every server a register.
 pub(crate) const MAX_COUNT: usize = VALUE_BYTES / size_of::<TransferRecord>();
 
-/// The maximum number of transactions in one slot, unless a single block has more: one window of
-/// outcomes and one of prepares. This limits the time to apply a slot.
+/// The maximum number of transactions in one slot, counted as in [`ValueStats::sequences`]: one
+/// window of outcomes and one of prepares. This limits the time to apply a slot.
 pub(crate) const MAX_SEQUENCES: u64 = 2 * SESSION_WINDOW;
 
 /// The upper limit for the first sequence number of a block, and for a low-water mark. No session
@@ -182,7 +182,7 @@ pub struct AttemptKey<'a> {
     pub text: &'a [u8],
     /// The hash of all transfers of the transaction, including those of other shards.
     pub contents: u128,
-    /// The time limit of the attempt, in the shard's time. From then on, the shard votes NO.
+    /// The time limit of the attempt. From then on, the shard votes NO.
     pub until: ShardTime,
     pub intent: Intent<Deadline>,
 }
@@ -263,12 +263,13 @@ pub enum Command<'a> {
         fingerprints: &'a [TransferRecord],
         stamps: &'a [StampRecord],
     },
-    /// Sets every empty vote register of the range to NO (T1, T4). `fingerprints` is empty unless
-    /// clients chose the ids.
+    /// Returns the vote on each transaction of the range, and writes NO where there is none yet
+    /// (T1, T4). `fingerprints` is empty unless clients chose the ids.
     Fence { range: TxnRange, fingerprints: &'a [TransferRecord] },
     /// Closes a session: from then on, every empty register of the session is treated as a NO (T7).
     /// The result says whether a transaction of the session is still in doubt. `added` is the
-    /// number of added clusters in which the sender closes the session, too (G2).
+    /// number of added clusters in which the sender closes the session, too. A shard that knows of
+    /// more refuses with `Busy` (G2).
     Close { session: Session, added: u16 },
     /// Forgets a session that every shard has closed and that has no transaction in doubt anywhere
     /// (T7).
@@ -285,8 +286,9 @@ pub enum Command<'a> {
     /// program that proposed them, for the error message of servers that do not support them. Only
     /// leaders propose this.
     Level { rules: Rules, release: &'a str },
-    /// Advances the clock for the keys and reservations of numbered accounts, and forgets the keys
-    /// of transactions before the time `forgotten`. Only leaders propose this.
+    /// Advances the clock for the keys and reservations of numbered accounts, releases overdue
+    /// reservations, and forgets the keys of transactions before the time `forgotten`. Only leaders
+    /// propose this.
     Clock { now: ShardTime, forgotten: ShardTime },
     /// Switches the shard to the extended capacity for its sessions. All other shards already have
     /// rules of level 1 or higher. Only leaders propose this.
@@ -296,8 +298,8 @@ pub enum Command<'a> {
     Grow { total: u64 },
     /// Executes transactions of named accounts, or requests this shard's votes on them (T1).
     Ledger(LedgerBlock<'a>),
-    /// Ends the reservations of named accounts that are overdue at this wall time, in nanoseconds
-    /// since 1970 (L4). Only leaders propose this.
+    /// Ends a limited number of the reservations of named accounts that are overdue at this wall
+    /// time, in nanoseconds since 1970 (L4). Only leaders propose this.
     WallTime(u64),
     /// Raises the time of the shard to the given nanoseconds since 1970, on behalf of a reader
     /// (J4). Only leaders propose this.
@@ -327,12 +329,14 @@ impl UsersBlock<'_> {
 }
 
 impl<'a> Command<'a> {
-    /// Returns the idempotency key of the transaction, if the block has one.
+    /// Returns the idempotency key, if the block is a transaction of numbered accounts that has
+    /// one.
     pub(crate) fn attempt(&self) -> Option<AttemptKey<'a>> {
         if let Command::NumberedTransaction { transaction, .. } = self { transaction.key } else { None }
     }
 
-    /// Returns the transactions that this block refers to, if any.
+    /// Returns the transactions that this block executes, votes on, fences or decides. Returns
+    /// `None` for all other blocks, including guards.
     pub fn range(&self) -> Option<TxnRange> {
         match self {
             Command::Transfers { range, .. }
@@ -368,7 +372,7 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// Returns the session that this block refers to, if any.
+    /// Returns the session that this block uses, closes or expires, if any.
     pub fn session(&self) -> Option<Session> {
         match self {
             Command::Close { session, .. } | Command::Expire { session, .. } => Some(*session),
@@ -535,14 +539,14 @@ pub(crate) fn saved_bytes(value: &[u8]) -> usize {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct ValueStats {
     pub blocks: usize,
-    /// The number of transactions in all blocks. A transaction of numbered accounts is counted once
-    /// for each of its transfers.
+    /// The number of transactions in all blocks, including fences and outcomes. A
+    /// [`Command::NumberedTransaction`] is counted once for each of its transfers.
     pub sequences: u64,
     /// The number of blocks that open a session for client-chosen ids.
     pub opens: usize,
-    /// The number of attempts that may add an idempotency key.
+    /// The number of attempts that may add an idempotency key of a numbered account.
     pub new_keys: usize,
-    /// The number of attempts that spend a reservation.
+    /// The number of attempts that spend a reservation of a numbered account.
     pub posts: usize,
     /// The number of transactions of named accounts.
     pub entries: usize,
@@ -696,6 +700,8 @@ impl CommandHeader {
         }
     }
 
+    /// Decodes a [`Command::NumberedTransaction`]. Here, `range.count` is the number of its
+    /// transfers.
     fn transaction<'a>(&self, range: TxnRange, body: &'a [u8]) -> Option<Command<'a>> {
         let [shards, key_bytes] = self.participants.map(|n| usize::from(n.get()));
         let (participants, rest) = <[U16]>::ref_from_prefix_with_elems(body, shards).ok()?;
@@ -711,6 +717,8 @@ impl CommandHeader {
         (ascends && fits).then_some(Command::NumberedTransaction { id, transaction, fingerprint })
     }
 
+    /// Decodes the blocks that refer to a range of transactions, including outcomes, fences and
+    /// guards.
     fn batch<'a>(&self, range: TxnRange, body: &'a [u8]) -> Option<Command<'a>> {
         let has_client_ids = self.has_client_ids == 1;
         let participants = self.participants.map(|p| ShardId(p.get()));

@@ -1,8 +1,8 @@
 //! The transfers of a batch, as rows of three numbers: sender, receiver and amount.
 //!
 //! A number takes eight bytes, unless the block is *narrow*. Then each column is as wide as its
-//! largest number, so a transfer among a million accounts takes seven bytes instead of 24. Zero
-//! padding after the last row lets a reader load eight bytes at every number.
+//! largest number, so a small transfer among a million accounts takes seven bytes instead of 24.
+//! Zero padding after the last row lets a reader load eight bytes at every number.
 
 use crate::base::types::{AccountId, Transfer};
 

@@ -30,7 +30,7 @@ fn block(put: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     bytes
 }
 
-/// One block of every kind.
+/// One block of each kind that concerns sessions or plain transfers.
 fn samples() -> [Vec<u8>; 10] {
     [
         block(put_open),
@@ -113,8 +113,8 @@ fn what_is_cut_off_is_refused() {
     assert_eq!(blocks(&[&bad[..], &open[..]].concat()).count(), 1);
 }
 
-/// Every unused field of a block has to be zero, and every other field has a meaning. Servers that
-/// accepted different bytes for the same block would diverge.
+/// A block with a wrong length, kind, flag or range is refused. Servers that accepted different
+/// bytes for the same block would diverge.
 #[test]
 fn each_wrong_field_is_refused() {
     let [open, mark, transfers, prepare, outcome, fence, close, expire, open_for_client_ids, touch] =

@@ -68,8 +68,8 @@ impl Hash for StateImage {
     }
 }
 
-/// The number of chunks of accounts that one call of [`StateImage::free_some`] frees. A call takes
-/// some tens of microseconds, and more if the sessions are full.
+/// The number of chunks of accounts that one call of [`StateImage::free_some`] frees in each of its
+/// two lists. A call takes some tens of microseconds, and more if the sessions are full.
 const FREED_CHUNKS: usize = 1024;
 /// The number of freeing steps that one such call takes in each table.
 const FREED_PARTS: usize = 32;
@@ -132,9 +132,9 @@ impl StateImage {
 }
 
 impl Bank {
-    /// Takes an image of the current state, in pieces of `piece_bytes`, which must be a multiple of
-    /// 8. This increments a reference count for every 128 accounts and for every few sessions, and
-    /// copies nothing.
+    /// Takes an image of the current state, in pieces of `piece_bytes`, which must be a multiple
+    /// of 8. This increments a reference count for every 128 accounts and for every few sessions,
+    /// and copies only small tables, such as the locks other than those of plain transfers.
     pub fn image(&self, piece_bytes: u32) -> StateImage {
         self.image_with(piece_bytes, MAX_PART_BYTES)
     }
@@ -186,7 +186,7 @@ fn encode_all(parts: impl Iterator<Item = ImagePart>) -> Vec<u8> {
 }
 
 /// The reason why an image cannot be turned into a bank. Every error except `NewerRules` means that
-/// the image is damaged.
+/// the image is damaged or incomplete.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum ImageError {
     /// A later release is needed to read the image.

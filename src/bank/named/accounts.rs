@@ -29,7 +29,7 @@ pub struct AccountRow {
     pub balance: i128,
     pub limit: Limit,
     pub(super) opening: OpeningLimit,
-    /// The time of the account's opening stamp, in nanoseconds since 1970.
+    /// The time of the account's opening stamp, in nanoseconds since 1970. It is 0 for `world`.
     pub opened: u64,
     pub state: State,
 }
@@ -49,6 +49,7 @@ impl OpeningLimit {
         OpeningLimit(limit.code())
     }
 
+    /// Whether an `OPEN` with `limit` is answered as a retry of the account's opening.
     pub(super) fn is_retried_by(self, limit: Limit) -> bool {
         self == OpeningLimit::with(limit) || self == OpeningLimit::OVERRULED
     }
@@ -130,7 +131,8 @@ impl AccountTable {
         &self.index
     }
 
-    /// Returns the likely position of the name with this hash, and prefetches its row.
+    /// Returns the position of the first row whose name may have this hash, and prefetches the row.
+    /// It may belong to another name.
     #[inline]
     pub(super) fn guess(&self, hash: u64) -> Option<u32> {
         let position = self.index.candidates(hash).next()?;

@@ -35,7 +35,8 @@ pub(in crate::bank) struct EntryBlock<'a, I> {
 }
 
 impl Ledger {
-    /// Begins a block, and ends the reservations that are overdue at its wall time (L4).
+    /// Begins a block, and ends a limited number of the reservations that are overdue at its wall
+    /// time (L4).
     #[inline(always)]
     pub(in crate::bank) fn begin_block<'a>(
         &'a mut self,

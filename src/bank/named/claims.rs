@@ -22,7 +22,7 @@ pub(super) struct AccountClaim {
     pub debits: i128,
     /// The money that the locks add to the balance if they commit.
     pub credits: i128,
-    /// The reserved money that the locks release if they commit.
+    /// The reserved money that the locks release without spending it if they commit.
     pub releases: i128,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct ClaimTable {
     accounts: DenseMap<u32, ClaimAndVotes>,
 
     votes: AllVotes,
-    /// The hashes of the idempotency keys that undecided transactions hold. An abort frees a key.
+    /// The hashes of the idempotency keys that undecided transactions hold until their outcome. A
+    /// `POST` of an open reservation marks that reservation instead.
     pub keys: HashSet<u128>,
     /// Set while a recovery adds lost transactions: the earliest vote time that any of them can
     /// have had.

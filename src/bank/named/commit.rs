@@ -132,7 +132,7 @@ impl Ledger {
     }
 
     /// Changes the balances, records the use of the idempotency key, and appends the event to the
-    /// journal.
+    /// journal. A `POST` or `VOID` also ends its reservation.
     pub(super) fn take_effect(
         &mut self,
         stamp: Stamp,
@@ -195,7 +195,8 @@ impl Ledger {
         }
     }
 
-    /// Claims the money and the key of a lock from [`Ledger::lock_for`].
+    /// Claims the money and the key of a lock from [`Ledger::lock_for`], and raises the shard's
+    /// time to its vote.
     pub(in crate::bank) fn lock(&mut self, lock: &LedgerLock) {
         self.raise_time(lock.vote.nanos());
         self.claims.lock(lock.vote.nanos(), &lock.legs);
@@ -262,13 +263,15 @@ impl Ledger {
         self.reservations.insert(reservation);
     }
 
+    /// Removes the reservation with the key hash `key`, and makes its money available. This appends
+    /// no event.
     pub(super) fn release(&mut self, key: u128) -> NamedReservation {
         let reservation = self.reservations.remove(key);
         self.claims.reserve(reservation.payer, -i128::from(reservation.transfer().amount));
         reservation
     }
 
-    /// Ends reservations that are overdue at the wall time `wall` (L4).
+    /// Ends up to [`MAX_ENDED`] reservations that are overdue at the wall time `wall` (L4).
     pub(in crate::bank) fn end_overdue(&mut self, wall: u64, events: &mut EventBuffer) {
         // G1: a child ends no reservations before its cut. It copies their ends from its parent.
         if !self.has_buckets() {
@@ -299,6 +302,8 @@ impl Ledger {
         }
     }
 
+    /// Ends the reservation with the key hash `key`, whatever its deadline, and appends an expiry
+    /// event.
     pub(super) fn expire(&mut self, wall: u64, key: u128, events: &mut EventBuffer) {
         // Each expiry gets its own stamp, and none is backdated to its deadline (L3).
         let reservation = self.release(key);

@@ -1,5 +1,5 @@
-//! The events of a shard: one for everything that happens to named accounts or uses an idempotency
-//! key.
+//! The events of a shard: one for every change of its named accounts, their reservations or their
+//! idempotency keys, and one for each restore and each cut.
 //!
 //! A transaction is one event in each participant. Events are in the order of application, which
 //! differs from the order of their stamps while a transaction is in doubt. The concatenated bytes
@@ -13,8 +13,9 @@
 //! line    mention, position of the account, change, balance, the account's settled time
 //! ```
 //!
-//! The numbers between the stamp and the entry, and those of a line, are varints. Times are stored
-//! as differences. The second length lets readers walk backwards.
+//! The stamp's time, and the times and hashes among the details, take eight bytes each. All other
+//! numbers between the flags and the entry, and those of a line, are varints. The shard's time and
+//! the settled times are stored as differences. The second length lets readers walk backwards.
 
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
@@ -137,8 +138,8 @@ pub(super) struct CutRecord {
 }
 
 const LENGTH: usize = size_of::<u32>();
-/// The maximum size of an event before its entry: the length, the flags, five times and hashes of
-/// eight bytes, and five varints.
+/// The maximum size of an event before its entry: the length, the flags, five fields of eight
+/// bytes, and five varints.
 const MAX_HEADER_BYTES: usize = LENGTH + 1 + 5 * size_of::<u64>() + 5 * varint::MAX_BYTES;
 /// The maximum size of a line. The mention and the position together take at most eight bytes.
 const MAX_LINE_BYTES: usize = 8 + 2 * varint::MAX_WIDE_BYTES + varint::MAX_BYTES;
@@ -322,8 +323,9 @@ impl<'a> JournalEvent<'a> {
         }
     }
 
-    /// Converts the event into the entry that readers see. If `only` is the name of an account, the
-    /// entry has only the transfers of that account. Returns `None` if the event is invalid.
+    /// Converts the event, which must not be a cut, into the entry that readers see. If `only` is
+    /// the name of an account, the entry has only the transfers of that account. Returns `None` if
+    /// the event is invalid.
     pub fn to_entry(&self, only: Option<&[u8]>) -> Option<Entry> {
         let kind = self.kind();
         let EventDetails { until, terms, backup, .. } = self.details;

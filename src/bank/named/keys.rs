@@ -1,8 +1,9 @@
 //! The idempotency keys of named accounts, which are remembered forever (L5).
 //!
 //! A key belongs to one account, its *owner*, and only that account's shard remembers it. The first
-//! request with the key leaves one [`KeyUseRecord`]. If that request made a reservation, the end of
-//! the reservation leaves a second record, so that both requests can be retried.
+//! request that takes effect under the key leaves one [`KeyUseRecord`]. If that request made a
+//! reservation, the end of the reservation leaves a second record, so that both requests can be
+//! retried.
 //!
 //! The state has only the recent records. For older ones, a leader searches the index of its
 //! journal, and writes its [`KeyFinding`] into the block (J3).
@@ -102,6 +103,7 @@ pub(super) enum KeyPurpose {
     /// A reservation was voided or has expired.
     Released,
     Cancelled,
+    /// Any other use, such as a payment, or a recovery that blocks the key (R4).
     Other,
 }
 

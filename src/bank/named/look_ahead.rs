@@ -11,7 +11,7 @@ use crate::bank::tables::prefetch::prefetch_all;
 use crate::ledger::{bucket_of, is_world};
 
 /// The results of the look-ahead for one entry. Nearly every entry needs them, and no earlier entry
-/// of the batch can change them.
+/// of the batch can make them wrong.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ResolvedEntry<'a> {
     /// The name and the row position of the entry's owner, and of the other account of its first

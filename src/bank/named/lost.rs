@@ -70,6 +70,7 @@ impl Ledger {
         self.replay(events, HIGHEST_LEVEL, &mut EventBuffer::default())
     }
 
+    /// Whether the account belongs to this shard, and is not `world`.
     fn is_home(&self, name: &[u8]) -> bool {
         !is_world(name) && self.owns(name)
     }
@@ -136,8 +137,8 @@ impl Ledger {
     }
 
     /// Blocks the key of a partial transaction: every later request with it is refused as if the
-    /// key belonged to a different request (R4). The event gets a stamp at or after the time
-    /// `not_before`.
+    /// key belonged to a different request (R4). An open reservation under the key expires. The
+    /// event gets a stamp at or after the time `not_before`.
     pub(in crate::bank) fn block_key(
         &mut self,
         partial: &LedgerEntry<'_>,
@@ -181,7 +182,7 @@ impl Ledger {
         legs
     }
 
-    /// Applies a lost side whose accounts are open. Returns whether it is a `POST` whose `HOLD` is
+    /// Applies a lost side whose accounts exist. Returns whether it is a `POST` whose `HOLD` is
     /// lost, too. An error leaves the state unchanged.
     pub(in crate::bank) fn apply_lost_side(
         &mut self,

@@ -75,8 +75,8 @@ use reservations::NamedReservationTable;
 pub struct Ledger {
     shard: ShardId,
     split_state: SplitState,
-    /// The time of the latest stamp that this shard has issued or committed, in nanoseconds since
-    /// 1970 (L3).
+    /// The time of the shard, in nanoseconds since 1970. It is at least that of every stamp that
+    /// the shard has issued or committed, and [`Ledger::raise_time`] may put it further ahead (L3).
     time: u64,
     /// The end of the journal (J1).
     head: Anchor,
@@ -133,26 +133,31 @@ impl Ledger {
         self.accounts.rows()
     }
 
-    /// The number of named accounts of this shard, including closed ones.
+    /// The number of named accounts of this shard, including closed ones, but not `world`. It is 0
+    /// in a child before its cut.
     pub fn opened_accounts(&self) -> u64 {
         if self.has_buckets() { self.accounts.opened() - self.split_state.dead_rows } else { 0 }
     }
 
-    /// The number of recent keys in the state. A key whose reservation has ended is counted twice.
+    /// The number of recent keys in the state, including those that undecided transactions hold. A
+    /// key whose reservation has ended is counted twice.
     pub fn remembered_keys(&self) -> usize {
         self.keys.len() + self.claims.keys.len()
     }
 
+    /// The number of open reservations.
     pub fn open_reservations(&self) -> usize {
         self.reservations.table().len()
     }
 
+    /// Returns a snapshot of the open reservations.
     pub(crate) fn open_holds(&self) -> OpenHolds {
         self.reservations.snapshot()
     }
 
-    /// The earliest wall time at which a reservation ends. `None` in a child before its cut, which
-    /// does not end reservations.
+    /// The earliest wall time at which a reservation expires. Reservations that a transaction in
+    /// doubt spends are ignored. `None` also in a child before its cut, which does not end
+    /// reservations.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
         if !self.has_buckets() {
             return None;

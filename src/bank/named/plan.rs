@@ -79,7 +79,7 @@ pub(crate) struct OwnKey {
 pub(crate) struct LedgerPlan {
     pub(super) key: Option<OwnKey>,
     /// The opening of a new account has no legs. A `HOLD` has the leg of its payer, then that of
-    /// the key's owner.
+    /// the key's owner, both without a change.
     pub(super) legs: SmallVec<[NamedLeg; 2]>,
 }
 
@@ -207,7 +207,8 @@ impl Planning<'_> {
     /// Checks that the request may use its key (L5).
     fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<KeyEffect, PlanRefusal> {
         let Planning { ledger, block, entry, finding, .. } = self;
-        // The client of an undecided transaction may know its outcome already (T3).
+        // T3: the client of an undecided transaction may know its outcome already, so no answer is
+        // safe yet.
         if ledger.claims.keys.contains(&key) {
             return Err(PlanRefusal::Pending);
         }
@@ -354,7 +355,9 @@ impl Planning<'_> {
     }
 
     /// Checks that the accounts allow these legs, whatever becomes of their locks and reservations
-    /// (L1). The check must hold for every case, because an outcome cannot be refused later.
+    /// (L1). The check must hold for every case, because an outcome cannot be refused later. The
+    /// refusal is `Contended` if other outcomes of the locks would allow the legs, or if a lock is
+    /// exclusive.
     fn check(&self, legs: &[NamedLeg]) -> Result<(), PlanRefusal> {
         let mut first = None::<Decline>;
         let mut is_contended = false;

@@ -53,6 +53,7 @@ impl CopyProgress {
 
 impl Ledger {
     /// Applies bytes of the parent's journal that begin at `position`, if they continue the copy.
+    /// Returns `Invalid` if they do not, or if an event is damaged or causes a fault.
     pub(in crate::bank) fn copy(
         &mut self,
         position: u64,
@@ -78,8 +79,8 @@ impl Ledger {
         if is_unfinished && fault.is_none() { TxnStatus::Done } else { TxnStatus::Invalid }
     }
 
-    /// Applies the intact events at the start of `bytes`, up to a cut of which this shard is the
-    /// parent or the child. The ledger must have no locks.
+    /// Applies the intact events at the start of `bytes`, up to and including a cut of which this
+    /// shard is the parent or the child. The ledger must have no locks.
     ///
     /// Below level 7, other servers of the shard may run release 0.4.0. That release treats a
     /// replayed request as a damaged event and ignores a prolongation, so this server does the same

@@ -92,7 +92,8 @@ impl NamedReservationTable {
         self.table.get(key)
     }
 
-    /// Returns the deadline and the key hash of the reservation that ends first.
+    /// Returns the deadline and the key hash of the reservation that expires first. Reservations
+    /// that a transaction in doubt spends are ignored.
     pub(super) fn first_deadline(&self) -> Option<(u64, u128)> {
         self.deadlines.first().copied()
     }

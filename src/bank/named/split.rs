@@ -35,6 +35,7 @@ pub(crate) struct SplitState {
     map: BucketMap,
     /// The buckets of this shard according to `map`.
     buckets: Buckets,
+    /// The number of dead rows.
     pub(super) dead_rows: u64,
     /// The wall time at which the last pause ends.
     paused_until: u64,
@@ -160,8 +161,8 @@ impl Ledger {
         self.accounts.find(if first.from == entry.account { first.to } else { first.from })
     }
 
-    /// Whether the block's participants may include the owner of an account. `home` is the owner as
-    /// far as this shard knows, but an added shard may have taken the account over since. Each
+    /// Whether the block's participants may include the shard of an account. `home` is that shard
+    /// as far as this shard knows, but an added shard may have taken the account over since. Each
     /// participant checks its own range (G6).
     #[inline]
     pub(super) fn may_include(&self, block: &LedgerBlock<'_>, home: ShardId) -> bool {
@@ -179,8 +180,8 @@ impl Ledger {
         self.has_range(block.range_code) && (block.is_local() || !is_paused)
     }
 
-    /// Returns a checksum of the state that is derived from the journal. It is valid even while
-    /// transactions are undecided.
+    /// Returns a checksum of the rows, the number of open reservations and the journal's hash. The
+    /// journal alone determines these, even while transactions are undecided.
     pub(super) fn checksum(&self) -> u64 {
         bytes_contribution(
             contribution_of(self.rows().contribution(), self.open_reservations() as u64),
@@ -199,6 +200,7 @@ impl Ledger {
         (self.added_clusters() > 0 || self.split_state.copying.is_some()).then(|| self.split_state.clone())
     }
 
+    /// Applies one step of a split.
     pub(in crate::bank) fn split(
         &mut self,
         wall: u64,
@@ -223,7 +225,8 @@ impl Ledger {
     }
 
     /// Performs the cut. If there are locks, returns `Busy` and pauses new locks, so that a later
-    /// attempt can succeed (G3).
+    /// attempt can succeed (G3). Returns `Invalid` if `child` did not join last, has its cut
+    /// already, or would get no bucket.
     fn cut(&mut self, wall: u64, child: ShardId, token: u64, events: &mut EventBuffer) -> TxnStatus {
         let buckets = self.split_state.buckets.upper_half();
         let is_newest = child.0 == self.split_state.clusters && self.added_clusters() > 0;
@@ -249,8 +252,9 @@ impl Ledger {
         TxnStatus::Done
     }
 
-    /// Applies a cut, and keeps what belongs to `side`, which is the cut's parent or child (G5). A
-    /// child that copies an earlier cut takes the side from which its own parent descends.
+    /// Applies a cut, and keeps what belongs to `side`, which is the cut's parent or child (G5).
+    /// The child's parts of `world` begin at 0. A child that copies an earlier cut takes the side
+    /// from which its own parent descends.
     pub(super) fn divide(&mut self, cut: Cut, side: ShardId) {
         self.split_state.map.learn(&[cut]);
         self.split_state.buckets = self.map().buckets(self.shard);

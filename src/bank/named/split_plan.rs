@@ -50,7 +50,7 @@ pub enum SplitError {
 ///
 /// # Errors
 ///
-/// Fails if the split can never finish.
+/// Fails if the split cannot go on without an operator's help.
 pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextStep, SplitError> {
     let child = ShardId(shards.len() as u16);
     let buckets = |shard: ShardId| {

@@ -22,8 +22,8 @@ const CHUNK: usize = 128;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct PackedAccount(u64);
 
-/// The bit that marks an account as locked. The sum of all balances is less than its value
-/// ([`Topology::validate`](crate::base::config::Topology::validate)).
+/// The bit that marks an account as locked. No balance reaches this bit, because all money together
+/// fits into 63 bits ([`Topology::validate`](crate::base::config::Topology::validate)).
 const LOCKED: u64 = 1 << 63;
 
 impl PackedAccount {

@@ -8,15 +8,17 @@
 //!                                 little-endian, for each bit that is set
 //! ```
 //!
-//! A block of outcomes that commits transactions of several transfers has more numbers. The highest
-//! bit of its first width is then set, and a list follows the widths: its length as u32, and for
-//! each such transaction its index in the block as u32 and the number of its transfers as u16.
+//! A *general* transaction has several transfers or an idempotency key. Inside the shard, it takes
+//! one bit, like a block of one transfer. A block of outcomes that commits general transactions has
+//! three numbers for each of their transfers. The highest bit of its first width is then set, and a
+//! list follows the widths: its length as u32, and for each such transaction its index in the block
+//! as u32 and the number of its transfers as u16.
 //!
 //! The bits of a block are padded to a byte. Numbers take as many bytes as the largest of their
-//! column in the block: a transfer among a million accounts takes eight bytes instead of 24. The
-//! history and the values together give the list of committed transactions. A transfer inside the
-//! shard is stored in the value. A transfer across shards was prepared earlier, perhaps in a part
-//! of the log that has been deleted, so the history stores it again.
+//! column in the block: a transfer among a million accounts takes about eight bytes instead of 24.
+//! The history and the values together give the list of committed transactions. A transfer inside
+//! the shard is stored in the value. A transfer across shards was prepared earlier, perhaps in a
+//! part of the log that has been deleted, so the history stores it again.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -37,7 +39,7 @@ pub struct Committed {
 /// The size in bytes of a number at full width.
 const FULL: usize = size_of::<u64>();
 
-/// The flag in the first width of a block that commits transactions of several transfers.
+/// The flag in the first width of a block of outcomes that commits general transactions.
 const WITH_SIZES: u8 = 0x80;
 
 /// The committed transactions of the block that is being applied.
@@ -47,7 +49,7 @@ pub(crate) struct BlockCommits {
     bits: Vec<u8>,
     /// The committed transfers across shards, in order.
     cross_shard: Vec<Transfer>,
-    /// For each committed transaction of several transfers: its index in the block, and the number
+    /// For each committed general transaction across shards: its index in the block, and the number
     /// of its transfers.
     sizes: Vec<(u32, u16)>,
 }
@@ -92,7 +94,7 @@ impl BlockCommits {
         self.cross_shard.push(transfer);
     }
 
-    /// Like [`BlockCommits::add_cross_shard`], for a transaction of several transfers.
+    /// Like [`BlockCommits::add_cross_shard`], for a general transaction.
     pub(crate) fn add_transaction(&mut self, i: usize, transfers: &[Transfer]) {
         self.add_local(i);
         self.cross_shard.extend_from_slice(transfers);
@@ -258,8 +260,8 @@ impl<'a> HistoryReader<'a> {
         Ok(u64::from_le_bytes(full))
     }
 
-    /// Reads the widths of the columns that follow, and a map from the index of each transaction of
-    /// several transfers to the number of its transfers.
+    /// Reads the widths of the columns that follow, and a map from the index of each general
+    /// transaction to the number of its transfers.
     fn columns(&mut self) -> Result<([u8; 3], BTreeMap<u32, u16>), HistoryError> {
         let mut widths = [0; 3];
         widths.copy_from_slice(self.take(3)?);

@@ -66,8 +66,9 @@ impl AttemptContext<'_> {
         self.keyed.intent
     }
 
-    /// Returns `Pending` while an undecided transaction has the attempt's key, whatever the attempt
-    /// requests. The client may know the outcome of that transaction already (T3).
+    /// From level 4 on, returns `Pending` while an undecided transaction has the attempt's key,
+    /// whatever the attempt requests. The client may know the outcome of that transaction already
+    /// (T3).
     pub(crate) fn check_decided(&self) -> Result<(), KeyAnswer> {
         let is_undecided = self.entry.is_some_and(|known| !known.is_done)
             || self.reservation.is_some_and(|reservation| reservation.is_posting);
@@ -172,7 +173,8 @@ impl NumberedAccounts {
         AttemptContext { keyed, key, entry, reservation, now: self.keys.clock().now, level: self.rules.level }
     }
 
-    /// Applies the change of a key permanently.
+    /// Applies the change of a key permanently, which may make or end a reservation. Only a `VOID`
+    /// changes a balance here.
     pub(in crate::bank) fn commit_key(&mut self, change: KeyChange) {
         match change {
             KeyChange::Pay(entry) => self.finish_key(entry.key, entry.contents),
@@ -206,8 +208,8 @@ impl NumberedAccounts {
         }
     }
 
-    /// Applies the outcome of the transaction that has locked `key`. `transfer` is the
-    /// transaction's first transfer.
+    /// Applies the outcome of the transaction that has locked `key` to the key and its reservation,
+    /// if any. `transfer` is the transaction's first transfer.
     pub(in crate::bank) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
         let undecided = self.keys.get(key).copied().filter(|entry| !entry.is_done);
         if !commit && undecided.is_some() {
@@ -246,7 +248,7 @@ impl NumberedAccounts {
         self.finish_key(key, RELEASED);
     }
 
-    /// Advances the shard's clock, and releases overdue reservations.
+    /// Advances the expiry clock, and releases up to [`MAX_ENDED`] overdue reservations.
     pub(in crate::bank) fn advance_clock(&mut self, now: ShardTime, forgotten: ShardTime) -> TxnStatus {
         self.keys.tick(now, forgotten);
         for _ in 0..MAX_ENDED {

@@ -1,5 +1,5 @@
-//! The idempotency keys of transactions of numbered accounts. Under one key, money moves at most
-//! once, whoever sends the transaction, and however often.
+//! The idempotency keys of transactions of numbered accounts. While a key is remembered, money
+//! moves at most once under it, whoever sends the transaction, and however often.
 //!
 //! A key belongs to the account that pays, so only the shard of that account remembers it. If every
 //! participant did, one of them could forget it before another, and half of a transaction would be
@@ -23,7 +23,8 @@ const SWEEP: usize = 64;
 pub struct KeyEntry {
     /// A hash of the account and the key.
     pub key: u128,
-    /// A hash of the transfers for which the key was used.
+    /// A hash of the transfers for which the key was used, or a marker for a cancelled key or a
+    /// released reservation.
     pub contents: u128,
     /// Whether the key's use is final. Otherwise its transaction is undecided.
     pub is_done: bool,

@@ -34,7 +34,7 @@ impl NumberedLeg {
 }
 
 /// The lock of an undecided YES vote: the legs that the outcome applies, and a record with the data
-/// that recovery needs. Images and digests use a short record for plain transfers (a single
+/// that a recoverer needs. Images and digests use a short record for plain transfers (a single
 /// transfer without an idempotency key), and a general record for all other transactions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum NumberedLock {

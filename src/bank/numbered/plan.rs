@@ -24,7 +24,7 @@ use crate::base::types::{AccountId, Reason, ShardId, Transfer, TxnId};
 pub(in crate::bank) struct Partner {
     pub participants: [ShardId; 2],
     /// The accounts with which the other participant began. The range is empty if this shard is not
-    /// one of the `participants`.
+    /// one of the `participants`, or if the other one is an added shard.
     first_accounts: RangeInclusive<u64>,
 }
 
@@ -199,8 +199,8 @@ impl NumberedAccounts {
                 self.post_legs(&reservation, transaction.transfers(), takes_part, legs)?;
                 KeyChange::Post(reservation, transfer, attempt.hash_if_several(transfer))
             }
-            // There is no leg: the money is released as it is at the deadline, which no lock
-            // prevents.
+            // A `VOID` has no leg. Like an expiry, it releases the money whatever locks the account
+            // has.
             Intent::Void => KeyChange::Void(attempt.void()?),
             Intent::Cancel => {
                 let entry = attempt.pay()?;
@@ -226,7 +226,9 @@ impl NumberedAccounts {
         if is_known { Ok(leg) } else { Err(Reason::UnknownAccount) }
     }
 
-    /// Fills `legs` with the net change of each account of this shard, sorted by account index.
+    /// Adds the transfers' changes to `legs`, so that it has one net change for each account of
+    /// this shard, sorted by account index. Fails if a transfer is invalid, or if `takes_part` is
+    /// false for one of its accounts.
     pub(in crate::bank) fn net_legs(
         &self,
         transfers: impl Iterator<Item = Transfer>,

@@ -77,8 +77,8 @@ impl NumberedAccounts {
     }
 }
 
-/// Hashes the idempotency keys of a slot, [`DISTANCE`] at a time, and prefetches their entries in
-/// the tables. A slot without keys costs nothing.
+/// Hashes a slot's idempotency keys of numbered accounts, [`DISTANCE`] at a time, and prefetches
+/// their entries in the tables. A slot without keys costs nothing.
 pub(in crate::bank) struct KeyHashes<'a> {
     /// The blocks whose keys are not hashed yet.
     rest: command::Blocks<'a>,

@@ -119,7 +119,7 @@ impl ReservationTable {
     }
 
     /// Returns the key hash of the reservation with the earliest deadline, if it is overdue at
-    /// `now`.
+    /// `now`. Reservations that a transaction in doubt spends are ignored.
     pub(crate) fn first_overdue(&self, now: ShardTime) -> Option<u128> {
         self.deadlines.first().filter(|(until, _)| *until <= now).map(|(_, key)| *key)
     }

@@ -29,8 +29,8 @@ pub(crate) fn participants(topology: &Topology, transfers: &[Transfer]) -> Resul
     refusal.map_or(Ok(shards), Err)
 }
 
-/// Returns the account to which the idempotency key of these transfers belongs: the paying account
-/// with the lowest number.
+/// Returns the account to which the idempotency key of these transfers belongs unless the client
+/// names one: the paying account with the lowest number.
 pub(crate) fn payer(transfers: &[Transfer]) -> AccountId {
     transfers.iter().map(|transfer| transfer.from).min().expect("at least one transfer")
 }

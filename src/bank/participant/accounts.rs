@@ -35,7 +35,7 @@ pub(crate) trait Block {
     fn advance(&mut self, _index: usize) {}
 
     /// Checks a new transaction against the accounts and their locks, and returns its plan or a NO
-    /// vote. This changes no balance.
+    /// vote. This does not execute it, but may end an overdue reservation under its key.
     fn plan(&mut self, index: usize, locks: &impl LocksOfKind<Self::Lock>) -> Result<Self::Plan, NoVote>;
 
     /// Builds the lock that the plan needs, or returns `None` if no other shard has to vote.
@@ -96,7 +96,7 @@ pub(crate) enum Decision {
 
 /// The lock of an undecided YES vote, as the lock table sees it.
 pub trait Lock: Clone + Debug + Send + Sync + 'static {
-    /// The shards whose votes decide the transaction. A recovery queries them (T4).
+    /// The shards whose votes decide the transaction. A recoverer queries them (T4).
     fn participants(&self) -> &[ShardId];
 
     /// The fingerprint of the transaction, if a client chose its id.

@@ -1,8 +1,8 @@
 //! A fast path for blocks of plain transfers whose sequence numbers are all unused, as nearly all
 //! are.
 //!
-//! None of these transfers can have a stored vote in its register, so the loop only moves money.
-//! Each sequence of successful transfers then gets its registers and statuses in one step.
+//! None of these transfers can have a stored vote in its register, so the loop does not look for
+//! one. Each sequence of successful transfers then gets its registers and statuses in one step.
 
 use super::accounts::{Block, Lock, WrapsLock};
 use super::guards::{PUT_OFF, guards_hold};

@@ -12,8 +12,8 @@ use crate::base::types::{Reason, TxnId};
 /// The vote on a transaction that is put off. It is not counted as an abort.
 pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
 
-/// Writes NO into the register if a guard of the transaction fails. The caller then finds that
-/// register, and responds as it does to a retry.
+/// Writes NO into the register if a guard of the transaction fails, unless the transaction has a
+/// response already. The caller then finds that register, and responds as it does to a retry.
 #[inline]
 pub(super) fn check(block: &mut Option<GuardBlock<'_>>, session: &mut ActiveSession, txn: TxnRef) {
     if !guards_hold(block, session, txn.id, 0, Register::Empty)

@@ -118,9 +118,9 @@ impl<L: Lock> LockTable<L> {
         self.general_bytes + lock.image_bytes() <= LOCK_BYTES
     }
 
-    /// Whether, after adding `lock`, the locks with the same participants take no more space than
-    /// stays free in a table of `table_bytes` (Q3). The locks that wait for one shard thus leave
-    /// half of the table to the others.
+    /// Whether, after adding `lock`, the general locks with the same participants take no more
+    /// space than stays free in a table of `table_bytes` (Q3). The locks that wait for one shard
+    /// thus leave half of the table to the others.
     pub(crate) fn is_within_quota(&self, lock: &L, table_bytes: u64) -> bool {
         let own = self.quota_bytes.get(&quota_key(lock)).copied().unwrap_or_default();
         self.general_bytes + own + 2 * lock.image_bytes() <= table_bytes

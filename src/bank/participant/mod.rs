@@ -1,7 +1,7 @@
 //! The participant of two-phase commit: the part of a shard's state that votes.
 //!
 //! Everything here happens while a server applies a decided slot, so all servers of a shard cast
-//! the same votes, and a vote is as durable as the log. The participant has two tables:
+//! the same votes, and a vote is as durable as the log. The participant has two main tables:
 //!
 //! * Each transaction has a *register* in its session, which holds the vote and can be written only
 //!   once (T1). A retry finds the vote there, and changes nothing (B3).
@@ -46,7 +46,8 @@ pub use status::{BlockResult, KeyAnswer, TxnStatus};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(in crate::bank) struct Participant<L> {
     pub rules: Rules,
-    /// The capacity of the lock table in bytes, under rules with a lock quota (Q3).
+    /// The capacity of the lock table in bytes, for locks other than those of plain transfers,
+    /// under rules with a lock quota (Q3).
     pub lock_bytes: u64,
     pub sessions: ShardSessions,
     pub locks: LockTable<L>,
@@ -72,8 +73,8 @@ pub struct SlotTally {
     pub prepared: Vec<TxnRange>,
     /// The transactions in doubt whose outcome was applied, also as ranges.
     pub resolved: Vec<TxnRange>,
-    /// One entry for each transaction that aborted in this shard: this shard's reason, or `None` if
-    /// another shard voted NO.
+    /// One entry for each transaction that is counted as an abort in this shard: the reason for
+    /// this shard's NO, or `None` if an outcome aborted it.
     pub aborted: Vec<Option<Reason>>,
     /// The committed cross-shard transactions other than plain transfers, each with all its
     /// participants.

@@ -25,8 +25,7 @@ pub fn client_id_window(window: u64) -> u64 {
     (window / 16).max(4).min(window)
 }
 
-/// A recorded outcome or vote. `Empty` means that no decided block has referred to the sequence
-/// number yet.
+/// A recorded outcome or vote. `Empty` means that no decided block has set the register yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Register {
     Empty,
@@ -36,7 +35,7 @@ pub(crate) enum Register {
     Yes,
     YesCommitted,
     YesAborted,
-    /// The vote is NO because of the transaction's idempotency key.
+    /// The transaction pays nobody, because of its idempotency key. See [`KeyAnswer`].
     Keyed(KeyAnswer),
     /// The vote is NO for the cause in the transaction's note.
     Declined,
@@ -232,8 +231,8 @@ impl SessionState {
         before
     }
 
-    /// Whether transfers or prepares may set the registers of all `seqs`, and no later register
-    /// inside the window is set.
+    /// Whether transfers or prepares may set the registers of all `seqs`, and no register inside
+    /// the window is set from `seqs.start` on.
     #[inline]
     pub(crate) fn is_unused(&self, seqs: &Range<u64>) -> bool {
         !self.closed && seqs.start >= self.mark + self.ring.len() as u64 && self.in_window(seqs.end - 1)
@@ -266,8 +265,8 @@ impl SessionState {
     }
 
     /// Moves the mark up to `mark`, but never past an undecided YES (T7). Calls `forget` for the
-    /// registers that are dropped, in ranges of equal registers. A register with a fingerprint is
-    /// passed as a range of its own.
+    /// registers that are dropped, which may be empty, in ranges of equal registers. A register
+    /// with a fingerprint is passed as a range of its own.
     pub(crate) fn advance(
         &mut self,
         mark: u64,

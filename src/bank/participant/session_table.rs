@@ -165,7 +165,7 @@ impl SessionTable {
     }
 
     /// Takes the state of a known session out of the table, so that it can be changed without
-    /// further lookups. [`SessionTable::put_back`] returns it.
+    /// further lookups. The table holds an empty placeholder until [`SessionTable::put_back`].
     pub(crate) fn take(&mut self, id: Session) -> ActiveSession {
         let state = self.state(id).expect("B3: the session was admitted");
         let state = std::mem::replace(state, SessionState::new(0));

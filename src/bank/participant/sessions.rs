@@ -59,8 +59,8 @@ pub(crate) fn first_number_of(seconds: u64) -> u64 {
     seconds.saturating_mul(NUMBERS_PER_SECOND).min(MAX_CLOCK_NUMBER)
 }
 
-/// All state that one shard keeps for sessions, except their locks. The `level` parameter of a
-/// method is the level of the shard's rules.
+/// All state that one shard keeps for sessions, except their locks and notes. The `level` parameter
+/// of a method is the level of the shard's rules.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ShardSessions {
     shard: ShardId,
@@ -131,7 +131,8 @@ impl ShardSessions {
         self.known.get(session).is_some_and(SessionState::is_closed)
     }
 
-    /// Whether `session` is unknown in this shard, and can never become known.
+    /// Whether `session` is unknown in this shard, and no block that refers to it can make it
+    /// known. This is also true for a session of this shard that has not been opened yet.
     pub(crate) fn is_expired(&self, session: Session) -> bool {
         let issuer = session.shard();
         let floor = match self.floors.get(&issuer) {
@@ -144,7 +145,8 @@ impl ShardSessions {
         !self.known.contains(session) && is_past()
     }
 
-    /// Whether this shard has ever opened `session`. Only the issuer can determine that.
+    /// Whether `session` is of this shard, and its number has been issued or skipped. Only the
+    /// issuer can determine that.
     pub(crate) fn has_opened(&self, session: Session) -> bool {
         session.shard() == self.shard && session.number() < self.next_number
     }
@@ -324,7 +326,8 @@ impl ShardSessions {
     }
 
     /// Closes a session. Returns `Done` if none of its transactions is in doubt in this shard or
-    /// ever can be, and `Yes` if one still is.
+    /// ever can be, and `Yes` if one still is. A session that cannot be admitted gets `Expired` or
+    /// `Busy`.
     pub(crate) fn close(&mut self, session: Session, locks: &LockTable<impl Lock>, level: u32) -> TxnStatus {
         if let Err(status) = self.admit(session, level) {
             return status;
@@ -336,7 +339,9 @@ impl ShardSessions {
     }
 
     /// Forgets a closed session without undecided transactions, and returns `Done` if the session
-    /// is gone, by this call or an earlier one. Any other session stays unchanged.
+    /// is gone, by this call or an earlier one. Otherwise nothing changes, and the result is
+    /// `Invalid` if the session is not closed, `Yes` if a transaction is undecided, and `Busy` if
+    /// there are too many spans.
     ///
     /// All other sessions in `span` have already expired. Without a span, all older sessions have,
     /// except those whose numbers are in `live`.
@@ -428,6 +433,7 @@ impl ShardSessions {
         self.next_number
     }
 
+    /// Removes a session without checking that it is closed, and without recording an expiry.
     pub(crate) fn forget(&mut self, session: Session) {
         if self.known.contains(session) {
             self.known.remove(session);

@@ -7,12 +7,13 @@ use crate::bank::command::Bytes;
 use crate::bank::participant::VoteNote;
 use crate::base::types::{Reason, Session};
 
-/// The state of one transaction at one shard.
+/// The state of one transaction at one shard, or the result of a block without transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum TxnStatus {
-    /// The transfer inside the shard was executed.
+    /// The transaction, in which only this shard takes part, was executed.
     Committed,
-    /// The vote is YES, and no outcome is applied yet. The account is locked.
+    /// The vote is YES, and no outcome is applied yet. The transaction's accounts in this shard are
+    /// locked.
     Yes,
     /// The vote was YES, and the commit is applied.
     YesCommitted,
@@ -21,10 +22,11 @@ pub enum TxnStatus {
     /// The transfer aborted inside the shard, or the vote on a transfer across shards is NO. Both
     /// are final.
     Aborted(Reason),
-    /// Like `Aborted`, because undecided transactions lock money that this transaction needs. It
-    /// may succeed under another id once they end.
+    /// Like `Aborted`, because undecided transactions lock money that this transaction needs, or
+    /// because one of its guards failed. It may succeed under another id.
     Contended,
-    /// An outcome or a low-water mark took effect, now or earlier.
+    /// An outcome, or a block without transactions such as a low-water mark, took effect, now or
+    /// earlier.
     Done,
     /// The shard has forgotten the transaction, which is below the session's low-water mark. This
     /// does not say how the transaction ended (T7).
@@ -35,13 +37,13 @@ pub enum TxnStatus {
     /// The shard does not know the session and never will. This does not say what was decided
     /// earlier (T7).
     Expired,
-    /// The sequence number is beyond the session's window, or there is no capacity for the session.
-    /// Nothing happened.
+    /// The request cannot be handled now, and may be sent again. For example, the sequence number
+    /// is beyond the session's window, or there is no capacity for the session or the lock.
     Busy,
-    /// The block contradicts a register, such as a commit where this shard never voted YES. Nothing
-    /// happened.
+    /// The block contradicts the state, such as a commit where this shard never voted YES, or the
+    /// shard's rules do not allow it.
     Invalid,
-    /// The vote is NO because of the transaction's idempotency key.
+    /// The transaction pays nobody, because of its idempotency key. See [`KeyAnswer`].
     Keyed(KeyAnswer),
     /// The vote is NO for the cause in its [`VoteNote`].
     Declined,
@@ -123,7 +125,7 @@ impl TxnStatus {
 pub enum BlockResult {
     /// An `Open` command created this session.
     Opened(Session),
-    /// One status for each transaction.
+    /// One status for each transaction, or a single one for a block without transactions.
     Statuses {
         count: u32,
         /// The code of the status of every transaction whose bit is set.
@@ -156,7 +158,8 @@ impl BlockResult {
         BlockResult::Statuses { count: statuses.len() as u32, common: common.code(), bits, rest }
     }
 
-    /// The number of transactions that the block executed or voted on.
+    /// The number of transactions that the block executed, voted on or fenced, including refusals
+    /// and duplicates.
     pub(crate) fn transactions(&self) -> u64 {
         match self {
             BlockResult::Statuses { count, common, .. } if *common == TxnStatus::Committed.code() => {
@@ -210,17 +213,22 @@ impl BlockResult {
     }
 }
 
-/// The reason why a shard votes NO on a transaction because of its idempotency key.
+/// The response to a transaction that pays nobody because of its idempotency key. As a vote, it is
+/// a NO, even if it is `Done`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum KeyAnswer {
-    /// This transaction has already taken effect under this key.
+    /// The request has already taken effect under this key. This is also the response to a `HOLD`,
+    /// `VOID` or `CANCEL` of a numbered account that succeeds now.
     Done = 0x50,
-    /// The key was used for other transfers.
+    /// The key was used for other transfers, or for another operation.
     Taken = 0x51,
-    /// An earlier attempt with this key is undecided.
+    /// An earlier attempt with this key is undecided, or the shard cannot determine yet whether the
+    /// key is used.
     Pending = 0x52,
-    /// The client sent the request so long ago that its key may have been forgotten.
+    /// The attempt's time limit has passed, so its key may have been forgotten. Also the response
+    /// to a `HOLD` whose deadline has passed, and to an attempt that may only look up its key and
+    /// finds nothing.
     Late = 0x53,
     /// No money is reserved under the key: it never was, or it was released. A request that needs
     /// no reservation gets this response if the key was cancelled, because release 0.2.0 knows no

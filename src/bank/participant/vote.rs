@@ -72,7 +72,8 @@ impl<L: Lock> Participant<L> {
         self.notes.set_all(range.session, notes);
     }
 
-    /// Votes on a transaction whose register is empty, and writes the register.
+    /// Votes on a transaction whose register is empty, and writes the register, unless the response
+    /// is `Busy`.
     #[inline(always)]
     fn first_vote<B: Block>(
         &mut self,
@@ -194,7 +195,8 @@ impl<L: Lock> Participant<L> {
         self.notes.set_all(range.session, notes.into_iter());
     }
 
-    /// Applies the outcome of an undecided YES, and releases its lock.
+    /// Applies the outcome of an undecided YES, and releases its lock. A commit whose note the
+    /// accounts do not accept is `Invalid`, and the lock stays.
     #[inline(always)]
     fn settle(
         &mut self,
@@ -242,8 +244,8 @@ impl<L: Lock> Participant<L> {
 /// Returns the response to a transaction if its register, the low-water mark or the state of its
 /// session already determines it. `None` means that this request may set the register.
 ///
-/// `within_window` is set for requests for a vote. Outcomes and fences may also set registers
-/// beyond the window.
+/// `is_vote_request` limits the request to the session's window. Outcomes and fences may also set
+/// registers beyond the window.
 #[inline(always)]
 pub(super) fn existing_answer(
     session: &ActiveSession,

@@ -19,7 +19,7 @@ use crate::base::codec;
 pub(crate) const PART_LENGTH_BYTES: usize = size_of::<u32>();
 
 /// A collection that is too large to digest, encode or free in one step. An image clones it, which
-/// is cheap because the clone shares its memory, and drains the clone step by step.
+/// is cheap because the clone shares most of its memory, and drains the clone step by step.
 pub(crate) trait StateTable: Clone + Debug + Send + Sync + 'static {
     /// The fields of one part of an image.
     type Part;

@@ -128,7 +128,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// Checks everything that does not depend on the state of the bank.
+    /// Checks a `Write` for everything that does not depend on the state of the bank. The parser
+    /// has checked all other commands.
     pub(crate) fn check(&self) -> Result<(), Invalid> {
         if let Command::Write(request) = self { request.check() } else { Ok(()) }
     }
@@ -363,7 +364,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Checks that a numbered account may own the key of these transfers.
+/// Checks the number of transfers, and that a numbered account may own their key.
 pub(crate) fn check_numbered(account: AccountId, transfers: &[Transfer], posts: bool) -> Result<(), Invalid> {
     match transfers {
         _ if !(1..=Transfer::MAX_PER_TRANSACTION).contains(&transfers.len()) => {

@@ -165,7 +165,8 @@ pub(super) fn time(word: &[u8]) -> Result<Moment, Invalid> {
     text(word).parse()
 }
 
-/// Parses the value of `AT`. `None` stands for the present.
+/// Parses the value of `AT` into the last stamp of that time. Returns `None`, the present, for `+`
+/// and for no value.
 pub(super) fn moment(at: Option<&[u8]>) -> Result<Option<Stamp>, Invalid> {
     Ok(at.filter(|at| *at != b"+").map(time).transpose()?.map(Moment::end))
 }

@@ -290,7 +290,7 @@ impl Usage {
     }
 
     /// The syntax after the request's name for named accounts, such as `account [IN|OUT] [KEY
-    /// key]`.
+    /// key]`. It leaves out [`COMMON_OPTIONS`].
     pub(crate) fn named_form(&self) -> String {
         join(
             self.args.iter().filter(|arg| !COMMON_OPTIONS.contains(arg)).filter_map(|arg| arg.for_named()),
@@ -313,7 +313,8 @@ impl Arg {
         if let ByKind { numbered, .. } = self { numbered.copied() } else { Some(self) }
     }
 
-    /// The form that covers both kinds of accounts.
+    /// The form for numbered accounts, which accepts more where both kinds have one, or else that
+    /// for named accounts.
     pub(crate) fn widest(self) -> Arg {
         self.for_numbered().or(self.for_named()).unwrap_or(All("", &[]))
     }

@@ -101,7 +101,8 @@ impl<'a> LedgerBlock<'a> {
         self.searched > 0 || self.findings.as_bytes().iter().fold(0, |all, byte| all | byte) != 0
     }
 
-    /// Whether the block has exactly one valid entry for each sequence number.
+    /// Whether the block has exactly one valid entry for each sequence number. With several
+    /// participants, every entry must also move money.
     pub(crate) fn is_valid(&self) -> bool {
         let mut count = 0;
         let mut bytes = 0;

@@ -38,8 +38,8 @@ struct EntryHeader {
     bytes: U32,
     /// The kind of request in the lowest bits, and [`FLAGS`] in the others.
     code: u8,
-    /// The length of the owner's name, or 0 if the name is omitted. The owner is then the first
-    /// account of the only transfer that is not `world`.
+    /// The length of the owner's name, or 0 if the name is omitted. The owner is then the sender of
+    /// the only transfer, or its receiver if the sender is `world`.
     account_bytes: u8,
     key_bytes: u8,
     user_bytes: u8,
@@ -208,8 +208,8 @@ impl<'a> LedgerEntry<'a> {
         std::iter::from_fn(move || take_transfer(&mut rest, is_list))
     }
 
-    /// Returns the link to the entry that the request claims to reverse (L8), or the key of a
-    /// `POST` (A5).
+    /// Returns the stamp of the entry that the request claims to reverse (L8), or the hash of the
+    /// `Idempotency-Key` of a `POST` over HTTP (A5).
     #[inline]
     fn link(&self) -> Option<Link> {
         self.link.map(|stored| Link::from_stored(stored.get()))
@@ -236,7 +236,8 @@ impl<'a> LedgerEntry<'a> {
         self.list_hash.is_some()
     }
 
-    /// Returns the hash of the whole request, by which a retry is recognised.
+    /// Returns the hash by which a retry is recognised. It covers the transfers of all shards, but
+    /// not the key or the texts.
     pub(crate) fn request_hash(&self) -> u128 {
         self.list_hash
             .map_or_else(|| hash_request(self.kind, self.is_forced, self.transfers), |hash| hash.get())

@@ -13,7 +13,8 @@ impl<'a> Command<'a> {
     }
 
     /// Returns the name of a feature that the block needs and that rules of `level` do not have. A
-    /// server of an older release could not apply such a block.
+    /// server of an older release could not apply such a block. Other features, such as named
+    /// accounts themselves, are left to the caller to check.
     pub(crate) fn missing_feature_at(&self, level: u32) -> Option<&'static str> {
         let lacks = |feature: Feature| !feature.is_in(level);
         Some(match self {
@@ -45,7 +46,7 @@ impl<'a> Command<'a> {
         if let Command::Ledger(block) = self { Some(block.participants()) } else { None }
     }
 
-    /// Whether the block only freezes accounts or changes their limits.
+    /// Whether the block only freezes accounts or changes their limits, in either direction.
     pub(crate) fn is_restriction(&self) -> bool {
         let Command::Ledger(block) = self else { return false };
         block.entries().all(|entry| matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_)))

@@ -1,5 +1,5 @@
-//! The blocks by which a shard, the *parent*, gives half of its named accounts to an added shard,
-//! the *child*. Only leaders propose them.
+//! The blocks by which a shard, the *parent*, gives about half of its named accounts to an added
+//! shard, the *child*. Only leaders propose them.
 //!
 //! ```text
 //! step   header, wall time u64, the encoded step
