@@ -103,6 +103,7 @@ impl Bank {
         self.totals(Query::Books)
     }
 
+    /// Sends a query whose answer is a trial balance.
     pub(super) fn totals(&self, query: Query) -> Result<Books, Error> {
         match self.query(query)? {
             Reading::Books(books) => Ok(books),
@@ -155,7 +156,8 @@ impl Bank {
         }
     }
 
-    /// Sends `query`, and retries it after temporary failures until the timeout.
+    /// Sends `query` for a single answer or page, and retries it after temporary failures until the
+    /// timeout.
     pub(crate) fn query(&self, query: Query) -> Result<Reading, Error> {
         match self.fetch(Op::Query(Arc::new(query)), self.deadline())? {
             ReadResult::Query(reading) => Ok(*reading),
@@ -164,6 +166,7 @@ impl Bank {
     }
 }
 
+/// Returns a copy of `account`, or an error if it is `world`.
 fn not_world(account: &Account) -> Result<Account, Invalid> {
     if account.is_world() { Err(Invalid::World(account.clone())) } else { Ok(account.clone()) }
 }

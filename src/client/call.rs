@@ -66,7 +66,8 @@ impl From<Instant> for Expiry {
 }
 
 impl Bank {
-    /// Executes a read or a lookup, or opens a session.
+    /// Executes a read or a lookup, or opens a session. Retries after temporary failures until
+    /// `deadline`.
     pub(super) fn fetch(&self, op: Op, deadline: Instant) -> Result<ReadResult, Error> {
         self.call(&[op], deadline.into(), |op, outcome, _| results::of_read(op, outcome)).remove(0)
     }
@@ -100,7 +101,8 @@ impl Bank {
         }
     }
 
-    /// Like [`Bank::call`], but `encode` converts each final failure into an error.
+    /// Like [`Bank::call`], but `to_error` converts each final failure into an error, and the
+    /// transport is not checked first.
     pub(super) fn retry_all<T, E>(
         &self,
         ops: &[impl Borrow<Op>],
@@ -172,9 +174,9 @@ impl Bank {
             .collect()
     }
 
-    /// Whether a payment is retried because it may have met the lock of this program's own earlier
-    /// call, which took another lane. Such retries stop halfway through the timeout, to leave time
-    /// for a definite answer.
+    /// Whether a payment failed on a lock that may belong to an earlier call of this program, which
+    /// took another lane, and should therefore be retried. This is false from about halfway through
+    /// the timeout, to leave time for a definite answer.
     #[inline]
     fn has_met_own_lock(&self, op: &Op, reply: &RelayReply, began: Instant, deadline: Instant) -> bool {
         matches!((op, &reply.outcome), (Op::Ledger { .. }, Outcome::Aborted(Reason::LockContention)))

@@ -33,8 +33,10 @@ const DEFAULT_CERTIFICATES: &str = "certificates";
 struct File {
     /// 32 hexadecimal digits, different for each bank.
     cluster_id: String,
+    /// The number of clusters with which the bank was created. `servers` may list added ones.
     clusters: u16,
     servers_per_cluster: u16,
+    /// The number of numbered accounts with which the bank was created.
     accounts: u64,
     initial_balance: u64,
     #[serde(default)]
@@ -60,10 +62,12 @@ struct LimitsTable {
     connections: Option<u32>,
 }
 
-/// The `[clients]` table, with the rules for RESP and HTTP clients. It may differ between servers.
+/// The `[clients]` table, with the rules for Redis and HTTP clients. It may differ between servers.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ClientsTable {
+    /// Whether Redis clients must give each transfer of numbered accounts an id or an idempotency
+    /// key. It does not affect HTTP clients.
     #[serde(default)]
     require_id: bool,
     #[serde(default)]
@@ -131,14 +135,14 @@ pub fn load(path: &Path) -> Result<ClusterConfig, String> {
     load_with_certificates(path).map(|(config, _)| config)
 }
 
-/// Like [`load`], but also returns the directory for certificates. A bank without TLS has not
-/// created that directory yet.
+/// Like [`load`], but also returns the directory for certificates, which need not exist.
 pub fn load_with_certificates(path: &Path) -> Result<(ClusterConfig, PathBuf), String> {
     let text = std::fs::read_to_string(path).map_err(|e| ConfigError::Unreadable(path.into(), e));
     text.and_then(|text| check_with_certificates(path, &text)).map_err(|e| e.to_string())
 }
 
-/// Checks the text of a configuration file. `path` only appears in errors.
+/// Parses and checks `text`, the contents of a configuration file. The file at `path` is not read:
+/// the path appears in errors, and the directory of certificates is resolved relative to it.
 pub fn check(path: &Path, text: &str) -> Result<ClusterConfig, String> {
     check_with_certificates(path, text).map(|(config, _)| config).map_err(|e| e.to_string())
 }
@@ -195,8 +199,9 @@ fn endpoints(entry: &toml::Value) -> Result<Endpoints, Fault> {
     Ok(Endpoints { peer: needed("peer")?, client: needed("client")?, admin: given("admin")? })
 }
 
-/// Parses the addresses of all servers. Each address may occur only once. Servers beyond those with
-/// which the bank was created form added clusters.
+/// Parses the addresses of all servers. Each address may occur only once, except that a server may
+/// use the same one for peers and clients. Servers beyond those with which the bank was created
+/// form added clusters.
 fn addresses(
     servers: &BTreeMap<String, toml::Value>,
     topology: &Topology,

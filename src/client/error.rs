@@ -7,14 +7,14 @@ use crate::gateway::failure::Failure;
 use crate::ledger::{Account, Cause, Invalid, Unread};
 use crate::two_phase::Op;
 
-/// The reason why a call failed. [`Error::is_definite`] says whether the program may send a
-/// transfer again under another id.
+/// The reason why a call failed, or why its outcome is unknown. [`Error::is_definite`] says whether
+/// the program may send a transfer again under another id.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The operation changed nothing. A transfer will never take effect under this id, and a retry
-    /// gets the same answer. `id` is `None` for a read and for
-    /// [`Bank::transact`](super::Bank::transact).
+    /// The call changed nothing. If `id` is set, the transfer will never take effect under this id,
+    /// and a retry gets the same answer. `id` is `None` for reads, for requests with an idempotency
+    /// key and for requests of named accounts. A retry of those may succeed.
     #[error("{}aborted: {reason}", .id.map_or(String::new(), |id| format!("{id} ")))]
     Aborted { id: Option<TxnId>, reason: Reason },
     /// The transfer may or may not take effect; its outcome was still unknown at the timeout. Look
@@ -41,9 +41,10 @@ pub enum Error {
     /// transfers. This call sent nothing.
     #[error("{id} was not sent: {}", Failure::Unsupported)]
     Unsupported { id: TxnId },
-    /// Like [`Error::Unknown`], for a request with an idempotency key. Retry it with the same key.
-    /// `refusal` may also say why a shard could not answer. `key` is empty if the request opens an
-    /// account, which needs no key.
+    /// The outcome of a request with an idempotency key is unknown, as with [`Error::Unknown`].
+    /// Nothing is wrong with the key: retry the request with the same key. `refusal` may also say
+    /// why a shard could not answer. `key` is empty if the request opens an account, which needs no
+    /// key.
     #[error(
         "unknown: it may or may not take effect; send it again{}{key}{}",
         if .key.is_empty() { "" } else { " with the key " },
@@ -87,11 +88,13 @@ pub enum Error {
         .reason.map_or("no answer before the timeout".into(), |why| why.to_string())
     )]
     Unavailable { reason: Option<Reason> },
-    /// Like [`Error::Unavailable`], and a server rejected this client because it belongs to another
-    /// bank or has another configuration. The text names the server and the difference.
+    /// The library could not connect, read or open a session, because a server rejected this client
+    /// or runs a release that is too old for the read. A server rejects a client that belongs to
+    /// another bank, or whose configuration or certificate does not match. The text has the reason.
     #[error("{0}")]
     Refused(String),
-    /// The configuration cannot be read, or is invalid. The text names the file and the error.
+    /// The configuration or the user's certificate cannot be read, or is invalid. The text names
+    /// the file and the error.
     #[error("{0}")]
     Config(String),
     /// The library's thread could not be started, or has ended. The log has the reason. This call
@@ -135,7 +138,7 @@ impl Error {
         }
     }
 
-    /// The id of the transfer that failed.
+    /// The id of the transfer that the error is about, if it has one.
     pub fn id(&self) -> Option<TxnId> {
         match self {
             Error::Aborted { id, .. } => *id,
@@ -149,7 +152,8 @@ impl Error {
 
     /// Whether it is certain that the call changed nothing and never will, so that the program may
     /// send the transfer again under another id. After [`Bank::repeat`](super::Bank::repeat), this
-    /// also covers earlier attempts under the same id.
+    /// also covers earlier attempts under the same id. The result is also false if this call did
+    /// nothing, but could not find out whether an earlier call has used the id or key.
     pub fn is_definite(&self) -> bool {
         match self {
             Error::Unknown { .. } | Error::UnknownKey { .. } => false,
@@ -161,6 +165,7 @@ impl Error {
     }
 }
 
+/// Builds the error for an operation without an id whose outcome is unknown.
 fn unknown_key(op: &Op, obstacle: Option<Reason>, detail: Option<String>) -> Error {
     let key = match op {
         Op::Keyed { key, .. } => String::from_utf8_lossy(key).into_owned(),

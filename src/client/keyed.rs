@@ -44,16 +44,17 @@ impl Bank {
     /// transfers.
     ///
     /// [`Error::UnknownKey`] if the outcome was still unknown at the timeout, or stayed unknown for
-    /// as long as the bank remembers a key; [`Error::TransactionSize`]; [`Error::KeyLength`];
-    /// [`Error::KeyRefused`]; [`Error::Broken`].
+    /// as long as the bank remembers a key; [`Error::Cancelled`]; [`Error::Denied`];
+    /// [`Error::TransactionSize`]; [`Error::KeyLength`]; [`Error::KeyRefused`]; [`Error::Broken`].
     pub fn transact(&self, key: impl AsRef<[u8]>, transfers: &[Transfer]) -> Result<(), Error> {
         check_size(transfers)?;
         self.write_with_key(key.as_ref(), transfers, Intent::Pay)
     }
 
-    /// Reserves the money of `transfer` for the duration `time`. Until the reservation expires,
-    /// [`Bank::post`] executes the transfer or a part of it, and [`Bank::void`] releases the money.
-    /// When it expires, the bank releases the money itself.
+    /// Reserves the money of `transfer` for the duration `time`, which is capped at the longest
+    /// reservation that the bank allows. Until the reservation expires, [`Bank::post`] executes the
+    /// transfer or a part of it, and [`Bank::void`] releases the money. When it expires, the bank
+    /// releases the money itself.
     ///
     /// # Errors
     ///
@@ -123,6 +124,7 @@ impl Bank {
         self.write_for_owner(transfers[0].from, key.as_ref(), transfers, Intent::Post)
     }
 
+    /// Executes a request whose key belongs to `account`.
     fn write_for_owner(
         &self,
         account: AccountId,
@@ -138,6 +140,7 @@ impl Bank {
         )
     }
 
+    /// Executes a request whose key belongs to the payer with the lowest number.
     fn write_with_key(&self, key: &[u8], transfers: &[Transfer], intent: Intent) -> Result<(), Error> {
         self.execute_keyed(
             key,

@@ -1,10 +1,11 @@
 //! Spreads the payments of a busy program over the gateways, so that throughput grows with the
-//! number of shards.
+//! number of shards. A *payment* is a request of named accounts that moves money.
 //!
 //! A *lane* is an additional [`Relay`], connected to a follower of one shard. It sends the first
-//! attempts of the payments that belong to this shard's accounts. Everything else goes through the
-//! main relay, which may use any server: reads, ordered calls, retries, and the payments of a lane
-//! that is not ready.
+//! attempts of the payments that belong to this shard's accounts. A call with fewer than
+//! [`DIVIDED_PAYMENTS`] is not divided, so a lane also gets payments of other shards. Everything
+//! else goes through the main relay, which may use any server: reads, ordered calls, retries, and
+//! the payments of a lane that is not ready.
 //!
 //! The gateways report splits to their lanes. A child shard that is missing from the program's
 //! configuration file shares the lane of its parent.

@@ -14,8 +14,9 @@ impl Bank {
     ///
     /// While the outcome is unknown, the call retries the request until it times out. A program
     /// that does not know the outcome, for example after a crash, calls this again with the same
-    /// request, and gets the original stamp if the request has taken effect. A request that changes
-    /// an account and has no idempotency key gets a random key, so that it takes effect only once.
+    /// request and idempotency key, and gets the original stamp if the request has taken effect. A
+    /// request that needs a key for this and has none gets a random key. That key protects only the
+    /// retries of this call: a second call would execute the request again.
     ///
     /// # Errors
     ///

@@ -90,9 +90,10 @@
 //!
 //! [`Bank`] and [`Session`] are handles. They are cheap to clone, and any number of threads may use
 //! them at the same time. All clones share one background thread and its connection to a server.
-//! While many payments are in progress, the library adds a thread and a connection for each shard.
-//! A call fails after the timeout of its handle, which is [`TIMEOUT`] unless [`Bank::with_timeout`]
-//! changed it.
+//! While many payments of named accounts are in progress, the library adds a thread and a
+//! connection for each shard. A call fails after the timeout of its handle, which is [`TIMEOUT`]
+//! unless [`Bank::with_timeout`] changed it. The timeout restarts with each page of a long read,
+//! and with each result of an ordered call.
 //!
 //! The library deliberately has no futures, stale reads or admin commands. It never retries under
 //! another id, because only the program knows whether it still wants an aborted transfer.

@@ -165,7 +165,7 @@ impl<'a> OrderedCall<'a> {
             let sent = self.bank.now();
             self.attempt(window.size(), deadline);
             window.adapt(before - self.pending.len(), self.bank.now() - sent);
-            // In a call that stops at a refusal, no request can overtake a refused one (O4).
+            // In a call that stops at the first error, no request can overtake a refused one (O4).
             if std::mem::take(&mut self.has_new_lost_answer) && self.until != Until::Refusal {
                 self.give_up_overtaken(deadline);
             }
@@ -259,7 +259,8 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Sends up to `window` pending requests as one sequence, and waits for the answer.
+    /// Sends up to `window` pending requests as one sequence, waits for the answer, and records the
+    /// results.
     fn attempt(&mut self, window: usize, deadline: Instant) {
         let (calls, count) = encode_sequence(self.pending.iter().take(window).map(TrackedRequest::request));
         let op = Op::Sequence { calls, stops_at_refusal: self.until == Until::Refusal };
@@ -274,7 +275,8 @@ impl<'a> OrderedCall<'a> {
         }
     }
 
-    /// Records the outcomes of a sequence.
+    /// Records the outcomes of a sequence. If its first request needs newer rules, all pending
+    /// requests may fail as well.
     fn record_steps(&mut self, steps: &[StepOutcome]) {
         self.has_new_lost_answer |= steps.contains(&StepOutcome::Unknown);
         let needs_newer_rules = steps.first() == Some(&StepOutcome::Unsupported)
@@ -316,8 +318,8 @@ impl<'a> OrderedCall<'a> {
                     self.results[tracked.number] = Some(Ok(executed));
                     self.done.push((tracked, executed.stamp));
                 }
-                // If the call stops at a refusal, a refusal is final only once all earlier requests
-                // have succeeded.
+                // If the call stops at the first error, an error is final only once all earlier
+                // requests have succeeded.
                 Some(Err(failure)) if to_retry.is_empty() || self.until != Until::Refusal => {
                     self.fail(&tracked, Error::of(&tracked.op, failure))
                 }

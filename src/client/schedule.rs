@@ -1,7 +1,8 @@
-//! Decides which transfers of a call may run concurrently, for transfers with client-chosen ids.
+//! Decides which operations of a call may run concurrently. The transfers of one numbered account
+//! run one after the other, and operations without such transfers wait for no other.
 //!
-//! The library may retry such a transfer at any gateway, so no gateway's pipeline can keep the
-//! order. Instead, each *row* (one operation of the call) waits for the previous row of each of its
+//! The library may retry a transfer at any gateway, so no gateway's pipeline can keep the order.
+//! Instead, each *row* (one operation of the call) waits for the previous row of each of its
 //! accounts. The lowest unfinished row never waits, so there is no deadlock and no starvation.
 
 use std::cmp::Reverse;

@@ -38,9 +38,9 @@ struct Ids {
     last: u64,
     /// When the session was last used, or opened.
     used_at: Time,
-    /// Whether the bank has reported that the session expired, or may be unable to confirm that it
-    /// exists. A server that does not know a session queries the issuing shard, which may have no
-    /// majority.
+    /// Whether a transfer under one of the ids ended with an expired session or an unknown outcome.
+    /// After an unknown outcome, the bank may be unable to confirm that the session exists: a
+    /// server that does not know a session queries the issuing shard, which may have no majority.
     is_unusable: bool,
 }
 
@@ -201,7 +201,8 @@ impl Ids {
 
     /// Whether the next ids will stay valid for half of the idle timeout. The issuing shard may
     /// have recorded the last use up to 1/16 of the timeout too early, so the session must have
-    /// been idle for less than 7/16 of it.
+    /// been idle for less than 7/16 of it. The check may query the bank, and block until it
+    /// answers.
     fn stays_valid(&self, bank: &Bank, now: Time) -> bool {
         // Use the gateway's timeout, because the program's own configuration may be older than the
         // servers'.

@@ -1,5 +1,5 @@
 //! Finds the requests of an ordered call that were overtaken by later requests (O5). Here, a
-//! request's *turn* is its position in the order of the call.
+//! request's *turn* is its place in the order of the call, and not an iteration of an event loop.
 //!
 //! A refusal leaves no trace in the bank. If the answer that reports it is lost, a retry could
 //! succeed with money that only a later request of the call has brought in.
@@ -34,7 +34,7 @@ pub(crate) fn changed_accounts(request: &Request) -> impl Iterator<Item = &Accou
 }
 
 /// Returns for each request whether a later request that shares an account has taken effect first.
-/// `requests` must be in call order.
+/// The result is false for a request whose effect is unknown. `requests` must be in call order.
 pub(super) fn overtaken(requests: &[(&Request, RequestEffect)]) -> Vec<bool> {
     let mut earliest_successors: HashMap<&Account, Stamp> = HashMap::new();
     let mut overtaken = vec![false; requests.len()];

@@ -13,8 +13,9 @@ const MAX_GROWTH: f64 = 4.0;
 pub(crate) struct BatchWindow {
     size: usize,
     max_size: usize,
-    /// The duration of the fastest batch, as an estimate of the round-trip time. A distant bank may
-    /// take this long for a batch of any size.
+    /// An estimate of the round-trip time: the duration of the fastest batch. A batch with at most
+    /// one result resets it, even if that batch was slower. A distant bank may take this long for a
+    /// batch of any size.
     fastest: Duration,
 }
 

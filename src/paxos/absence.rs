@@ -9,8 +9,9 @@ use crate::paxos::output::Output;
 use crate::paxos::replica::{Replica, Role};
 
 impl Replica {
-    /// Stops waiting for the `absent` servers, and contacts all others at once, because they may
-    /// just have returned.
+    /// Stops waiting for the `absent` servers. If the rest is no majority, this server steps down.
+    /// Otherwise a leader sends heartbeats at once, because servers may just have returned, and any
+    /// other server forgets that it has searched for a leader in vain.
     pub(crate) fn note_absent(&mut self, now: Time, absent: &[NodeId], out: &mut Output) {
         let absent: Vec<NodeId> = self.peers().into_iter().filter(|peer| absent.contains(peer)).collect();
         self.heard.retain(|peer, _| !absent.contains(peer));
@@ -23,8 +24,8 @@ impl Replica {
         }
         match self.role {
             Role::Leader(_) => _ = self.begin_round(out),
-            // The pre-vote was lost or refused before the report. The next client request starts a
-            // new one.
+            // The pre-vote may have been lost or refused before the report. The next client request
+            // starts a new one.
             Role::PreCandidate { .. } => self.resume(now, out),
             Role::Follower | Role::Candidate { .. } => self.election.end_search(),
         }

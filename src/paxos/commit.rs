@@ -6,7 +6,7 @@ use crate::paxos::replica::{Replica, Role};
 
 impl Replica {
     /// Decides every slot that a majority has accepted in this leader's ballot: **the moment of
-    /// commit**.
+    /// commit**. A founding entry of this ballot needs every server instead.
     ///
     /// The majority is counted again for each slot, because a decided `Rejoin` replaces a server's
     /// disk, and the new disk has not accepted what the old one had (W3).
@@ -22,13 +22,13 @@ impl Replica {
     }
 
     /// Follows the leader's decided slot, as far as this server has accepted the slots in the same
-    /// ballot. "Decided up to d" says nothing about the others (P2).
+    /// ballot. Beyond that, this server's votes may be for other values than the decided ones (P2).
     pub(super) fn learn_decided(&mut self, now: Time, decided: Slot, out: &mut Output) {
         self.set_decided(now, decided.min(self.position), out);
     }
 
-    /// Moves the decided slot of a server that learns of decisions. Every slot up to `slot` is
-    /// decided and has its value in the log.
+    /// Advances this server's decided slot to `slot`, if it is lower. Every slot up to `slot` must
+    /// be decided and have its value in the log.
     pub(super) fn set_decided(&mut self, now: Time, slot: Slot, out: &mut Output) {
         while self.decided < slot {
             self.decide_next(now, out);

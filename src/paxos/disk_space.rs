@@ -48,7 +48,8 @@ pub(crate) struct ProposalSpace {
     pub total: u64,
     /// The part of `total` for which a majority has space, too.
     pub shared: u64,
-    /// Whether this leader is about to transfer its leadership to a server with space.
+    /// Whether the other servers with space are a majority. If this leader runs out of space, it
+    /// then transfers its leadership.
     pub transfers_leadership: bool,
 }
 
@@ -151,8 +152,8 @@ impl Replica {
         self.full_disk.as_ref().is_none_or(|disk| disk.bytes > self.limits.reserve_bytes)
     }
 
-    /// Returns the space for a leader's proposals at the end of this turn, or `None` while no disk
-    /// is full.
+    /// Returns the space for a leader's proposals at the end of this turn, or `None` if no disk is
+    /// full or this server does not lead.
     pub(crate) fn space_to_propose(&self, now: Time, out: &Output) -> Option<ProposalSpace> {
         let Role::Leader(leader) = &self.role else { return None };
         if self.full_disk.is_none() && leader.progress.values().all(|p| p.space.is_none()) {

@@ -168,8 +168,8 @@ impl Replica {
         }
     }
 
-    /// Continues after a disconnection. Any leadership of this server has ended long ago, and the
-    /// election timer restarts now.
+    /// Starts afresh as a follower that knows no leader, as after a disconnection: steps down from
+    /// any other role, and restarts the election timer.
     pub(crate) fn resume(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "the server was disconnected", out);
         self.election.stop_waiting_for_leader();
@@ -177,7 +177,8 @@ impl Replica {
         self.reset_deadline(now);
     }
 
-    /// The leader, if this server heard from it within an election timeout.
+    /// This server if it leads. For a follower, its leader, if it heard from that within an
+    /// election timeout.
     pub(super) fn live_leader(&self, now: Time) -> Option<NodeId> {
         match self.role {
             Role::Leader(_) => Some(self.me),
@@ -263,7 +264,8 @@ impl Replica {
         let Role::PreCandidate { grants, .. } = &self.role else { return };
         let timeout = self.timeouts.election();
         let fresh = || grants.values().filter(|(at, _)| now.since(*at) <= timeout);
-        // The candidate's own vote and those of others. A new bank needs every server instead (W3).
+        // The grants of voters, the candidate's own included. A new bank needs every server instead
+        // (W3).
         let voters = 1 + fresh().filter(|(_, voter)| *voter).count();
         // If the others can elect a leader, the campaigns of a provisional disk would only delay
         // them.
@@ -312,7 +314,8 @@ impl Replica {
     }
 
     /// Takes over once a majority has promised and this server has every slot that they know as
-    /// decided.
+    /// decided. Fetches those slots if it lacks them, and founds the bank if the promises show that
+    /// there is none.
     fn lead_if_prepared(&mut self, now: Time, out: &mut Output) {
         let me = self.me;
         let majority = self.majority();
@@ -409,6 +412,8 @@ impl Replica {
         }
     }
 
+    /// Becomes leader, and proposes `votes` again, with no-ops in the gaps. Steps down instead if
+    /// its log has no space for them.
     pub(super) fn lead(
         &mut self,
         now: Time,

@@ -39,8 +39,8 @@ pub(crate) struct Progress {
     pub heard: Time,
     /// Whether entries for it are being read from disk.
     pub reading: bool,
-    /// Whether the entries that it needs have been deleted. Nothing is sent until it reports its
-    /// position.
+    /// Whether the entries that it needs have been deleted, or cannot be read. Nothing is sent
+    /// until it reports its position.
     pub needs_snapshot: bool,
     /// If its disk is full, how many bytes of records it would still accept.
     pub space: Option<u64>,
@@ -125,7 +125,8 @@ impl Leader {
         self.progress.iter().filter(|entry| hears(*entry)).count() >= majority
     }
 
-    /// The latest time at or after which this leader heard from a majority, itself included.
+    /// The latest time since which this leader has heard from each server of some majority. The
+    /// leader counts as heard `now`.
     pub(crate) fn majority_heard(&self, me: NodeId, majority: usize, now: Time) -> Time {
         nth_highest(self.progress.iter().map(|(id, p)| if *id == me { now } else { p.heard }), majority)
     }

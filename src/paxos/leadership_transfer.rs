@@ -1,10 +1,10 @@
 //! How a leader hands its leadership to another server, so that its cluster need not wait for an
 //! election timeout. It does so before it stops, if it is too slow, or if an operator asks for it.
 //!
-//! Source: D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 3.10. The most
-//! advanced follower starts phase 1 at once, without a pre-vote, whose purpose is to protect a
-//! healthy leader. Safety does not depend on this mechanism: a lost or repeated message only delays
-//! a campaign or causes another one.
+//! Source: D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 3.10. The
+//! successor, usually the most advanced follower, starts phase 1 at once, without a pre-vote, whose
+//! purpose is to protect a healthy leader. Safety does not depend on this mechanism: a lost or
+//! repeated message only delays a campaign or causes another one.
 
 use crate::base::types::{NodeId, Time};
 use crate::paxos::message::{ForgottenVotes, Message};
@@ -19,8 +19,8 @@ pub(crate) const STEP_DOWN_ON_REQUEST: &str = "an operator has chosen another se
 pub(crate) const STEP_DOWN_FOR_SLOWNESS: &str = "it is too slow, and transfers leadership to another server";
 
 impl Replica {
-    /// Steps down, unless a slot is in flight, whose clients would never get its outcome. Returns
-    /// whether this server no longer leads.
+    /// Steps down, unless a slot is in flight, whose clients would never get its outcome. Asks
+    /// `successor` to campaign. Returns whether this server no longer leads.
     pub(crate) fn resign(
         &mut self,
         now: Time,
@@ -61,8 +61,8 @@ impl Replica {
         able.max_by_key(|(_, progress)| progress.acked).map(|(server, _)| *server)
     }
 
-    /// Campaigns at once, because the leader steps down and this server is the most advanced
-    /// follower.
+    /// Campaigns at once, because the leader steps down and has chosen this server as its
+    /// successor. Ignores the request if this server is unable to lead.
     pub(super) fn on_resign(&mut self, now: Time, from: NodeId, out: &mut Output) {
         let able = self.votes() && self.forgotten_votes() == ForgottenVotes::None && self.has_space();
         if !matches!(self.role, Role::Follower) || !able {

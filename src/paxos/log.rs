@@ -78,7 +78,8 @@ impl Log {
         self.floor = self.floor.max(slot);
     }
 
-    /// Drops the oldest decided entries until at most `keep_bytes` are left.
+    /// Drops the oldest decided entries until the log has at most `keep_bytes`, or only undecided
+    /// entries.
     pub fn trim(&mut self, decided: Slot, keep_bytes: usize) {
         // Each entry is charged 64 bytes on top of its value, about its overhead in memory, so that
         // empty values are limited too.

@@ -98,7 +98,9 @@ impl Membership {
         self.rejoined.get(&server).is_none_or(|known| known.incarnation == incarnation)
     }
 
-    /// Whether a server with this disk waits to be readmitted.
+    /// Whether the latest decided `Rejoin` of `server` names another disk, or there is none. A
+    /// learner with such a disk still waits to be readmitted. The result is also true for a first
+    /// disk that votes without a `Rejoin`.
     pub(crate) fn is_outside(&self, server: NodeId, incarnation: Incarnation) -> bool {
         self.rejoined.get(&server).is_none_or(|known| known.incarnation != incarnation)
     }
@@ -172,7 +174,8 @@ impl Replica {
         self.membership.is_founded = true;
     }
 
-    /// W3: makes a new disk of `server` its voter from now on.
+    /// W3: makes a new disk of `server` its voter from now on. If that is this server's disk, it
+    /// promises the ballot in `rejoined`. If it replaces this server's disk, the server steps down.
     pub(crate) fn readmit(&mut self, now: Time, server: NodeId, rejoined: Rejoined, out: &mut Output) {
         let own = self.membership.rejoin(server, rejoined);
         if server == self.me && rejoined.incarnation != self.membership.mine {

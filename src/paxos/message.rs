@@ -32,8 +32,8 @@ pub enum Message {
         bytes: Value,
     },
     Learner(Learner),
-    /// The leader of this ballot steps down because it is about to stop, or too slow. The receiver
-    /// may campaign at once.
+    /// The leader of this ballot steps down because it is about to stop, is too slow, or an
+    /// operator has chosen another. The receiver may campaign at once.
     Resign {
         ballot: Ballot,
     },
@@ -110,7 +110,8 @@ pub struct PreVote {
 pub struct PreVoteReply {
     pub attempt: u64,
     /// Yes, unless this server heard from a leader other than the sender within the election
-    /// timeout, or has space in its log while the sender has none.
+    /// timeout, has space in its log while the sender has none, or has entries in its log while the
+    /// sender's disk does not vote.
     pub granted: bool,
     /// The highest ballot that the answering server has promised. The campaign must use a higher
     /// one.
@@ -186,7 +187,7 @@ pub struct Heartbeat {
 pub enum ForgottenVotes {
     None,
     /// The forgotten votes matter until the server has accepted every slot that phase 1 of this
-    /// ballot found.
+    /// ballot found. A server that has lost the values of decided slots reports this, too.
     OfOlderBallots,
     /// The forgotten votes matter until there is a later ballot.
     OfThisBallot,
@@ -222,7 +223,8 @@ pub struct Outdated {
     pub decided: Slot,
 }
 
-/// A candidate or learner asks for decided entries that it lacks.
+/// Asks for the decided entries from the slot `from` on. The sender is a candidate or learner that
+/// lacks them, or a server whose disk cannot return the first.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Fetch {
     pub from: Slot,

@@ -1,9 +1,10 @@
 //! Multi-Paxos within one cluster: the replicated log of one shard.
 //!
 //! The servers of a cluster agree on a sequence of values, one for each *slot*. A value is a string
-//! of bytes whose meaning Paxos does not know. Every server is an acceptor and a learner, and at
-//! most one of them leads in any *ballot*. A majority is enough for everything, and any two
-//! majorities share a server. All of the protocol's safety comes from that shared server.
+//! of bytes whose meaning Paxos does not know. Every server accepts values and learns the
+//! decisions, and at most one of them leads in any *ballot*. Once the bank is founded, a majority
+//! is enough for everything, and any two majorities share a server. All of the protocol's safety
+//! comes from that shared server.
 //!
 //! # Electing a leader
 //!
@@ -23,19 +24,20 @@
 //!
 //! # Deciding a slot
 //!
-//! From then on, each slot costs one round, which is phase 2. The leader sends `Accept` with the
-//! next value, and many slots may be in flight. An acceptor takes the slots of a ballot in order,
-//! writes each to its disk, and answers `Accepted` with the last one (`replica.rs`). When a
+//! From then on, each slot costs one round trip, which is phase 2. The leader sends `Accept` with
+//! the next value, and many slots may be in flight. An acceptor takes the slots of a ballot in
+//! order, writes each to its disk, and answers `Accepted` with the last one (`replica.rs`). When a
 //! majority has accepted a slot, it is *decided*: `Replica::decide_accepted` in `commit.rs` is the
 //! moment of commit. Followers learn of it with the leader's next message.
 //!
-//! A follower's position counts in its current ballot only. "Decided up to d" therefore lets it
-//! apply slots up to the lower of d and that position. Its votes beyond remain until the new leader
-//! overwrites them slot by slot, because a later election may still need them.
+//! A follower's *position* is the slot up to which everything is decided, or accepted in its
+//! current ballot. "Decided up to d" therefore lets it apply slots up to the lower of d and that
+//! position. Its votes beyond remain until the new leader overwrites them slot by slot, because a
+//! later election may still need them.
 //!
 //! # Disks and crashes
 //!
-//! **No server vouches for something that a crash could make it forget (P1).** Promises and
+//! **No server acknowledges something that a crash could make it forget (P1).** Promises and
 //! acceptances leave through [`Output::after`], which the driver releases only when all earlier
 //! records are on disk. So does a candidate's own `Prepare`, and the leader votes for its own
 //! proposals by a message to itself through the same list. A restarted server finds its promise on
@@ -50,8 +52,8 @@
 //! one heartbeat round for all reads of a turn. Once a majority has echoed it, the ballot was still
 //! in force after those reads arrived (P5).
 //!
-//! This module knows nothing about the meaning of values, or about clients and disks. The driver
-//! supplies the time and random numbers.
+//! This module knows nothing about the meaning of values or about clients, and does no I/O. The
+//! driver writes the records, and supplies the time and random numbers.
 //!
 //! Sources: L. Lamport, "Paxos Made Simple" (2001), §2.2 for the two phases and §3 for running them
 //! over a sequence of slots; D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), §9.6 for

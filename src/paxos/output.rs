@@ -15,7 +15,8 @@ pub struct Output {
     pub after: Vec<(NodeId, Message)>,
     /// Decided entries that the driver reads from disk and passes back.
     pub reads: Vec<ReadLog>,
-    /// Servers that need entries which this one no longer has. Only a snapshot helps them.
+    /// Servers that need entries which this one no longer has, or cannot read. Only a snapshot
+    /// helps them.
     pub gone: Vec<NodeId>,
     pub events: Vec<Event>,
 }
@@ -34,7 +35,7 @@ pub struct ReadLog {
 pub enum ReadPurpose {
     /// A follower lags behind the entries in the leader's memory.
     CatchUp(NodeId),
-    /// A candidate or learner asked for entries that it lacks.
+    /// Another server asked for entries with a `Fetch` message.
     Fetch(NodeId),
     /// This server's own log was damaged, and it needs the entries after the damage (W2).
     Salvage,
@@ -53,7 +54,8 @@ pub enum Event {
     Promised {
         ballot: Ballot,
     },
-    /// Every server of the cluster has promised, and a new bank starts (W3).
+    /// Every server of the cluster has promised, and this server proposes the founding entry of a
+    /// new bank (W3).
     Founding {
         ballot: Ballot,
     },
@@ -71,6 +73,8 @@ pub enum Event {
     Succeeds {
         from: NodeId,
     },
+    /// Entries from the server `from` have advanced this server's decided slot to `decided`. It may
+    /// still lag.
     CaughtUp {
         from: NodeId,
         decided: Slot,
@@ -86,13 +90,14 @@ pub enum Event {
     Rewritten {
         slot: Slot,
     },
-    /// W2: a campaign failed because of damage. Either too few servers know their votes for a slot,
-    /// or slots are decided and no server has their values. Each pair is the first and last slot of
-    /// a range.
+    /// W2: a campaign failed because of damage. If `decided` is set, the slots are decided and no
+    /// server that promised has their values. Otherwise too few servers know their votes for a
+    /// slot. Each pair is the first and last slot of a range.
     Lost {
         slots: Vec<(Slot, Slot)>,
         decided: bool,
     },
+    /// Proposals to the server `to` were lost, and are sent again from the slot `from` on.
     Resending {
         to: NodeId,
         from: Slot,
@@ -103,7 +108,8 @@ pub enum Event {
     },
     /// The disk has space again.
     SpaceBack,
-    /// A message was dropped for lack of space, as if it had been lost.
+    /// There was no space to write `what`. The message that needed it was dropped, or the campaign
+    /// was given up.
     NoSpace {
         what: &'static str,
     },
@@ -119,8 +125,10 @@ pub enum Event {
 pub enum Standing {
     Leading,
     Following(NodeId),
-    /// No leader is known, but a majority answers, so there will be one.
+    /// No leader is known. Either a majority answers, or this server has not searched for an
+    /// election timeout yet.
     Searching,
-    /// This server has asked for a leader for an election timeout, and no majority answered.
+    /// This server has asked for a leader for an election timeout, and no majority answered. A new
+    /// bank has no quorum while any of its servers is silent, even at the leader.
     NoQuorum,
 }

@@ -284,7 +284,7 @@ impl Replica {
         }
     }
 
-    /// Applies decided values from this server's own log.
+    /// Advances the decided slot with values that were read back from this server's own log.
     pub(super) fn salvage(
         &mut self,
         now: Time,
@@ -333,7 +333,7 @@ impl Replica {
     }
 
     /// Learns decided values from phase 1 when a candidate cannot lead because no majority vouches
-    /// for the slot `doubtful`. For earlier slots that are known as decided, phase 1 still finds
+    /// for the slot `unvouched`. For earlier slots that are known as decided, phase 1 still finds
     /// the chosen value (P2). This applies only to slots that were known as decided before the
     /// campaign: those that a promise reports may have been decided since, in a higher ballot.
     /// Returns whether it learned a slot.
@@ -362,8 +362,8 @@ impl Replica {
         self.decided > before
     }
 
-    /// Asks all servers for a decided value that this candidate lacks, if no server has all slots
-    /// up to there.
+    /// Asks all servers for the next decided entries, if this candidate has heard of decided slots
+    /// that it lacks and is not fetching already.
     pub(super) fn ask_all(&mut self, out: &mut Output) {
         let from = self.decided.next();
         let Role::Candidate { fetching, .. } = &mut self.role else { return };
@@ -389,7 +389,7 @@ impl Replica {
         if decided > m.decided {
             out.now.push((candidate, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
         }
-        // Each campaign postpones this server's timeout, so `ask_peers` may never be called.
+        // Each campaign postpones this server's timeout, so `fetch_as_learner` may never be called.
         if m.decided > self.decided {
             out.now.push((candidate, Message::Fetch(Fetch { from: self.decided.next() })));
         }

@@ -1,4 +1,4 @@
-//! One server's part in Multi-Paxos: the acceptor, the leader's accept rounds, and the dispatch of
+//! One server's part in Multi-Paxos: the acceptor, the leader's proposals, and the dispatch of
 //! messages and timers.
 //!
 //! `election.rs` has the campaigns: pre-vote, phase 1 and the start of a new leader.
@@ -77,7 +77,8 @@ pub struct Replica {
     pub(super) log: Log,
     pub(super) role: Role,
     pub(super) election: Election,
-    /// When each peer last sent a message that shows that its disk votes (W3).
+    /// When each peer last showed that it is up. Messages from a disk that does not vote are left
+    /// out, unless this server may found a bank (W3).
     pub(super) heard: BTreeMap<NodeId, Time>,
     /// The decided slot according to the last record on disk.
     saved: Slot,
@@ -203,7 +204,7 @@ impl Replica {
         if is_alone { Standing::NoQuorum } else { Standing::Searching }
     }
 
-    /// When [`Replica::timer`] should be called next.
+    /// When the next turn is due, with calls of [`Replica::timer`] and [`Replica::turn_end`].
     pub fn next_deadline(&self) -> Time {
         let role = match &self.role {
             Role::Leader(leader) => self.notify_deadlines(leader).fold(leader.heartbeat_due, Time::min),
@@ -236,8 +237,8 @@ impl Replica {
             }
             return;
         }
-        // This is the only ballot check. It covers every message that only a leader or a candidate
-        // may write.
+        // This is the only check of a sender's own ballot against this server's promise. It covers
+        // every message that only a leader or a candidate may send.
         if let Some(ballot) = message.written_in() {
             self.election.hear_ballot(ballot);
             if ballot.leader() != Some(from) {
@@ -568,8 +569,8 @@ impl Replica {
         if position >= race && progress.raced.0 < race {
             progress.raced = (race, now.since(begun));
         }
-        // The value only grows: a follower that restarted may report a lower position than it once
-        // acknowledged.
+        // A follower that restarted may report a lower position than it once acknowledged. `acked`
+        // never falls, and `sent` falls only if an echo shows that messages were lost.
         progress.sent = progress.sent.max(position);
         if let Some(Echo { round, space, forgotten_votes }) = echo {
             if round >= progress.echoed {
@@ -587,6 +588,7 @@ impl Replica {
         self.decide_accepted(now, out);
     }
 
+    /// The leader's state. Panics if this server does not lead.
     pub(super) fn leading(&mut self) -> &mut Leader {
         match &mut self.role {
             Role::Leader(leader) => leader,

@@ -65,6 +65,8 @@ impl Replica {
         }
     }
 
+    /// Sends the follower `to` the proposals and decisions that cannot wait, and sets the deadline
+    /// for the rest.
     fn notify(&mut self, now: Time, to: NodeId, out: &mut Output) {
         let me = self.me;
         let majority = self.majority();

@@ -27,8 +27,9 @@ impl Coordinator {
         }
     }
 
-    /// Decides a group whose votes are all known: answers the clients, then sends the outcome to
-    /// the participants (T3).
+    /// Decides a group whose votes are all known: queues the transactions that deserve a retry, and
+    /// answers the other clients. Then sends the outcome to the participants, if there are several
+    /// (T3).
     fn decide(&mut self, now: Time, group_id: u64, out: &mut Output) {
         let decisions = self.groups[&group_id].decisions();
         let commits = decisions.iter().all(|decision| *decision == TxnDecision::Commit);
@@ -86,8 +87,8 @@ impl Coordinator {
         }
     }
 
-    /// Removes a group whose outcome every participant has confirmed, so that the marks may pass
-    /// its sequence numbers (T7).
+    /// Removes a group that needs no further confirmation of its outcome, so that the marks may
+    /// pass its sequence numbers (T7).
     pub(super) fn finish(&mut self, group_id: u64) {
         if self.groups[&group_id].recovery_home.is_some() {
             return self.recoveries.finish(group_id, &mut self.groups);
@@ -103,8 +104,8 @@ impl Coordinator {
 /// The caller finishes the group if no confirmation is missing afterwards.
 ///
 /// A shard in which another client's transaction has one of the ids gets no outcome, because an
-/// abort would end that transaction (T2). That shard recovers the group's other transactions itself
-/// (T4). The group then never ends, so that no mark passes them (T7).
+/// abort would end that transaction (T2). If the group has other transactions, that shard recovers
+/// them itself (T4), and the group never ends, so that no mark passes them (T7).
 pub(super) fn send_outcome(group_id: u64, group: &mut TxnGroup, commits: Vec<bool>, links: &mut ShardLinks) {
     let may_harm = !group.has_client_id() && commits.contains(&false);
     let latest = group.latest_time(&commits);

@@ -58,8 +58,8 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates a client's coordinator. It opens its own session through the log of one of the
-    /// shards.
+    /// Creates a coordinator that searches for the leaders of the shards even while it has no work.
+    /// It opens its own session through the log of one of the shards.
     pub fn new(topology: Topology, timeouts: Timeouts, now: Time) -> Coordinator {
         Coordinator {
             topology,
@@ -161,7 +161,7 @@ impl Coordinator {
         self.retirements.bytes()
     }
 
-    /// The number of retries that this coordinator has made.
+    /// The number of retries after a backoff that this coordinator has made.
     pub(crate) fn retry_count(&self) -> u64 {
         self.retrier.count()
     }

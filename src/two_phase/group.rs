@@ -4,7 +4,8 @@
 //! too.
 //!
 //! A *register* stores a shard's vote on one transaction. A *fence* returns that vote, and writes
-//! NO if there is none yet. Methods identify a transaction by its position `i` in the group.
+//! NO if there is none yet. A *note* is data that comes with a vote, such as a stamp or the cause
+//! of a NO. Methods identify a transaction by its position `i` in the group.
 
 use crate::bank::command::{self, TxnRange};
 use crate::bank::{Fingerprint, KeyAnswer, TxnStatus, VoteNote};
@@ -26,7 +27,8 @@ pub(crate) enum TxnDecision {
     /// No shard remembers the transaction, so its outcome is lost permanently (T7).
     Forgotten,
     /// An abort because of the state of the transaction's idempotency key, or because an account
-    /// has moved to another shard.
+    /// has moved to another shard. If the key shows that an earlier request has taken effect, the
+    /// client is told of that success.
     Keyed(KeyAnswer),
     /// An abort whose cause is in the [notes](VoteNote) that came with the votes.
     Declined,
@@ -64,7 +66,8 @@ pub(crate) struct TxnGroup {
     pub notes: Vec<Vec<Option<VoteNote>>>,
     /// For each transaction, whether it commits. Set once the votes determine that.
     pub commits: Option<Vec<bool>>,
-    /// For each participant, whether it has applied the outcome.
+    /// For each participant, whether it has applied the outcome or needs none from this
+    /// coordinator.
     pub confirmed: Vec<bool>,
     pub first_sent: Option<Time>,
     /// Whether the coordinator has stopped executing the group. Fences replace the remaining
@@ -165,7 +168,8 @@ impl TxnGroup {
     }
 
     /// Returns the decision that the current votes determine for transaction `i`: an abort as soon
-    /// as one vote is NO, a commit when all are YES (T2), and otherwise `None`.
+    /// as one vote is NO, a commit when all are YES (T2), and `None` while that depends on a
+    /// missing vote.
     pub(crate) fn decision(&self, i: usize) -> Option<TxnDecision> {
         let votes = || self.votes.iter().flatten().map(|statuses| statuses[i]);
         let is_cross_shard = self.participants.len() > 1;
@@ -346,7 +350,7 @@ impl TxnGroup {
     }
 
     /// Whether transaction `i` may be submitted again under another id after it has failed: a
-    /// coordinator chose its id, and its client has no answer yet.
+    /// coordinator chose its id, the group is not fenced, and its client has no answer yet.
     pub(crate) fn may_retry(&self, i: usize) -> bool {
         !self.has_client_id() && !self.fencing && self.answer_state[i] == AnswerState::Nothing
     }

@@ -125,14 +125,18 @@ impl Retries {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum CoordinatorEvent {
     SessionOpened(Session),
-    /// The session's window of sequence numbers cannot advance, so another session replaces it.
+    /// The session's window of sequence numbers cannot advance, so the coordinator leaves the
+    /// session and opens another.
     SessionRenewed,
-    /// A shard has closed the session, or let it expire. Another session replaces it (T7).
+    /// The coordinator has given up its session, and opens another (T7). A shard has closed the
+    /// session or let it expire, another client uses the same ids, or a shard has contradicted an
+    /// outcome.
     SessionLost {
         session: Session,
         expired: bool,
     },
-    /// This many transfers failed only because of other transactions in progress, and are retried.
+    /// This many transactions failed only because of other transactions in progress, and are
+    /// retried under new ids.
     Repeating {
         transfers: usize,
     },
@@ -154,14 +158,19 @@ pub enum CoordinatorEvent {
     NoQuorum {
         shard: ShardId,
     },
+    /// A request to `shard` has failed or timed out, and its tasks are queued to be sent again.
     Retrying {
         shard: ShardId,
         tasks: usize,
     },
+    /// The coordinator has stopped executing the `count` transactions from `id` on, and sends
+    /// fences for them (T8).
     Fencing {
         id: TxnId,
         count: u32,
     },
+    /// The recoverer has found the outcome of a transaction, and is about to send it to the
+    /// participants (T4).
     Recovered {
         id: TxnId,
         commit: bool,

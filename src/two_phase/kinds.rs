@@ -242,7 +242,8 @@ impl AnyTxn {
     }
 
     /// Whether the transaction's idempotency key is used, according to `read`, the outcome of
-    /// reading the key. `None` if the outcome does not say.
+    /// reading the key. `None` if the outcome does not say. For a numbered account, the read
+    /// reports an unused key as an abort with `StorageFull`, and a used key gives `None`.
     pub(crate) fn is_key_used(&self, read: &Outcome) -> Option<bool> {
         match self {
             AnyTxn::Numbered(_) => (*read == Outcome::Aborted(Reason::StorageFull)).then_some(false),
@@ -315,7 +316,7 @@ impl GroupContents {
         matches!(self, GroupContents::Named(block) if block.sends_all_transfers)
     }
 
-    /// The account of transaction `i`, if that freezes it or changes its limit.
+    /// The account of transaction `i`, if the transaction freezes it or changes its limit.
     #[inline]
     pub(crate) fn restricted_account(&self, i: usize) -> Option<&Account> {
         let GroupContents::Named(NamedTxns { txns, .. }) = self else { return None };

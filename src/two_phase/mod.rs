@@ -10,12 +10,12 @@
 //!
 //! # The two phases
 //!
-//! **Prepare.** A transaction gets an id, which is the next sequence number of the coordinator's
-//! *session*. Consecutive transactions with the same participants form a *group*, and share their
-//! messages. The coordinator asks the leader of each participant for its votes (`prepare.rs`). The
-//! leader puts that request into its log. When the slot is decided, each server of the shard checks
-//! the accounts, and either locks them and votes YES, or votes NO. A request that is sent again
-//! finds the register, and gets the same answer.
+//! **Prepare.** Unless its client chose an id, a transaction gets one, which is the next sequence
+//! number of the coordinator's *session*. Consecutive transactions with the same participants form
+//! a *group*, and share their messages. The coordinator asks the leader of each participant for its
+//! votes (`prepare.rs`). The leader puts that request into its log. When the slot is decided, each
+//! server of the shard checks the accounts, and either locks them and votes YES, or votes NO. A
+//! request that is sent again finds the register, and gets the same answer.
 //!
 //! **Commit.** With all votes, the coordinator knows the decision (`group.rs`). The votes are
 //! durable, so it answers the client at once (T3). It then sends the *outcome* to each participant,
@@ -65,8 +65,8 @@
 //!
 //! [`Coordinator`] is a pure state machine. It runs in the coordinator thread, in the simulator,
 //! and twice inside every server: in the gateway and in the recoverer. It deliberately has no
-//! sockets, no clocks, and no operator's list of the servers that are up. Only the servers
-//! themselves provide that information.
+//! sockets and no clocks. It learns from the servers themselves whether a shard has a majority; an
+//! operator's list of absent servers only shortens the search for leaders.
 
 mod admission;
 mod commit;

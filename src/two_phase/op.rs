@@ -47,7 +47,7 @@ pub enum Op {
         transfers: Transfers,
         intent: Intent,
     },
-    /// Lists the latest transfers of an account, up to the given count.
+    /// Lists the latest transfers of a numbered account, up to the given count.
     Statement(AccountId, u32),
     /// Looks up how a transaction ended.
     Lookup(TxnId),
@@ -104,7 +104,7 @@ impl Op {
         }
     }
 
-    /// The intent of an [`Op::Keyed`], and `None` forevery other operation.
+    /// The intent of an [`Op::Keyed`], and `None` for every other operation.
     pub(crate) fn intent(&self) -> Option<Intent> {
         if let Op::Keyed { intent, .. } = self { Some(*intent) } else { None }
     }
@@ -201,9 +201,9 @@ pub(super) fn reads_everything(op: &Op) -> bool {
     }
 }
 
-/// Calls `visit` for each account of `op`, with a number that identifies the account, and whether
-/// the account's shard is a participant. A client-chosen id is visited like an account, so that a
-/// lookup is ordered after its transfer.
+/// Calls `visit` for each account of `op`, except the `world` of a transfer, with the account's
+/// number or a hash of its name, and whether the account's shard is a participant. A client-chosen
+/// id is visited like an account, so that a lookup is ordered after its transfer.
 pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
     let of_name = |account: &Account| {
         1 << 63 | u64::from(bucket_of(account.as_bytes())) << 32 | u64::from(crc32c(account.as_bytes()))
@@ -245,7 +245,8 @@ pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
 pub enum Outcome {
     Committed,
     Aborted(Reason),
-    /// The outcome is not known at present. A second answer follows.
+    /// The outcome is not known at present. A coordinator sends a second answer if it learns the
+    /// outcome later.
     Unknown,
     Balance(u64),
     Opened(Session),
@@ -290,9 +291,11 @@ pub enum Outcome {
     Account(Box<AccountInfo>),
     /// The answer to [`Op::Query`], unless that is [`Outcome::Unsupported`].
     Read(Box<Result<Reading, Unread>>),
-    /// An earlier request with the same key has taken effect with this stamp.
+    /// An earlier request with the same key has taken effect with this stamp. Only pipelines that
+    /// can stop early report this; other operations get [`Outcome::Stamped`] instead.
     Repeated(Stamp),
-    /// The operation did nothing, because its pipeline has stopped (O4).
+    /// The operation did nothing, because its pipeline has stopped (O4), or because a lane of the
+    /// client library has returned it unsent.
     Skipped,
     /// The answer to [`Op::Sequence`], with one outcome for each transaction of a prefix. The
     /// transactions after that prefix were skipped.

@@ -22,7 +22,9 @@ use crate::two_phase::sessions::own::OwnSession;
 use crate::two_phase::transaction::{Transaction, TxnBlock};
 
 impl Coordinator {
-    /// Turns the admitted batches into groups, with one task for each participant.
+    /// Turns the admitted batches into groups, with one task for each participant, and refuses the
+    /// batches that cannot be executed. Also opens or replaces the coordinator's session if the
+    /// waiting transactions need that.
     pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
         let Coordinator { admission, session, groups, links, timeouts, limits, .. } = self;
         if admission.wants_session() {
@@ -108,8 +110,9 @@ impl Coordinator {
     }
 }
 
-/// Forms groups until the session's window of sequence numbers is full. The rest of the batch waits
-/// until the low-water mark advances, or until another session replaces this one.
+/// Forms groups until the batch is empty, or the session's window of sequence numbers is full. The
+/// rest of the batch waits until the low-water mark advances, or until another session replaces
+/// this one.
 fn begin_batch(
     participants: &[ShardId],
     batch: &mut dyn TxnBatch,

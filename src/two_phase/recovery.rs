@@ -2,8 +2,8 @@
 //!
 //! A server asks its *recoverer*, a coordinator of its own, to finish a transaction that its shard,
 //! the *home* shard, has had in doubt for too long. The recoverer puts a *fence* into the logs of
-//! the other participants, then one into the log of the home shard, and sends the outcome to all. A
-//! fence returns the vote, or writes NO if there is none.
+//! the other participants, then one into the log of the home shard, and sends the outcome to all
+//! that have answered. A fence returns the vote, or writes NO if there is none.
 //!
 //! The home shard has to answer last (T7). Suppose that it says YES first. The old coordinator may
 //! then commit everywhere, and the other shard may forget the transaction. That shard's answer

@@ -349,9 +349,9 @@ impl Coordinator {
         Some(server)
     }
 
-    /// Gives up requests that were not answered in time. A read has a longer timeout. It may be
-    /// slow because it waits for a lock (T6) or because its leader has stopped, so the coordinator
-    /// checks once meanwhile which server leads.
+    /// Gives up requests that were not answered in time, and queues their tasks again. A read has a
+    /// longer timeout. It may be slow because it waits for a lock (T6) or because its leader has
+    /// stopped, so the coordinator checks once meanwhile which server leads.
     pub(super) fn expire_lost(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &mut self.links[index];
         let leader = link.leader();

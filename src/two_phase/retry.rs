@@ -1,6 +1,7 @@
-//! Retries transfers that failed for a temporary reason: their session was closed before they were
-//! executed, other transactions in progress had locked money that they need, or a shard was
-//! splitting.
+//! Retries transactions that failed for a temporary reason: their session was closed before they
+//! were executed, other transactions in progress had locked money that they need, a shard was
+//! splitting, or their idempotency key had an undecided attempt or could not be stored yet. A
+//! transaction that has passed its dry run is submitted again in the same way.
 //!
 //! The failed attempt is aborted permanently, so a retry is a new transaction under a new id. A
 //! transfer with a client-chosen id is never retried, because the shard has stored a NO for that
@@ -69,7 +70,7 @@ impl RetryState {
 pub(super) struct Retrier {
     /// Unanswered transfers that were aborted before, by tag.
     attempts: BTreeMap<u64, RetryState>,
-    /// The total number of retries.
+    /// The total number of retries after a backoff.
     count: u64,
 }
 
@@ -114,7 +115,7 @@ impl Retrier {
     }
 
     /// Adds the retry statistics and the time of the first attempt to the answers of retried
-    /// transfers.
+    /// transfers. Forgets each transfer that gets no further answer.
     pub(crate) fn answered(&mut self, answers: &mut [OpAnswer]) {
         if self.attempts.is_empty() {
             return;
@@ -132,7 +133,7 @@ impl Retrier {
         }
     }
 
-    /// The number of retries so far.
+    /// The number of retries after a backoff so far.
     pub(super) fn count(&self) -> u64 {
         self.count
     }

@@ -48,8 +48,9 @@ impl Coordinator {
                 TaskKind::Expire { session } => self.retirements.get(session).block_bytes(),
                 kind => kind.group().map_or(64, |g| self.groups[&g].block_bytes()),
             };
-            // A leader without capacity for a session or for new work refuses the whole request, so
-            // these tasks get a request of their own.
+            // A leader without capacity for a session or for new work refuses the whole request.
+            // Opening a client's session, and a group that uses the reserved space of a full log,
+            // therefore each get a request of their own.
             let alone = match kind {
                 TaskKind::Execute { group } => self.groups[&group].contents.uses_reserve(),
                 kind => matches!(kind, TaskKind::OpenFor { .. }),

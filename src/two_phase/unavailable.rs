@@ -30,8 +30,9 @@ use crate::two_phase::transaction::Transaction;
 const STORAGE_FULL_BACKOFF: Duration = Duration::from_millis(250);
 
 impl Coordinator {
-    /// Handles a group that is missing the vote of a participant without a majority or without disk
-    /// space.
+    /// Handles a group that cannot get all its votes, because a participant has no majority or no
+    /// disk space, or because its callers have stopped waiting. A group that was never proposed
+    /// ends here, and any other is fenced.
     pub(super) fn evaluate_stalled(&mut self, now: Time, group_id: u64, why: Reason, out: &mut Output) {
         let group = &self.groups[&group_id];
         let silent: Vec<(ShardId, TaskId)> = group
@@ -238,8 +239,9 @@ impl Coordinator {
     }
 
     /// Handles a transaction of which no copy from this coordinator can take effect (T8). It is
-    /// refused, unless the cause is a full disk and it can claim the log's reserved space, or its
-    /// idempotency key has to be read first.
+    /// answered with an abort, or with *unknown* if it has an id or a key. That does not happen yet
+    /// if the cause is a full disk and it can claim the log's reserved space, or its idempotency
+    /// key has to be read first.
     pub(super) fn refuse(&mut self, now: Time, tag: u64, mut txn: AnyTxn, why: Reason, out: &mut Output) {
         txn.reroute(self.links.map());
         match why {

@@ -7,12 +7,13 @@
 //!
 //! The relay uses one gateway at a time, because a gateway sends the outcome of a transaction ahead
 //! of the next request that needs the same accounts (T3). All calls of one *turn* (iteration) of
-//! the loop are sent in one write, without waiting for earlier answers. The relay switches to
-//! another server in four cases:
+//! the loop are sent in one write, without waiting for earlier answers. A [lane](super::lanes)
+//! leaves a gateway that leads its cluster. Apart from that, a relay switches to another server in
+//! four cases:
 //!
 //! * The connection breaks.
 //! * The server does not answer a ping. A new connection carries no call before its first ping is
-//!   answered, so a server that hangs or rejects the program leaves no outcome in doubt.
+//!   answered, so a server that hangs or rejects the program leaves no outcome unknown.
 //! * The server is stopping.
 //! * The server cannot reach a shard, and the next server can. The relay finds that out by sending
 //!   a *probe*, a copy of the failed call, to the next server. It does not switch without this
@@ -78,7 +79,8 @@ pub struct RelayReply {
     /// The caller's number for the operation.
     pub number: usize,
     pub outcome: Outcome,
-    /// Why a server rejected this program. Only set if a shard could not be reached.
+    /// Why some server, not necessarily the current gateway, has rejected this program's
+    /// connection. Only set if `outcome` suggests that a shard could not be reached.
     pub refusal: Option<String>,
     /// Why a shard cannot answer, if the outcome is unknown and the gateway knows the reason.
     pub obstacle: Option<Reason>,
@@ -157,7 +159,8 @@ fn is_safe_to_retry(op: &Op, outcome: &Outcome) -> bool {
     !op.is_transaction() || op.is_identified() && *outcome == Outcome::Unknown
 }
 
-/// The first wire version whose gateways can decode the operation.
+/// The first wire version whose gateways can decode the operation. The *replays* here are requests
+/// that an import marks as replayed, and not the relay's own.
 fn first_version(op: &Op) -> u32 {
     match op {
         Op::Sequence { calls, .. } if named::has_replay(&calls.0) => WireFeature::Replays.version(),
@@ -210,6 +213,7 @@ struct PendingOp {
 struct GatewayState {
     /// The last time at which the gateway answered, was pinged, or had no call to answer.
     silent_since: Time,
+    /// Whether a ping was sent, and the gateway has answered nothing since.
     is_pinged: bool,
     /// Whether the gateway has answered its first ping.
     is_ready: bool,
@@ -255,7 +259,7 @@ struct RelayLoop {
     /// of calls that may be in flight until then, which is the number that the gateway had
     /// accepted.
     busy_limit: (Time, usize),
-    /// The latest decided transactions with client-chosen ids, each with the time of its answer. A
+    /// The latest answered transactions with client-chosen ids, each with the time of its answer. A
     /// gateway that fails may not have sent their outcomes to the shards. The relay then *replays*
     /// them: it sends them again to the next gateway, which moves no money but releases their
     /// locks. Other calls wait for the replays, because those locks could abort them.
@@ -504,7 +508,9 @@ impl RelayLoop {
         is_silent && (is_pinged || !is_ready) || leave_by.is_some_and(|by| now >= by || !has_transactions())
     }
 
-    /// Switches to the next server. Unanswered operations that move no money are sent there again.
+    /// Switches to the next server. Unanswered transactions get an unknown outcome, and other
+    /// unanswered operations are sent to that server again. Recently answered transactions are
+    /// queued as replays.
     fn change_gateway(&mut self, now: Time) {
         self.hang_up(self.servers[0]);
         self.servers.rotate_left(1);
@@ -558,8 +564,9 @@ impl RelayLoop {
         self.oldest = all.map(|pending| pending.since).min().unwrap_or(now);
     }
 
-    /// Dials the gateway, pings it, and sends the waiting calls. Each step is taken only if it is
-    /// due.
+    /// Dials the gateway and the server to probe, pings the gateway, and sends the waiting calls.
+    /// Each step is taken only if it is due. Calls that the gateway is too old to decode are
+    /// answered with `Unsupported`.
     fn send(&mut self, now: Time) {
         if !self.is_lent && std::mem::take(&mut self.is_probe_undialled) && self.probe.is_some() {
             self.conns.dial(now, self.servers[1], Opener::Client);

@@ -90,10 +90,11 @@ pub(crate) struct Batches {
     /// The batches of plain transfers, which have neither a client-chosen id nor a key. They are
     /// sorted by their [`Participants::Pair`], which is faster to compare than `Participants`.
     plain: Vec<([ShardId; 2], TaggedQueue<Transfer>)>,
-    /// All other batches. Each shard receives them in this order. A transaction follows all earlier
-    /// transactions of its shards. If it has [buckets](TxnReadiness::buckets), it only follows the
-    /// earlier transactions of its accounts. A transaction that is not here yet because it waits
-    /// for its shard's time may still be overtaken.
+    /// All other batches. Each shard receives them in this order. A transaction with
+    /// [buckets](TxnReadiness::buckets) follows the earlier transactions in those buckets. One
+    /// without buckets follows the earlier transactions of its shards that have no buckets either.
+    /// A transaction may still be overtaken if it has claimed the reserved space of a full log, or
+    /// is not here yet because it waits for its shard's time.
     others: Vec<(Participants, TaggedQueue<AnyTxn>)>,
     bucket_order: Incidental<BucketOrder>,
 }

@@ -149,7 +149,8 @@ fn links_below<'a>(
 }
 
 /// Returns `Ok` if the operation's shards have the level that it needs, or if it can do without.
-/// Otherwise probes their leaders again, or ends the operation if it cannot wait any longer.
+/// Otherwise probes their leaders again and returns `NotYet`, or another error if the operation
+/// cannot wait any longer.
 pub(crate) fn await_level(
     now: Time,
     unsent: &Unsent,

@@ -134,8 +134,8 @@ impl Coordinator {
             self.accept(now, tag, ValidOp::Txn(txn), out);
         }
         let mut still_waiting = Vec::new();
-        // Set once a transaction waits only for a probe of the shards' level. Later transactions
-        // that keep the order of their accounts must not overtake it.
+        // Set once a transaction waits only for a probe of the shards' level. Later transactions of
+        // named accounts must not overtake it.
         let mut keeps_order = false;
         // An operation whose accounts turn out to exist is queued again, and continues in this
         // turn.
@@ -170,7 +170,8 @@ impl Coordinator {
     }
 
     /// Checks whether the shards of an operation on known accounts are ready for it, and requests
-    /// the first thing that is missing.
+    /// the first thing that is missing. Also reroutes a transaction, and lets an urgent one claim
+    /// the reserved space of a full log.
     fn check_ready(&mut self, now: Time, unsent: &mut Unsent, out: &mut Output) -> Result<(), NotAdmitted> {
         let needs_session = unsent.needs_session();
         if let ValidOp::Txn(txn) = &mut unsent.work {

@@ -98,7 +98,8 @@ pub(crate) enum NotAdmitted {
     OlderRules,
 }
 
-/// All operations that were not sent yet.
+/// The operations that wait for admission or for a sequence number. Those that wait for their
+/// predecessors are in their pipelines instead.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct AdmissionQueue {
     /// Operations that are checked in every turn.

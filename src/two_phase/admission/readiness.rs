@@ -30,7 +30,8 @@ impl Needs {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum LogReserve {
     Never,
-    /// The transaction is urgent. It may claim the space after a full shard has refused it.
+    /// The transaction is urgent. It may claim the space once one of its shards is known to be
+    /// full.
     Allowed,
     /// The transaction has claimed the space, and is sent in a request of its own.
     Claimed,
@@ -73,7 +74,8 @@ pub(crate) trait TxnReadiness {
     fn retried(&mut self, reason: Option<RetryReason>);
 
     /// The buckets of the transaction's accounts, if it only has to follow earlier transactions in
-    /// those buckets. With `None`, it follows all earlier transactions of its shards.
+    /// those buckets. With `None`, it follows the earlier transactions of its shards that have no
+    /// buckets either, except plain transfers.
     fn buckets(&self) -> Option<&[u16]> {
         None
     }

@@ -52,7 +52,7 @@ pub(crate) fn may_have_unknown_child(now: Time, links: &ShardLinks, timeouts: &T
     may_lack_cuts(links) && links.iter().any(is_unreachable_owner)
 }
 
-/// Probes the added clusters that had no buckets when their leaders last answered.
+/// Probes the known leaders of the added clusters that are not known to own buckets.
 pub(crate) fn probe_added(now: Time, links: &mut ShardLinks, timeouts: &Timeouts, out: &mut Output) {
     for shard in links.shards() {
         let link = &links[shard.index()];

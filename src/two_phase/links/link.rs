@@ -43,15 +43,20 @@ pub(crate) enum TaskKind {
     Touch {
         session: Session,
     },
+    /// Asks for the shard's votes on a group, and writes NO where there is none yet.
     Fence {
         group: u64,
     },
+    /// Closes a session in the shard, as the first step of its expiry.
     Close {
         session: Session,
     },
+    /// Makes the shard forget a session that all shards have closed.
     Expire {
         session: Session,
     },
+    /// Asks the shard to vote on a group. If it is the only participant, it also executes the
+    /// transactions.
     Execute {
         group: u64,
     },
@@ -185,8 +190,8 @@ pub(crate) struct ShardLink {
     /// Whether no operation needed this shard when the last turn ended, so that its servers were
     /// not probed.
     pub was_idle: bool,
-    /// The ids of the groups that are not finished at this shard, by session and first sequence
-    /// number.
+    /// The ids of the unfinished groups of this shard, by session and first sequence number.
+    /// Recoveries and groups with client-chosen ids are left out.
     pub unfinished: BTreeMap<(Session, u64), u64>,
     /// For each unfinished group with guards (O2): the session, the first sequence number that its
     /// guards read, and the id of the group.

@@ -25,7 +25,8 @@ pub(crate) struct ShardLinks {
     map: BucketMap,
     /// Whether the map has changed since the last turn ended.
     has_new_cuts: bool,
-    /// Whether the leader of a shard is searched for only while there is a task for it.
+    /// Whether the leader of a shard is searched for only while a task or a waiting operation may
+    /// need it.
     is_lazy: bool,
     /// Whether shards without a majority are probed even without a task, because operations wait in
     /// pipelines.
@@ -159,7 +160,7 @@ impl ShardLinks {
         self.all[shard.index()].servers.reach == ShardReach::NoQuorum
     }
 
-    /// Returns the reason why one of `shards` cannot execute anything at present, if there is one.
+    /// Returns the reason why one of `shards` cannot take new work at present, if there is one.
     pub(super) fn obstacle(&self, now: Time, shards: &[ShardId]) -> Option<Reason> {
         if shards.iter().any(|shard| self.lacks_quorum(*shard)) {
             return Some(Reason::NoQuorum);
@@ -189,8 +190,8 @@ impl ShardLinks {
         self.all[index].search(now, self.next_request);
     }
 
-    /// Starts a search for the leader of `shard` if no leader is known and its link was not used
-    /// for a while.
+    /// Starts a search for the leader of `shard` if no leader is known, the link has no tasks, and
+    /// it was idle or its last search found no majority.
     pub(super) fn search_if_idle(&mut self, now: Time, shard: ShardId) {
         let link = &self.all[shard.index()];
         // A search in progress continues, no matter how many operations need the leader.
@@ -241,7 +242,8 @@ impl ShardLinks {
     }
 
     /// Adds the task for a read. Returns `false`, and adds nothing, if the shard is known to have
-    /// no majority.
+    /// no majority. A lazy coordinator searches for the leader again instead, if the shard has no
+    /// other task and is not watched.
     pub(super) fn add_read(&mut self, now: Time, tag: u64, shard: ShardId, read_kind: ReadKind) -> bool {
         if self.is_lazy() && self.all[shard.index()].tasks.is_empty() && !self.is_watched(shard) {
             self.search_if_idle(now, shard);

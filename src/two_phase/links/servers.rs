@@ -1,7 +1,8 @@
 //! The coordinator's view of the servers of one shard, and its search for their leader.
 //!
 //! While no leader is known, the coordinator probes all servers. A leader answers after a majority
-//! has confirmed it. The search ends as *no quorum* when it has shown that no server can lead (T8).
+//! has confirmed it. The search ends as *no quorum* when it has shown that no server can lead, or
+//! has lasted too long (T8).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ pub enum ShardReach {
     Searching,
     /// A majority confirmed this leader when it was last asked.
     Leader { server: NodeId, ballot: Ballot, decided: Slot },
-    /// Every server was silent or reported that it cannot reach a majority.
+    /// The search has failed: every server was silent or reported that it cannot reach a majority,
+    /// a majority is reported as down, or no leader appeared in time.
     NoQuorum,
 }
 
@@ -133,8 +135,8 @@ impl ShardServers {
         }
     }
 
-    /// The servers to probe now, and whether each is connected. The list is empty until the next
-    /// probe is due.
+    /// Returns the servers to probe now, and whether each is connected, and records the connected
+    /// ones as probed. The list is empty until the next probe is due.
     pub(crate) fn probes(&mut self, now: Time, timeouts: &Timeouts) -> Vec<(NodeId, bool)> {
         if self.leader().is_some() || self.probe_due > now {
             return Vec::new();
@@ -185,7 +187,7 @@ impl ShardServers {
         self.servers.len() - self.absent.len() <= self.servers.len() / 2 && self.servers.iter().all(agrees)
     }
 
-    /// Whether the search has shown that the shard cannot have a leader (T8).
+    /// Whether the current search has to end as *no quorum* (T8). This is false once it has ended.
     pub(crate) fn lacks_quorum(&self, now: Time, timeouts: &Timeouts) -> bool {
         if self.reach == ShardReach::Searching && self.is_majority_absent() {
             return true;

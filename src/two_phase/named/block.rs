@@ -70,7 +70,8 @@ impl TxnBlock for NamedTxns {
         true
     }
 
-    /// The stamp is missing only if another client has used the same id.
+    /// Returns the stamp as the outcome, or *unknown* if the stamp is missing. That happens only if
+    /// another client has used the same id.
     fn success(&self, note: Option<VoteNote>) -> Outcome {
         note.and_then(VoteNote::stamp).map_or(Outcome::Unknown, Outcome::Stamped)
     }

@@ -3,11 +3,11 @@
 //! A statement or a lookup needs one shard, which chooses the point in time itself. While many
 //! queries are in progress, such a query first waits for locks in a separate round (Q3).
 //!
-//! All other queries take two rounds. First, each shard reports its time. Then each shard answers
-//! as of the highest of these times, and the coordinator joins the answers. A single round is not
-//! enough, because an acknowledged transfer may have its stamp from a shard that is not queried. A
-//! consumer that waits for the stream has an additional first round, which ends as soon as the time
-//! of any shard advances.
+//! All other queries take at least two rounds. First, each shard reports its time. Then each shard
+//! answers as of the highest of these times, and the coordinator joins the answers. A single round
+//! is not enough, because an acknowledged transfer may have its stamp from a shard that is not
+//! queried. A consumer that waits for the stream has an additional first round, which ends as soon
+//! as the time of any shard advances.
 //!
 //! All rounds of a query use one map of buckets. If a shard has split since, the query starts over
 //! with a newer map (G7).
@@ -163,9 +163,11 @@ impl Queries {
         }
     }
 
-    /// Chooses the stamp at which the query is evaluated, and begins the last round. A shard's time
-    /// is never raised beyond a time that another shard or a clock has reached. Otherwise a
-    /// mistyped year would move the time of the whole bank permanently.
+    /// Chooses the stamp at which the query is evaluated, and begins the last round. If the query
+    /// names a stamp that no queried shard has reached, the other shards are asked for their times,
+    /// or the query fails. A shard's time is never raised beyond a time that another shard or a
+    /// clock has reached. Otherwise a mistyped year would move the time of the whole bank
+    /// permanently.
     fn choose_stamp(
         &mut self,
         now: Time,

@@ -1,5 +1,5 @@
-//! Finds out whether a numbered account exists that was added after the bank was created, and that
-//! this coordinator does not know yet.
+//! Finds out whether a numbered account exists, if the bank was not created with it and this
+//! coordinator does not know it yet.
 //!
 //! Accounts may be added at any time, and only an account's own shard knows whether it exists (B5).
 //! The coordinator asks that shard before it does anything else. Otherwise, the answer to a

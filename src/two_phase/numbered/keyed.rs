@@ -178,7 +178,8 @@ impl NumberedTxn {
     }
 }
 
-/// Returns the reading of a shard's time if it is recent enough for the deadline of a reservation.
+/// Returns the reading of a shard's time if it comes from the current leader, and is recent enough
+/// for the deadline of a reservation.
 pub(crate) fn exact_clock(now: Time, link: &ShardLink, limits: &Limits) -> Option<KnownClock> {
     let is_exact = |clock: &KnownClock| {
         link.leader() == Some(clock.from) && now.since(clock.at) < ClockAges::new(limits).exact

@@ -119,7 +119,7 @@ impl NumberedTxn {
         NumberedTxn::without_key(topology, id, NumberedBody::Transfer(transfer))
     }
 
-    /// Wraps a transfer without a client-chosen id or a key that is already known to be valid.
+    /// Wraps a valid transfer that has neither a client-chosen id nor a key. Nothing is checked.
     pub(crate) fn plain(transfer: Transfer, participants: Participants) -> NumberedTxn {
         NumberedTxn {
             body: NumberedBody::Transfer(transfer),

@@ -132,7 +132,8 @@ impl Pipelines {
         self.end(position);
     }
 
-    /// Ends an operation, so that its successors can continue.
+    /// Records that an operation is answered or released. Its successors continue once its own
+    /// predecessors have ended, too.
     fn end(&mut self, position: PipelinePosition) {
         let pipeline = pipeline_at(&mut self.all, position);
         pipeline.end(position.number, &mut self.agenda);
@@ -142,8 +143,9 @@ impl Pipelines {
         }
     }
 
-    /// Ends the operations that `answers` belong to. The first answer ends an operation, even if it
-    /// is *unknown*.
+    /// Records `answers` in their pipelines. The first answer to an operation counts, even if it is
+    /// *unknown*. In a mode that can stop, this may change an outcome or stop the pipeline; see
+    /// [`Pipeline::check_outcome`].
     pub(super) fn answered(&mut self, answers: &mut [OpAnswer]) {
         if self.positions.is_empty() {
             return;
@@ -221,8 +223,8 @@ impl Pipelines {
         }
     }
 
-    /// Returns the guarded transaction `i`, whose attempt has definitely failed, to its pipeline,
-    /// unless its client already has an answer.
+    /// Puts the guarded transaction `i`, whose attempt has definitely failed, back into its
+    /// pipeline, unless its client already has an answer.
     pub(super) fn put_off(&mut self, group: &mut TxnGroup, i: usize) {
         if group.answer_state[i] == AnswerState::Nothing {
             group.answer_state[i] = AnswerState::Final;

@@ -271,7 +271,7 @@ impl Pipeline {
         self.entry(number).is_repeated = true;
     }
 
-    /// Returns a guarded transaction that was put off to its position.
+    /// Stores a guarded transaction that was put off at its position again.
     pub(super) fn take_back(&mut self, number: u64, txn: AnyTxn, agenda: &mut Agenda) {
         self.store(number, HeldOp::Txn(txn), OpState::PutOff);
         self.put_off.push(number);
@@ -300,7 +300,7 @@ impl Pipeline {
     }
 
     /// In a mode that can stop, changes the outcome of a duplicate to [`Outcome::Repeated`], and
-    /// stops the pipeline at a failure (O4).
+    /// stops the pipeline at a failure (O4). `UntilUnknown` continues after a declined transaction.
     pub(super) fn check_outcome(&mut self, number: u64, outcome: &mut Outcome, agenda: &mut Agenda) {
         match (self.id.mode, &*outcome) {
             (PipelineMode::Overlapping | PipelineMode::LocalOverlap, _) => {}

@@ -35,8 +35,8 @@ pub(super) struct KeyChecks {
     reading: BTreeMap<u64, Refused>,
     /// The tag, the transaction, and the time at which it was queued.
     waiting: VecDeque<(u64, Refused, Time)>,
-    /// The transactions whose keys are used, with their tags. They are sent after all, because
-    /// their shards can report the earlier result.
+    /// The transactions that older rules would have refused and whose keys are used, with their
+    /// tags. They are sent after all, because their shards can report the earlier result.
     duplicates: VecDeque<(u64, AnyTxn)>,
 }
 

@@ -102,7 +102,7 @@ impl ReadKind {
     pub(crate) const MAX_WEIGHT: usize = 12;
 
     /// The maximum numbers of lists and of sums among those reads. The remaining weight is kept for
-    /// statements, which would otherwise wait forevery earlier sum (Q3).
+    /// statements, which would otherwise wait for every earlier sum (Q3).
     pub(crate) const MAX_LISTS: usize = 3;
     pub(crate) const MAX_SUMS: usize = 6;
 
@@ -361,7 +361,8 @@ impl PendingReads {
         true
     }
 
-    /// Fails a read because one of its shards has no majority.
+    /// Handles a read one of whose shards has no majority. The read fails, unless a newer bucket
+    /// map lets it start over, or it is a statement that can do without that shard.
     pub(super) fn on_no_quorum(
         &mut self,
         now: Time,

@@ -16,6 +16,8 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
+    /// Adds an `Op::Confirm`, and starts a new search for the leader of each shard. Shards that are
+    /// known to have no majority are searched only if `anew` is set.
     pub(crate) fn confirm(&mut self, now: Time, tag: u64, anew: bool, links: &mut ShardLinks) {
         for shard in links.shards() {
             if anew || !links.lacks_quorum(shard) {
@@ -25,6 +27,7 @@ impl Waiters {
         self.confirms.push(tag);
     }
 
+    /// Adds an `Op::Settle`, which waits until no shard with a majority has a task left.
     pub(crate) fn settle(&mut self, tag: u64) {
         self.settles.push(tag);
     }
@@ -38,7 +41,7 @@ impl Waiters {
     }
 
     /// Answers the operations whose wait is over. `all_sent` means that no operation waits for
-    /// admission.
+    /// admission, and all pipelines are empty.
     pub(crate) fn answer(&mut self, links: &ShardLinks, all_sent: bool, out: &mut Output) {
         if !self.confirms.is_empty() && links.iter().all(|l| l.servers.reach != ShardReach::Searching) {
             let reaches: Vec<ShardReach> = links.iter().map(|l| l.servers.reach).collect();

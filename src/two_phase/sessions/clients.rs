@@ -45,7 +45,7 @@ impl ClientSessions {
     }
 
     /// Asks a shard to open a session for a client. Prefers a shard with a known leader, and skips
-    /// those that were asked before.
+    /// those that were asked before. If no shard is left, answers the client with an abort.
     pub(crate) fn open(&mut self, now: Time, tag: u64, links: &mut ShardLinks, out: &mut Output) {
         let tried = self.opening.entry(tag).or_default();
         let untried = || links.founders().iter().filter(|link| !tried.contains(&link.shard));

@@ -11,9 +11,9 @@ use crate::two_phase::links::link::{ShardTask, TaskKind};
 use crate::two_phase::retry;
 
 impl Coordinator {
-    /// Withdraws the groups that were never sent, because their session is lost, and queues their
-    /// transactions again. Otherwise they would keep the groups of the next session waiting (Q1)
-    /// until that session has expired as well.
+    /// Withdraws the groups that were never sent, because their session is lost or a shard has
+    /// split, and queues their transactions again. Otherwise they would keep the groups of the next
+    /// session waiting (Q1) until that session has expired as well.
     pub(crate) fn withdraw_unsent(&mut self, now: Time) {
         let is_unsent = |group: &TxnGroup| {
             group.first_sent.is_none() && group.recovery_home.is_none() && group.may_retry(0)
@@ -35,7 +35,8 @@ impl Coordinator {
 
     /// Interprets the votes of the participant at `participant_index` if the coordinator's session
     /// was closed or has expired there, or if another client has used the same ids. Other votes are
-    /// returned unchanged.
+    /// returned unchanged. Also gives up a closed or expired session, and may fence the other
+    /// participants again.
     pub(crate) fn interpret_votes(
         &mut self,
         group_id: u64,
@@ -74,8 +75,9 @@ impl Coordinator {
     }
 }
 
-/// Fences the participants other than the one at `participant_index` again. Only a YES that is
-/// given after the answer *expired* shows how the transaction ended (T7).
+/// Fences the participants other than the one at `participant_index` again, except those whose
+/// votes have no undecided YES. Only a YES that is given after the answer *expired* shows how the
+/// transaction ended (T7).
 fn ask_others_again(group_id: u64, participant_index: usize, groups: &mut TxnGroups, links: &mut ShardLinks) {
     let Some(group) = groups.get_mut(&group_id) else { return };
     group.fencing = true;
