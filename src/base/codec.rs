@@ -142,6 +142,7 @@ pub struct Hello {
     pub magic: u64,
     /// The version in which the opener speaks on this connection.
     pub version: u32,
+    /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: u128,
     pub topology: Topology,
     /// The opener's timeouts. They may differ from the acceptor's, unless the acceptor runs release

@@ -41,7 +41,7 @@ pub(crate) fn interrupt() -> Result<Receiver<()>, CommandError> {
 }
 
 /// Like [`interrupt`], for a command that finishes its current piece of work. A second signal ends
-/// the process, because that work may be blocked.
+/// the process if the first one has not been received yet, because that work may be blocked.
 ///
 /// # Errors
 ///

@@ -1,9 +1,9 @@
 //! The points at which the core of a server calls code that is specific to a kind of account.
 //!
 //! Paxos, two-phase commit and numbered accounts need nothing outside the log. Named accounts need
-//! more: a wall clock, files with their history, and a copy of these files when a
-//! shard splits. The module `named` implements this trait to do that work. Only the reads of named
-//! accounts bypass the trait; they are in `reads`.
+//! more: a wall clock, files with their history, and a copy of these files when a shard splits. The
+//! module `named` implements this trait to do that work. Their reads bypass the trait, and so do
+//! their inputs, messages and deadlines: `reads` and `Shard` call `named` directly for those.
 
 use crate::bank::SlotEffects;
 use crate::bank::command::ValueStats;
@@ -62,8 +62,8 @@ pub(super) trait Hooks {
     /// Whether `peer` is a suitable successor to this leader.
     fn prefers_successor(&self, now: Time, peer: NodeId) -> bool;
 
-    /// Called before a leader closes its batch. Sends reports to the peers, and queues the server's
-    /// own blocks.
+    /// Called on every server at the end of a turn, before a leader closes its batch. Sends reports
+    /// to the peers, and queues a leader's own blocks.
     fn before_proposing(&mut self, now: Time, role: LeaderStatus, out: &mut Output);
 
     /// Called after all slots of a turn have been applied.

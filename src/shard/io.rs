@@ -68,7 +68,8 @@ pub enum Input {
     Resume,
     /// An operator reports that the listed peers are down, and that all others are up.
     Absent(Vec<NodeId>),
-    /// An operator requests that the bank grow to `total` numbered accounts.
+    /// An operator requests that the bank grow to `total` numbered accounts. Only a leader acts on
+    /// this input.
     Grow {
         total: u64,
     },
@@ -114,8 +115,8 @@ pub struct Output {
     /// Pieces of snapshots that the driver reads from disk and passes back.
     pub pieces: Vec<ReadPiece>,
     pub events: Vec<Event>,
-    /// If set, the server must send `paxos.now` and `peers`, and then stop permanently. Nothing
-    /// else may be sent.
+    /// If set, the server must send the messages that need no disk, and then stop permanently
+    /// without writing its records. The core has emptied `replies` and `remote`.
     pub stop: Option<Divergence>,
     /// If set, the server must stop at once, because the log needs a later release.
     pub newer_rules: Option<NewerRules>,

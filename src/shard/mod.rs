@@ -226,6 +226,7 @@ impl Shard {
         self.rollback.witness_mut()
     }
 
+    /// The last slot at which a majority is known to have had this server's digest (P4).
     fn confirmed_slot(&self) -> Slot {
         self.digest_comparison.confirmed().map_or(Slot::ZERO, |(slot, _)| slot)
     }
@@ -267,7 +268,8 @@ impl Shard {
         }
     }
 
-    /// Handles one input.
+    /// Handles one input. If the bank has a cluster that this server has no address for, drops the
+    /// input and sets [`Output::unlisted`] instead.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Output) {
         let joined_clusters = self.bank.joined_clusters();
         if joined_clusters > self.settings.roster.clusters() {
@@ -489,7 +491,7 @@ impl Shard {
         }
     }
 
-    /// Whether this server's witnesses accept its disk (W4).
+    /// Whether this server has witnesses, and they accept its disk (W4).
     fn may_report_digest(&self) -> bool {
         self.witness().is_some() && !self.rollback.is_suspended()
     }

@@ -59,8 +59,9 @@ impl Shard {
         self.reads.accept(now, from, number, query, decided, &self.settings).err().and_then(refuse)
     }
 
-    /// Returns the reason to refuse all requests, if this server does not lead or is about to step
-    /// down. If `campaign` is set and no leader is known, the server may start a campaign first.
+    /// Returns the reason to refuse a request that needs a leader: this server does not lead, is
+    /// about to step down, or may have a disk from the past (W4). If `campaign` is set and no
+    /// leader is known, the server may start a campaign first.
     fn refusal(&mut self, now: Time, campaign: bool, out: &mut Output) -> Option<ServerRefusal> {
         if let Some(why) = self.rollback.refusal(now, &self.replica) {
             return Some(why);

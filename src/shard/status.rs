@@ -74,8 +74,8 @@ impl Shard {
     }
 
     /// Returns the maximum number of bytes that this server can write in a turn, not counting the
-    /// turn's inputs. The reserve covers promises, notes and the server's own recoveries, which are
-    /// small.
+    /// turn's inputs. The reserve covers promises, records of the decided slot and the server's own
+    /// recoveries, which are small.
     pub(crate) fn space_demand(&self) -> u64 {
         let queued: u64 = self.requests.blocks().map(record_bytes).sum();
         let sessions = self.recoverer.retiring_bytes() + self.session_expiry.space_demand();

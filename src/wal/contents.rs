@@ -162,8 +162,8 @@ impl LogContents {
         self.base = Slot(self.base.0 + gone);
     }
 
-    /// Returns the position of the first value, intact or lost, that belongs to a slot above
-    /// `slot`.
+    /// Returns the earliest position in the log of a value, intact or lost, that belongs to a slot
+    /// above `slot`.
     pub(crate) fn lowest_above(&self, slot: Slot) -> Option<Position> {
         let from = slot.0.saturating_sub(self.base.0) as usize;
         self.index
@@ -401,7 +401,8 @@ impl LogContents {
         gaps
     }
 
-    /// Returns the highest slot with a value on disk, or the snapshot's slot.
+    /// Returns the highest slot with a value on disk or with a vote that damage may have destroyed,
+    /// or else the snapshot's slot.
     pub(crate) fn last(&self) -> Slot {
         Slot(self.base.0 + self.index.len() as u64)
     }

@@ -1,6 +1,5 @@
-//! Reads a log as an audit log: the decided values and their outcomes, from the oldest segment on.
-//! The outcomes are in *history* records, which list the transactions that a range of slots
-//! committed.
+//! Reads the decided values of a log and the transactions that they committed, from the oldest
+//! segment on. Each *history* record lists these transactions for a range of slots.
 //!
 //! Reading changes nothing, and verifies every checksum again. It proceeds one segment at a time,
 //! so a server can do it between its turns. Memory holds only the values whose history record has
@@ -23,8 +22,8 @@ pub enum AuditEntry {
     /// The decided values of the slots from `from` on, and a list of their committed transactions
     /// in the form of [`crate::base::types::Record::History`].
     History { from: Slot, values: Vec<Value>, bytes: Vec<u8> },
-    /// Nothing is known about these slots, because old segments were removed, or because this
-    /// server continued from another server's snapshot.
+    /// Nothing is known about these slots, because old segments were removed, records are damaged,
+    /// or this server continued from another server's snapshot.
     Gap { from: Slot, to: Slot },
 }
 
@@ -107,7 +106,7 @@ impl DecidedReader {
     ///
     /// Fails if the disk cannot be read, or if the log is not intact from the current position on:
     /// either a crash interrupted a write, which the next start will discard, or there is damage.
-    /// (A running server knows where its log ends, so [`Wal::advance_audit`] continues after
+    /// (A running server knows where its log ends, so [`Wal::read_decided`] continues after
     /// damage.)
     pub fn advance<D: Disk>(&mut self, disk: &D) -> Result<Option<Vec<AuditEntry>>, StorageError> {
         self.read(disk, None)
@@ -244,8 +243,8 @@ impl DecidedReader {
         Ok(())
     }
 
-    /// Returns the values of the slots `from..=to` if all are present, and forgets the values of
-    /// lower slots.
+    /// Returns the values of the slots `from..=to` if all are present. In either case, forgets all
+    /// values up to `to`, and counts these slots as [covered](DecidedReader::covered).
     pub(crate) fn take_values(&mut self, from: Slot, to: Slot) -> Option<Vec<Value>> {
         let later = self.values.split_off(&to.next());
         let mut values = std::mem::replace(&mut self.values, later);
@@ -275,8 +274,8 @@ impl<D: Disk> LogReader<D> {
         (self.oldest, self.end.segment)
     }
 
-    /// Reads from the beginning of `segment` until the outcomes of the slot `to` are known, or the
-    /// log ends.
+    /// Reads from the beginning of `segment` until the committed transactions of the slot `to` are
+    /// known, or the log ends.
     ///
     /// # Errors
     ///
@@ -298,7 +297,7 @@ impl<D: Disk> LogReader<D> {
 }
 
 impl<D: Disk + Clone> Wal<D> {
-    /// Creates a reader for the committed part of this log.
+    /// Creates a reader for the synced part of this log.
     pub(crate) fn reader(&self) -> LogReader<D> {
         let Wal { segment_bytes, oldest, end, .. } = *self;
         LogReader { disk: self.disk.clone(), segment_bytes, oldest, end }
@@ -311,12 +310,13 @@ impl<D: Disk> Wal<D> {
         DecidedReader::new(self.segment_bytes, self.oldest)
     }
 
-    /// Advances `audit` to the end of its segment, or of the committed log. Returns `None` at the
-    /// end of the committed log.
+    /// Advances `audit` to the end of its segment, or of the synced log. Returns `None` at the end
+    /// of the synced log.
     ///
     /// # Errors
     ///
-    /// See [`DecidedReader::advance`].
+    /// Fails if the disk cannot be read, or the history records contradict each other. Unlike
+    /// [`DecidedReader::advance`], this skips damaged records.
     pub fn advance_audit(&self, audit: &mut DecidedReader) -> Result<Option<Vec<AuditEntry>>, StorageError> {
         audit.read(&self.disk, Some(self.end))
     }

@@ -102,7 +102,8 @@ pub trait DiskFile {
 /// The number of bytes that a file system frees in one or two milliseconds.
 const RECLAIMED_AT_ONCE: u64 = 8 * 1024 * 1024;
 
-/// A directory of the file system. It stays locked while a clone of this handle exists.
+/// A directory of the file system. Unless it was opened read-only, it stays locked while a clone of
+/// this handle exists.
 #[derive(Clone, Debug)]
 pub struct FileDisk {
     dir: PathBuf,

@@ -124,7 +124,7 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 pub(super) fn repair_bit(checked: &mut [u8], stored: u32) -> bool {
     let wrong = stored ^ crc32c::crc32c(checked);
     if wrong.count_ones() <= 1 {
-        // The flipped bit is in the checksum itself.
+        // Nothing is wrong, or the flipped bit is in the checksum itself.
         return true;
     }
     // The effect of a flipped bit on the checksum depends only on its position. `effects` has the

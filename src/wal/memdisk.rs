@@ -316,6 +316,7 @@ impl MemDiskState {
         self.entries.push(step);
     }
 
+    /// Counts a sync. Returns `false` if it is the one that has to fail.
     fn count_sync(&mut self) -> bool {
         self.counts.syncs += 1;
         self.fail_sync != Some(self.counts.syncs)

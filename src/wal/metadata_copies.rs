@@ -70,7 +70,7 @@ pub(super) struct FoundIdentity {
 ///
 /// # Errors
 ///
-/// Fails if there is no readable identity, or if the two copies differ.
+/// Fails if there is no readable identity, or if both copies are intact but differ.
 pub(super) fn find_identity<D: Disk>(disk: &D) -> Result<FoundIdentity, StorageError> {
     let primary = read_primary(disk);
     if !exists(disk)? {

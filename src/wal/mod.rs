@@ -89,8 +89,8 @@ pub use witness_marks::WITNESS;
 pub use writer::{CommitStats, Wal, holds_log, is_formatted};
 pub(crate) use writer::{fatal_error, is_full};
 
-/// The owner of a data directory. It is written once, when the directory is formatted, and checked
-/// at every start.
+/// The owner of a data directory. It is fixed when the directory is formatted, and checked at every
+/// start.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct DirectoryIdentity {
     /// A random number that identifies the bank, and is equal on all servers.
@@ -122,7 +122,8 @@ pub struct RecoveredLog {
     pub founding_level: u32,
     /// The highest promise, either explicit or implied by a vote.
     pub promised: Ballot,
-    /// Every slot up to this one is decided, and [`Wal::read`] returns its value.
+    /// Every slot up to this one is decided. [`Wal::read`] returns the values of those after the
+    /// snapshot.
     pub decided: Slot,
     /// The log lists the committed transactions up to this slot.
     pub commits_listed_to: Slot,

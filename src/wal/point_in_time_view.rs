@@ -41,8 +41,8 @@ impl FrozenFile {
         FrozenFile { name: name.into(), length, content: FrozenContent::Given(bytes) }
     }
 
-    /// Whether the file with this name is the same on all servers of a cluster, apart from its
-    /// header.
+    /// Whether this file is a snapshot, which is the same on all servers of a cluster that have it,
+    /// apart from its header.
     pub(crate) fn is_shared(&self) -> bool {
         snapshot::slot_of(&self.name).is_some()
     }

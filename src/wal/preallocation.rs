@@ -160,9 +160,10 @@ impl<D: Disk> Wal<D> {
         self.writing.is_some() || self.oldest < self.retired
     }
 
-    /// Reserves space for `bytes` bytes of records. Returns `None` if they fit. If the disk is
-    /// full, returns the number of bytes that are certain to fit, however they are divided into
-    /// records. A disk that was full is tried again only if `retry` is set.
+    /// Reserves space for `bytes` bytes of records. Returns `None` if the disk is not full, and
+    /// they fit. While it is full, returns the number of bytes that are certain to fit, however
+    /// they are divided into records; that may be more than `bytes`. A disk that was full is tried
+    /// again only if `retry` is set.
     ///
     /// # Errors
     ///
@@ -200,6 +201,8 @@ impl<D: Disk> Wal<D> {
         (self.segment_bytes - HEADER).saturating_sub(tail.offset) + u64::from(untouched) * blank
     }
 
+    /// Does one step of preparing the next segment. If the disk is full, first cancels any snapshot
+    /// that is being written.
     pub(super) fn fill(&mut self) -> io::Result<()> {
         let number = self.end.segment + 1 + self.ahead.count();
         let failed = || format!("{}: zeros ahead", segment_name_new(number));

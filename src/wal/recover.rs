@@ -39,7 +39,8 @@ impl<D: Disk> Wal<D> {
     ///
     /// Fails if the directory is not formatted, has another format, belongs to another bank,
     /// topology or server, or cannot be read. Damage is an error only if the server's promise or
-    /// identity cannot be proved (W3). [`RecoveredLog::damaged`] reports all other damage (W2).
+    /// identity cannot be proved (W3), or the extent of the loss cannot be bounded.
+    /// [`RecoveredLog::damaged`] reports all other damage (W2).
     pub fn open(disk: D, expected: ExpectedIdentity) -> Result<(Wal<D>, RecoveredLog), StorageError> {
         let names = disk.list().map_err(io_error(".", "list the directory"))?;
         let (oldest, last_segment) = check_names(&names)?;
@@ -251,7 +252,8 @@ pub(super) fn read_block<F: DiskFile>(file: &F, name: &str) -> Result<BlockConte
 ///
 /// # Errors
 ///
-/// Fails if the directory was never formatted, or if both copies of its identity are damaged.
+/// Fails if the directory was never formatted or has another format, or if the copies of its
+/// identity are both damaged or disagree.
 pub fn read_identity<D: Disk>(disk: &D) -> Result<(DirectoryIdentity, u64), StorageError> {
     find_identity(disk).map(|found| (found.block.identity, found.block.segment_bytes))
 }

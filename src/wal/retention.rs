@@ -74,8 +74,8 @@ impl<D: Disk> Wal<D> {
     /// snapshot's must be decided. `is_received` means that another server sent the snapshot, so
     /// that this log does not lead up to it.
     ///
-    /// Has no effect if a newer snapshot exists. Only a newer snapshot from another server cancels
-    /// one that is being written.
+    /// Has no effect if a snapshot of the same or a later slot exists. Only a newer snapshot from
+    /// another server cancels one that is being written.
     pub fn begin_snapshot(&mut self, source: Box<dyn Pieces>, is_received: bool) -> io::Result<()> {
         self.check()?;
         let slot = source.info().slot;
@@ -205,8 +205,8 @@ impl<D: Disk> Wal<D> {
         Ok(true)
     }
 
-    /// Removes a part of the audit log that exceeds its limits of size or age.
-    /// [`Wal::prepare_ahead`] removes the rest.
+    /// Deletes a few of the old segments that exceed the audit log's limits of size or age.
+    /// [`Wal::prepare_ahead`] deletes the rest.
     ///
     /// # Errors
     ///

@@ -46,7 +46,7 @@ pub(super) struct Scan<'a, D> {
     pub boundaries: BTreeMap<u32, RecoveryStart>,
     /// The damage that was found.
     pub faults: Vec<FileFault>,
-    /// Segments that are missing, too short, or without a header.
+    /// Segments that are missing, too short, partly unreadable, or without a header.
     broken: BTreeSet<u32>,
     /// Segments whose content is unknown, completely or from some point on.
     gone: BTreeSet<u32>,
@@ -127,7 +127,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
     }
 
-    /// Reads the whole log from `start` on. Returns a description of a discarded torn tail (W1).
+    /// Reads the whole log from `start` on, erases any torn tail (W1), and rewrites and syncs
+    /// everything above the sync point. Returns a description of the torn tail, if there was one.
     ///
     /// # Errors
     ///
@@ -278,7 +279,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
     }
 
-    /// Returns the position after a record.
+    /// Returns the position after a record. After an End record, also records a fault if the rest
+    /// of the segment is not zero.
     fn step_over(
         &mut self,
         at: Position,
@@ -331,6 +333,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.boundaries.entry(at.segment).or_insert(start);
     }
 
+    /// Adds the records that were read of the current group to the summary of the log.
     fn note_open(&mut self) -> Result<(), StorageError> {
         for UncommittedHeader { header, kind, at, is_intact } in std::mem::take(&mut self.open) {
             let slot = Slot(header.slot.get());

@@ -119,7 +119,8 @@ impl<D: Disk> Wal<D> {
     ///
     /// The identity gets its final name last. Until then, [`IDENTITY_NEW`] shows that the other
     /// files belong to an interrupted formatting, which simply starts again. Segments in a
-    /// directory that has neither the identity nor that file hold a server's votes.
+    /// directory that has neither the identity nor that file hold a server's votes, so they are
+    /// never overwritten.
     pub fn format(disk: D, identity: DirectoryIdentity, segment_bytes: u64) -> Result<Wal<D>, StorageError> {
         if !segment_bytes.is_multiple_of(8) || !(BLOCK + 4 * HEADER..=1 << 31).contains(&segment_bytes) {
             return Err(StorageError::Unusable(format!(
@@ -230,7 +231,8 @@ impl<D: Disk> Wal<D> {
         self.contents.decided
     }
 
-    /// Returns the highest slot with a value on disk, or 0.
+    /// Returns the highest slot with a value on disk or with a vote that damage may have destroyed,
+    /// or else the snapshot's slot or 0.
     pub fn last_slot(&self) -> Slot {
         self.contents.last()
     }
@@ -306,8 +308,9 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Writes the group to disk, with one write and one sync for each segment that it touches,
-    /// which is nearly always one. After this returns, the server may acknowledge the records (P1).
-    /// Does nothing if no records are pending.
+    /// which is nearly always one. Then advances the sync point, and syncs that too if the promise
+    /// has risen. After this returns, the server may acknowledge the records (P1). Does nothing if
+    /// no records are pending.
     ///
     /// # Errors
     ///

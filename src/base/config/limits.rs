@@ -86,10 +86,11 @@ pub(crate) const JOURNAL_FILE_BYTES: u64 = 8 * 1024 * 1024;
 /// reports that its disk is too full for new work.
 pub(crate) const UNWRITTEN_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The limits that a server runs with. They change how work is divided, and nothing else.
+/// The limits that a server runs with. Most of them only change how work is divided.
 ///
-/// Servers run with the default. The simulator also uses tiny limits, so that ordinary work reaches
-/// them. All servers and clients of a bank need the same limits.
+/// A server takes `snapshot_bytes`, `keys`, `key_ms`, `highest_level` and `locks` from its
+/// [`Settings`](super::Settings), and uses the defaults for the rest. The simulator also uses tiny
+/// limits, so that ordinary work reaches them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Limits {
     /// Slots that a leader keeps in flight above its decided one, at most [`WINDOW_SLOTS`].

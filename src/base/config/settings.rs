@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::rules::{HIGHEST_LEVEL, Locks};
 use super::{Timeouts, limits};
 
-/// How much history a server keeps on its disk.
+/// How much a server keeps: of its log on disk, and of idempotency keys.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Keep {
@@ -75,8 +75,8 @@ pub struct Settings {
     pub keep: Keep,
     /// Maximum number of connections of clients and operators at one server, 16 to 1,000,000.
     pub connections: u32,
-    /// Whether RESP clients must give each transfer an ID, so that it takes effect once however
-    /// often it is sent.
+    /// Whether Redis clients must give each `TRANSFER` between numbered accounts, and each `MULTI`
+    /// of them, an id or a key, so that it takes effect once however often it is sent.
     pub require_id: bool,
     /// Whether transactions in progress exclude others from their accounts.
     pub locks: Locks,

@@ -63,8 +63,8 @@ impl Timeouts {
         Duration::from_millis(self.unreachable_timeout_ms)
     }
 
-    /// The time within which a gateway answers every request that it has admitted (Q2). It is twice
-    /// as long as the waits for locks and for leaders together.
+    /// The time within which a gateway answers every request that it has admitted (Q2): 30 seconds
+    /// by default.
     pub(crate) fn answer(&self) -> Duration {
         3 * self.read() + 10 * self.unreachable()
     }

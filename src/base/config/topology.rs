@@ -15,10 +15,11 @@ pub struct Topology {
     pub clusters: u16,
     /// Number of servers in each cluster, odd, 1 to 9.
     pub servers_per_cluster: u16,
-    /// Number of accounts with which the bank begins. Each shard holds a range of 1…N, with at
-    /// least one account. Later accounts have higher numbers ([`Placement`]).
+    /// Number of accounts with which the bank begins. They are numbered from 1, and each shard
+    /// holds one range with at least one of them. Later accounts have higher numbers
+    /// ([`Placement`]).
     pub accounts: u64,
-    /// Balance with which every account is opened.
+    /// Balance of each of these accounts when the bank begins. Later accounts begin with 0.
     pub initial_balance: u64,
 }
 
@@ -106,6 +107,8 @@ impl Topology {
         self.roster().majority()
     }
 
+    /// Returns `None` for an account that `bank grow` added. [`Topology::home_of`] covers those
+    /// too.
     pub fn shard_of(&self, account: AccountId) -> Option<ShardId> {
         self.placement().first_home_of(account)
     }

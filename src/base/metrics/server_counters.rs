@@ -33,20 +33,20 @@ pub struct Counts {
 /// Requests that a server carried out for the clients of its gateway.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Served {
-    /// The latencies of transfers within a shard, from reading a request to knowing its reply.
-    /// `across` has those of transfers across shards, and `reads` those of reads. A request whose
-    /// outcome is unknown is recorded when that reply is sent.
+    /// The latencies of transfers within a shard, from reading a request to knowing its reply. A
+    /// request whose outcome is unknown is recorded when that reply is sent.
     pub within: Durations,
-    /// See `within`.
+    /// The same for transfers across shards.
     pub across: Durations,
+    /// The same for reads.
     pub reads: Durations,
     /// Requests that were refused because too many were in progress.
     pub refused: u64,
     /// Retries of transfers after a conflict with other transfers in progress.
     pub repeated: u64,
-    /// The current number of connections that have sent a request. `under_way` is the current
-    /// number of requests in progress.
+    /// The current number of connections that have sent a request.
     pub connections: u64,
+    /// The current number of requests in progress.
     pub under_way: u64,
 }
 

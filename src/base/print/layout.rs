@@ -17,8 +17,8 @@ use crate::base::config::Topology;
 use crate::base::print;
 use crate::base::types::ShardId;
 
-/// The columns of an ordinary terminal. All output fits into it, whatever the width of the actual
-/// terminal, so that the output of two runs can be compared.
+/// The columns of an ordinary terminal. Tables and paragraphs are laid out for it, whatever the
+/// width of the actual terminal, so that the output of two runs can be compared.
 pub(crate) const WIDTH: usize = 80;
 
 /// Marks an empty cell.
@@ -265,8 +265,8 @@ pub(crate) fn cluster_title(shard: ShardId) -> String {
     Tone::Title.paint(format_args!("Cluster {} (shard {shard})", cluster(shard)))
 }
 
-/// Renders a table. Rows may have fewer cells than the header. The columns in `numbers` are aligned
-/// to the right.
+/// Renders a table with borders and without colours. Rows may have fewer cells than the header. The
+/// columns in `numbers` are aligned to the right.
 pub(crate) fn plain(header: &[&str], rows: Vec<Vec<String>>, numbers: Range<usize>) -> String {
     let mut grid = Grid::new(header.iter().copied()).right(numbers);
     for row in rows {
@@ -304,7 +304,8 @@ pub(crate) fn shape(topology: &Topology) -> String {
     format!("{clusters} of {}", count(topology.servers_per_cluster.into(), "server"))
 }
 
-/// Breaks lines that are too wide, at spaces where possible.
+/// Breaks lines that are too wide at spaces, and never within a word. Indentation is dropped, and
+/// each run of spaces becomes one.
 pub fn fold(text: &str) -> String {
     let mut folded = String::new();
     for line in text.lines() {

@@ -6,10 +6,11 @@
 //! and ignore errors.
 //!
 //! Much of the output quotes users: keys, names, files. A terminal executes some characters instead
-//! of showing them, so this module escapes them in all output.
+//! of showing them, so this module escapes them, except in what callers write to [`buffered`]
+//! themselves.
 //!
-//! A *remark* is a line on standard output, and a *note* one on standard error. If a server logs in
-//! JSON, both become records of that log.
+//! A *remark* is an informational line on standard output, and a *note* is a line on standard
+//! error. If a server logs in JSON, both become records of that log.
 
 pub mod layout;
 pub(crate) mod progress;
@@ -106,7 +107,7 @@ fn for_stream(text: &str, stream: &impl anstream::stream::RawStream) -> String {
 }
 
 /// Replaces control and invisible characters by escapes such as `\u202e`, which JSON reads as the
-/// same character. Line feeds, tabs, colours and [`CLEAR`] stay.
+/// same character. Line feeds, tabs, colours and a leading [`CLEAR`] stay.
 pub(crate) fn escape_hidden(text: &str) -> String {
     let is_colour = |rest: &str| {
         let parameters = rest.strip_prefix("\x1b[");
@@ -150,8 +151,8 @@ pub fn remark(text: impl Display) {
     delivered(line(json_record(Level::Info, None, &text).unwrap_or_else(|| text.to_string())));
 }
 
-/// Returns standard output for many lines. The caller flushes it to learn whether they were
-/// written.
+/// Returns standard output for many lines, without any escaping. The caller flushes it to learn
+/// whether they were written.
 pub(crate) fn buffered() -> BufWriter<StdoutLock<'static>> {
     BufWriter::new(io::stdout().lock())
 }

@@ -86,7 +86,7 @@ pub struct Rejoined {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ShardId(pub u16);
 
-/// An account, from 1 to the number of accounts.
+/// A numbered account, from 1 to the number of accounts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AccountId(pub u64);
 
@@ -420,7 +420,7 @@ where
 pub const MAX_KEY_BYTES: usize = 128;
 /// The most transfers that a client can list for one account.
 pub const MAX_HISTORY: u32 = 1000;
-/// The longest time for which a client reserves money: a year.
+/// The longest time for which a client reserves money: 366 days.
 pub const MAX_RESERVATION_SECONDS: u64 = 366 * 24 * 3600;
 
 impl Transfer {

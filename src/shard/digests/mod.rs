@@ -96,7 +96,7 @@ struct DigestView {
 
 /// The conclusion that a server draws from a view. See the module documentation.
 enum Conclusion {
-    /// There are too few reports for a conclusion, and none of them differ.
+    /// This server has not reported yet, or the reports are equal but too few for a conclusion.
     Open,
     Agreed(u64),
     Outvoted,

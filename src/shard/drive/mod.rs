@@ -8,7 +8,7 @@
 //!    about decided slots.
 //! 3. Append the records as one group, and sync **once** (P1).
 //! 4. Release the messages that waited for the disk. Messages from this server to itself, such as a
-//!    leader's own vote, start another round of the same turn, which usually needs no disk.
+//!    leader's own vote, start another *pass* through the same turn, which usually needs no disk.
 //!
 //! Followers therefore write at the same time as their leader, and no request waits for two syncs
 //! in a row.
@@ -49,15 +49,17 @@ pub trait Ports {
     fn synced(&mut self, stats: &CommitStats);
     fn paxos_event(&mut self, event: paxos::Event);
     fn shard_event(&mut self, event: shard::Event);
-    /// Called when all inputs of a round have been stepped, before any of the resulting output is
+    /// Called when all inputs of a pass have been stepped, before any of the resulting output is
     /// sent.
     fn stepped(&mut self, _shard: &Shard) {}
 }
 
 /// Runs one turn of a server.
 ///
-/// After an error the server must stop permanently. Either it is unknown what reached the disk, or
-/// the server's state differs from that of the other servers ([`divergence`]).
+/// After an error the server must stop permanently. There are four causes: the disk failed, so that
+/// it is unknown what reached it; the server's state differs from that of the others
+/// ([`divergence`]); the log needs a later release; or the configuration omits a cluster that has
+/// joined the bank.
 pub fn turn(
     now: Time,
     shard: &mut Shard,

@@ -1,11 +1,11 @@
 //! Writes the list of committed transactions to the log (B3).
 //!
 //! Applying a slot yields the transactions that it committed. The transactions up to each *agreed
-//! slot* (a slot at which the servers compare digests) become one record of the log, once a
-//! majority has confirmed the state after that slot (P4). Without that condition, a server that
-//! computed a wrong state would preserve its mistake.
+//! slot* (a slot at which the servers compare digests) form a batch, which is written to the log
+//! once a majority has confirmed the state after that slot (P4). Without that condition, a server
+//! that computed a wrong state would preserve its mistake.
 //!
-//! The record is written together with other records, and never causes a sync of its own. A crash
+//! A batch is written together with other records, and never causes a sync of its own. A crash
 //! before the sync loses nothing, because a restart applies these slots again. A restart cannot
 //! apply slots that precede its snapshot, so a snapshot waits until the list up to its slot is
 //! written.
@@ -62,8 +62,8 @@ pub(crate) struct CommitList {
 }
 
 impl CommitList {
-    /// Creates a list that begins after the slot `noted`. The transactions up to that slot are in
-    /// the log, or never will be.
+    /// Creates a list that begins after the slot `listed_to`. The transactions up to that slot are
+    /// in the log, or never will be.
     pub(crate) fn new(noted: Slot, digest_slots: u64) -> CommitList {
         let bytes = Vec::new();
         let closed = VecDeque::new();
@@ -129,7 +129,8 @@ impl CommitList {
         }
     }
 
-    /// The last slot whose transactions [`CommitList::write`] has turned into records.
+    /// The slot up to which no transactions wait to be written: [`CommitList::write`] has turned
+    /// them into records, or they were dropped.
     pub(crate) fn written(&self) -> Slot {
         let next = self.closed.front().map_or(self.from, |batch| batch.from);
         Slot(next.0 - 1)

@@ -223,7 +223,8 @@ impl CommitLister {
     ///
     /// # Errors
     ///
-    /// Fails if the disk cannot be read, or is damaged.
+    /// Fails if the disk cannot be read, or the log contradicts itself. A damaged record only
+    /// causes a gap in the list.
     pub fn advance<D: Disk>(&mut self, wal: &Wal<D>, shard: &Shard) -> Result<(Listing, bool), StorageError> {
         let mut listing = Listing::default();
         let on_disk =

@@ -18,8 +18,8 @@ use crate::base::types::{AccountId, Slot, TxnId, Value};
 use crate::shard::CommitBatch;
 use crate::wal::{AuditEntry, Disk, LogReader, StorageError};
 
-/// The maximum number of segments that are read together. The list of committed transactions is
-/// written soon after the values that it refers to.
+/// The number of segments in a row that may add no slots before a statement ends. The list of
+/// committed transactions is written soon after the values that it refers to.
 const MAX_SEGMENTS_READ_TOGETHER: u32 = 20;
 /// The maximum number of segments for which a reader keeps a [`SegmentFilter`].
 const MAX_FILTERS: usize = 512;

@@ -70,8 +70,8 @@ impl Shard {
         self.leading.is_some() && self.replica.phase1_decided()
     }
 
-    /// Whether a server that is shutting down may stop now. As far as the server knows, its cluster
-    /// then still has a leader.
+    /// Whether a server that is shutting down may stop now: it follows another leader, is alone in
+    /// its cluster and idle, or takes no part in its cluster (W4).
     pub(crate) fn may_stop(&self, now: Time) -> bool {
         let alone = self.settings.topology.roster().cluster_size() == 1;
         let follows_leader = matches!(self.replica.standing(now), Standing::Following(_));
@@ -105,8 +105,8 @@ impl Shard {
     }
 
     /// Transfers leadership if this leader has a reason to step down, and no request waits for a
-    /// slot. A slow leader stays if no other server can take over: a slow leader is better than
-    /// none.
+    /// slot. If no other server can take over, it resigns only to shut down: a slow leader is
+    /// better than none.
     pub(super) fn transfer_leadership(&mut self, now: Time, out: &mut Output) {
         let is_following = matches!(self.replica.standing(now), Standing::Following(_));
         self.handover = self.handover.filter(|handover| now < handover.until && !is_following);

@@ -86,10 +86,10 @@ impl RuleChanges {
         }
     }
 
-    /// Proposes that this shard may issue more sessions, once all shards have the necessary rules
-    /// (T7). Until then, a leader periodically queries the other shards for their levels. The log
-    /// records the result permanently, because levels never fall. Returns the input that makes the
-    /// recoverer send the query, if one is due.
+    /// Proposes that this shard may issue more sessions, once all founding shards have the
+    /// necessary rules (T7). Until then, a leader periodically queries the other shards for their
+    /// levels. The log records the result permanently, because levels never fall. Returns the input
+    /// that makes the recoverer send the query, if one is due.
     pub(crate) fn propose_more_sessions(
         &mut self,
         now: Time,

@@ -22,7 +22,8 @@ use crate::two_phase::message::{QueryRound, QueryRoundAnswer};
 /// The maximum number of times per read timeout that a shard with full disks raises its time.
 const RAISES_PER_READ_TIMEOUT: u32 = 5;
 
-/// A query for the journal's reader thread. Its answer is final, and is in the journal.
+/// A query for the journal's reader thread. The journal already has every event that the answer
+/// depends on.
 #[derive(Clone, Debug)]
 pub(crate) struct JournalReadTask {
     pub client: ClientId,
@@ -32,11 +33,12 @@ pub(crate) struct JournalReadTask {
     pub at: Stamp,
     /// See [`QueryRound::Resume`].
     pub checks_cursor: bool,
-    /// The position of each account of the query in the ledger, or `None` if this shard does not
-    /// have the account.
+    /// The index of each account of the query in the ledger's table of accounts, or `None` if this
+    /// shard does not have the account. These are not positions in the journal.
     pub positions: Vec<Option<u32>>,
     /// All accounts, if the query scans them or their reservations. Otherwise empty.
     pub rows: AccountRows,
+    /// The open reservations, if the query searches them. Otherwise empty.
     pub holds: OpenHolds,
     /// The cuts in the journal, at each of which a split moved buckets to another shard.
     pub map: BucketMap,
@@ -54,8 +56,8 @@ pub(crate) struct HistoryQuery {
     /// The time up to which the query's accounts have to be settled, and whether a second wait
     /// follows that one.
     goal: Option<(u64, bool)>,
-    /// The positions of the query's accounts. They are looked up when the shard's time has reached
-    /// the goal.
+    /// The indexes of the query's accounts in the ledger's table. They are looked up when the
+    /// shard's time has reached the goal.
     positions: Option<Vec<Option<u32>>>,
 }
 
@@ -180,8 +182,8 @@ fn settled(ledger: &Ledger, positions: Option<&[Option<u32>]>) -> u64 {
     positions.iter().flatten().map(|position| ledger.settled(*position)).min().unwrap_or(ledger.time())
 }
 
-/// Looks up the positions of the query's accounts. A position is `None` for an account of another
-/// shard, and for `world` while this shard has no account of that currency.
+/// Looks up the index of each of the query's accounts in the ledger's table. It is `None` for an
+/// account of another shard, and for `world` while this shard has no account of that currency.
 fn positions_of(query: &Query, ledger: &Ledger) -> Result<Vec<Option<u32>>, Unread> {
     let position = |account: &Account| match account.is_world() {
         false if !ledger.owns(account.as_bytes()) => Ok(None),

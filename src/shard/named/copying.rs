@@ -3,8 +3,8 @@
 //!
 //! Confirmed bytes are the same on all servers of the parent (J1), so any of them may answer, and a
 //! late answer is as good as a new one. The leader keeps using one server until that server times
-//! out, or has no more bytes and does not lead. The state of this module is not stored on disk: a
-//! new leader continues from the bank's state.
+//! out, disconnects, or has no more bytes and does not lead. The state of this module is not stored
+//! on disk: a new leader continues from the bank's state.
 
 use std::collections::BTreeSet;
 

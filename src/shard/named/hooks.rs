@@ -188,7 +188,8 @@ impl Shard {
     }
 }
 
-/// Queues a step of a split. Operators resend the step until it has taken effect.
+/// Queues a step of a split, unless the rules lack splits, or the step counts a cluster that
+/// `roster` lacks. Operators resend the step until it has taken effect.
 pub(crate) fn propose_split(step: SplitStep, bank: &Bank, roster: Roster, queue: &mut ProposalQueue) {
     let is_unknown = matches!(step, SplitStep::Count(clusters) if clusters > roster.clusters());
     if bank.rules().has(Feature::Splits) && !is_unknown {

@@ -78,7 +78,7 @@ pub enum Notice {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct JournalWork {
     pub chunks: Vec<EventChunk>,
-    /// Whether everything up to the last piece has to be synced.
+    /// Whether the keeper has to sync everything that it has written.
     pub syncs: bool,
     pub messages: Vec<(NodeId, Value)>,
     pub tasks: Vec<JournalReadTask>,
@@ -341,7 +341,8 @@ impl JournalState {
     }
 
     /// Lets a leader propose that the bank's state forget the idempotency keys that the leader's
-    /// own index has (J3).
+    /// own index has (J3). Also tracks since when a leader has been unable to serve all history,
+    /// for [`JournalState::should_step_down`].
     pub(crate) fn forget_indexed_keys(
         &mut self,
         now: Time,

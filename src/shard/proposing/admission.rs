@@ -61,7 +61,8 @@ impl<'a> Admission<'a> {
         Admission { shard: settings.shard, topology: &settings.topology, roster: settings.roster, level }
     }
 
-    /// Returns the size of `blocks` if they are well formed and belong to this shard.
+    /// Returns the counts of what `blocks` contain, if they are well formed and belong to this
+    /// shard.
     pub(crate) fn check(&self, blocks: &Value) -> Result<command::ValueStats, ServerRefusal> {
         if blocks.len() > VALUE_BYTES {
             return malformed(format!("{} bytes of blocks, a slot holds {VALUE_BYTES}", blocks.len()));

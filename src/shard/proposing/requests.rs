@@ -35,8 +35,8 @@ pub(crate) struct QueuedRequest {
     pub size: command::ValueStats,
     /// If set, the request waits until all reservations that expire by this time have ended.
     pub overdue: Option<ShardTime>,
-    /// If the history files have an index, the request waits until this search for its idempotency
-    /// keys is complete.
+    /// If the journal has an index, the request waits until this search for its idempotency keys is
+    /// complete.
     pub search: Option<KeySearch>,
 }
 
@@ -111,8 +111,8 @@ pub(crate) struct ProposedBatch {
     new_keys: usize,
 }
 
-/// All requests that this leader has accepted and not answered. Empty while the server does not
-/// lead.
+/// The writes that this leader has accepted and not answered: those that wait for a slot, and those
+/// in open slots. Empty while the server does not lead.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct ProposalQueue {
     queue: VecDeque<QueuedRequest>,
@@ -122,10 +122,12 @@ pub(crate) struct ProposalQueue {
 }
 
 impl ProposalQueue {
+    /// The number of requests that wait for a slot. Proposed requests do not count.
     pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
 
+    /// Whether no request waits for a slot. There may still be open slots.
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
@@ -223,7 +225,8 @@ impl ProposalQueue {
         self.batches.remove(&slot)
     }
 
-    /// Forgets a client that has disconnected.
+    /// Forgets a client that has disconnected. Its queued requests are dropped, and its proposed
+    /// ones get no response.
     pub(crate) fn forget(&mut self, client: ClientId) {
         let gone = ResponseTarget::Client(client);
         for batch in self.batches.values_mut() {
@@ -320,7 +323,8 @@ impl BatchBuilder {
         self.last = Some(blocks);
     }
 
-    /// Returns the batch and the value to propose, or `None` if no request was added.
+    /// Returns the batch and the value to propose, or `None` if no request was added. With
+    /// `needs_outcomes`, the guards in the value accept no undecided YES (O2).
     pub(crate) fn finish(mut self, needs_outcomes: bool) -> Option<(ProposedBatch, Value)> {
         if needs_outcomes {
             command::require_outcomes(&mut self.bytes);

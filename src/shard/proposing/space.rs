@@ -41,7 +41,8 @@ enum Urgency {
     Reading,
     /// The request freezes an account or changes its limit.
     Restriction,
-    /// The request frees locks or space.
+    /// The request frees locks or space, or is small and keeps the cluster usable: it maintains
+    /// sessions, readmits a server, or changes the rules or the users.
     Release,
 }
 

@@ -177,7 +177,9 @@ impl Drain {
             .any(|block| matches!(block, Ok(Command::Guards(guards)) if guards.edges().any(overtakes)))
     }
 
-    /// Whether the guards in new slots must not accept an undecided YES.
+    /// Whether a transaction in a new slot must wait for the outcome of its predecessor, instead of
+    /// relying on an undecided YES (O2). That holds from the time at which the drain starts over
+    /// until it ends.
     pub(crate) fn needs_outcomes(&self) -> bool {
         self.has_started_over
     }

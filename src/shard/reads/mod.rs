@@ -1,6 +1,7 @@
-//! Queries that a leader answers from its state without writing anything: balances, the status of a
-//! transaction, the time of the shard, and whether it leads. Each query waits for a heartbeat round
-//! that starts after its arrival, and so confirms that the server still leads (P5).
+//! Queries that a leader answers without putting them into its log: balances, the history of named
+//! accounts, the status of a transaction or a key, the time of the shard, and whether it leads.
+//! Each query waits for a heartbeat round that starts after its arrival, and so confirms that the
+//! server still leads (P5).
 //!
 //! A read of a locked account also waits for the outcomes of transactions (T6). A *drain* bounds
 //! that wait; see [`drain`].
@@ -306,8 +307,8 @@ impl WaitingReads {
         }
     }
 
-    /// Times out the oldest reads that wait for a transaction in doubt, so that they take at most
-    /// half of the capacity for waiting reads (Q3).
+    /// Times out the oldest reads that have waited for longer than a transaction should stay in
+    /// doubt, so that such reads take at most half of the capacity for waiting reads (Q3).
     fn limit_stuck_reads(&mut self, now: Time, replica: &Replica, settings: &CoreSettings) {
         let excess = self.pending.len().saturating_sub(settings.limits.waiting_reads / 2);
         let confirmed = replica.confirmed_round();

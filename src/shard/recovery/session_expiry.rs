@@ -152,7 +152,8 @@ impl SessionExpiry {
         self.check_at.filter(|_| replica.phase1_decided())
     }
 
-    /// Returns the sessions that should expire now.
+    /// Runs a check if one is due. Returns the sessions that should expire now, and records that
+    /// their expiry has begun.
     pub(crate) fn poll(
         &mut self,
         now: Time,
@@ -413,8 +414,8 @@ fn mentioned(
     in_blocks.filter(|session| sessions.contains(session)).collect()
 }
 
-/// Encodes the requests that close and expire `sessions`. Each request is small enough for one
-/// slot.
+/// Encodes the requests that close and expire `sessions`. `added` is the number of added clusters
+/// that each close covers. Each request is small enough for one slot.
 pub(crate) fn blocks_to_forget(
     sessions: &[Session],
     added: u16,

@@ -83,8 +83,9 @@ impl RecoveryTimers {
         self.in_doubt.add(now, range, from + settings.timeouts.in_doubt().mul_f64(fraction));
     }
 
-    /// Restarts an expired timer. For a single transaction, returns the input that makes the
-    /// recoverer finish the transaction.
+    /// Restarts an expired timer. A group is split into one timer for each undecided transaction.
+    /// For a single transaction, returns the input that makes the recoverer finish it, unless
+    /// recovery is paused.
     pub(crate) fn on_timeout(
         &mut self,
         now: Time,

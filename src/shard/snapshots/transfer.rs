@@ -13,7 +13,8 @@
 //! Servers take snapshots after the same slots, and equal states have equal bytes. After a change
 //! of leader or a broken connection, a transfer can therefore continue at any server with the same
 //! snapshot. The sender keeps a snapshot until its transfer ends, and the receiver does not switch
-//! to a newer one. A transfer therefore finishes no matter how often servers take snapshots.
+//! to a newer one while pieces arrive. A transfer therefore finishes no matter how often servers
+//! take snapshots.
 
 use std::time::Duration;
 
@@ -62,8 +63,8 @@ pub struct ReadPiece {
     pub n: u64,
 }
 
-/// After this number of election timeouts without an answer, a newer snapshot replaces the one that
-/// is being received.
+/// After this number of election timeouts without an answer, the offer of another snapshot replaces
+/// the one that is being received.
 const GIVE_UP_AFTER_ELECTIONS: u32 = 4;
 /// A request for a piece is resent after this number of heartbeat intervals without an answer.
 const RETRY_AFTER_HEARTBEATS: u32 = 2;
@@ -141,7 +142,7 @@ impl SnapshotTransfer {
     }
 
     /// Sends the piece that a [`ReadPiece`] requested. `bytes` is `None` if the snapshot no longer
-    /// exists.
+    /// exists or cannot be read; the newest snapshot is then offered instead.
     pub(crate) fn send_piece(&self, read: ReadPiece, bytes: Option<Value>, out: &mut Output) {
         let ReadPiece { to, slot, n } = read;
         match bytes {

@@ -77,9 +77,11 @@ pub enum RollbackCondition {
     /// No problem was detected.
     #[default]
     Sound,
-    /// The server's disk has no vote, although its shard has already decided something.
+    /// The server cannot vote: its log has another founding than its shard, or it is a learner
+    /// although its shard has already decided something.
     Unfit,
-    /// The server leads, and its log ends before the mark of its shard.
+    /// A majority has confirmed that the server leads, and its log ends before the mark of its
+    /// shard.
     LeadsBehind,
 }
 

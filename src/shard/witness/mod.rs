@@ -220,8 +220,8 @@ impl Witness {
         self.is_foreign |= is_added && !self.restored_founders.is_empty();
     }
 
-    /// The number of rounds for which this server still waits for answers, or 0 if it has stopped
-    /// waiting.
+    /// The number of requests that this server still sends to silent witnesses before it starts
+    /// without them, or 0 if it has stopped waiting.
     pub(crate) fn rounds_left(&self) -> u32 {
         if self.rounds > 0 && self.others.values().any(|other| !other.answered) { self.rounds } else { 0 }
     }
