@@ -13,8 +13,8 @@ use crate::ledger::{Account, Amount, Cause, Request};
 use crate::net::connections::Endpoints;
 use crate::two_phase::Outcome;
 
-/// The most requests that a connection sends before it reads their replies. A server reads no more
-/// from it anyway.
+/// The most requests that a connection sends before it reads their replies. A server reads no
+/// further requests while this many are unanswered.
 const PIPELINE: usize = 4096;
 
 /// The way in which transfers reach the bank.
@@ -27,7 +27,7 @@ pub enum Interface {
 
 /// One transfer of a batch.
 pub(super) struct KeyedTransfer {
-    /// The key has the hexadecimal digits of this number.
+    /// The idempotency key, as a number. It is sent as 16 hexadecimal digits, the lowest first.
     pub key: u64,
     pub from: Account,
     pub to: Account,

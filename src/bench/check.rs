@@ -1,5 +1,6 @@
-//! Checks that a run left the bank in the right state: all servers of a shard agree, no money is
-//! missing, and every balance is the result of the committed transfers.
+//! Checks that a run left the bank in the right state: all servers of a shard agree, and no money
+//! is missing. Unless the outcome of a transfer is unknown, every balance must also be the result
+//! of the committed transfers.
 
 use std::time::{Duration, Instant};
 
@@ -17,11 +18,12 @@ const AT_ONCE: usize = 50_000;
 /// The time that servers get to reach the same state after the load has ended.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the balances of all accounts, read from one running server of each shard.
+/// Returns the balances of the numbered accounts with which the bank was founded, read from one
+/// running server of each shard. Account 1 has index 0.
 ///
 /// # Errors
 ///
-/// A server does not answer.
+/// A shard has no running server, or a server does not answer or lacks an account.
 pub(crate) fn balances(fleet: &mut dyn Fleet) -> Result<Vec<u64>, CommandError> {
     let roster = fleet.context().roster();
     let mut all = Vec::new();
@@ -60,7 +62,8 @@ pub(crate) fn status(fleet: &mut dyn Fleet, server: NodeId) -> Result<Status, Co
 ///
 /// # Errors
 ///
-/// The servers do not reach the same state. The message shows the differences.
+/// A server does not answer or has no space for its log, or the servers do not reach the same state
+/// in time. In the last case, the message shows the differences.
 pub(crate) fn agreement(fleet: &mut dyn Fleet, shard: ShardId) -> Result<Slot, CommandError> {
     let begun = Instant::now();
     let roster = fleet.context().roster();
@@ -96,11 +99,12 @@ pub(crate) fn all_agree(fleet: &mut dyn Fleet) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Checks that the balances of the bank match the outcomes that its clients received.
+/// Checks that the servers of each shard agree, that the total is that of the balances `before` the
+/// run, and, if all outcomes are known, that each balance matches them.
 ///
 /// # Errors
 ///
-/// The first difference, with the server and the account.
+/// The first check that fails, or a server that does not answer.
 pub(crate) fn check(fleet: &mut dyn Fleet, before: &[u64], finished: &Finished) -> Result<(), CommandError> {
     let topology = fleet.context().topology;
     let wrong = |what| Err(CommandError::failure(what));

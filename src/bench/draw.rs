@@ -61,8 +61,8 @@ pub enum Mix {
     /// Transfers, of which the share `cross` goes across shards, and linearizable reads, which have
     /// the share `reads` of all operations. Shares are between 0 and 1.
     Plain { cross: f64, reads: f64 },
-    /// SmallBank, where `cross` is the share of transactions whose second customer is in another
-    /// shard.
+    /// SmallBank. Of the transactions that have a second customer, the share `cross` has this
+    /// customer in another shard.
     SmallBank { cross: f64 },
 }
 
@@ -209,6 +209,8 @@ impl OpGenerator {
         start + self.below(end + 1 - start)
     }
 
+    /// Draws an account other than `first`, which is in `shard`. It is in another shard with the
+    /// probability `cross`, if the bank has several shards.
     #[inline(always)]
     fn second(&mut self, shard: usize, first: u64, cross: f64) -> u64 {
         let alone = self.shards[shard].start() == self.shards[shard].end();

@@ -163,7 +163,8 @@ impl Measured {
 /// The result of a run.
 pub(crate) struct Finished {
     pub measured: Measured,
-    /// The change in balance that committed transfers have made, by account.
+    /// The change in balance that committed transfers have made to each account. Account 1 has
+    /// index 0.
     pub changes: Vec<i64>,
     /// Transfers whose outcome remained unknown.
     pub unresolved: u64,
@@ -200,16 +201,20 @@ struct LoadDriver<'a> {
     clock: Clock,
     source: OpGenerator,
     clients: Vec<LoadClient>,
+    /// The indices of the clients that are due for a turn.
     touched: Vec<usize>,
+    /// Empty buffers of finished batches, for reuse.
     spare: Vec<Vec<Submitted>>,
     changes: Vec<i64>,
     measured: Measured,
     unresolved: u64,
     /// Operations of finished batches that were answered during the measurement.
     answered: u64,
-    /// The start of the warm-up. `measured_from` is its end, and `over` the end of the measurement.
+    /// The start of the warm-up.
     begun: Time,
+    /// The end of the warm-up.
     measured_from: Time,
+    /// The end of the measurement, once it has ended.
     over: Option<Time>,
     stop: &'a AtomicBool,
     progress: &'a dyn Fn(f64),
@@ -358,7 +363,8 @@ impl LoadDriver<'_> {
         if is_over { Err(CommandError::failure(format!("{what} after {ANSWER_TIMEOUT:?}"))) } else { Ok(()) }
     }
 
-    /// Ends the measurement when its time or its number of operations is reached.
+    /// Reports the progress, and ends the measurement when its time or its number of operations is
+    /// reached, or when the user interrupts it.
     fn end_if_done(&mut self, now: Time) {
         let done = match self.load.end {
             EndCondition::After(span) => now.since(self.measured_from).as_secs_f64() / span.as_secs_f64(),

@@ -66,7 +66,7 @@ impl Figures {
         per_second(self.measured.answered(), self.measured.span)
     }
 
-    /// The share of transfers that aborted, from 0 to 1.
+    /// The share of aborted transfers among the committed and the aborted ones, from 0 to 1.
     pub(crate) fn aborted_share(&self) -> f64 {
         let aborted: u64 = self.measured.aborted.values().sum();
         aborted as f64 / (self.measured.committed + aborted).max(1) as f64
@@ -184,7 +184,7 @@ impl Figures {
         table.to_string()
     }
 
-    /// Everything but the headline.
+    /// Renders the figures that follow the headline: aborts, latencies, resources and the floor.
     pub(crate) fn table(&self) -> String {
         let measured = &self.measured;
         let mut lines = Vec::new();

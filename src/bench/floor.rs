@@ -40,6 +40,7 @@ const ANSWER: usize = 4;
 const FILE_BYTES: u64 = 64 << 20;
 /// Bytes that are read from one connection before the others get their turn.
 const READ_BUDGET: usize = 256 * 1024;
+/// The initial balance of each account.
 const INITIAL: u64 = 1 << 40;
 
 /// The load, with the same parameters as that of a bank.
@@ -221,7 +222,8 @@ fn complete_frame(bytes: &[u8]) -> Option<usize> {
     (bytes.len() >= length).then_some(length)
 }
 
-/// Applies the transfers of the complete frames at the beginning of `bytes`. Returns their length.
+/// Applies the transfers of the complete frames at the beginning of `bytes`, and returns the total
+/// length of these frames.
 fn apply(balances: &mut [u64], bytes: &[u8]) -> usize {
     let mut done = 0;
     while let Some(length) = complete_frame(&bytes[done..]) {
@@ -239,7 +241,8 @@ fn apply(balances: &mut [u64], bytes: &[u8]) -> usize {
     done
 }
 
-/// Runs a follower, which writes the received bytes to its file and reports how many it has.
+/// Runs a follower, which writes the received bytes to its file, reports how many it has, and
+/// applies them to its balances.
 fn follow(listener: TcpListener, mut journal: RingFile, accounts: u64, over: &AtomicBool) -> io::Result<()> {
     let mut poll = Poll::new()?;
     let mut events = Events::with_capacity(16);
@@ -302,6 +305,7 @@ struct FloorLeader {
     clients: Vec<(Pipe, Vec<u8>)>,
     /// Clients from which there may be more to read.
     unread: Vec<usize>,
+    /// The stand-in for the write-ahead log. It has nothing to do with the bank's journal.
     journal: RingFile,
     balances: Vec<u64>,
     /// Turns whose frames a majority may not have yet.
@@ -459,6 +463,7 @@ impl FloorLeader {
     }
 }
 
+/// Runs all clients against the leader at `address`, and measures their frames after the warm-up.
 fn drive(address: SocketAddr, pattern: Pattern, span: Duration) -> io::Result<Floor> {
     let mut poll = Poll::new()?;
     let mut events = Events::with_capacity(256);

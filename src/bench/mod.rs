@@ -3,8 +3,8 @@
 //!
 //! The servers are threads of this process, processes on this machine, or a bank that is already
 //! running. The clients are one thread with real connections, or, for named accounts, one thread
-//! for each batch in flight. A run has a result only if every server ends with the balances that
-//! the committed transfers produce.
+//! for each batch in flight. A run has a result only if the bank passes the final
+//! [`check`](mod@check) of its state.
 //!
 //! The benchmark knows nothing about how a server works. It measures what any client could see, and
 //! adds only figures from the kernel and the servers' own counters.
@@ -138,12 +138,13 @@ pub fn run(args: &BenchArgs) -> Result<Exit, CommandError> {
     Ok(deliver(format!("{description}\n\n{}\n{}\n{checked}", figures.headline(), figures.table()), exit))
 }
 
+/// Reads the configuration file of a bank.
 fn load(config: &Path) -> Result<ClusterConfig, CommandError> {
     config_file::load(config).map_err(CommandError::usage)
 }
 
-/// Warns that the run changes the balances of a running bank, and asks for confirmation at a
-/// terminal.
+/// Warns that the run changes the balances of a running bank. At a terminal, it asks for
+/// confirmation unless `is_confirmed`; without a terminal, the run goes ahead.
 fn confirm(config: &Path, is_confirmed: bool) -> Result<(), CommandError> {
     load(config)?;
     print::note(format_args!(
@@ -230,7 +231,7 @@ impl BankUnderTest {
         Ok(bank)
     }
 
-    /// Returns the servers' counters, and the CPU time used by the servers and the clients.
+    /// Returns the counters and the CPU time of each server since it started, by the server's name.
     fn costs(&mut self) -> Result<BTreeMap<String, ResourceUse>, CommandError> {
         let mut costs = BTreeMap::new();
         let threads = usage::threads()?;
@@ -239,7 +240,8 @@ impl BankUnderTest {
             let pid = self.pids.get(&server);
             let cpu_ns = match pid {
                 Some(pid) => Some(usage::process(*pid)?),
-                // Servers that run elsewhere have no threads here.
+                // Adds up the server's threads in this process. A server of a running bank has none
+                // here, so its CPU time is unknown.
                 None => {
                     let name = server.to_string();
                     let own = threads.iter().filter(|(thread, _)| thread.split(' ').next() == Some(&name));
@@ -273,6 +275,8 @@ fn free_ports(topology: &Topology) -> Result<u16, CommandError> {
     Err(CommandError::usage(format!("no {} ports in a row are free between 20000 and 32000", 3 * stride)))
 }
 
+/// Puts the bank under load, checks its state, stops the servers that were started for the run, and
+/// then measures the [`floor`] if it was requested.
 fn measure(args: &BenchArgs, mut bank: BankUnderTest, stop: &AtomicBool) -> Result<Figures, CommandError> {
     let topology = bank.fleet.context().topology;
     let twins = args.named.then(|| Twins::open(bank.fleet.context())).transpose()?;

@@ -124,7 +124,8 @@ impl Twins {
         Ok((run.shared.into_inner().finished, cpu_ns))
     }
 
-    /// Checks that the totals and all balances match the outcomes that the clients received.
+    /// Checks that the bank has issued and holds exactly what was deposited, and, if all outcomes
+    /// are known, that each balance matches them.
     pub(crate) fn check(&self, finished: &Finished) -> Result<(), CommandError> {
         let bank = self.connect()?;
         let first = i128::from(self.config.context.topology.initial_balance);
@@ -215,7 +216,8 @@ impl NamedLoad<'_> {
         Ok(usage::this_thread())
     }
 
-    /// Draws a batch, and waits until it is due.
+    /// Draws a batch, waits until it is due, and returns it with its due time. Returns `None` once
+    /// the measurement is over.
     fn next_batch(&self) -> Option<(Instant, Vec<Submitted>)> {
         let mut shared = self.shared.lock();
         let mut batch = Vec::with_capacity(self.load.batch);

@@ -76,6 +76,8 @@ pub(crate) struct Plot {
 }
 
 impl Scale {
+    /// Maps a value to a number that grows evenly along the axis: the value itself, or its
+    /// logarithm.
     fn position(self, value: f64) -> f64 {
         match self {
             Scale::Linear => value,
@@ -90,8 +92,8 @@ impl Scale {
         }
     }
 
-    /// The range from just below the smallest to just above the greatest value. A linear axis
-    /// begins at zero.
+    /// Returns a range of [coordinates](Scale::coordinate) that covers `values`. A linear axis
+    /// includes zero, and a logarithmic one begins and ends at powers of ten.
     fn range(self, values: impl Iterator<Item = f64>) -> Range<f64> {
         let positions = values.map(|value| self.position(value));
         let (least, most) =
@@ -107,7 +109,7 @@ impl Scale {
         }
     }
 
-    /// Returns the positions of round numbers in `range`.
+    /// Returns the coordinates of round numbers in `range`.
     fn ticks(self, range: &Range<f64>) -> Vec<f64> {
         let span = range.end - range.start;
         match self {

@@ -21,7 +21,8 @@ use crate::bench::{BankUnderTest, BenchArgs, Deployment, Load, draw, measure};
 use crate::cli::build;
 use crate::runner::trace::page::escaped;
 
-/// The loads of the open-loop runs, as shares of the maximum throughput.
+/// The rates of the open-loop runs, as shares of the operations per second that the first run
+/// achieved.
 const LOADS: [f64; 6] = [0.1, 0.25, 0.5, 0.75, 0.9, 1.0];
 const SKEWS: [f64; 6] = [0.0, 0.25, 0.5, 0.75, 0.9, 1.0];
 const ACCOUNTS: [u64; 4] = [1_000, 10_000, 100_000, 1_000_000];
@@ -33,7 +34,7 @@ const SHARES: [f64; 10] = [0.0, 0.25, 0.5, 0.75, 0.9, 0.95, 0.99, 0.995, 0.999, 
 /// its arguments.
 type PlannedRun = (&'static str, f64, BenchArgs);
 
-/// The results of a run.
+/// A finished run, with the name of its series and the value that the series varies.
 struct SeriesPoint {
     series: &'static str,
     value: f64,
@@ -44,7 +45,8 @@ struct SeriesPoint {
 ///
 /// # Errors
 ///
-/// The directory cannot be written, or a run fails. Earlier results are lost then.
+/// The directory cannot be written, a run fails, or the user interrupts the runs before the last
+/// one. The results of the runs so far are lost then.
 pub(crate) fn write(args: &BenchArgs, dir: &Path, stop: &AtomicBool) -> Result<Figures, CommandError> {
     let machine = Machine::now();
     let base = measure(args, BankUnderTest::start(args)?, stop)?;
@@ -245,7 +247,8 @@ fn page(machine: &Machine, base: &Figures, plots: &[Plot]) -> String {
     include_str!("report.html").replace("<!-- settings -->", &settings).replace("<!-- body -->", &body)
 }
 
-/// The points of a plot as a table, for readers who cannot see the plot or want the numbers.
+/// Renders the first 100 points of each line as a table, for readers who cannot see the plot or
+/// want the numbers.
 fn figures_of(plot: &Plot) -> String {
     let mut rows = String::new();
     for series in &plot.series {

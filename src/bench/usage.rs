@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use crate::base::exit::{CommandError, ResultExt};
 use crate::base::os;
 
-/// Returns the CPU time of this process's threads in nanoseconds. Threads with the same name are
-/// added up.
+/// Returns the CPU time of this process's living threads in nanoseconds, by thread name. Threads
+/// with the same name are added up, and those without scheduler statistics are left out.
 ///
 /// # Errors
 ///
-/// The kernel does not provide it: `/proc` is missing, or scheduler statistics are disabled.
+/// `/proc` cannot be read.
 pub(crate) fn threads() -> Result<BTreeMap<String, u64>, CommandError> {
     let mut cpu_times = BTreeMap::new();
     for task in tasks("self/task")? {
@@ -29,7 +29,7 @@ pub(crate) fn this_thread() -> Option<u64> {
     cpu_ns(&os::proc_path("thread-self"))
 }
 
-/// Returns the CPU time of all threads of a process in nanoseconds.
+/// Returns the CPU time of the living threads of a process in nanoseconds.
 ///
 /// # Errors
 ///

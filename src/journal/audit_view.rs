@@ -28,7 +28,8 @@ pub enum AuditRequest {
     Continue,
     /// Requests bytes of a journal file.
     Read(Extent),
-    /// Like `Begin`, with the votes among the pages. It needs version 14 of the wire format.
+    /// Like `Begin`, but the pages include [`AuditAnswer::Votes`] and [`AuditAnswer::Growth`]. It
+    /// needs version 14 of the wire format.
     BeginWithVotes,
     /// Makes the server verify the file that contains this journal position, and repair it. It
     /// needs version 15 of the wire format.
@@ -51,8 +52,8 @@ pub enum AuditAnswer {
     /// The state has no further page.
     End,
     Bytes(Value),
-    /// The [requests](command::LedgerEntry::identity) on which the shard has an undecided YES, or
-    /// may have one in a slot that this server has not applied.
+    /// The [identities](command::LedgerEntry::identity) of the transactions about which the shard
+    /// is in doubt, or on which it may have voted YES in a slot that this server has not applied.
     Votes(Vec<u128>),
     /// The clusters that have joined and the cuts of splits. It is sent only by a shard that was
     /// added, or that knows of an added cluster that has joined.
@@ -101,7 +102,7 @@ impl AuditedState {
         AuditedState { head, settled, rows, growth, tail: Vec::new(), locks, unapplied: Vec::new() }
     }
 
-    /// Leaves out the pages that auditors of release 0.3.0 cannot decode.
+    /// Leaves out the pages that auditors of release 0.3.0 cannot decode: `Votes` and `Growth`.
     pub(crate) fn without_votes(self) -> AuditedState {
         AuditedState { locks: Vec::new(), unapplied: Vec::new(), growth: None, ..self }
     }
@@ -120,8 +121,8 @@ impl AuditedState {
         votes
     }
 
-    /// Lists the journal files on `disk`, and returns all pages. At this point, the files have
-    /// every event of the state that is not in its tail.
+    /// Lists the journal files on `disk`, and returns all pages. The listing follows the capture,
+    /// so it covers the events of the state that are not in its tail.
     ///
     /// # Errors
     ///

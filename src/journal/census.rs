@@ -1,7 +1,7 @@
 //! A *census* checks every few seconds that all files of a journal exist and are long enough (J10).
 //!
-//! One round of checking their contents takes up to 36 hours. In that time, an operator could lose
-//! the same file on all servers.
+//! A census does not read events. The keeper's background check does, but needs up to 36 hours for
+//! all files, and in that time an operator could lose the same file on all servers.
 
 use std::time::Duration;
 

@@ -38,7 +38,8 @@ impl Extent {
     /// The largest extent that is read at once.
     pub(crate) const MAX_BYTES: u64 = 1024 * 1024;
 
-    /// Reads as much of the extent as the file has. This may wait for the cold directory.
+    /// Reads as much of the extent as the file has, up to [`Extent::MAX_BYTES`]. This may wait for
+    /// the cold directory.
     pub(crate) fn read(self, disk: &impl Disk) -> io::Result<Vec<u8>> {
         location::read_events(
             disk,
@@ -117,7 +118,8 @@ impl JournalCopy {
         headers.chain(self.tail.iter().filter(begins_part).map(|piece| piece.start))
     }
 
-    /// Reads the bytes at `positions` from the files. Missing bytes are returned as zeros.
+    /// Reads the bytes at `positions` from the files. Missing bytes are returned as zeros, and an
+    /// error is kept in `failure`.
     pub(super) fn stored(&mut self, positions: &Range<u64>) -> Vec<u8> {
         let mut bytes = vec![0; (positions.end - positions.start) as usize];
         for file in self.files_near(positions).to_vec() {

@@ -72,15 +72,17 @@ struct PartialFile {
 
 /// Requests missing files from peers, and answers their requests.
 pub(super) struct Fetcher {
-    /// All servers of the cluster. Requests go to the first one.
+    /// All servers of the cluster, including this one. Requests go to the first, and the queue
+    /// rotates after a failure.
     sources: VecDeque<NodeId>,
     /// The number of requests that have failed since the last intact event arrived.
     failures: usize,
-    /// The number of rounds in which all servers have failed. It selects the gap to fetch.
+    /// How often all servers have failed one after the other. It selects the gap to fetch.
     rounds: usize,
     /// The end of the gap that is being fetched, and the bytes that have arrived.
     current: Option<(Anchor, Option<PartialFile>)>,
     is_request_pending: bool,
+    /// The time of the next request, at which a pending one counts as failed.
     pub due: Time,
     timeout: Duration,
     /// The delay between a useless answer and the next request.

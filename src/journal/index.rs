@@ -325,12 +325,14 @@ impl<D: Disk> JournalIndex<D> {
         Ok(())
     }
 
-    /// The time at which the next step of a merge is due.
+    /// The time at which the next step of a merge is due, or `None` if no merge is in progress.
     pub(super) fn next_step(&self) -> Option<Time> {
         let is_paced = self.merges.last()?.summary.tier >= PACED_TIER;
         Some(if is_paced { self.pace.next_step() } else { Time::default() })
     }
 
+    /// Begins a merge if one is possible, and does one step of the newest merge if it is due.
+    /// Returns whether it did a step.
     fn merge(&mut self, now: Time) -> io::Result<bool> {
         self.begin_merge()?;
         let is_due = self.next_step().is_some_and(|due| due <= now);

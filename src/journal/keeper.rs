@@ -1,5 +1,6 @@
-//! The keeper does all work on a journal's files that may take long: writing, indexing, checking in
-//! the background, and repairing. It does one bounded step of each at a time.
+//! The keeper does the work on a journal's files that may take long: writing, indexing, checking in
+//! the background, and repairing. Each call writes all waiting events, and then does one bounded
+//! step of each other kind of work.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -32,6 +33,8 @@ pub(super) enum KeeperJob {
     /// Make the earlier writes durable, on this server and on a majority of the cluster.
     Sync,
     Message(NodeId, Value),
+    /// A read has failed. Verify the file of the event, or discard the sorted run so that it is
+    /// rebuilt.
     Check(ReadFailure),
     /// A worker for the cold directory has finished the mover's job.
     Cold(ColdJobResult),
@@ -145,6 +148,8 @@ impl<D: Disk + Clone> Keeper<D> {
         JournalView { sealed, active: self.files.active(), runs, progress, cold: None }
     }
 
+    /// Whether the first [census](super::census) since the start has yet to check some files, here
+    /// or in the cold directory.
     fn has_uncompared_files(&self) -> bool {
         !self.census.has_finished_a_round() && !self.files.sealed().is_empty()
             || self.mover.as_ref().is_some_and(|mover| mover.has_uncompared_files(&self.files))
@@ -302,8 +307,8 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(())
     }
 
-    /// Syncs the files unless they are durable up to `end`. Returns the position up to which they
-    /// are durable.
+    /// Syncs all written events, unless the files are durable up to `end` already. Returns the
+    /// position up to which they are durable on this server.
     fn sync(&mut self, end: u64) -> io::Result<u64> {
         let written = self.files.head().map_or(0, |head| head.position);
         if self.durable.locally_synced < end.min(written) {
@@ -383,8 +388,8 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(())
     }
 
-    /// Sends all changes to the event loop. Errors in sending are ignored, because they mean that
-    /// the server is stopping.
+    /// Sends the messages for peers, the notices, and a changed view or the error in `done` to the
+    /// event loop. Errors in sending are ignored, because they mean that the server is stopping.
     fn report(&mut self, done: io::Result<()>) {
         let mut updates = Vec::new();
         // After a disk failure no message is sent, because its contents cannot be trusted.

@@ -159,7 +159,7 @@ impl<D: Disk> Journal<D> {
     ///
     /// # Errors
     ///
-    /// The disk failed, and the server must stop.
+    /// The disk failed or the keeper has ended, and the server must stop.
     pub fn poll(&mut self, shard: &mut Shard, ports: &mut impl Ports) -> io::Result<()> {
         for update in self.updates.try_iter() {
             match update {

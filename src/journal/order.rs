@@ -23,6 +23,7 @@ use crate::wal::Disk;
 /// Selects the events that a reader visits.
 #[derive(Clone, Copy)]
 pub(super) enum EventFilter<'a> {
+    /// All events except the cuts of splits.
     All,
     /// The events of the account with this position (its index in the shard) and this name.
     Account(u32, &'a [u8]),
@@ -69,6 +70,7 @@ pub(super) struct OrderedReader<'a, D: Disk> {
     view: &'a JournalView<D::File>,
     /// The sorted index records of the events after the last sorted run.
     recent: &'a [IndexRecord],
+    /// The position at which the journal ends in that state.
     pub head: u64,
     cache: PageCache,
 }
@@ -245,8 +247,9 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         })
     }
 
-    /// Returns the hash of the request with `stamp`, if the shard has only some of its transfers. A
-    /// copy of a partial transaction has lost that hash, so the result is 0 instead (L9).
+    /// Returns the hash of the request with `stamp` if the shard has only some of its transfers,
+    /// and otherwise `None`. A copy of a partial transaction has lost that hash, and yields
+    /// `Some(0)` (L9).
     pub(super) fn hash_if_partial(&mut self, stamp: Stamp) -> Result<Option<u128>, ReadFailure> {
         let replayed = self.inspect(stamp, |event| {
             let request = event.entry?;
@@ -296,8 +299,9 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         Ok(found)
     }
 
-    /// Returns the first entries of `selection`. The accounts of `filter` are settled up to
-    /// `settled`.
+    /// Returns the entries with which `selection` begins, which are the newest ones if it is
+    /// reversed. The accounts of `filter` must be settled up to `settled`, and later entries are
+    /// left out.
     pub(super) fn page(
         &mut self,
         filter: EventFilter<'_>,

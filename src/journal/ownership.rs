@@ -1,8 +1,8 @@
 //! Decides which part of an answer about the whole bank one shard has to give (G9).
 //!
-//! After the *cut* of a split, parent and child both have all rows and all events from before it.
-//! The parent answers for that time, and each shard for its own accounts afterwards. A query about
-//! one account needs none of this, because its current owner has its whole history.
+//! After the *cut* of a split, parent and child both have all accounts and all events from before
+//! it. The parent answers for that time, and each shard for its own accounts afterwards. A query
+//! about one account needs none of this, because its current owner has its whole history.
 
 use crate::bank::named::AccountRow;
 use crate::base::config::{BucketMap, Buckets};
@@ -33,8 +33,8 @@ impl Ownership<'_> {
                 && (name.is_world() || self.buckets.contains(bucket_of(name.as_bytes())))
     }
 
-    /// Whether the account had been opened by the stamp of the query. `world` has no opening stamp,
-    /// and is treated as open at any time.
+    /// Whether the account had been opened by the stamp of the query, even if it was closed again.
+    /// `world` has no opening stamp, and counts as opened at any time.
     pub(super) fn was_open(&self, row: &AccountRow) -> bool {
         let opener = || self.map.home_at(row.opened, || bucket_of(row.name.as_bytes()));
         row.opened < self.at.nanos() || Stamp::new(row.opened, opener()) <= self.at

@@ -42,6 +42,8 @@ impl MergePace {
         if self.credit > 0 { Time::default() } else { self.due }
     }
 
+    /// Takes the credit for a step that has merged `records`, and schedules the step that follows
+    /// if no credit is left.
     pub(super) fn merged(&mut self, now: Time, records: u64) {
         self.credit = self.credit.saturating_sub(records);
         self.due = now + MERGE_INTERVAL;

@@ -30,7 +30,7 @@ use crate::two_phase::message::{QueryRoundAnswer, ServerRefusal, ShardResponse};
 use crate::wal::Disk;
 
 /// The maximum number of bytes after the last sorted run that a reader indexes by itself. An index
-/// that lags further is being rebuilt, and queries have to wait for it.
+/// that lags further is being rebuilt, and queries fail as incomplete until it has caught up.
 const MAX_UNINDEXED_BYTES: u64 = 256 * 1024 * 1024;
 
 /// The number of breaks that a sum takes for each file that it reads.
@@ -103,7 +103,7 @@ pub struct JournalReader<D: Disk> {
     /// The number of bytes that a sum reads between two breaks.
     break_bytes: u64,
     pub(super) forwarder: Option<ColdForwarder<D::File>>,
-    /// The queries that cheaper ones have overtaken, oldest first.
+    /// The queries that a break has taken from `tasks` without answering them, oldest first.
     postponed: VecDeque<QueuedTask<D>>,
     /// The results of the last sums that took a break, each with its query and its stamp.
     sums: VecDeque<(Arc<Query>, Stamp, Result<Reading, Unread>)>,
@@ -153,7 +153,8 @@ impl<D: Disk + Clone> JournalReader<D> {
         !self.tasks.is_empty() || !self.postponed.is_empty() || !self.excerpts.is_empty()
     }
 
-    /// Waits for a query, and answers it. Returns `false` once the server has stopped.
+    /// Waits for a query or a request for an excerpt, and answers it. Returns `false` once the
+    /// server has stopped.
     pub fn work(&mut self) -> bool {
         self.work_and_wake(&|| {})
     }
@@ -220,7 +221,9 @@ impl<D: Disk + Clone> JournalReader<D> {
         Some(answer.clone())
     }
 
-    /// Answers the waiting queries that are cheaper than `cost`.
+    /// Answers a waiting request for an excerpt, and the waiting queries that are cheaper than
+    /// `cost` or have a cached answer. The other queries are postponed, or refused as busy if too
+    /// many are. The cheapest kind of query takes no break.
     fn take_break(&mut self, cost: QueryCost, wake: &dyn Fn()) {
         if cost == QueryCost::Page {
             return;
@@ -296,7 +299,7 @@ impl<D: Disk + Clone> JournalReader<D> {
                 {
                     return if is_queued { None } else { Some(Err(Unread::Busy(self.shard))) };
                 }
-                // The keeper outlives the reader.
+                // Sending fails only if the keeper has ended, and then the server is stopping.
                 let _ = self.jobs.send(KeeperJob::Check(failure));
                 return Some(Err(Unread::Incomplete(self.shard)));
             }
@@ -325,7 +328,7 @@ fn read<D: Disk>(
         (Query::Lookup { account, key }, Some(position)) => {
             Reading::Page(look_up(journal, position, account, key, at)?)
         }
-        // The account is in another shard.
+        // This shard does not have the account.
         (Query::Statement { .. } | Query::Lookup { .. }, None) => {
             Reading::Page(Page { entries: Vec::new(), settled: Stamp::ZERO, is_cut: false })
         }

@@ -40,7 +40,8 @@ impl RecentEvents {
         RecentEvents { start: first + start as u64, bytes: Value::from_slice(&bytes[start..]) }
     }
 
-    /// Whether the reading stopped before its limit, at missing or damaged events.
+    /// Whether the reading stopped before its limit, at events that are missing, damaged or in a
+    /// cold file.
     pub(crate) fn starts_after_gap(&self) -> bool {
         self.start > 0 && self.bytes.len() + JournalEvent::MAX_BYTES < Extent::MAX_BYTES as usize
     }

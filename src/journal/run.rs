@@ -35,9 +35,9 @@ const WRITE_BYTES: usize = 256 * 1024;
 pub(super) enum Topic {
     /// The event has an idempotency key with this hash.
     Key(u64),
-    /// The event has a line of the account at this position.
+    /// The event has a line of the account with this index in the shard.
     Account(u32),
-    /// The event sets the limit or the state of the account at this position.
+    /// The event sets the limit or the state of the account with this index in the shard.
     Terms(u32),
     /// The event was applied long after its stamp.
     Late,
@@ -78,6 +78,7 @@ impl IndexRecord {
         )
     }
 
+    /// The position of the event in the journal.
     pub(super) fn position(self) -> u64 {
         self.0 as u64 & IndexRecord::MAX_POSITION
     }
@@ -366,6 +367,7 @@ impl<F: DiskFile> RunWriter<F> {
         Ok(())
     }
 
+    /// Writes everything that follows the pages, syncs the file, and gives it its final name.
     pub(super) fn finish(self, disk: &impl Disk<File = F>) -> io::Result<SortedRun<F>> {
         let RunWriter { mut run, buffer, mut written, count } = self;
         assert_eq!(count as u64, run.summary.records, "J3: a run has every record of its range");

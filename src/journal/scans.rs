@@ -15,14 +15,15 @@ use crate::wal::Disk;
 
 /// Finding one past balance through the index takes about as long as reading this many bytes.
 const BYTES_PER_BALANCE: u64 = 8 * 1024;
-/// Adding one row to a sum takes about as long as reading this many bytes.
+/// Adding one account to a sum takes about as long as reading this many bytes.
 const BYTES_PER_ROW: u64 = 32;
 
 /// Computes the totals of the accounts that `selects` accepts, as of the stamp of the query.
 ///
-/// It adds up the live balances, and undoes the events after that stamp. If there are many such
-/// events, it looks up each past balance instead. Stored running totals would prove nothing about
-/// the balances. `progress` is called with the work done, in bytes read.
+/// It adds up the current balances, and undoes the events after that stamp. If reading these events
+/// would take longer, it looks up each past balance instead. No running totals are stored, because
+/// they would not prove that the balances add up. `progress` is called with the work done, in bytes
+/// read.
 pub(super) fn add_up<D: Disk>(
     journal: &mut OrderedReader<'_, D>,
     task: &JournalReadTask,
@@ -55,8 +56,8 @@ pub(super) fn add_up<D: Disk>(
             progress(BYTES_PER_BALANCE);
         }
     } else {
-        // The later changes, by account position. This list fits in the CPU cache, while the rows
-        // would not.
+        // The later changes, by the index of the account. This list fits in the CPU cache, while
+        // `task.rows` would not.
         let mut later: Vec<i128> = Vec::new();
         let mut position = start;
         while position < journal.head {
@@ -77,8 +78,8 @@ pub(super) fn add_up<D: Disk>(
     Ok(Books { at, currencies: sums.into_iter().map(|(name, (totals, _))| (name.into(), totals)).collect() })
 }
 
-/// Lists at most `count` accounts from the position `first` on, as they were at the stamp of the
-/// query.
+/// Lists at most `count` of the accounts that `selects` accepts, from the index `first` on, as they
+/// were at the stamp of the query. Closed accounts are included, and `world` is not.
 pub(super) fn accounts<D: Disk>(
     journal: &mut OrderedReader<'_, D>,
     task: &JournalReadTask,
@@ -128,7 +129,8 @@ fn terms<D: Disk>(
 }
 
 /// Lists at most `count` open reservations from the key hash `first` on, as many as fit into one
-/// message.
+/// message. It includes those whose owner `scope` covers and, if the query names an account, whose
+/// payer is that account.
 pub(super) fn holds<D: Disk>(
     journal: &mut OrderedReader<'_, D>,
     task: &JournalReadTask,
@@ -147,7 +149,8 @@ pub(super) fn holds<D: Disk>(
             list.next = Some(Bookmark { shard, item: Some(key) });
             break;
         }
-        // Only the event has the stamp.
+        // The state does not keep the stamp of a reservation, so its entry is read from the
+        // journal.
         let mut entry = journal.hold(hold.account, hold.key)?.ok_or(ReadFailure::Event(task.head))?;
         // R5: a recovery may have extended the reservation.
         entry.until = task.holds.deadline_of(key);

@@ -100,7 +100,7 @@ impl<D: Disk> Searcher<'_, D> {
     }
 
     /// Whether this shard has to search the key of `entry`. Only the shard of the account that owns
-    /// a key remembers it (L5).
+    /// a key remembers it (L5), but without `buckets` every key is searched.
     fn owns_key(&self, entry: &LedgerEntry<'_>) -> bool {
         !entry.key.is_empty() && self.buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
     }

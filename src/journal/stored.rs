@@ -17,11 +17,11 @@ pub struct StoredFile {
     /// The journal position of the file's first event.
     pub position: u64,
     /// The number of bytes after the header. In a sealed file, only those up to the seal are
-    /// included.
+    /// included. For a stub, it is that of the file in the cold directory.
     pub bytes: u64,
     /// `None` if the header is damaged.
     pub start: Option<Anchor>,
-    /// `None` if the file is not sealed.
+    /// `None` if the file is not sealed, or its seal is damaged.
     pub end: Option<Anchor>,
 }
 

@@ -1,7 +1,7 @@
 //! Addresses of servers: a host, by name or number, and a port.
 //!
-//! Every connection resolves its host name again, so a server may move. Lookups run on a thread of
-//! their own because they may take seconds.
+//! Every connection resolves its host name again, so a server may move. A lookup may take seconds,
+//! so event loops use a [`Resolver`], which runs it on a thread of its own.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -18,6 +18,7 @@ use crate::net::security::Security;
 
 /// A `host:port` address, where the host is a name, an IPv4 address, or an IPv6 address in
 /// brackets. It also carries its TLS settings, and the other names under which clients reach it.
+/// Comparisons and hashes ignore both.
 #[derive(Clone)]
 pub struct Address {
     text: String,
@@ -160,7 +161,7 @@ impl Address {
     }
 
     /// Returns an address with the same port and another `host`, such as the one on which a server
-    /// is configured to listen.
+    /// is configured to listen. The result has no TLS settings and no aliases.
     ///
     /// # Errors
     ///

@@ -19,7 +19,8 @@ pub enum BlockingConnection {
 
 impl BlockingConnection {
     /// Connects to a server. If `address` has TLS settings, the server must prove its name with its
-    /// certificate.
+    /// certificate. If these settings do not require TLS and the server does not speak it, the
+    /// connection is plain.
     ///
     /// # Errors
     ///

@@ -8,7 +8,7 @@ use mio::net::TcpStream;
 use crate::net::security::Security;
 use crate::net::security::session::TlsSession;
 
-/// The first byte of a TLS connection. Neither frames nor RESP begin with it.
+/// The first byte of a TLS connection. No hello frame, RESP request or HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 22;
 
 pub(super) enum Channel {

@@ -412,7 +412,7 @@ impl Connection {
         self.queued_bytes() >= self.limits.send_bytes
     }
 
-    /// Memory that both buffers occupy.
+    /// Memory that both buffers occupy, and those of the TLS session.
     pub fn buffer_bytes(&self) -> usize {
         let encrypted = self.channel.session().map_or(0, TlsSession::buffer_bytes);
         self.received.capacity() + self.outgoing.capacity() + encrypted

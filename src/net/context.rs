@@ -15,6 +15,8 @@ use crate::net::security::certificate::CertificateSubject;
 #[derive(Clone, Debug)]
 pub struct Context {
     pub cluster_id: u128,
+    /// The topology with which the bank was founded. [`Context::roster`] includes the added
+    /// clusters.
     pub topology: Topology,
     pub timeouts: Timeouts,
     pub addresses: BTreeMap<NodeId, Endpoints>,
@@ -25,10 +27,9 @@ pub struct Context {
 pub struct Endpoints {
     /// For the other servers of its cluster.
     pub peer: Address,
-    /// For clients, operators, and servers of other clusters that recover a transaction. It may
-    /// equal `peer`.
+    /// For clients, admin commands, and the servers of other clusters. It may equal `peer`.
     pub client: Address,
-    /// For its HTTP pages.
+    /// For its HTTP pages, such as the console. Admin commands use `client`.
     pub admin: Option<Address>,
 }
 

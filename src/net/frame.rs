@@ -181,7 +181,8 @@ impl FrameReader {
     }
 }
 
-/// Returns the length of the first frame once it is complete and its checksum is verified.
+/// Returns the length of the first frame's kind and payload, once the frame is complete and its
+/// checksum is verified.
 fn complete_frame_len(arrived: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
     let Some((&length, rest)) = arrived.split_first_chunk::<4>() else { return Ok(None) };
     let len = u32::from_le_bytes(length) as usize;

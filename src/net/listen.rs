@@ -13,7 +13,8 @@ use std::net::SocketAddr;
 
 use mio::net::{TcpListener, TcpStream};
 
-/// Binds a listener. Returns the port that the system chose if `addr` has port 0.
+/// Binds a listener, and returns it with its address. If `addr` has port 0, that address has the
+/// port which the system chose.
 ///
 /// # Errors
 ///
@@ -91,8 +92,8 @@ impl SpareFd {
     /// Uses the reserved descriptor to accept and close the next waiting connection, then reserves
     /// it again.
     ///
-    /// Returns the address of the rejected client, or `None` if none waits. An error means that
-    /// another thread took the descriptor first. The next call tries again.
+    /// Returns the address of the rejected client, or `None` if none waits. After an error, as when
+    /// another thread took the descriptor first, the next call tries again.
     pub fn turn_away(&mut self, listener: &TcpListener) -> io::Result<Option<SocketAddr>> {
         self.0 = None;
         let turned_away = loop {

@@ -10,6 +10,8 @@
 //! * [`blocking_connection`] connects command-line tools to a server.
 //!
 //! Above them, [`connections`] keeps all connections of an event loop and decodes their messages.
+//! [`wire`] defines these messages, [`admin`] has the operators' commands, and [`context`] has the
+//! configuration that both ends compare.
 //!
 //! Two rules hold everywhere. No input makes a server allocate more than a limit that was set
 //! before the input arrived. And no peer can affect other connections with garbage, silence, a
@@ -19,9 +21,10 @@
 //! Encryption belongs to [`crate::net::security`]. A [`Connection`] applies it between its buffers
 //! and the socket, so the other parts see only plaintext.
 //!
-//! Deliberately absent: messages and their encoding (`codec`), authorization of the peer (the first
-//! frame, checked in `connections`), reconnects, timeouts, and delivery guarantees. A queued frame
-//! may be lost with its connection. Paxos and the exactly-once ids tolerate that.
+//! Deliberately absent from the parts in the list: messages and their encoding (`codec`),
+//! authorization of the peer (the first frame, checked in `connections`), and reconnects. No part
+//! guarantees delivery: a queued frame may be lost with its connection. Paxos and the exactly-once
+//! ids tolerate that.
 
 pub(crate) mod address;
 pub(crate) mod admin;
@@ -55,7 +58,7 @@ struct ShrinkPolicy {
 impl ShrinkPolicy {
     /// Size below which a buffer never shrinks.
     const KEEP_BYTES: usize = 64 * 1024;
-    /// Size above which a buffer frees unused memory at once.
+    /// Size above which a buffer shrinks as soon as it is less than a quarter full.
     const LARGE_BYTES: usize = 1024 * 1024;
     /// Number of consecutive uses with little content after which a buffer shrinks.
     const QUIET_USES: u8 = 16;

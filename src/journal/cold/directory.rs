@@ -50,7 +50,8 @@ pub(super) trait ColdDirectory: Send + Sync {
     fn read(&self, file: FileSpan, skip: u64, length: u64, check: ReadCheck) -> io::Result<Vec<u8>>;
     /// The length of a file, its header included.
     fn size(&self, file: FileSpan) -> io::Result<u64>;
-    /// Writes a sealed file, makes it durable, and reads it back.
+    /// Writes a sealed file, makes it durable, and reads it back. A file with the same name and
+    /// another seal is set aside first.
     fn store(&self, file: FileSpan, bytes: &[u8]) -> io::Result<()>;
 }
 
@@ -70,6 +71,7 @@ impl<F> OwnedDirectory<F> {
     }
 }
 
+/// Whether the directory has nothing but hidden files and `lost+found`.
 fn is_empty(disk: &impl Disk) -> io::Result<bool> {
     Ok(disk.list()?.iter().all(|name| name == "lost+found" || name.starts_with('.')))
 }

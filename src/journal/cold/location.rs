@@ -73,6 +73,7 @@ pub(super) fn recorded(disk: &impl Disk) -> Option<PathBuf> {
     Some(OsStr::from_bytes(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).into())
 }
 
+/// Writes `path` into the data directory, as the location of its cold directory.
 pub(super) fn record(disk: &impl Disk, path: &Path) -> io::Result<()> {
     files::write_atomically(disk, FILE, path.as_os_str().as_bytes(), b"\n").map(drop)
 }

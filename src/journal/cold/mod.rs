@@ -87,8 +87,9 @@ pub(super) struct ColdForwarder<F> {
 }
 
 impl<F> ColdForwarder<F> {
-    /// Forwards a query that has failed with `failure`. Returns whether the queue had space, or
-    /// `None` if the second reader could not answer either.
+    /// Forwards a query that has failed with `failure`, and returns whether the queue had space.
+    /// Returns `None` without forwarding if the failure is not in a cold file, or reads of the
+    /// volume hang.
     pub(super) fn forward_task(
         &self,
         disk: &impl Disk,

@@ -32,6 +32,7 @@ pub(in crate::journal) struct Mover {
     reads: Sender<ColdJob>,
     /// Whether the worker has a job whose result has not been handled yet.
     is_waiting: bool,
+    /// The result of the last job, until [`Mover::work`] handles it.
     pub outcome: Option<ColdJobResult>,
     /// Whether the last probe has succeeded.
     is_present: bool,
@@ -156,7 +157,8 @@ impl Mover {
             ColdJobResult::Compared { batch, loads } => {
                 for load in loads {
                     match load {
-                        // Each round meets this file again, so a backoff would never end.
+                        // Each round of the census meets this file again, so a backoff would never
+                        // end.
                         ColdJobResult::LoadFailed(span) => files.load_failed(span.start.position),
                         load => self.handle_outcome(now, load, files)?,
                     }

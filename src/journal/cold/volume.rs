@@ -74,7 +74,8 @@ pub(crate) struct Volume {
 impl Volume {
     /// Creates the volume of the server whose data directory is `hot`, without touching the volume
     /// yet. Without `options`, a server reads the files that have moved earlier, and moves no more.
-    /// Returns `None` if the server has no cold directory.
+    /// With `is_private`, it tries to close the directory to other users before each write. Returns
+    /// `None` if the server has no cold directory.
     pub(crate) fn of(
         hot: &impl Disk,
         hot_path: PathBuf,

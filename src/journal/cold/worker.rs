@@ -55,6 +55,7 @@ pub(in crate::journal) enum ColdJobResult {
     CopyFailed,
     /// The verified events, or `None` if the file is damaged or missing.
     Loaded(FileSpan, Option<Vec<u8>>),
+    /// The volume could not be read, so nothing is known about the file.
     LoadFailed(FileSpan),
     /// The worker has tried to load each file of the batch that seemed missing or short.
     Compared {

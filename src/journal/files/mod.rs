@@ -135,7 +135,7 @@ pub(super) fn open<D: Disk>(disk: &D, name: &str) -> io::Result<Option<D::File>>
     }
 }
 
-/// Removes the files whose writing was interrupted.
+/// Removes the journal files whose writing was interrupted. The index removes its own.
 pub(super) fn remove_unfinished(disk: &impl Disk) -> io::Result<()> {
     let names =
         disk.list()?.into_iter().filter(|name| name.starts_with(PREFIX) && name.ends_with(&unfinished("")));
@@ -238,6 +238,7 @@ pub(super) fn read_events(disk: &impl Disk, position: u64, skip: u64, length: u6
     Ok(open(disk, &file_name(position))?.map(|file| read_from(&file, skip, length)).unwrap_or_default())
 }
 
+/// Like [`Files::read`], for a file that is open already.
 pub(super) fn read_from(file: &impl DiskFile, skip: u64, length: u64) -> Vec<u8> {
     let offset = HEADER_BYTES + skip;
     let mut bytes = vec![0; file.len().unwrap_or(0).saturating_sub(offset).min(length) as usize];
@@ -350,8 +351,8 @@ impl<D: Disk> Files<D> {
         span.start.position >= self.written_from
     }
 
-    /// Whether an unbroken chain of files leads from `anchor` to the head. The hash in the state
-    /// then verifies everything before `anchor`.
+    /// Whether files that meet with equal hashes lead from `anchor` to the head, even if some are
+    /// damaged. The hash in the state then confirms the one in `anchor`.
     pub(super) fn has_chain_from(&self, anchor: Anchor) -> bool {
         let mut limit = self.head;
         for span in self.spans().rev().take_while(|span| span.start.position >= anchor.position) {
@@ -525,8 +526,9 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Reconciles the files before the anchor `trusted`. Afterwards they are all sealed, do not
-    /// overlap, and have the same hash wherever they meet.
+    /// Reconciles the files before the anchor `trusted`. Afterwards those in use are sealed, do not
+    /// overlap, and have the same hash wherever they meet. The others are removed, set aside, or
+    /// left for a fetched file to replace.
     fn reconcile(&mut self, trusted: Anchor) -> io::Result<()> {
         self.remove_duplicates(trusted.position)?;
         let mut limit = trusted;
@@ -544,8 +546,9 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    /// Seals the file at `position` after its last event before `limit`, and returns its span.
-    /// Returns `None` if the file is unusable.
+    /// Seals the file at `position` after its last event before `limit`, and returns its span,
+    /// which may be marked as damaged. Returns `None` if the file is unusable; it may then have
+    /// been set aside or removed.
     fn adopt(&mut self, position: u64, limit: Anchor) -> io::Result<Option<FileSpan>> {
         if self.cold_file(position).is_some() {
             return self.reject(position).map(|()| None);
@@ -663,9 +666,11 @@ impl<D: Disk> Files<D> {
         }
     }
 
-    /// Verifies one of the [files](Files::spans), and returns its events if they are intact.
-    /// Otherwise the file becomes one of the [gaps](Files::gaps). A cold file is only queued for
-    /// its check.
+    /// Verifies one of the [files](Files::spans), and returns its events if they are intact. A
+    /// damaged header is repaired. If the events are damaged, the file becomes one of the
+    /// [gaps](Files::gaps), and if they lead to another hash, it is also set aside.
+    ///
+    /// A cold file is queued for a worker and yields `None`, unless a worker has just verified it.
     ///
     /// # Errors
     ///

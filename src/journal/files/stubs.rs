@@ -2,7 +2,8 @@
 //! directory (J9).
 //!
 //! A stub never changes. If the state or a fetched file begins inside a cold file, only the span in
-//! memory gets shorter, so the events after that span stay (J2). Nothing here touches the volume.
+//! memory gets shorter, so the events after that span stay (J2). This module reads and writes only
+//! the data directory; workers access the cold directory.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -115,7 +116,8 @@ impl<D: Disk> Files<D> {
     }
 
     /// Advances the head over the events of `piece` that a cold file already has, as after a
-    /// restart from an earlier state. Returns the new head if it has moved.
+    /// restart from an earlier state. Returns the new head if it has advanced. A stub whose hashes
+    /// contradict `piece` is set aside.
     pub(super) fn pass_stub(&mut self, head: Anchor, piece: &EventChunk) -> io::Result<Option<Anchor>> {
         let last =
             self.headers.range(..=head.position).next_back().and_then(|(_, header)| header.cold_file());
@@ -143,8 +145,9 @@ impl<D: Disk> Files<D> {
 
     // ---- reading through a worker ----
 
-    /// Returns whether [`Files::check`] can give the index the events of `span` now. If not,
-    /// requests them from a worker.
+    /// Returns whether [`Files::check`] can give the index the events of `span` now. If not, the
+    /// file is cold, and it is requested from a worker, unless the head is still passing through
+    /// it.
     pub(in crate::journal) fn prepare_for_index(&mut self, span: FileSpan) -> bool {
         let Some(file) = self.cold_file(span.start.position) else { return true };
         let is_growing = span.end != file.end && self.head == Some(span.end);
@@ -153,6 +156,7 @@ impl<D: Disk> Files<D> {
         self.loads.loaded.is_some()
     }
 
+    /// Whether the index waits for a worker to load a cold file.
     pub(in crate::journal) fn index_waits(&self) -> bool {
         self.loads.for_index.is_some()
     }
@@ -172,6 +176,8 @@ impl<D: Disk> Files<D> {
         self.loads.to_check.len() >= MAX_QUEUED_CHECKS && self.cold_file(span.start.position).is_some()
     }
 
+    /// Queues the cold file at `position` for another attempt, because the volume could not be
+    /// read.
     pub(in crate::journal) fn load_failed(&mut self, position: u64) {
         if !self.loads.failed.contains(&position) {
             self.loads.failed.push_back(position);
@@ -188,7 +194,8 @@ impl<D: Disk> Files<D> {
         self.loads.to_check.extend(nearest.into_iter().flatten().map(|(position, _)| *position));
     }
 
-    /// Returns the next cold file to read, and the part of it that is in use.
+    /// Takes the next cold file to read from the queues, and returns it with the part of it that is
+    /// in use. The file for which the index waits comes first.
     pub(in crate::journal) fn next_to_load(&mut self) -> Option<(FileSpan, FileSpan)> {
         loop {
             let Loads { for_index, to_check, failed, .. } = &mut self.loads;

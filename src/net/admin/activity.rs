@@ -28,7 +28,7 @@ pub struct Sample {
     /// The time for which the server's process had been running.
     pub uptime: Duration,
     pub counts: Counts,
-    /// The latencies of the transfers that the server has executed for its RESP clients.
+    /// The latencies of the transfers that the server's gateway has executed for its clients.
     pub transfers: Durations,
     /// The latencies from proposing a slot to applying its decision.
     pub decisions: Durations,
@@ -56,7 +56,8 @@ pub struct Tally {
 pub struct Activity {
     /// Oldest first. The last sample has the current values, except in release 0.2.0.
     pub samples: Vec<Sample>,
-    /// Some transfers with an undecided YES vote of the server's shard.
+    /// Some of the transfers about which the server's shard is in doubt: it has voted YES, and has
+    /// not learned their outcome.
     pub in_doubt: Vec<(TxnId, Transfer)>,
     /// Some transactions of named accounts that are in doubt. They are sent separately from the
     /// other fields, and without the account names, which not every user may read.

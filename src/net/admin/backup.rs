@@ -1,5 +1,5 @@
-//! The requests that `bank backup` sends to a running server. Between requests, the server keeps
-//! only the log that this connection has frozen last.
+//! The requests that `bank backup` sends to a running server. Between the requests of a connection,
+//! the server remembers only the files of its last `Freeze`.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ pub(crate) const BLOCK_BYTES: u32 = 1024 * 1024;
 pub enum BackupRequest {
     /// Captures the files of the log as they are now, and lists them.
     Freeze,
-    /// Reads a part of a frozen file, unless that part has the [`fingerprint`] `unless`, because
-    /// the sender already has those bytes.
+    /// Reads a part of a frozen file. `unless` is the [`fingerprint`] of the bytes that the sender
+    /// already has, if any. If the part matches it, the answer is [`BackupAnswer::Same`].
     Read { name: String, offset: u64, length: u32, unless: Option<[u8; 32]> },
     /// Lists the next files of the journal that begin at or after the position `from`. An empty
     /// answer means that none are left.

@@ -30,7 +30,8 @@ pub enum AdminCommand {
     /// Answered once this server has applied the slot, or when its disk is full, since it may never
     /// apply the slot then.
     AwaitApplied(Slot),
-    /// Requests all transactions committed at this server, in log order, read from disk.
+    /// Requests the transactions committed at this server, in log order, read from disk. The answer
+    /// names the ranges of slots whose transactions the server no longer knows.
     Log(LogDetail),
     Status,
     /// Requests the samples that the server took after the uptime `after`, and the transactions
@@ -71,7 +72,7 @@ pub enum AdminCommand {
     /// leader or has given up. This command and the next two each need their
     /// [`WireFeature`](crate::base::codec::WireFeature).
     HandOver(NodeId),
-    /// Requests the locks of undecided transactions.
+    /// Requests the locks of the transactions in doubt.
     Locks,
     /// Requests the newest records of the write-ahead log.
     Wal,
@@ -138,7 +139,8 @@ pub struct CommittedLogReport {
     pub listing: Listing,
     /// The idempotency keys by transaction. `None` for [`LogDetail::Transfers`].
     pub keys: Option<BTreeMap<TxnId, Vec<u8>>>,
-    /// `None` unless the detail is [`LogDetail::Full`]. The fields below are empty then, too.
+    /// The last events of the journal. Unless the detail is [`LogDetail::Full`], this is `None` and
+    /// the fields below are empty.
     pub events: Option<RecentEvents>,
     pub phases: Vec<PhaseEntry>,
     pub ballots: Ballots,

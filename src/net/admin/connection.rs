@@ -18,8 +18,8 @@ use crate::net::{Address, BlockingConnection, FrameReader, encode};
 
 /// The timeout for an answer. For `AwaitApplied`, it includes the time to catch up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// The timeout for a status, which servers have ready. The caller wants to know at once whether a
-/// server is up.
+/// The timeout for `Status` and `Split`, which servers answer without waiting. The caller wants to
+/// know at once whether a server is up.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is reused only for this long after its last report. If the host has vanished
@@ -32,7 +32,8 @@ pub enum AskError {
     /// No server answers, or the connection broke. The server may be down.
     #[error("{0}")]
     Unreachable(String),
-    /// The server answered and refused.
+    /// The server refused, one end refused the other's certificate, the answer cannot be decoded,
+    /// or the configuration has no address for the server.
     #[error("{0}")]
     Refused(String),
 }
@@ -49,7 +50,8 @@ impl AskError {
     }
 }
 
-/// Returns the error message, if `reply` comes from a server that is at its connection limit.
+/// Returns the error message if `reply` is a RESP error, which a server at its connection limit
+/// sends instead of a frame.
 fn turned_away(reply: &[u8]) -> Option<String> {
     let line = reply.strip_prefix(b"-ERR ")?.split(|byte| *byte == b'\r').next()?;
     Some(String::from_utf8_lossy(line).into())

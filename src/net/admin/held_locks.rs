@@ -17,7 +17,7 @@ pub struct HeldLocks {
     pub unlisted: u64,
 }
 
-/// The transfers of an undecided transaction that concern a shard, and the accounts that it locks
+/// The transfers of a transaction in doubt that concern a shard, and the accounts that it locks
 /// there. Each account comes with the change of its balance if the transaction commits.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum HeldLock {

@@ -43,20 +43,22 @@ pub struct Status {
     /// The number of slots that leaders have reported as decided and that this server has not
     /// applied.
     pub lag: u64,
-    /// The digest of the bank at `applied`, equal on all servers of the cluster (P4).
+    /// The digest of the shard's state at `applied`. It must be equal on all servers of the cluster
+    /// that have applied the same slot (P4).
     pub digest: u64,
     /// The level of the rules by which the shard applies its log; see
     /// [`crate::base::config::rules`].
     pub level: u32,
-    /// The free bytes for the log, if the disk is full.
+    /// `Some` while the disk is considered full, with the bytes that are still free for the log.
     pub room: Option<u64>,
     /// The size of the log's segments on disk.
     pub log_bytes: u64,
-    /// The number of transactions with an undecided YES vote.
+    /// The number of transactions on which the shard has voted YES, and whose outcome it has not
+    /// learned.
     pub in_doubt: u64,
-    /// A lower bound on the time for which the oldest transaction in doubt has been undecided. Only
-    /// the server itself shows this and the next fields with `serde(skip)`, because other releases
-    /// do not send them.
+    /// A lower bound on the time for which the oldest transaction has been in doubt. This field and
+    /// the following ones with `serde(skip)` are not part of a status on the wire, whose layout is
+    /// frozen.
     #[serde(skip)]
     pub in_doubt_for: Duration,
     /// The number of idempotency keys of transactions and reservations that the shard stores.
@@ -174,7 +176,7 @@ pub struct Won {
     pub ballot: Ballot,
     /// The time of the win, in microseconds since the start of the server's process.
     pub at_us: u64,
-    /// The number of open slots that phase 1 found, and that the new leader proposed again.
+    /// The number of undecided slots that phase 1 found, and that the new leader proposed again.
     pub reproposed: u64,
 }
 

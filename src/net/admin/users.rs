@@ -61,6 +61,8 @@ pub(crate) enum UsersAnswer {
 /// A blocking connection for [`UsersRequest`]s. It does not depend on `allow_admin`.
 pub(crate) struct UsersConnection {
     connection: AdminConnection,
+    /// Whether the server's release does not know requests about users. It then gets none, and its
+    /// answer is taken to be [`UsersAnswer::OnlyFile`].
     is_of_older_release: bool,
 }
 

@@ -102,7 +102,8 @@ impl<C: Send + 'static> ClientThread<C> {
         self.wake();
     }
 
-    /// Like [`ClientThread::send`], for a caller that runs the next turn itself.
+    /// Like [`ClientThread::send`], but does not wake the thread. It is for a caller that runs the
+    /// next turn itself.
     pub(crate) fn queue(&self, command: C) {
         // This fails only if the thread has ended, which closes the channels that it answers on.
         let _ = self.commands.send(command);

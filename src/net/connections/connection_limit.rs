@@ -56,8 +56,11 @@ impl Conns {
     }
 
     /// Returns whether one more connection for `audience` fits. At the limit, this closes the
-    /// connection that has been idle for longest, but never that of an operator or of a client that
-    /// waits for a reply.
+    /// connection that has been idle for longest, and returns `false` if none is idle.
+    ///
+    /// Peers and admin connections are never idle, nor are RESP and HTTP clients that wait for a
+    /// reply. Other clients are idle once they have been silent for longer than they wait before a
+    /// retry.
     pub(super) fn has_room(&mut self, audience: Audience, received: &mut Vec<ReceivedItem>) -> bool {
         let max_connections = if audience == Audience::Peers { PEERS } else { self.limit.max_connections };
         let is_counted = |conn: &Conn| match conn.role {

@@ -16,8 +16,8 @@ pub(crate) struct CoordinatorIo {
 }
 
 impl CoordinatorIo {
-    /// Passes `item` to the coordinator. Returns the reason if the item is a server's rejection of
-    /// this client.
+    /// Passes `item` to the coordinator if it concerns it. A server's rejection of this client is
+    /// not passed on; its reason is returned instead.
     pub(crate) fn take(&mut self, now: Time, item: ReceivedItem, out: &mut Output) -> Option<String> {
         if let (ConnectionRole::Dialled(_), Received::Reject(why)) = (item.role, &item.received) {
             return Some(why.clone());
@@ -28,8 +28,9 @@ impl CoordinatorIo {
         None
     }
 
-    /// Ends a turn: sends requests and dials servers as the coordinator asks. If a request cannot
-    /// be sent, `out` may hold further answers, and the caller runs another turn.
+    /// Ends a turn: sends requests and dials servers as the coordinator asks, and returns its
+    /// answers. If a request cannot be sent, `out` may hold further answers, and the caller runs
+    /// another turn.
     pub(crate) fn end_turn(&mut self, now: Time, out: &mut Output) -> Vec<OpAnswer> {
         self.end_turn_observed(now, out, |_, _| {})
     }

@@ -27,8 +27,8 @@ const SILENT_MESSAGES: u32 = 8;
 pub(super) struct Dial {
     pub(super) token: Option<usize>,
     pub(super) retry_at: Time,
-    /// The number of failures since a connection lasted. It is capped, because it only sets the
-    /// backoff.
+    /// The number of dials since a connection lasted. Each counts as a failure until then. It is
+    /// capped, because it only sets the backoff.
     pub(super) failures: u32,
     /// The number of attempts since a connection lasted. It selects one of the addresses of a host
     /// name.
@@ -79,8 +79,9 @@ impl Dial {
 }
 
 impl Conns {
-    /// Returns the token of the connection to `server`. Dials if there is none, unless the last
-    /// failure is too recent. Frames may be queued on the connection at once.
+    /// Returns the token of the connection to `server`, and dials if there is none. Frames may be
+    /// queued on the connection at once. Returns `None` during the backoff, while the server's name
+    /// is being resolved, and if dialling fails at once.
     pub(crate) fn dial(&mut self, now: Time, server: NodeId, opener: Opener) -> Option<usize> {
         let dial = self.dials.entry(server).or_default();
         if dial.token.is_some() || dial.retry_at > now {

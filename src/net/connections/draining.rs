@@ -1,9 +1,10 @@
 //! Closes connections without losing queued data: sends the data, then the end of the stream.
 //!
 //! If a connection lost its last replies, a client could believe that a committed transfer had
-//! failed. So a connection is closed only once its buffer is empty. After that, incoming data is
-//! read and discarded for a short time, because the system resets a connection that is closed with
-//! unread data, and a reset discards data that is still in flight.
+//! failed. So a connection is closed only once its buffer is empty, or the other end has accepted
+//! nothing for too long. After that, incoming data is read and discarded for a short time, because
+//! the system resets a connection that is closed with unread data, and a reset discards data that
+//! is still in flight.
 
 use std::io;
 use std::time::Duration;
@@ -52,7 +53,7 @@ impl Conns {
         }
     }
 
-    /// Whether all closed connections have sent their queued data.
+    /// Whether no closed connection is still sending its queued data, or lingering after that.
     pub(crate) fn has_drained(&self) -> bool {
         self.draining.is_empty()
     }

@@ -3,8 +3,9 @@
 //! Every accepted connection has a small buffer, so small requests are always served. For a larger
 //! request it needs a *grant* from the budget, which covers the announced size of the request, or
 //! else the largest request of its protocol. Every holder of a grant can therefore finish, and only
-//! a slow client keeps others waiting. That client then loses its connection. Clients without a
-//! login share a small part of the budget.
+//! a slow client keeps others waiting. That client then loses its connection. HTTP requests whose
+//! password is not checked yet share a small part of the budget, and other clients without a login
+//! get no grant.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -180,7 +181,8 @@ pub(super) struct ReadSummary {
 }
 
 impl Conns {
-    /// Adapts the allowance of a connection that was just read.
+    /// Adapts the allowance of a connection that was just read, and refuses a large request that is
+    /// overdue or needs a login.
     pub(super) fn account_input(
         &mut self,
         token: usize,
@@ -220,7 +222,8 @@ impl Conns {
         }
     }
 
-    /// Queues a connection with a large request for a grant, if it may send such a request.
+    /// Queues a connection with a large request for a grant. If it may not send such a request, its
+    /// input is refused, or waits for an earlier request that may be its login.
     fn ask_for_grant(&mut self, token: usize, received: &mut Vec<ReceivedItem>) {
         // A certificate logs the client in before its first request.
         let login = self.visitor(token).login;
@@ -267,7 +270,8 @@ impl Conns {
     }
 
     /// Reclaims the grant of the connection that has gone longest without a complete request, if
-    /// that connection has stalled. Returns whether there was one.
+    /// that connection has stalled. If it still needs the grant, its input is refused. Returns
+    /// whether there was such a connection.
     fn reclaim_grant(&mut self, part: BudgetPart, received: &mut Vec<ReceivedItem>) -> bool {
         let granted_since = |token: &usize| {
             let conn = self.conns.get(token)?;
@@ -306,7 +310,9 @@ impl Conns {
         }
     }
 
-    /// Stops reading from a connection, and sends its client the reason after all earlier replies.
+    /// Stops reading from a connection. A RESP client gets the reason after all earlier replies,
+    /// and an HTTP client gets it unless an earlier request is unanswered. Other connections are
+    /// closed at once.
     fn refuse_input(&mut self, token: usize, why: InputRefusal, received: &mut Vec<ReceivedItem>) {
         let Some(conn) = self.conns.get(&token) else { return };
         let error = match why {

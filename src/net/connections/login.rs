@@ -70,8 +70,8 @@ impl Login {
     ///
     /// # Errors
     ///
-    /// The connection has to be encrypted and is not, or the certificate belongs to no current
-    /// user.
+    /// The connection has to be encrypted and is not, the certificate is revoked or belongs to no
+    /// current user, or the users cannot be read.
     pub(crate) fn of(
         security: Option<&Security>,
         is_encrypted: bool,
@@ -182,7 +182,7 @@ impl Login {
         }
     }
 
-    /// Whether the rights of the user have changed since the login.
+    /// Whether the user has been changed or removed since the login.
     pub(crate) fn is_outdated(&self, users: &Users) -> bool {
         match self {
             Login::User(name, user) => users.by_name.get(&**name) != Some(&**user),
@@ -256,8 +256,8 @@ impl Conns {
             && !matches!(self.login(token), Ok(Login::Server(_)))
     }
 
-    /// Stops reading the requests of users if `holds` is set, and resumes otherwise. The requests
-    /// of servers are always read.
+    /// Stops reading the requests of clients if `holds` is set, and resumes otherwise. Admin
+    /// connections, and those that have logged in as servers, are still read.
     pub(crate) fn hold_users(&mut self, holds: bool) {
         if holds {
             self.held.get_or_insert_default();

@@ -62,8 +62,8 @@ const PRE_LOGIN_PIPELINE: usize = 16;
 /// No further request of a client without a login is read once its unanswered ones have this size.
 const PRE_LOGIN_PIPELINE_BYTES: usize = 1024;
 
-/// While the unsent bytes of all connections together exceed this, no client with unsent replies is
-/// read (Q4).
+/// While the unsent bytes of all connections together exceed this, a client with unsent replies is
+/// not read, unless it has logged in as a server (Q4).
 const UNSENT_BYTES: usize = 256 * 1024 * 1024;
 
 /// The requests and bytes that the loop reads from all clients together in one turn. Clients that
@@ -141,8 +141,8 @@ struct Conn {
     login: Option<Login>,
     /// The time at which bytes were last received or sent.
     active: Time,
-    /// Whether the other end has closed its side, or broken the protocol, and only waits for its
-    /// last replies.
+    /// Whether no further request is read, and the connection only waits for its last replies. The
+    /// other end has closed its side or broken the protocol, or this end has refused its input.
     ended: bool,
     /// Whether the system has reported that the other end has closed its side. Unread requests may
     /// still precede that end.
@@ -198,7 +198,8 @@ pub(crate) struct Conns {
     pipeline: usize,
     /// Closed connections whose queued data is still being sent.
     draining: BTreeMap<usize, draining::Draining>,
-    /// Connections that broke during [`Conns::flush_quietly`].
+    /// Connections that the next [`Conns::flush`] closes, with the reasons: a write has failed, a
+    /// reply did not fit, or the login is no longer valid.
     broken: Vec<(usize, std::io::Error)>,
     /// The bytes received and sent on connections that are closed.
     bytes_closed: (u64, u64),
@@ -282,7 +283,7 @@ impl Conns {
 
     /// Adds an accepted connection. It may stay silent for any time, because libraries connect long
     /// before their first request, and people type slowly. At the connection limit, the connection
-    /// that has been idle for longest is closed.
+    /// that has been idle for longest is closed, or, if none is idle, the new one is refused.
     pub(crate) fn accepted(
         &mut self,
         now: Time,
@@ -399,8 +400,9 @@ impl Conns {
         queued
     }
 
-    /// Whether the send buffer of a connection has space for replies. Once a full buffer has
-    /// drained, the next turn follows at once.
+    /// Whether the send buffer of a connection has space for replies. This is also true for a
+    /// closed connection, whose replies are discarded. Once a full buffer has drained, the next
+    /// turn follows at once.
     pub(crate) fn takes_replies(&self, token: usize) -> bool {
         self.conns.get(&token).is_none_or(|conn| !conn.connection.is_full())
     }
@@ -420,7 +422,8 @@ impl Conns {
         self.conns.get(&token).is_none_or(|conn| conn.ended || conn.has_hung_up)
     }
 
-    /// Queues `count` replies in RESP or HTTP, encoded in `bytes`.
+    /// Queues `count` replies in RESP or HTTP, encoded in `bytes`. If the send buffer is full, the
+    /// next flush closes the connection instead.
     pub(crate) fn reply(&mut self, token: usize, count: usize, bytes: &[u8]) {
         let Some(conn) = self.conns.get_mut(&token) else { return };
         conn.unanswered = conn.unanswered.saturating_sub(count);
@@ -466,8 +469,9 @@ impl Conns {
         !self.ready.is_empty()
     }
 
-    /// Reads and decodes what has arrived. Servers and operators come first, each up to its own
-    /// budget. Clients share the budget of the turn.
+    /// Reads and decodes what has arrived. Peers, admin connections, dialled connections and a
+    /// limited number of new ones come first, each up to its own budget. Clients then share the
+    /// budget of the turn.
     pub(crate) fn receive(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
         self.now = now;
         self.unsent_bytes = None;
@@ -592,7 +596,7 @@ impl Conns {
     }
 
     /// Does periodic work: frees the buffers of idle connections (most are idle most of the time),
-    /// looks for slow senders, and reports refused connections.
+    /// looks for slow senders and outdated logins, and logs the effects of the connection limit.
     pub(crate) fn maintain(&mut self, now: Time, received: &mut Vec<ReceivedItem>) {
         self.expire_draining(now);
         if now < self.idle_check_at {
@@ -613,7 +617,8 @@ impl Conns {
         self.report_limit();
     }
 
-    /// Writes queued data as far as the sockets accept it. Writable events trigger the rest.
+    /// Writes queued data as far as the sockets accept it, and closes the broken connections.
+    /// Writable events trigger the remaining writes.
     pub(crate) fn flush(&mut self, received: &mut Vec<ReceivedItem>) {
         self.flush_quietly();
         for (token, error) in std::mem::take(&mut self.broken) {
@@ -644,7 +649,8 @@ impl Conns {
         }
     }
 
-    /// Closes a connection, and adds [`Received::Closed`] to `received`.
+    /// Closes a connection at once, and adds [`Received::Closed`] to `received`. Queued data is
+    /// lost unless the socket accepts it now; [`Conns::drain`] waits for that.
     pub(crate) fn close(&mut self, token: usize, why: &str, received: &mut Vec<ReceivedItem>) {
         let Some(mut conn) = self.forget(token, why, received) else { return };
         let _ = conn.connection.flush();

@@ -1,15 +1,15 @@
 //! Tracks whether the servers that this end dials can be reached.
 //!
 //! Only dialled connections are tracked, so no outsider can cause a failure to be reported. The
-//! accepting end never confirms a hello, so a connection is considered admitted once it has lasted
-//! for a while.
+//! accepting end never confirms a hello, so a connection counts as a success once it has *lasted*:
+//! stayed open for a while after its handshake.
 
 use std::time::Duration;
 
 use crate::base::types::{NodeId, Time};
 use crate::net::connections::{Conns, Received, ReceivedItem};
 
-/// A connection that has been open for this long was not refused.
+/// A connection has lasted, and so was not refused, once it has been usable for this long.
 const ADMITTED_AFTER: Duration = Duration::from_secs(1);
 /// A server is considered unreachable after this much time without a lasting connection to it.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
@@ -59,7 +59,7 @@ impl Reachability {
     }
 
     fn refused(&mut self, why: &str) {
-        // However long the refusal took, the connection was not admitted.
+        // However long the refusal took, the connection does not count as one that has lasted.
         self.usable_since = None;
         self.refusal = Some(why.to_string());
     }
@@ -78,8 +78,8 @@ impl Reachability {
         self.failure = Some((now, why.to_string()));
     }
 
-    /// Ends the current attempt, because this end closes its connections. Returns the attempts if
-    /// the server is refusing or unreachable, so that this stays on record until a later attempt
+    /// Ends the current attempt, because this end closes its connections. Returns `self` if the
+    /// server is refusing or unreachable, so that the failure stays on record until a later attempt
     /// succeeds.
     pub(super) fn abort(mut self, now: Time) -> Option<Reachability> {
         let (DialFailure::Refused(why) | DialFailure::Unreachable(why)) = self.current_failure(now)?;

@@ -33,6 +33,7 @@ pub(super) enum ReadError {
     Malformed(u8),
     #[error("closed by the other end")]
     Closed,
+    /// The stream has ended inside a message, of which this many bytes have arrived.
     #[error("closed in the middle of a frame, after {0} bytes")]
     Cut(usize),
 }
@@ -44,7 +45,8 @@ pub(super) enum DecodeStop {
     NeedsBytes,
     /// The quota is used up, or the role has changed. The next turn continues.
     NextTurn,
-    /// The connection has as many unanswered requests as it may have.
+    /// No further request is read for now: too many are unanswered, or an error has ended the
+    /// input.
     PipelineFull,
 }
 

@@ -15,13 +15,16 @@ use crate::two_phase::message::{ShardRequest, ShardResponse};
 /// The other end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectionRole {
-    /// An accepted connection that has not sent its hello yet.
+    /// An accepted connection whose role is not known yet: it has no accepted hello, and has not
+    /// begun to speak RESP or HTTP.
     Stranger,
     /// A server of this cluster, which sends its messages on this connection.
     Peer(NodeId),
-    /// A coordinator, which writes to the logs of shards.
+    /// A program that sends frames and may write to the shard's log as a coordinator: an operator,
+    /// a server of another cluster, or anybody if no login is required. It may also send calls.
     Client,
-    /// A client that sends calls to this server's gateway, which coordinates its transactions.
+    /// A user without the role `operator` who sends frames. It sends calls to this server's
+    /// gateway, which coordinates its transactions.
     Caller,
     /// A client that speaks RESP instead of frames.
     Resp,
@@ -33,6 +36,7 @@ pub enum ConnectionRole {
 }
 
 impl ConnectionRole {
+    /// Whether this is any of the four kinds of clients, and not just [`ConnectionRole::Client`].
     pub(super) fn is_client(self) -> bool {
         matches!(
             self,
@@ -64,7 +68,8 @@ pub(crate) enum Received {
     Reject(String),
     Resp(resp::RespRequest),
     Http(api::HttpRequest),
-    /// A connection that this end dialled is established.
+    /// A connection that this end dialled is established, and has completed its TLS handshake if it
+    /// has one.
     Established(NodeId),
     Closed,
 }

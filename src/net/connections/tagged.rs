@@ -30,7 +30,8 @@ impl<T> Tagged<T> {
         self.entries.iter().flatten().map(|(_, request)| request)
     }
 
-    /// Returns all requests with their tags. Later requests have higher tags.
+    /// Returns all requests with their tags, in no particular order. A request that was inserted
+    /// later has a higher tag.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut T)> {
         self.entries.iter_mut().flatten().map(|(tag, request)| (*tag, request))
     }

@@ -107,7 +107,7 @@ pub struct Certificate {
     pub serial: String,
 }
 
-/// Parses a certificate that the bank's authority has signed.
+/// Parses a certificate of this bank. It checks neither the signature nor the expiry.
 ///
 /// # Errors
 ///

@@ -48,8 +48,8 @@ pub(crate) fn keep_private(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Replaces a file atomically, or creates it with `mode`. Everybody who could read the old file can
-/// read the new one.
+/// Replaces a file atomically, or creates it with `mode`. A replaced file keeps its owner and
+/// permissions, as far as [`inherit`] allows.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityError> {
     let new = path.with_extension("new");
     let written = || {
@@ -73,9 +73,12 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), SecurityEr
     result.map_err(io_error(path, "written"))
 }
 
-/// Gives `file` the owner, group and mode of the `old` file that it replaces. Root often changes
-/// the files of a server that runs as another user. `default_mode` is the mode that a new file
-/// would get.
+/// Gives `file` the owner, group and mode of the `old` file that it replaces, because root often
+/// changes the files of a server that runs as another user. `default_mode` is the mode that a new
+/// file would get.
+///
+/// A secret to which all users had access becomes private. If the owner cannot be kept, that is an
+/// error unless all users have access to the new file.
 fn inherit(file: &File, old: &Metadata, default_mode: u32) -> io::Result<()> {
     let is_secret = default_mode == SECRET;
     let mode = if is_secret && old.mode() & OTHERS != 0 { SECRET } else { old.mode() & 0o777 };

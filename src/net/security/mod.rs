@@ -2,14 +2,15 @@
 //!
 //! A secured bank has a directory of certificates and keys, which every program of the bank reads:
 //!
-//! * `ca.crt` and `ca.key`: the authority. Only `bank cert` and `bank user` need its key.
+//! * `ca.crt` and `ca.key`: the authority. Only the commands that issue certificates need its key.
 //! * `S1.crt` and `S1.key`: a server's certificate. It names the server, and its hosts in the
 //!   configuration, so that other programs can verify it as well.
 //! * `alice.crt` and `alice.key`: a user's certificate.
 //! * `users.toml`: the rights of each user, hashes of passwords, and the [`history`] of changes.
 //!
-//! All these files are read again when they change. [`authority`] issues certificates, [`users`]
-//! has the roles, and [`session`] encrypts the bytes of one connection.
+//! A running program reads its own certificate and key, `ca.crt` and `users.toml` again when they
+//! change. [`authority`] issues certificates, [`users`] has the roles, and [`session`] encrypts the
+//! bytes of one connection.
 //!
 //! Once the users are stored in the bank's shards, a server uses those instead of the users in its
 //! file.
@@ -103,8 +104,8 @@ pub(crate) struct SecurityStatus {
     pub refused: Vec<String>,
     /// The number of times that changed files were refused.
     pub failed_reloads: u64,
-    /// The number of passwords that were wrong or not checked, and of certificates of removed
-    /// users.
+    /// The number of passwords that were wrong or not checked, and of users' certificates that were
+    /// revoked or belong to no current user.
     pub failed_logins: u64,
     /// The expiry of the certificate in use, in seconds since 1970.
     pub expires: Option<i64>,
@@ -169,7 +170,8 @@ impl Security {
         self.users.get(|_| Users::load(&self.dir))
     }
 
-    /// Replaces the users of the file with `users`, which are stored in the bank.
+    /// Makes [`Security::users`] return `users`, which are stored in the bank, instead of those of
+    /// the file. The file is not changed.
     pub(crate) fn set_users_of_bank(&self, users: Arc<Users>) {
         *self.users_of_bank.lock() = Some(users);
     }
@@ -188,7 +190,8 @@ impl Security {
         self.credentials().ok().map(|credentials| credentials.own.serial.clone())
     }
 
-    /// Checks that the secrets of this program can be used.
+    /// Checks that the certificate and key of this program, and the authority's certificate, can be
+    /// loaded. It does not read the users.
     ///
     /// # Errors
     ///

@@ -36,9 +36,9 @@ impl<T> Reloaded<T> {
         Reloaded { files, current: Mutex::new(None) }
     }
 
-    /// Returns the current value, and calls `read` first if a file has changed. `read` gets the
-    /// previous value. If it refuses the files, that value stays, and the files are tried again
-    /// every second, because the remedy may not change them.
+    /// Returns the current value. At most once per [`RELOAD_INTERVAL`], it checks the files, and
+    /// calls `read` with the previous value if one has changed. If `read` refuses the files, that
+    /// value stays, and they are tried again at each check, because the remedy may not change them.
     ///
     /// # Errors
     ///

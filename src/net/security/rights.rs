@@ -38,12 +38,12 @@ fn require(is_met: bool, missing: impl FnOnce() -> MissingRight) -> Result<(), M
 ///
 /// The first right that is missing.
 pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
-    // Only transfers need a session.
+    // `Op::Open` opens a session, which only transactions need, so it requires the same role.
     let writes = matches!(op, Op::Open) || op.is_transaction();
     require(!writes || user.role >= UserRole::Transfer, || MissingRight::Role)?;
     match op {
         Op::Confirm { .. } | Op::Settle => Ok(()),
-        // A gateway checks each of its transactions.
+        // The gateway checks each transaction of a sequence separately.
         Op::Sequence { .. } => Ok(()),
         Op::Account(account) => check_read(user, account),
         Op::Query(query) => check_query(user, query),

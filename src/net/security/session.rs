@@ -15,13 +15,15 @@ const READ_BYTES: usize = 16 * 1024 + 1024;
 /// rustls would collect twice as many for one message of a handshake (Q5).
 const MAX_UNDECRYPTED_BYTES: usize = 32 * 1024;
 
-/// Parses the first certificate of `chain`, which must name `expected` if that is given. The name
-/// in the handshake is not enough: the hosts in a server's certificate may look like the name of
-/// another server.
+/// Parses the first certificate of `chain`, which must name `expected` if that is given. Returns
+/// `None` if no certificate was presented.
+///
+/// The name in the handshake is not enough: the hosts in a server's certificate may look like the
+/// name of another server.
 ///
 /// # Errors
 ///
-/// The certificate names somebody else.
+/// The certificate cannot be parsed, or names somebody else.
 pub(crate) fn subject(
     chain: Option<&[CertificateDer<'_>]>,
     expected: Option<&CertificateSubject>,

@@ -28,7 +28,7 @@ const NEWER: &str = "#: ";
 
 /// The maximum length of a user's name.
 const NAME_BYTES: usize = 64;
-/// The maximum length of a password, which is that of any argument of a RESP request.
+/// The maximum length of a password, so that it is a valid argument of `AUTH`.
 pub(crate) const PASSWORD_BYTES: usize = 256;
 
 /// Why a user, or a part of one, is invalid.
@@ -154,8 +154,9 @@ impl From<AccountRanges> for String {
 #[serde(deny_unknown_fields)]
 pub struct User {
     pub role: UserRole,
-    /// The numbered accounts that the user may debit. The user may read all numbered accounts. A
-    /// user who may only read keeps the list for a later change of its role.
+    /// The numbered accounts that the user may debit. A user with this list may read all numbered
+    /// accounts. With the role `read`, the list allows no debit, and is kept for a later change of
+    /// the role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accounts: Option<AccountRanges>,
     /// The named accounts that the user may read, and with the role `transfer` debit and change.
@@ -225,8 +226,9 @@ impl User {
         self.names.as_ref().map_or(!self.is_bound(), |names| names.contain(account))
     }
 
-    /// Whether the right `treasury` is in effect. Operators always have it, and a user who may only
-    /// read keeps it for a later change of its role.
+    /// Whether the right `treasury` is in effect: always for operators, and with the role
+    /// `transfer` if it was granted. With the role `read`, a granted right is stored but has no
+    /// effect.
     pub fn has_treasury(&self) -> bool {
         self.role == UserRole::Operator || self.role == UserRole::Transfer && self.treasury
     }
@@ -253,7 +255,7 @@ impl From<BTreeMap<String, User>> for Users {
 }
 
 impl Users {
-    /// Reads the users of the bank whose secrets are in `dir`.
+    /// Reads `users.toml` in `dir`, the directory of a bank's secrets.
     ///
     /// # Errors
     ///
@@ -331,8 +333,8 @@ impl Users {
 ///
 /// # Errors
 ///
-/// The name is empty, too long, has characters that are not allowed, could be mistaken for a
-/// server, or is `ca`.
+/// The name is empty, too long, or `ca`, or has other characters than lowercase letters, digits,
+/// `-` and `_`. It therefore cannot equal the name of a server, such as `S1`.
 pub(crate) fn check_name(name: &str) -> Result<(), UserError> {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_');

@@ -16,6 +16,7 @@ use crate::two_phase::{Detail, Op};
 pub(super) enum FrozenOp<'a> {
     Transfer(Transfer),
     Read(AccountId),
+    /// Opens a session, not an account.
     Open,
     WithClientId {
         id: TxnId,

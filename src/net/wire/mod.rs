@@ -8,7 +8,8 @@
 //! The rest of the program has *working types* with one variant for each idea. This folder
 //! implements `Serialize` and `Deserialize` for them by way of the frozen layouts, so a message is
 //! converted where it enters or leaves a socket. A message takes the oldest layout that holds it,
-//! except for a lookup, whose second layout every supported release knows.
+//! except for the request for a transaction's status and its response, whose second layouts every
+//! supported release knows.
 //!
 //! Types inside the messages that have never changed derive their layouts. `tests/frames` has
 //! messages that the releases 0.3.0 and 0.4.0 have encoded, and the tests check all types against

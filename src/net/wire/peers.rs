@@ -46,7 +46,9 @@ pub(super) enum FrozenPeer<'a> {
     WallTime(u64),
     /// The sender's index of the journal reaches this position, and no cold files are unreadable.
     Indexed(u64),
+    /// An encoded message between the keepers of the journals.
     Journal(Value),
+    /// Like `Indexed`, but the sender has cold files that it cannot read at present.
     IndexedWithoutColdFiles(u64),
 }
 

@@ -59,6 +59,7 @@ pub(super) enum FrozenRequest {
         account: Account,
         settled: Option<Stamp>,
     },
+    /// Any query about the history of named accounts, not only that for the totals.
     Books {
         request: u64,
         ask: QueryRound,
@@ -144,6 +145,7 @@ pub(super) enum FrozenResponse<'a> {
         request: u64,
         info: Result<Box<AccountInfo>, Reason>,
     },
+    /// The answer to any query about the history of named accounts.
     Books {
         request: u64,
         told: Cow<'a, Result<QueryRoundAnswer, Unread>>,
