@@ -1,5 +1,5 @@
-//! Removes the arguments of `bank client` that clap cannot parse from the command line: a bank's
-//! directory before the request, and the requests that `ledger::grammar` parses.
+//! Prepares the command line of `bank client` for clap, which can parse neither a bank's directory
+//! before the request nor the requests of `ledger::grammar`.
 
 use std::ffi::OsString;
 
@@ -13,8 +13,10 @@ use crate::request::Request;
 /// The options of requests for numbered accounts that may be written without dashes, too.
 const KEYWORDS: [&str; 3] = ["key", "ttl", "id"];
 
-/// Removes the request from `arguments` and returns it, if the grammar parses it. Clap parses the
-/// remaining arguments.
+/// Removes the request of `bank client` from `arguments` and returns it, if the grammar parses it.
+///
+/// Also rewrites the remaining arguments for clap: a bank's directory gets `--config` before it,
+/// and the [`KEYWORDS`] of a request for numbered accounts get dashes.
 pub fn take_request(arguments: &mut Vec<OsString>) -> Result<Option<TypedRequest>, CommandError> {
     if arguments.get(1).is_none_or(|command| command != "client") {
         return Ok(None);

@@ -25,6 +25,8 @@ struct Operands {
 }
 
 impl Operands {
+    /// Returns the path of the configuration, and the `N` clusters. `hint` is the error message for
+    /// any other operands.
     fn parse<const N: usize>(mut self, hint: &str) -> Result<(PathBuf, [ShardId; N]), CommandError> {
         let has_bank = self.words.len() > N && self.config.is_none();
         let bank = has_bank.then(|| configuration::locate(self.words.remove(0)));

@@ -11,7 +11,8 @@ use shardpaxosbank::internal::exit::{CommandError, Exit, ResultExt, deliver};
 use shardpaxosbank::internal::operate::configuration;
 use shardpaxosbank::internal::print;
 
-/// The commands by purpose. The help has one line for each, so that it fits 24 rows.
+/// The main commands, by purpose. Each gets one line in the help, which has to fit 24 rows. The
+/// other commands are only named at its end.
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Try", &["demo", "run", "bench"]),
     ("Use", &["init", "up", "down", "client", "import", "export", "status"]),
@@ -54,6 +55,7 @@ pub fn with_named_accounts(client: clap::Command) -> clap::Command {
     })
 }
 
+/// Builds the subcommand that shows a request of the grammar in the help.
 fn request(page: &'static ManualPage) -> clap::Command {
     let operands = page.operands.iter().map(|operand| Arg::new(operand.as_str()).required(true));
     let flags = page.keywords.iter().filter_map(|Keyword { word, values, flag }| {

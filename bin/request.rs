@@ -111,6 +111,7 @@ fn key(text: &str) -> Result<KeyText, BadValue> {
     parse_key(text.as_bytes()).map_err(|_| BadValue::KeyLength(text.len()))
 }
 
+/// Parses the id of a transaction.
 fn transaction(text: &str) -> Result<TxnId, BadValue> {
     text.parse().map_err(|()| BadValue::Id)
 }

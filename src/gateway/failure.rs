@@ -15,7 +15,7 @@ use crate::ledger::{Account, Cause, Invalid, Unread};
 
 named_enum! {
     /// An error code: the first word of a RESP error reply, and the field `code` of an HTTP error
-    /// response.
+    /// response. `UNKNOWN` means that the outcome of a write is unknown.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
     pub enum Code {
         Err => "ERR",
@@ -48,7 +48,8 @@ named_enum! {
     }
 }
 
-/// The reason why a request has no result. `Display` writes its message, which names the remedy.
+/// The reason why a request did not succeed, or is not known to have succeeded. `Display` writes
+/// its message, which usually names a remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
     Aborted(Reason),
@@ -82,7 +83,7 @@ pub enum Failure {
     SessionClosed,
     /// No shard remembers the session of an id, or the outcomes of its transfers.
     SessionForgotten,
-    /// A write may or may not take effect.
+    /// The outcome of a write is unknown: it may or may not take effect.
     Unknown {
         advice: Advice,
         /// The reason why a shard cannot answer, if it is known.
@@ -102,8 +103,8 @@ pub enum Failure {
     /// The gateway did not accept the request. An earlier request with the same id may still take
     /// effect.
     Overloaded(Option<TxnId>),
-    /// A server rejected a client program that belongs to another bank or has a different
-    /// configuration.
+    /// A server refused the connection of a client program that belongs to another bank or has a
+    /// different configuration.
     Rejected(String),
     /// Any other failure. Callers distinguish these only by their code.
     Other {

@@ -1,9 +1,10 @@
 //! Checks passwords on a separate thread, because hashing one deliberately takes tens of
 //! milliseconds.
 //!
-//! Wrong passwords slow down the [`network`] that sends them. After a few, each further check from
-//! that network waits for a backoff that doubles each time, and only one such check may be queued.
-//! Checks from other networks are not delayed.
+//! Wrong passwords slow down the [`network`] that sends them. After a few for one user, each
+//! further check of that user from that network waits for a backoff that doubles each time. After
+//! more, so do the checks of all users from that network. A network may have only one delayed check
+//! in the queue. Checks from other networks are not delayed.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -330,6 +331,7 @@ impl PasswordChecker {
         failed.is_some_and(|failed| failed.digest == self.digest(check))
     }
 
+    /// Verifies a password, and caches it if it is right. This is slow unless it is in the cache.
     fn is_correct(&mut self, check: &PasswordCheck) -> bool {
         let Some(hash) = &check.hash else { return verify_password(&check.password, DUMMY_HASH) };
         let digest = self.digest(check);

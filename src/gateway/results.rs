@@ -1,8 +1,8 @@
 //! The results of writes and reads, in the form in which clients get them.
 //!
 //! A coordinator reports the end of every operation as an [`Outcome`], and a gateway sends the same
-//! type to programs that use the library. Only this module interprets an outcome, as either a
-//! success or a [`Failure`] of its operation.
+//! type to programs that use the library. This module translates an outcome into either a success
+//! or a [`Failure`] of its operation.
 
 use crate::bank::client_id_window;
 use crate::bank::command::Intent;
@@ -25,7 +25,8 @@ pub(crate) enum WriteResult {
     Stamped { stamp: Stamp, is_replay: bool },
 }
 
-/// The result of an operation that changes no account and no key.
+/// The result of an operation that changes no account and no key: a read, or the opening of a
+/// session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ReadResult {
     Balance(u64),

@@ -10,8 +10,8 @@ use crate::net::admin::connection::ALLOW_ADMIN;
 use crate::net::connections::login::{Login, LoginError};
 use crate::net::connections::{Audience, ConnectionRole, Context};
 
-/// A second server with the name of a peer is refused until that peer has been silent for this
-/// long.
+/// A process with the name of a known peer is refused until that peer has been silent for this
+/// long. With the same disk, it is admitted as soon as the peer's connection has closed.
 const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why a connection is rejected, worded so that it makes sense in the logs of both ends.
@@ -73,7 +73,8 @@ impl Handshake {
     }
 
     /// Checks the hello of connection `token`, which arrived at a listener for `audience`, and
-    /// returns the role of the other end.
+    /// returns the role of the other end. An admitted peer is remembered, to detect a second server
+    /// with its name.
     pub(crate) fn admit(
         &mut self,
         now: Time,
@@ -95,7 +96,7 @@ impl Handshake {
                 Err(Rejection::Impostor { claimed: server, proved: login.clone() })
             }
             (Opener::Peer { server, incarnation: disk, process }, _) => {
-                // A peer is refused while another server of the same name is connected.
+                // Refuse a second server with the name of a peer that was heard from recently.
                 let recent =
                     self.peers.get(&server).filter(|record| now.since(record.last_seen) < TWIN_TIMEOUT);
                 if let Some(record) = recent

@@ -1,8 +1,9 @@
 //! Derives the health of a bank's clusters from the status of their servers: one verdict for `bank
 //! status`, the prompt and the console.
 //!
-//! A bank is healthy if every server is ready, as its page `/readyz` defines it, no server reports
-//! a fault, and every account name belongs to exactly one shard.
+//! A bank is healthy if all servers of the clusters that have joined it are ready, as their page
+//! `/readyz` defines it, no server reports a fault, and every account name belongs to exactly one
+//! shard.
 //!
 //! A *finding* is a server's report of a problem. In a split, a *cut* gives half of the *buckets*
 //! (groups of account names) of a *parent* shard to an added *child*.
@@ -27,8 +28,9 @@ pub(crate) type StatusByServer<'a> = BTreeMap<NodeId, &'a Status>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ClusterHealth {
     pub shard: ShardId,
+    /// The server that leads, if it is ready or is only repairing its journal.
     pub leader: Option<NodeId>,
-    /// The number of decided slots that the slowest server has not applied.
+    /// The number of decided slots that the slowest connected server has not applied.
     pub lag: u64,
     /// The highest number of transactions in doubt on any connected server.
     pub in_doubt: u64,
@@ -54,7 +56,7 @@ pub(crate) struct ClusterHealth {
     /// from a comparison of their states.
     pub findings: Vec<(NodeId, Finding)>,
     has_majority: bool,
-    /// The level of the rules by which the cluster applies its log.
+    /// The highest level of the rules by which a connected server applies its log.
     pub level: u32,
 }
 
@@ -263,7 +265,8 @@ pub(crate) fn finding_lines(clusters: &[ClusterHealth]) -> Vec<(Severity, String
     lines
 }
 
-/// Returns one line for each added cluster that has no accounts yet.
+/// Returns a line about each added cluster that has no accounts yet, except those whose fault a
+/// finding reports.
 pub(crate) fn growth_lines(clusters: &[ClusterHealth]) -> impl Iterator<Item = String> {
     clusters.iter().filter_map(|cluster| {
         let child = cluster.shard.0;
@@ -314,7 +317,7 @@ pub(crate) fn healthy_line(clusters: &[ClusterHealth]) -> String {
     }
 }
 
-/// Formats a phrase such as `S5 and S6 servers_are down`.
+/// Formats a phrase such as `S5 and S6 are down`.
 pub(crate) fn servers_are(servers: &[NodeId], what: &str) -> String {
     format!("{} {} {what}", list(servers), if servers.len() > 1 { "are" } else { "is" })
 }

@@ -243,7 +243,8 @@ impl StatusPublisher {
     }
 
     /// Logs the disk faults of this turn that are new. Every election campaign and every read of
-    /// the log finds the same faults again.
+    /// the log finds the same faults again. Forgets the faults of the journal once a part of it has
+    /// been fetched.
     fn report_damage(&mut self, server: NodeId) {
         let damage = &mut self.turn.damage;
         damage.extend(self.turn.lost.take().map(ReportedDamage::Other));

@@ -18,8 +18,9 @@ const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "
 /// Returns whether a connection that begins with the bytes `first` speaks HTTP, or `None` if more
 /// bytes are needed to decide.
 ///
-/// An inline command of RESP may contain a word that looks like a URL. Before the end of the first
-/// line, only a path of the API is therefore taken as proof of HTTP.
+/// An inline command of RESP may contain a word that looks like a URL. While the first line is
+/// incomplete and could still be such a command, only a path of the API is therefore taken as proof
+/// of HTTP.
 pub(crate) fn is_http(first: &[u8]) -> Option<bool> {
     let start = &first[..first.len().min(MAX_INLINE_BYTES)];
     let text = start.trim_ascii_start();
@@ -193,6 +194,8 @@ impl HttpMessage {
         Ok(Some(next))
     }
 
+    /// Returns the part that stands for `length` further bytes of data. Fails if they would make
+    /// the body too large.
     fn expect_data(&self, length: u64) -> Result<BodyPart, Problem> {
         if length > (MAX_BODY_BYTES - self.body.len()) as u64 {
             let detail = format!("a body has at most {MAX_BODY_BYTES} bytes; split the transaction");

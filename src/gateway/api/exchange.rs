@@ -68,8 +68,8 @@ pub(crate) struct Exchange {
     view: ResponseView,
     /// Whether the status of a successful response is 201 (Created).
     creates: bool,
-    /// Whether the only account that can be unknown is the one in the URL path. An unknown account
-    /// then gets the status 404.
+    /// Whether an unknown account must be the one in the URL path, so that the response gets the
+    /// status 404.
     account_is_in_path: bool,
 }
 
@@ -112,8 +112,8 @@ impl Exchange {
             if is_keyed_post { ResponseView::KeyedPost(request.clone()) } else { ResponseView::Plain };
     }
 
-    /// Returns a fallback for a write that needs newer rules than its shards apply, if there is
-    /// one. Below level 6, a post is sent without its idempotency key.
+    /// Falls back to a form of the write that older rules support, and returns its step. Only a
+    /// post with an idempotency key has one: below level 6, it is sent without that key.
     pub(crate) fn write_for_older_rules(&mut self) -> Option<ExchangeStep> {
         let ResponseView::KeyedPost(request) = &self.view else { return None };
         let mut request = Request::clone(request);
@@ -258,6 +258,9 @@ impl Exchange {
 
     /// Encodes the response for a problem. An event stream has already sent its status, so it ends
     /// with a comment that contains the problem.
+    ///
+    /// While the line of an earlier post is being read, any problem is replaced by an unknown
+    /// outcome (A3).
     pub(crate) fn refuse(&self, problem: Problem) -> Vec<u8> {
         if self.is_streaming() {
             let comment = self.encoder.chunk(&format!(": {}\n\n", json_line(&problem.to_json())));

@@ -1,5 +1,6 @@
 //! Reads the fields of a JSON object, and the parameters of a URL. Nothing is ignored: an unknown
-//! or duplicate name is an error, and each error says which field or parameter is wrong.
+//! name is an error, and so is a duplicate one, except in [`RequestFields::repeated`]. Each error
+//! says which field or parameter is wrong.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -142,6 +143,7 @@ impl<'a> RequestFields<'a> {
         }
     }
 
+    /// Reads a boolean. An absent or null one is `false`.
     pub(super) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.value(name)? {
             None | Some(JsonValue::Null) => Ok(false),
@@ -171,7 +173,8 @@ impl<'a> RequestFields<'a> {
         if repaired.is_some() { Ok(repaired) } else { self.get(name) }
     }
 
-    /// Reads a list of objects, whose fields must have `known` names.
+    /// Reads a list of objects, whose fields must have `known` names. An absent or null list is
+    /// empty.
     pub(super) fn objects(
         &self,
         name: &'static str,

@@ -19,9 +19,9 @@ pub(crate) fn check_origin(head: &RequestHead) -> Result<(), Problem> {
     }
 }
 
-/// Refuses a host name that is not `configured`, because an attacker may have pointed it at this
-/// server (DNS rebinding). A page under that name would have the same origin as the bank. With TLS,
-/// the certificate prevents this attack.
+/// Accepts IP addresses, `localhost` and the `configured` names. Refuses any other host name,
+/// because an attacker may have pointed it at this server (DNS rebinding). A page under that name
+/// would have the same origin as the bank. With TLS, the certificate prevents this attack.
 pub(crate) fn check_host<'a>(
     host: Option<&str>,
     mut configured: impl Iterator<Item = &'a str>,
@@ -46,8 +46,9 @@ pub(crate) fn check_host<'a>(
     )))
 }
 
-/// Refuses a write that an HTML form could have sent. A browser sends JSON to another site only
-/// with a CORS permission, which the bank never gives.
+/// Refuses a write that is not declared as uncompressed JSON, because an HTML form could have sent
+/// it. A browser sends JSON to another site only with a CORS permission, which the bank never
+/// gives.
 pub(super) fn check_media_type(head: &RequestHead) -> Result<(), Problem> {
     const REMEDY: &str = "every write needs the header Content-Type: application/json, as curl --json sends it, and a \
                           body without compression";

@@ -38,7 +38,8 @@ pub struct RequestHead {
     /// The path, followed by the query string if there is one.
     pub target: SmolStr,
     pub(super) is_http_1_0: bool,
-    /// The length of the body in bytes, or `None` if the body is chunked.
+    /// The length of the body in bytes, which is 0 if there is none. `None` means that the body is
+    /// chunked.
     pub(super) body_length: Option<u64>,
     pub(super) expects_continue: bool,
     /// Whether the body is declared as JSON without compression.

@@ -61,7 +61,8 @@ impl EntryPage {
         self.start.0.count(self.limit + 1)
     }
 
-    /// Adds as many entries as fit. Returns whether all of them were added.
+    /// Adds as many entries as fit, and returns whether all of them did. The first entry that does
+    /// not fit becomes the start of the next page.
     pub(super) fn add(&mut self, entries: &[Entry]) -> bool {
         for entry in entries {
             if self.entries.len() == self.limit || self.bytes >= FULL_PAGE_BYTES {

@@ -16,7 +16,8 @@ pub(super) fn read_first(request: &Request, stamp: Stamp) -> Read {
     Read::unlimited(Query::Statement { account: request.account().clone(), selection }, None)
 }
 
-/// Refuses `request` if the `first` post had a different idempotency key.
+/// Refuses `request` if the `first` post had a different idempotency key. If it had none, `request`
+/// counts as a retry of it.
 pub(super) fn check_same_key(request: &Request, first: &Entry) -> Result<(), Problem> {
     let first_key = first.annex.labels.post_key();
     if first_key.is_none() || first_key == request.labels.post_key() {

@@ -99,7 +99,8 @@ impl Encoder {
         )
     }
 
-    /// Encodes a piece of an event stream. An empty piece ends the stream.
+    /// Encodes a piece of an event stream. An empty piece ends the stream, except in HTTP/1.0,
+    /// where only closing the connection does.
     pub(super) fn chunk(self, text: &str) -> String {
         if self.is_http_1_0 { text.into() } else { format!("{:x}\r\n{text}\r\n", text.len()) }
     }

@@ -10,12 +10,14 @@ use std::borrow::Cow;
 use crate::gateway::failure::{Code, Failure};
 use crate::ledger::grammar::word::{is_word, number};
 
-/// The maximum number of arguments of a request, including its name.
+/// The maximum number of arguments of a request, including its name, except where [`MAX_LIST_ARGS`]
+/// applies.
 pub(crate) const MAX_ARGS: usize = 16;
 /// The maximum number of arguments of `TRANSACT` and `BALANCES`. It exceeds the longest valid list,
 /// so that a slightly too long list gets an error reply and keeps its connection.
 pub(crate) const MAX_LIST_ARGS: usize = 8192;
-/// The maximum size of a valid argument. A longer one gets an error reply.
+/// The maximum size of a valid argument, except in the requests of `ledger::grammar`, which have
+/// their own limits. A longer one gets an error reply.
 pub(crate) const MAX_WORD_BYTES: usize = 256;
 /// The maximum size of an argument that the decoder accepts. A longer one closes the connection.
 pub(crate) const MAX_ARG_BYTES: usize = 4096;
@@ -32,8 +34,8 @@ const CRLF: &[u8] = b"\r\n";
 /// The arguments of a request. The first one is its name.
 pub type Args<'a> = Vec<&'a [u8]>;
 
-/// The reason why bytes cannot be decoded as a request. The start of the next request is unknown,
-/// so the connection cannot continue.
+/// The reason why a request is not decoded: its bytes are malformed, or it exceeds a limit. The
+/// start of the next request is unknown, so the connection cannot continue.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum ProtocolError {
     /// The number of arguments is not a decimal number.
@@ -65,6 +67,7 @@ pub enum ProtocolError {
     Http,
     #[error("a large request before the login; send AUTH first")]
     LargeBeforeLogin,
+    /// A large request did not arrive completely in time.
     #[error("a large request was not complete in time; it was not executed")]
     Overdue,
     #[error(

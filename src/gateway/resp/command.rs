@@ -26,7 +26,7 @@ pub enum Command {
     Numbered(Numbered),
     /// A request for named accounts, or `TRANSACT` or `CANCEL` for numbered ones.
     Ledger(grammar::Command),
-    /// Return the outcome of a transfer.
+    /// Look up the outcome of the transaction with this id.
     Txn(TxnId),
     Ping(Option<Vec<u8>>),
     Hello {

@@ -15,12 +15,12 @@
 //!
 //! The caller stores the received bytes and the protocol version of the connection. It decodes
 //! until no complete request is left, answers in the order of the requests, and closes the
-//! connection after a [`ProtocolError`]. No input makes this module panic or hold more than
+//! connection after a [`ProtocolError`]. No input makes the decoder panic, or wait for more than
 //! [`codec::MAX_REQUEST_BYTES`].
 //!
-//! Deliberately absent: sockets, and any validation of a transfer beyond its syntax. The bank
-//! itself refuses an amount of 0 and unknown accounts. RESP's push messages, attributes, and quotes
-//! in inline commands are not supported.
+//! Deliberately absent: sockets, and checks that depend on the state of the bank, such as whether
+//! an account exists. For numbered accounts, the bank also refuses an amount of 0 itself. RESP's
+//! push messages, attributes, and quotes in inline commands are not supported.
 
 pub(crate) mod catalog;
 pub mod codec;

@@ -1,10 +1,12 @@
-//! Collects the transfers between `MULTI` and `EXEC`, which take effect together or not at all.
+//! Collects the transfers of numbered accounts between `MULTI` and `EXEC`, which take effect
+//! together or not at all.
 //!
 //! Libraries send `MULTI`, the requests and `EXEC` together, and expect the replies of Redis:
-//! `QUEUED` for each transfer, then one array with the results. Any request other than a transfer
-//! is refused instead of being queued, and `EXEC` then does nothing and returns `EXECABORT`. This
-//! includes `BALANCE`, which would have to be read at the exact time at which the transfers take
-//! effect.
+//! `QUEUED` for each transfer, then one array with the results. `DISCARD`, `RESET` and `QUIT` drop
+//! the transaction, and a second `MULTI` only gets an error. Any other request is refused instead
+//! of being queued, even a transfer of named accounts, and `EXEC` then does nothing and returns
+//! `EXECABORT`. This includes `BALANCE`, which would have to be read at the exact time at which the
+//! transfers take effect.
 
 use crate::base::types::{KeyText, Transfer, TxnId};
 use crate::gateway::failure::{Code, Failure};
@@ -23,7 +25,7 @@ const ONE_KEY: &str =
 /// The action that the gateway takes for a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum MultiStep {
-    /// Execute the request on its own, because it is not part of a transaction.
+    /// Handle the request on its own: no `MULTI` is open, or the request is `QUIT` or `RESET`.
     Single,
     Answer(Result<Reply, Failure>),
     /// Execute these transfers as one transaction.

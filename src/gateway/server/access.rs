@@ -108,7 +108,8 @@ impl Gateway {
         }
     }
 
-    /// Returns a failure if the client may not submit the operation.
+    /// Returns a failure if the client may not submit the operation, or if this server does not
+    /// know yet which users were removed (U2).
     pub(super) fn check_permission(&mut self, token: usize, op: &Op) -> Option<Failure> {
         let client = self.clients.get(&token)?;
         let Err(denied) = client.login.check(op) else {

@@ -26,7 +26,7 @@ impl Default for Budget {
 impl Budget {
     /// Returns the number of requests that each connection may have in progress while all
     /// connections together have `total`. That is the unused part of the budget, so that busy
-    /// clients leave capacity for each other.
+    /// clients leave capacity for each other, but at least `guaranteed`.
     pub(super) fn allowance(self, total: usize) -> usize {
         self.in_flight.saturating_sub(total).max(self.guaranteed)
     }

@@ -134,7 +134,8 @@ impl Gateway {
             && self.queries.have_room_for(op)
     }
 
-    /// Sends the outcome of an operation to the program that called it.
+    /// Sends the outcome of an operation to the program that called it. A stamp is only added to
+    /// the [`StampBatch`], which is sent by the end of the turn.
     #[inline(always)]
     pub(super) fn answer_call(
         &mut self,

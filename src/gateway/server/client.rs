@@ -1,7 +1,8 @@
 //! The state of one RESP or HTTP connection: its protocol version, its login, and its replies in
 //! the order of its requests.
 //!
-//! A *statement* is the reply to `HISTORY`. For *ledger reads*, see [`reads`](super::reads).
+//! In this file, a *statement* is the reply to `HISTORY`. For *ledger reads*, see
+//! [`reads`](super::reads).
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -35,7 +36,8 @@ pub(super) struct ClientState {
     pub remote: Option<SocketAddr>,
     /// The login under which the latest request runs.
     pub login: Login,
-    /// The user who last logged in with a password, until `RESET`.
+    /// The user who last logged in with a password. `RESET` clears it, and so does an HTTP request
+    /// with other credentials.
     pub logged_in: Option<Login>,
     pub logging_in: Option<LoggingIn>,
     /// Requests that arrived after a login whose password is still being checked.
@@ -71,7 +73,7 @@ impl ClientState {
     }
 
     /// Returns the client's current login: that of its password, or else `certified`, the login of
-    /// its certificate.
+    /// its certificate. Fails if the user has changed since that login.
     pub(crate) fn current_login(
         &self,
         security: Option<&Security>,

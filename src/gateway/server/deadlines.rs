@@ -32,8 +32,8 @@ fn timed_out(op: &Op) -> Outcome {
 }
 
 impl Gateway {
-    /// Answers the requests that have timed out. They stay pending, and count against the limits,
-    /// until the coordinator has finished them.
+    /// Answers the requests that have timed out, and updates whether the gateway is stalled. They
+    /// stay pending, and count against the limits, until the coordinator has finished them.
     pub(super) fn answer_overdue(&mut self, now: Time, conns: &mut dyn Sockets) {
         if now < self.progress.next_check {
             return;
@@ -78,6 +78,7 @@ impl Gateway {
         }
     }
 
+    /// Returns a finding if the gateway is stalled.
     pub(crate) fn finding(&self) -> Option<Finding> {
         self.progress.is_stalled.then(|| {
             let text = "its gateway has requests, and has long completed none; check the leaders and the connections to \

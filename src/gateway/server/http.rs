@@ -27,7 +27,7 @@ pub(super) struct HttpState {
     pub exchange: Exchange,
     /// The request whose password is being checked.
     waiting: Option<Box<HttpMessage>>,
-    /// The credentials of the latest request. If they were right, [`ClientState::logged_in`]
+    /// The credentials of the latest request. If they were right, [`ClientState::password_login`]
     /// holds their user.
     credentials: Option<Credentials>,
 }

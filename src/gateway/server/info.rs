@@ -20,10 +20,10 @@ pub(super) const REDIS_ROLE: &str = "master";
 /// The gateway's counters that `INFO` shows.
 pub(super) struct GatewayCounters {
     pub uptime: Duration,
-    /// The number of current connections.
+    /// The number of open RESP and HTTP connections that have sent a request.
     pub clients: usize,
     pub max_clients: u32,
-    /// The number of connections since the start.
+    /// The number of such connections since the start.
     pub total_connections: u64,
     pub requests: u64,
 }

@@ -4,8 +4,8 @@
 //!
 //! Each connection is a pipeline: its requests take effect in order (O1), and it receives the
 //! replies in that order. If a server dies, the outcomes of its clients' open requests are unknown
-//! to them, as after the reply `UNKNOWN`. A retry of a transfer without an id is a new transfer.
-//! With an id it is the same transfer, at any server.
+//! to them, as after the reply `UNKNOWN`. A retry of a transfer with neither an id nor an
+//! idempotency key is a new transfer. With either, it is the same transfer, at any server.
 
 use std::sync::Arc;
 
@@ -104,7 +104,8 @@ impl RequestId {
 enum OutcomeRecipient {
     Resp(RequestId),
     Http(RequestId),
-    /// A ledger read, which may consist of several queries; see [`reads`].
+    /// A ledger read, which waits for one of its queries or for the write that follows them; see
+    /// [`reads`].
     Reader(RequestId),
     /// A program that sent a [call](crate::net::call::Call) with this tag.
     Program {
@@ -146,6 +147,8 @@ pub(crate) struct Gateway {
     coordinator: Coordinator,
     settings: Settings,
     budget: Budget,
+    /// The RESP and HTTP connections that have sent a request, by token. Programs are not among
+    /// them.
     clients: DenseMap<usize, ClientState>,
     /// The requests that the coordinator is executing, by tag.
     pending: Tagged<PendingRequest>,
@@ -179,7 +182,7 @@ pub(crate) struct Gateway {
     /// Counts the failures of this gateway's clients, and those that programs report to this
     /// server.
     pub failures: Failures,
-    /// The number of connections that have ever sent a request.
+    /// The number of RESP and HTTP connections that have ever sent a request.
     total_connections: u64,
     /// The number of RESP and HTTP requests so far.
     requests: u64,
@@ -269,7 +272,8 @@ impl Gateway {
         self.coordinator.next_deadline()
     }
 
-    /// Stops accepting requests. Each connection closes after the replies to its earlier requests.
+    /// Stops accepting requests, and fails the blocking reads that have begun. Each RESP or HTTP
+    /// connection closes after the replies to its earlier requests.
     pub(crate) fn stop_accepting(&mut self) {
         self.is_stopping = true;
         for (token, client) in &mut self.clients {
@@ -279,7 +283,8 @@ impl Gateway {
         self.end_blocking_reads();
     }
 
-    /// Whether a client still waits for replies.
+    /// Whether a RESP or HTTP client is still connected, or a program waits for an operation other
+    /// than a blocking read.
     pub(crate) fn has_clients(&self) -> bool {
         !self.clients.is_empty() || self.programs.any_waiting()
     }
@@ -292,8 +297,8 @@ impl Gateway {
         self.programs.disconnected(token);
     }
 
-    /// Drops all clients, because an operator has disconnected the server. Their requests stay
-    /// unanswered.
+    /// Drops all RESP and HTTP clients, because an operator has disconnected the server. Their
+    /// requests stay unanswered.
     pub(crate) fn drop_clients(&mut self) {
         for client in std::mem::take(&mut self.clients).into_values() {
             client.reads.abandon(&mut self.coordinator);
@@ -460,6 +465,7 @@ impl Gateway {
         None
     }
 
+    /// Like [`Gateway::submit`], for `HISTORY`, which has additional limits.
     fn submit_history(
         &mut self,
         now: Time,
@@ -522,6 +528,8 @@ impl Gateway {
         self.pending.insert(PendingRequest { from, op, form, since: now, timing, names_bytes });
     }
 
+    /// Stores the reply to request `number` of a RESP client. For an HTTP client, `result` must be
+    /// a failure.
     fn answer(&mut self, token: usize, number: u64, result: Result<Reply, Failure>) {
         let is_http = self.clients.get(&token).is_some_and(|client| client.http.is_some());
         let reply = match result {

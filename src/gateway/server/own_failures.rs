@@ -40,8 +40,8 @@ pub(super) fn history_timed_out() -> Failure {
     )
 }
 
-/// A transfer has neither an idempotency key nor an id, but the server's configuration requires
-/// one.
+/// A RESP transfer of numbered accounts has neither an idempotency key nor an id. The setting
+/// `require_id` demands one of the two.
 pub(super) fn id_required() -> Failure {
     Failure::new(
         Code::IdRequired,

@@ -21,7 +21,7 @@ fn is_long(op: &Op) -> bool {
 #[derive(Default)]
 pub(super) struct Programs {
     /// The counts of each open connection that has operations in progress. Operations of closed
-    /// connections are included only in `total`.
+    /// connections are included only in [`Programs::total`].
     open: DenseMap<usize, OpCount>,
     /// The number of operations in progress, except those that block for new journal entries. A
     /// stopping server does not wait for those, because their programs retry at another server.
@@ -59,7 +59,7 @@ impl Programs {
         self.open.remove(&token);
     }
 
-    /// Whether any program waits for an outcome.
+    /// Whether any operation is in progress, other than those that block for new journal entries.
     pub(crate) fn any_waiting(&self) -> bool {
         self.total > 0
     }

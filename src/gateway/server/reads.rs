@@ -204,7 +204,8 @@ impl Gateway {
         None
     }
 
-    /// Passes the next query of each ready read to the coordinator.
+    /// Passes the next query of each ready read to the coordinator. A read that has not begun fails
+    /// with `BUSY` if its quota is used up.
     pub(super) fn send_queries(&mut self, now: Time, conns: &dyn Sockets) {
         for token in std::mem::take(&mut self.due_reads) {
             let Some(client) = self.clients.get_mut(&token).filter(|client| client.has_due_read()) else {
@@ -376,12 +377,13 @@ impl Gateway {
         }
     }
 
-    /// Whether a reply has to be refused: [`MAX_LISTED_BYTES`] is exceeded, and the reply is long
+    /// Whether a reply has to be refused: [`MAX_BUFFERED_BYTES`] is exceeded, and the reply is long
     /// or its client does not read (Q4).
     fn exceeds_memory_limit(&self, conns: &dyn Sockets, token: usize, is_long: bool) -> bool {
         (is_long || conns.unread_bytes(token) > 0) && self.listed_bytes(conns) > MAX_LISTED_BYTES
     }
 
+    /// Returns the bytes that count against [`MAX_BUFFERED_BYTES`].
     fn listed_bytes(&self, conns: &dyn Sockets) -> usize {
         let mut bytes = 0;
         for (token, client) in &self.clients {

@@ -9,7 +9,8 @@ use crate::gateway::server::{Gateway, OutcomeRecipient};
 use crate::net::call::{Call, CallAnswer, CallResult, named};
 use crate::two_phase::{Op, Outcome, PipelineId, PipelineMode, StepOutcome};
 
-/// The lowest pipeline number for sequences. The pipelines of RESP connections have lower numbers.
+/// The pipelines of sequences and of single writes are numbered above this. A RESP connection uses
+/// its token, which is lower.
 const FIRST_PIPELINE: u64 = 1 << 63;
 
 struct Sequence {
@@ -36,9 +37,12 @@ impl Sequences {
 }
 
 impl Gateway {
-    /// Starts the transactions in `calls`, up to the first one that the gateway refuses. The
-    /// program resends the rest. It receives a refusal only if that concerns the first transaction
-    /// of a call.
+    /// Starts the transactions in `calls`, up to the first one that the gateway does not accept.
+    /// The program resends the rest, and learns the reason only if the first transaction is not
+    /// accepted.
+    ///
+    /// `stops_at_refusal` concerns a refusal by a shard, after which the later transactions are
+    /// then skipped.
     pub(super) fn call_sequence(
         &mut self,
         now: Time,

@@ -97,7 +97,7 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Executes the commands that were held until the server knew which users have been removed
-    /// (U2).
+    /// (U2). Drops those whose sender is no longer an operator.
     pub(super) fn resume_commands(&mut self, state: &mut NodeState<D>, now: Time, inputs: &mut Vec<Input>) {
         for (token, command) in self.users.as_mut().map(|users| users.release(now)).unwrap_or_default() {
             if self.conns.current_login(token).is_ok_and(|login| login.is_operator()) {
@@ -106,8 +106,9 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Executes a command from connection `token` if its user has the permission. Logs the sender
-    /// if [`PendingCommands::should_log`] selects the command.
+    /// Executes a command from connection `token` if its user has the permission. While the server
+    /// does not know yet which users were removed, most commands are held or refused instead (U2).
+    /// Logs the sender if [`PendingCommands::should_log`] selects the command.
     pub(super) fn command_over_the_wire(
         &mut self,
         state: &mut NodeState<D>,
@@ -157,6 +158,8 @@ impl<D: SharedDisk> Node<D> {
         self.command(state, now, command, reply, inputs);
     }
 
+    /// Executes a command without checking permissions. Its report goes to `reply`, at once or in a
+    /// later turn.
     pub(super) fn command(
         &mut self,
         state: &mut NodeState<D>,
@@ -242,6 +245,8 @@ impl<D: SharedDisk> Node<D> {
         self.report(reply, report);
     }
 
+    /// Passes a step of a split to the core, if there is one, and reports the state before that
+    /// step.
     fn split(&self, state: &NodeState<D>, step: Option<SplitStep>, inputs: &mut Vec<Input>) -> AdminReport {
         let ledger = state.shard.bank().ledger();
         let leads = !self.is_disconnected && !state.shard.is_silent() && state.shard.leads_up_to_date();
@@ -251,7 +256,8 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Closes the connections of the `absent` peers, because the messages that they sent before
-    /// they went down would make them seem alive. Ends the redial backoff for all other peers.
+    /// they went down would make them seem alive. Ends the redial backoff for all other peers, and
+    /// tells the core which are absent.
     fn note_absent(
         &mut self,
         state: &mut NodeState<D>,

@@ -25,7 +25,7 @@ use crate::wal::{Disk, SharedDisk};
 const MAX_QUEUED_REQUESTS: usize = 64;
 
 enum AuditThreadRequest {
-    /// A request of an audit, with a snapshot of the shard's state if the request begins an audit.
+    /// A request of an audit, with a copy of the shard's state if the request begins an audit.
     Audit(AuditRequest, Option<Box<AuditedState>>),
     Backup(BackupRequest),
 }
@@ -99,7 +99,7 @@ impl Audits {
         self.worker.refuse((reply, AdminReport::Failed(format!("{me}: {why}"))));
     }
 
-    /// Frees the snapshot and the frozen log of a connection that has closed.
+    /// Frees the audited state and the frozen log of a connection that has closed.
     pub(super) fn forget(&self, token: usize) {
         self.worker.submit(AuditJob::Forget(token));
     }
@@ -138,8 +138,8 @@ fn run(
     }
 }
 
-/// Answers one request of an audit. `state` is a new snapshot if the request begins an audit.
-/// `pages` holds the remaining pages of this auditor's snapshot.
+/// Answers one request of an audit. `state` is a new copy of the shard's state if the request
+/// begins an audit. `pages` holds the remaining pages of this auditor's copy.
 fn answer(
     disk: &impl Disk,
     request: AuditRequest,

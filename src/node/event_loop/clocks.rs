@@ -1,9 +1,9 @@
 //! Compares a server's wall clock with those of other servers (L4).
 //!
 //! The shard tracks the clocks of its own cluster. Readings from other clusters arrive with the
-//! messages of witnesses (servers that watch each other for stale disks). They are used only for
-//! warnings, because nothing else reveals a cluster whose clocks are all wrong. Each server checks
-//! its own clock, so the server that reports a finding is the one to fix.
+//! messages of witnesses (servers that watch each other for stale disks). They reveal a cluster
+//! whose clocks are all wrong, and are used only for warnings. Each server checks its own clock, so
+//! the server that reports a finding is the one to fix.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,8 +50,8 @@ impl Clocks {
         self.remote.insert(server, (wall, now));
     }
 
-    /// Returns the differences between the clocks, and a finding if this server's own clock is
-    /// wrong.
+    /// Returns the differences between the clocks, and a finding if this server's own clock has
+    /// disagreed with the others for [`PERSISTENCE`] election timeouts.
     pub(super) fn compare(&mut self, now: Time, shard: &Shard) -> (ClockDifferences, Option<Finding>) {
         self.remote.retain(|_, (_, at)| now.since(*at) <= self.election_timeout * READING_LIFETIME);
         let extrapolate = |wall: u64, at: Time| wall.saturating_add(now.since(at).as_nanos() as u64);

@@ -22,8 +22,8 @@ use crate::paxos::Standing;
 use crate::shard::DetectedRollback;
 use crate::wal::SharedDisk;
 
-/// The minimum interval between two periodic inspections. A request for the status causes an
-/// additional one.
+/// The minimum interval between two periodic inspections. A request for the status, an installed
+/// snapshot and a reconnection each cause an additional one.
 const INSPECT_INTERVAL: Duration = Duration::from_millis(100);
 /// A certificate is reported for this many days before it expires.
 const WARNING_DAYS: i64 = 30;
@@ -64,7 +64,8 @@ impl Probes {
 }
 
 impl<D: SharedDisk> Node<D> {
-    /// Keeps the findings up to date. Called in every turn.
+    /// Runs the probes, redials unreachable servers and updates the findings, as far as that is
+    /// due. Called in every turn.
     pub(super) fn inspect_when_due(&mut self, state: &mut NodeState<D>, now: Time) {
         // Inspect at once after a snapshot, so that no status shows the server as ready with the
         // gap that the snapshot left in its journal.
@@ -85,7 +86,8 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Publishes the current findings, and the differences between clocks.
+    /// Publishes the current findings, the differences between clocks, and the state of splits and
+    /// volumes. Logs new cuts.
     pub(super) fn inspect(&mut self, state: &NodeState<D>, now: Time) {
         let (clocks, wrong_clock) = self.clocks.compare(now, &state.shard);
         let mut findings = self.findings(state, now);
@@ -106,8 +108,8 @@ impl<D: SharedDisk> Node<D> {
         self.publisher.publish_inspection(findings, clocks);
     }
 
-    /// Logs each cut (a transfer of accounts in a split) that involves this server's shard, once in
-    /// the lifetime of the process.
+    /// Logs each cut (the handover of named accounts in a split) that involves this server's shard,
+    /// once in the lifetime of the process.
     fn log_cuts(&mut self, cuts: &[Cut]) {
         let me = self.me;
         let shard = self.conns.context.roster().shard_of(self.me);
@@ -129,6 +131,8 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
+    /// Returns the findings that can be computed without updating any state. [`Node::inspect`] adds
+    /// the others.
     fn findings(&self, state: &NodeState<D>, now: Time) -> Vec<Finding> {
         let mut findings = self.connection_findings(now);
         // G2: a cluster that has not joined the bank yet may be stopped or deleted, so its servers
@@ -224,8 +228,9 @@ impl<D: SharedDisk> Node<D> {
         self.dial_failures(now).into_iter().filter_map(finding).collect()
     }
 
-    /// Returns a finding if the failing `connections` keep the server from its leader, or from a
-    /// majority of its cluster. Other clusters do not matter, nor does a minority that is down.
+    /// Returns a finding if the failing `connections` keep the server from its leader or from a
+    /// majority of its cluster, or keep a leader from its own client address. Other clusters do not
+    /// matter, nor does a minority that is down.
     fn isolation(&self, state: &NodeState<D>, now: Time, connections: &[Finding]) -> Option<Finding> {
         let is_connected = |peer| self.conns.dialled(peer).is_some_and(|token| self.conns.is_usable(token));
         let is_lost = |server: &NodeId| {

@@ -2,7 +2,8 @@
 //!
 //! The server stops accepting connections, transfers its leadership to another server of its
 //! cluster, finishes the requests in its gateway, and closes client connections once their replies
-//! are sent. Each step has a time limit, and a second command to stop takes effect at once.
+//! are sent. Each step has a time limit. A second `Control::Leave` is ignored, but `Control::Stop`
+//! takes effect at once.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::node::event_loop::state::NodeState;
 use crate::shard::Input;
 use crate::wal::SharedDisk;
 
-/// The total time for which the server waits for its clients.
+/// The time limit for the whole shutdown, including the wait for another leader.
 const GRACE: Duration = Duration::from_secs(5);
 /// The time for which the server waits for another leader, in election timeouts. The cluster may
 /// have to elect one without its help.
@@ -44,7 +45,9 @@ impl<D: SharedDisk> Node<D> {
         self.shutdown = Some(ShutdownState { deadline: now, transfer_deadline: now, closing: false });
     }
 
-    /// Whether the server has finished everything that it waits for, or has run out of time.
+    /// Advances a shutdown: once the wait for another leader is over, closes the gateway to new
+    /// requests. Returns whether the server may stop now, because it has finished or has run out of
+    /// time.
     pub(super) fn may_stop(
         &mut self,
         state: &NodeState<D>,

@@ -2,13 +2,15 @@
 //! [`Shard`](crate::shard::Shard), which does no I/O), write.
 //!
 //! Each turn reads every ready socket up to a budget, passes the messages to the core, and runs
-//! [`drive::turn`]. The loop blocks only in `poll`, in the single sync of a turn, and while another
-//! thread reads its [`NodeState`], which it locks once for each turn. A connection that fails is
-//! closed and logged, and does not affect the others. A *token* identifies a connection.
+//! [`drive::turn`]. The loop waits in `poll`, for the disk (above all in the sync of a turn), and
+//! while another thread reads its [`NodeState`], which it locks once for each turn. A connection
+//! that fails is closed and logged, and does not affect the others. A *token* identifies a
+//! connection.
 //!
 //! [`admin`] executes the commands of operators, [`outputs`] sends the messages of the core,
 //! [`findings`] and [`clocks`] detect problems, [`settings`] applies changes of addresses and
-//! timeouts, [`users`] applies changes of users, and [`graceful_shutdown`] stops the server.
+//! compares timeouts, [`users`] applies changes of users, and [`graceful_shutdown`] stops the
+//! server.
 
 mod admin;
 mod audits;
@@ -156,7 +158,7 @@ struct Node<D: SharedDisk> {
     listeners: Listeners,
     rejections: Refusals,
     handshake: Handshake,
-    /// The connections of clients whose release does not support splits.
+    /// The connections of coordinators whose release does not support splits.
     older_clients: BTreeSet<usize>,
     retire_at: Time,
     control: Receiver<Control>,
@@ -187,8 +189,9 @@ struct Node<D: SharedDisk> {
 ///
 /// # Errors
 ///
-/// Fails if the server has stopped permanently: its disk failed, or its state differs from that of
-/// a majority.
+/// Fails if the server cannot start, or has stopped permanently: its disk or `poll` failed, its
+/// state differs from that of a majority, its cluster has adopted rules that this release does not
+/// know, or the bank has a cluster that its configuration does not list.
 pub fn run<D: SharedDisk>(setup: Setup<D>) -> io::Result<()> {
     run_recorded(setup, None)
 }
@@ -601,7 +604,8 @@ impl<D: SharedDisk> Node<D> {
 
     /// Returns whether connection `token` may speak for the server `from` as a witness: a server
     /// that remembers how far others have got, to detect stale disks. For a witness in another
-    /// cluster, also records its timeouts and `wall`, its clock in nanoseconds since 1970.
+    /// cluster, also exempts the connection from the limit on clients, and records the witness's
+    /// timeouts and `wall`, its clock in nanoseconds since 1970.
     fn admit_witness(
         &mut self,
         now: Time,

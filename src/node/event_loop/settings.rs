@@ -1,5 +1,5 @@
-//! Applies changes of the configuration file to a running server, and tracks the timeouts of other
-//! servers.
+//! Applies changed addresses from the configuration file to a running server, and tracks the
+//! timeouts of other servers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -73,6 +73,7 @@ impl<D: SharedDisk> NodeState<D> {
 pub(crate) enum StateReadError {
     /// The server has not finished its turn in time.
     TimedOut,
+    /// The server has stopped, or its last turn has failed.
     Stopped,
 }
 

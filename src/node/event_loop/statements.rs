@@ -23,7 +23,8 @@ use crate::wal::{LogReader, SharedDisk, Wal};
 /// The time limit for reading a statement. After it, the statement contains the transfers found so
 /// far.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum time for which a request waits for the thread. Its client retries soon after that.
+/// A request that has waited this long for the thread gets a statement without transfers, because
+/// its client is about to retry.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum number of requests that wait for the thread. Further ones get a statement without
 /// transfers.
@@ -74,8 +75,9 @@ impl StatementRequests {
         }
     }
 
-    /// Intercepts the core's answer to a statement request, and queues a task for the thread.
-    /// Returns any other response unchanged, to be sent to the client.
+    /// Intercepts the balance with which the core answers a statement request, and queues a task
+    /// for the thread. Returns any other response unchanged, including a refusal, to be sent to the
+    /// client.
     pub(crate) fn intercept(&mut self, client: ClientId, response: ShardResponse) -> Option<ShardResponse> {
         if self.waiting.is_empty() {
             return Some(response);

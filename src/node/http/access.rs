@@ -1,7 +1,4 @@
 //! Decides who may see a page.
-//!
-//! The paths of the health checks. They need neither encryption nor a login, because load balancers
-//! have no password.
 
 use std::sync::Arc;
 
@@ -13,6 +10,8 @@ use crate::net::connections::login::{Login, LoginError};
 use crate::net::security::Security;
 use crate::node::http::pages::{PageResponse, ServerPages};
 
+/// The paths of the health checks. They need neither encryption nor a login, because load balancers
+/// have no password.
 pub(super) const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
 /// The decision on whether a request may see its page.
@@ -24,6 +23,7 @@ pub(super) enum PageAccess {
 }
 
 /// Identifies the user of a request by the connection's certificate or by the request's password.
+/// Health checks are granted to everybody.
 pub(super) fn authenticate(
     pages: &ServerPages,
     connection: &Connection,

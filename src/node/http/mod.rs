@@ -1,9 +1,9 @@
 //! Serves a server's pages over HTTP/1.1: `/metrics`, `/livez`, `/readyz` and `/status` for
 //! monitoring, and the [`console`] for people.
 //!
-//! One thread serves the pages, with its own event loop. It shares only the published status with
-//! the server's loop, and copies that for each page. So slow or numerous clients cannot delay the
-//! server, and the lock is never held across a system call.
+//! One thread serves the pages, with its own event loop. It never locks the server's state, but
+//! copies the published status for each page. So slow or numerous clients cannot delay the server,
+//! and the lock is never held across a system call.
 //!
 //! Everything is bounded. Each connection serves one request and then closes. The request must fit
 //! into [`HEAD_BYTES`] and arrive within a deadline. When [`MAX_CONNECTIONS`] are open and another

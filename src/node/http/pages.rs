@@ -189,8 +189,9 @@ pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready
     }
 }
 
-/// Checks that the server has a leader and can reach its own cluster at the uptime `now`. Both
-/// variants of the result carry an explanation.
+/// Checks that the server should be sent clients at the uptime `now`: it is live and not stopping,
+/// it votes, it leads or follows a recently confirmed leader, and neither a dispute nor a finding
+/// makes it unready. Both variants of the result carry an explanation.
 pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unready> {
     liveness(status, now)?;
     let led = now < status.led_until;

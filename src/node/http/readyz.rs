@@ -6,9 +6,10 @@
 use crate::net::admin::findings::FindingKind;
 use crate::net::admin::status::ServerRole;
 
-/// The role of a leader that is ready.
+/// The word after `ok:` on the page of a leader.
 pub(super) const LEADS: &str = "leads";
 
+/// The kind for a server that an operator has disconnected.
 pub(super) const FAILED: &str = "failed";
 pub(super) const LEARNER: &str = "learner";
 pub(super) const REPAIRING: &str = "repairing";

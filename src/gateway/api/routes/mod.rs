@@ -100,6 +100,7 @@ impl Route {
         Route { creates: true, ..self }
     }
 
+    /// Whether the path contains an account.
     pub(super) fn names_account(&self) -> bool {
         self.path.starts_with("/accounts/")
     }
@@ -117,7 +118,8 @@ impl Route {
     }
 }
 
-/// Finds the route of a message, and runs all checks that do not depend on the state of the bank.
+/// Finds the route of a message, and validates the message as far as that is possible without the
+/// state of the bank. Logins and permissions are not checked here.
 pub(super) fn plan(
     HttpMessage { head, body }: &HttpMessage,
 ) -> Result<(&'static Route, RequestPlan), Problem> {

@@ -22,6 +22,7 @@ pub(super) fn statement(input: &RouteInput<'_>) -> Planned {
     ))
 }
 
+/// Lists the statement lines of an account that have an idempotency key in common.
 pub(super) fn lookup(input: &RouteInput<'_>) -> Planned {
     let page = EntryPage::new(Cursor(Selection::ALL, 0), MAX_LIMIT);
     Ok(RequestPlan::query(
@@ -30,6 +31,7 @@ pub(super) fn lookup(input: &RouteInput<'_>) -> Planned {
     ))
 }
 
+/// Lists the entries with a reference.
 pub(super) fn find(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     let text = fields.require("ref", RequestFields::get)?;
     let page = entry_page(fields, &format!("ref={text}"))?;
@@ -86,6 +88,7 @@ pub(super) fn balances(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     Ok(RequestPlan::query(query, ResponseView::Plain))
 }
 
+/// Reads the totals of each currency.
 pub(super) fn books(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     match filter(fields)? {
         filter if filter == Filter::default() => Ok(RequestPlan::query(Query::Books, ResponseView::Plain)),
@@ -120,6 +123,7 @@ fn filter(fields: &RequestFields<'_>) -> Result<Filter, Problem> {
     })
 }
 
+/// Returns the requested number of items on a page.
 fn limit(fields: &RequestFields<'_>) -> Result<usize, Problem> {
     Ok(fields.within("limit", 1..=MAX_LIMIT as u64, "items")?.map_or(DEFAULT_LIMIT, |limit| limit as usize))
 }

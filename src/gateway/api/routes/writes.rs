@@ -70,6 +70,7 @@ pub(super) fn open(input: &RouteInput<'_>) -> Planned {
     write(input, Request::open(&input.account()?, input.fields.number("limit")?.unwrap_or(Limit::ZERO)))
 }
 
+/// Sets the overdraft limit of an account.
 pub(super) fn limit(input: &RouteInput<'_>) -> Planned {
     keyed(input, Request::limit(&input.account()?, input.fields.require("limit", RequestFields::number)?))
 }

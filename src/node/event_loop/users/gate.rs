@@ -1,6 +1,6 @@
 //! Keeps users out of a server that has just started, until it knows which users were removed while
 //! it was down (U2). Its disk and its file may both be stale, so it waits for the leaders of the
-//! shards.
+//! shards. After the first leader, it waits only briefly for the others.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use crate::base::types::{ShardId, Time};
 /// The time for which the server waits for further leaders after the first one. A cluster that is
 /// down must not keep the others from serving.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
-/// The time for which the requests of users wait for the first leader before they are refused.
+/// The time for which the requests of users wait for the first leader before they are refused. A
+/// server that started under older rules serves them instead.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The treatment that the requests of users currently get.

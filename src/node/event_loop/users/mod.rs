@@ -187,12 +187,13 @@ impl UserKeeper {
         Some(Input::Users(self.known.records().clone()))
     }
 
+    /// Whether the shard's state has exactly the known records.
     fn is_stored(&self, shard: &Shard) -> bool {
         shard.bank().users().digest() == self.known.digest()
     }
 
-    /// Merges `records` into the known ones, enforces the result, and closes the connections whose
-    /// logins are outdated by it.
+    /// Merges `records` into the known ones. If the bank manages the users, enforces the result,
+    /// and closes the connections whose logins are outdated by it.
     fn merge(&mut self, records: &Records, conns: &mut Conns) {
         if !self.known.merge(records) {
             return;
@@ -337,6 +338,8 @@ impl UserKeeper {
 
     // ---- operators ----
 
+    /// Answers an operator's request to read or change the users. An accepted change is enforced at
+    /// once.
     pub(super) fn answer(
         &mut self,
         now: Time,

@@ -36,6 +36,7 @@ pub(super) enum LedgerLookup {
     Curve(Account),
     /// The lines of an account under an idempotency key.
     Key(Account, String),
+    /// The entry with this stamp.
     Stamp(Stamp),
     Reference(String),
     /// A page of the accounts with a prefix.
@@ -172,8 +173,8 @@ struct EntryRow {
     entry: Entry,
     /// The number of transfers that the page does not list.
     more: usize,
-    /// The stamp of the transaction that reversed the entry, if there is one. An error if the bank
-    /// could not determine that.
+    /// The stamp of the transaction that reversed the entry. `None` if there is none, and in lists,
+    /// which do not look it up. An error if the bank could not determine it.
     reversal: Result<Option<Stamp>, Failure>,
 }
 

@@ -1,9 +1,10 @@
 //! The thread that gathers the data for the console.
 //!
-//! The thread is a loop on one channel. While somebody has the page open, it polls every server
-//! once a second, each on a separate thread, and publishes the results as soon as all servers have
-//! answered or [`PUBLISH_TIMEOUT`] has passed. A late answer appears in a later publication. While
-//! nobody has the page open, the thread sleeps and keeps no data.
+//! The thread is a loop on one channel. While somebody has the page open, it begins a *round* once
+//! a second: it polls the servers that the page shows, each on a separate thread, and publishes the
+//! results as soon as all servers have answered or [`PUBLISH_TIMEOUT`] has passed. A late answer
+//! appears in a later publication. While nobody has the page open, the thread sleeps and keeps no
+//! data.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -39,13 +40,14 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_millis(300);
 const WATCH_DURATION: Duration = Duration::from_secs(10);
 /// The time for which an account or a lookup is remembered after somebody searched for it.
 const SEARCH_LIFETIME: Duration = Duration::from_secs(5);
-/// The maximum number of numbered accounts, and of lookups, that are remembered at the same time.
+/// The maximum number of numbered accounts that are remembered at the same time, and separately
+/// that of lookups.
 const MAX_SEARCHES: usize = 48;
 /// The maximum number of lookups that run at the same time. The page of a named account needs
 /// seven.
 const MAX_RUNNING_LOOKUPS: usize = 10;
-/// The maximum number of servers that the console polls. In a larger bank, it shows the clusters of
-/// the first servers, and the cluster of the server that serves the page.
+/// The maximum number of servers that the overview shows. In a larger bank, it shows the clusters
+/// of the first servers, and the cluster of the server that serves the page.
 pub(super) const MAX_SERVERS: usize = 60;
 
 /// A function that polls one server; see [`poll_server`](super::ask::poll_server). Tests replace
@@ -281,7 +283,8 @@ impl GathererLoop {
         }
     }
 
-    /// Polls every server that is due.
+    /// Forgets old searches, starts the lookups that are due, and polls the servers of the shown
+    /// shards and of the shards of searched accounts.
     fn begin_round(&mut self, now: Instant) {
         self.round_at = now + POLL_INTERVAL;
         self.publish_at = Some(now + PUBLISH_TIMEOUT);

@@ -5,7 +5,8 @@
 //! slow or unresponsive server cannot delay it. The page itself is `page.html`. It needs no other
 //! resource, and fetches `/console.json` once a second.
 //!
-//! A visitor gets only what the same login could read through a gateway.
+//! Of accounts and transactions, a visitor sees only what the same login could read through a
+//! gateway.
 //!
 //! Deliberately absent: anything that changes the bank.
 

@@ -215,16 +215,16 @@ fn rates(
     steps.windows(2).map(rate).collect()
 }
 
-/// Whether Redis clients were active in at least half as many steps as the leaders. If not, a chart
-/// of their latency would omit most of the bank's work.
+/// Whether gateways completed transfers in at least half as many steps as leaders decided slots. If
+/// not, a chart of the gateways' latency would omit most of the bank's work.
 pub(super) fn is_mostly_redis(changes: &[CounterChange]) -> bool {
     let steps =
         |of: fn(&CounterChange) -> _| changes.iter().filter_map(|change| quantile(&of(change), 0.5)).count();
     2 * steps(|change| change.transfers) >= steps(|change| change.decisions).max(1)
 }
 
-/// Returns the latency in each step: that of the transfers of Redis clients, or else that of the
-/// leaders' decisions.
+/// Returns the latency in each step: that of the transfers that gateways executed, or else that of
+/// the leaders' decisions.
 fn latencies(servers: &KnownServers, steps: &[Seconds]) -> Value {
     let in_step = |step: &[Seconds]| {
         let mut sum = CounterChange::default();
@@ -276,7 +276,7 @@ fn outcomes(
     })
 }
 
-/// Describes the transfers between clusters that are in doubt.
+/// Describes the transactions that are in doubt: their number, and the oldest ones.
 fn in_doubt(context: &Context, clusters: &[ClusterHealth], servers: &KnownServers, now: Seconds) -> Value {
     // Use the most up-to-date server of each cluster, because one that lags has transactions in
     // doubt that its cluster has already resolved.

@@ -46,12 +46,12 @@ struct Point {
     sample: Sample,
 }
 
-/// The change of the counters in one step.
+/// The change of the counters in one step, or since the start of a process.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(super) struct CounterChange {
     /// This shard's contribution to the number of committed transactions in the whole bank.
     pub committed: f64,
-    /// The histogram of the durations of RESP clients' transfers.
+    /// The histogram of the durations of the transfers that the server's gateway executed.
     pub transfers: [f64; RANGES],
     /// The histogram of the durations of a leader's decisions.
     pub decisions: [f64; RANGES],
