@@ -1,8 +1,8 @@
 //! `bank add`: adds a cluster to the configuration, and creates the certificates and data
 //! directories of its servers.
 //!
-//! The command contacts no server. It replaces the configuration file last, so a failure leaves the
-//! bank unchanged.
+//! The command contacts no server. It replaces the configuration file last, so after a failure the
+//! bank does not list the cluster, although new certificates and directories may remain.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -47,8 +47,9 @@ pub struct AddArgs {
 ///
 /// # Errors
 ///
-/// The cluster does not have the next free number, a host or port is invalid, the private key of
-/// the certificate authority is not on this machine, or a file cannot be written.
+/// The cluster does not have the next free number, a host or port is invalid, a new server's
+/// directory exists already, the private key of the certificate authority is not on this machine,
+/// or a file cannot be written.
 pub fn add(args: &AddArgs) -> Result<String, CommandError> {
     let path = &args.config;
     let context = configuration::load(path)?.context;

@@ -6,7 +6,8 @@ use crate::base::types::NodeId;
 use crate::net::connections::Endpoints;
 use crate::operate::init::is_local;
 
-/// Assigns each server the lowest ports that are still free on its host.
+/// Assigns each server the lowest ports that this plan has not assigned or marked as taken on its
+/// host. It does not ask the operating system whether a port is in use.
 pub(super) struct PortPlan {
     /// The lowest port for peers, for clients and, if there is a third entry, for the admin pages.
     lowest: Vec<u32>,
@@ -14,8 +15,8 @@ pub(super) struct PortPlan {
     taken: BTreeSet<(String, u32)>,
 }
 
-/// Returns a key for the machine of `host`: the empty string for any loopback name, and otherwise
-/// the host itself.
+/// Returns a key for the machine of `host`: the empty string for any name that [`is_local`]
+/// accepts, and otherwise the host itself.
 fn machine(host: &str) -> String {
     if is_local(host) { String::new() } else { host.to_string() }
 }

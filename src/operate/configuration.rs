@@ -43,7 +43,8 @@ pub(crate) fn shell_word(text: String) -> String {
     }
 }
 
-/// Reads and checks a configuration file. If there is none, the error says how to get one.
+/// Reads and checks a configuration file and, with TLS, the certificate files. If the configuration
+/// file is missing, the error says how to get one.
 pub fn load(path: &Path) -> Result<ClusterConfig, CommandError> {
     let config = config_file::load(path).map_err(|what| {
         let advice = match (path.exists(), path.extension()) {

@@ -200,7 +200,8 @@ impl<R: BufRead> RowReader<R> {
         RowReader { input, separator, line: 1, row_line: 1, row_bytes: 0, earlier_bytes: 0 }
     }
 
-    /// The number of bytes that [`RowReader::read`] has consumed so far.
+    /// The number of bytes that [`RowReader::read`] has consumed so far. Rows that
+    /// [`RowReader::read_into`] reads on its fast path are not counted.
     pub(crate) fn bytes_read(&self) -> usize {
         self.earlier_bytes + self.row_bytes
     }

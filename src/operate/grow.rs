@@ -16,7 +16,8 @@ use crate::node::health::servers_are;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::poll;
 
-/// The time that a cluster may take to add accounts, or to elect a leader first.
+/// The time that a cluster may take to raise its level, or go without progress while it should add
+/// accounts. It allows for the election of a leader.
 const GROW_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two polls of a cluster that is adding accounts, or is about to raise its level.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -125,7 +126,7 @@ pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<()
         // The threads are not joined: a server that hangs blocks its thread for a while, and the
         // answers of the others suffice.
         std::thread::spawn(move || {
-            // The server logs each request to add accounts, so most rounds only query the current
+            // The server logs each request to add accounts, so most polls only query the current
             // number.
             for round in 0.. {
                 let at_least = if round % POLLS_PER_REQUEST == 0 { accounts } else { 0 };

@@ -71,12 +71,14 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
     Ok(format!("Created {shown} and directories for {servers} servers; start them with `{up}`{advice}"))
 }
 
-/// Whether `host` is a loopback address, which only this machine can reach.
+/// Whether `host` is one of the usual names of the loopback address. Other names of this machine,
+/// such as its host name, do not count.
 pub(super) fn is_local(host: &str) -> bool {
     matches!(host, "127.0.0.1" | "localhost" | "::1" | "[::1]")
 }
 
-/// Formats a directory in `data` for each server of a new cluster.
+/// Formats a directory in `data` for each of `servers`, as the first members of their clusters,
+/// which may vote from the start. Their clusters may be founding or added ones.
 pub(super) fn format_founders(
     data: &Path,
     cluster_id: u128,

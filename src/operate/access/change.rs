@@ -100,7 +100,9 @@ impl SecuredBank {
 }
 
 impl<'a> UsersChange<'a> {
-    /// Takes the lock that excludes other commands on this machine, and loads the current users.
+    /// Takes the lock that excludes other commands on this machine, and loads the current users. If
+    /// the bank stores them, the file's pending changes are merged in. If it does not but is ready
+    /// to, this change also makes the bank take the users over.
     pub(super) fn begin(bank: &'a SecuredBank, reach: ChangeScope) -> Result<UsersChange<'a>, CommandError> {
         let _lock = bank.lock()?;
         let file = bank.users();
@@ -222,7 +224,7 @@ impl<'a> UsersChange<'a> {
         has_files && login.is_some_and(|login| login.is_ok_and(|login| login.is_operator()))
     }
 
-    /// Whether any server has answered.
+    /// Whether any server has answered with something other than a refusal.
     pub(super) fn reaches_servers(&self) -> bool {
         self.servers.as_ref().is_some_and(QueriedServers::any_answered)
     }
@@ -255,8 +257,9 @@ impl<'a> UsersChange<'a> {
         self.users.store(&self.bank.dir).map_err(CommandError::usage)
     }
 
-    /// Sends the stored change to the servers. Returns the message `done`, followed by a line that
-    /// says which servers have the change.
+    /// Sends the stored change to the servers, if the bank stores the users or is taking them over.
+    /// Returns the message `done`. If servers were queried, a second line says whether they have
+    /// the change.
     ///
     /// # Errors
     ///

@@ -211,8 +211,8 @@ fn certify_servers(bank: &SecuredBank, servers: &[NodeId]) -> Result<(), Command
 ///
 /// # Errors
 ///
-/// A name has no certificate yet, a host is invalid, or the authority's private key is not on this
-/// machine.
+/// A name is neither a user nor a server with a certificate on this machine, a host is invalid, or
+/// the authority's private key is not on this machine.
 pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Result<String, CommandError> {
     hosts.iter().try_for_each(|host| authority::check_host(host)).or_usage("--host")?;
     let bank = SecuredBank::open(path)?;

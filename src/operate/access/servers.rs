@@ -94,7 +94,7 @@ impl QueriedServers {
             && !self.others.values().any(|failure| *failure == DeliveryFailure::OnlyFile)
     }
 
-    /// Whether any server has answered.
+    /// Whether any server has answered with something other than a refusal.
     pub(super) fn any_answered(&self) -> bool {
         !self.connections.is_empty()
             || self.others.values().any(|failure| *failure == DeliveryFailure::OnlyFile)

@@ -42,8 +42,9 @@ impl RecomputedBalances {
         is_new
     }
 
-    /// Applies a cut, after which these are the balances of `side`, the parent or the child. The
-    /// rows of accounts that belong to the other shard stay unchanged (G5, G8).
+    /// Applies a cut, after which these are the balances of `side`, which is the parent or the
+    /// child. The child's `world` accounts start from zero. Accounts that now belong to the other
+    /// shard keep their last balances, but no longer count as opened (G5, G8).
     pub(super) fn apply_cut(&mut self, cut: Cut, side: ShardId, map: &BucketMap) {
         let kept = map.buckets_at(cut.nanos.saturating_add(1), side);
         self.opened = 0;
@@ -56,8 +57,8 @@ impl RecomputedBalances {
         }
     }
 
-    /// Applies the transfers of an event, and compares the result with the event's statement lines.
-    /// Returns a description of the first mismatch, if any.
+    /// Applies an event, which may open an account or make transfers, and compares the result with
+    /// the event's statement lines. Returns a description of the first mismatch, if any.
     pub(super) fn apply(
         &mut self,
         shard: ShardId,

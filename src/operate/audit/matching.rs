@@ -157,7 +157,8 @@ impl Matching {
         None
     }
 
-    /// Reports the sides and transfers that are missing and can no longer arrive.
+    /// Reports the sides and transfers that are missing and can no longer arrive, and stamps whose
+    /// issuer is not a participant. Returns the incomplete transactions that are not faults.
     pub(super) fn finish(self, walks: &[JournalWalk], differences: &mut Differences) -> Unmatched {
         let mut unmatched = Unmatched::default();
         for location in &self.without_issuer {

@@ -16,8 +16,9 @@
 //! | `proof`, `report` | the hashes that an auditor keeps, and the output |
 //! | `repair` | reports damaged files to their servers |
 //!
-//! The audit reads all journals in parallel, merged by time. It therefore keeps in memory only one
-//! file of each shard, and the transactions of which it has not seen all sides yet.
+//! The audit reads all journals together, merged by time, so it never needs a whole journal in
+//! memory. It keeps about one file of each shard, the balances, a bounded set of stamps and keys,
+//! and the transactions of which it has not seen all sides yet.
 
 mod balances;
 mod cuts;
@@ -65,8 +66,9 @@ pub enum AuditSubject {
     Backup(PathBuf),
 }
 
-/// Audits a bank. The exit code is [`Exit::Failure`] if the audit finds any discrepancy, or cannot
-/// read something.
+/// Audits a bank, and prints the report. The exit code is [`Exit::Failure`] if the audit finds any
+/// discrepancy, or cannot read something. Running servers are also asked to repair the files in
+/// which it found damage.
 ///
 /// # Errors
 ///
@@ -122,6 +124,8 @@ struct CrossShardChecks {
     has_gap: bool,
 }
 
+/// Walks through all journals, runs every check, and returns the report. `proofs` are the hashes of
+/// earlier audits.
 fn examine(sources: AuditSources, proofs: &[AuditProof]) -> AuditReport {
     let cuts = Cuts::of(&sources);
     let one_sided = cuts.one_sided(&sources);

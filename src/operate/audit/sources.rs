@@ -50,8 +50,9 @@ pub(super) struct ClaimedState {
     pub votes: BTreeSet<u128>,
     /// Whether `votes` is unknown, because the server runs release 0.3.0, which does not list them.
     pub hides_votes: bool,
-    /// The length of the journal before the audit read any state, if the server may be running. All
-    /// participants had voted on the transactions up to that position.
+    /// The length of the journal before the audit read any state. All participants had voted on the
+    /// transactions up to that position. It is `None` for a backup, and if only one shard is
+    /// audited from directories; all events then count as written before the audit.
     pub earlier_length: Option<u64>,
     /// See [`AuditAnswer::Growth`].
     pub growth: Option<Box<SplitStatus>>,

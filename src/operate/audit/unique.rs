@@ -23,6 +23,8 @@ pub(super) struct StampChecker {
 }
 
 impl StampChecker {
+    /// Records the stamp of the next event that `shard` wrote. Returns a description if the stamp
+    /// is late, is a duplicate, or has the wrong issuer.
     pub(super) fn check(&mut self, shard: ShardId, event: &JournalEvent<'_>) -> Option<String> {
         let has_valid_issuer =
             event.entry.is_none_or(|entry| entry.kind.pays()) || event.stamp.shard() == shard;
@@ -91,6 +93,8 @@ impl KeyChecker {
         hash.trailing_zeros() >= self.zeros && !self.seen.insert(hash)
     }
 
+    /// Records the event's use of its key, if it has one. Returns a description if that use has
+    /// occurred before, or if the key is indexed under the wrong hash.
     pub(super) fn check(&mut self, event: &JournalEvent<'_>) -> Option<String> {
         let (entry, indexed) = event.entry.zip(event.details.key)?;
         let is_repeated = match event.kind() {

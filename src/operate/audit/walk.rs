@@ -276,6 +276,7 @@ impl JournalWalk {
     }
 }
 
+/// Whether a correct bank could have written `event`: its entry, if it has one, is valid.
 fn is_possible(event: &JournalEvent<'_>) -> bool {
     event.entry.is_none_or(|entry| entry.is_valid())
 }
@@ -297,8 +298,8 @@ fn lost(shard: ShardId, copy: &JournalCopy, part: JournalPart, events: &[u8]) ->
 }
 
 /// Compares `stored`, the bytes that `copy` has for `part`, with the verified `events`. `head` is
-/// the end of the journal in that copy's state. `is_new` takes the start position of a file, and
-/// returns whether the file has not been reported yet.
+/// the end of the journal in that copy's state. `is_new` takes the start position of a file, marks
+/// the file as reported, and returns whether it had not been reported before.
 fn compare(
     shard: ShardId,
     copy: &JournalCopy,

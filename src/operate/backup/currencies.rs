@@ -8,7 +8,7 @@ use crate::base::config::Topology;
 use crate::base::print::layout::{count, joined};
 use crate::ledger::NamedTransfer;
 
-/// The maximum number of currencies that a report lists by name.
+/// If there are more currencies than this, a report gives only their number.
 const MAX_LISTED: usize = 20;
 
 /// A currency whose balances, `world` included, do not add up to zero.

@@ -2,7 +2,8 @@
 //! (J5).
 //!
 //! A backup has one file for each fixed range of the journal, regardless of the servers' file
-//! boundaries. All backups of a bank therefore have the same files, apart from the last one.
+//! boundaries. A later backup of a bank therefore has all journal files of an earlier one
+//! unchanged, except that the last one may have grown.
 //!
 //! A *part* is a range of consecutive events, and an *anchor* is a position with the hash of
 //! everything before it.
@@ -75,6 +76,7 @@ impl Lost {
     }
 }
 
+/// Returns the journal files in `dir` as one copy of the journal. Nothing is verified.
 pub(super) fn files_in(dir: &Path) -> JournalCopy {
     JournalCopy::on_disk(dir.display().to_string(), FileDisk::open_read_only(dir))
 }

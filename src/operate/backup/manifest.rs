@@ -107,6 +107,7 @@ impl BackupHistory {
         Some((Slot(self.decided_slot), Anchor { position: self.journal_bytes, hash }))
     }
 
+    /// Whether `place` is exactly the end of the journal at `decided_slot`, in position and hash.
     pub(super) fn has_journal_up_to(&self, place: Anchor) -> bool {
         (self.journal_bytes, &self.journal_hash) == (place.position, &hex(&place.hash))
     }

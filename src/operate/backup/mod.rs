@@ -61,7 +61,7 @@ use crate::base::types::records::Records;
 use crate::base::types::{ShardId, Slot, SnapshotInfo};
 use crate::wal::{Disk, DiskFile, FileDisk, Overlay, read_identity};
 
-/// `bank backup`: copies a bank to the new directory `to`. `dirs` are the servers' data
+/// `bank backup`: copies a bank to `to`, a new or empty directory. `dirs` are the servers' data
 /// directories, or contain them. A backup that lacks decided slots is written only with `salvage`,
 /// and the command fails even then.
 pub fn backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, CommandError> {
@@ -296,7 +296,8 @@ pub(crate) struct StoredBackup {
     settings: OldSettings,
 }
 
-/// Reads a backup and verifies its checksums and digests (P4).
+/// Reads a backup except for its journals, and verifies the checksums and digests of what it reads
+/// (P4).
 pub(crate) fn read_backup(from: &Path) -> Result<StoredBackup, CommandError> {
     loop {
         let manifest = Manifest::read(from)?;

@@ -79,6 +79,7 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     let text = write_files(&fetch.backup_dir.partial, &mut backup, made_at, &settings, journal)?;
     let new_users = fetch.backup_dir.partial.join(users::FILE);
     if to.join(users::FILE).exists() && !new_users.exists() {
+        // An empty file removes the users file of the previous backup.
         create(&new_users, |_| Ok(()))?;
     }
     fetch.backup_dir.commit()?;
@@ -92,7 +93,8 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
 type Absent = (NodeId, String);
 
 /// Returns the servers that can be read, and those that cannot. Among the former, the leaders come
-/// last, because they are the busiest.
+/// last, because they are the busiest. Fails unless a majority of each founding cluster can be
+/// read.
 fn usable_servers(config: &ClusterConfig, path: &Path) -> Result<(Vec<Status>, Vec<Absent>), CommandError> {
     let answers = ask_all(&config.context);
     let roster = config.context.roster();
@@ -196,6 +198,8 @@ struct NetworkBackup {
 }
 
 impl NetworkBackup {
+    /// Fetches the state of each shard from the servers. `previous` are the states of the previous
+    /// backup, from which the logs may continue.
     fn states(&self, previous: BTreeMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
         let dir = &self.backup_dir.partial;
         let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
@@ -222,8 +226,9 @@ impl NetworkBackup {
     }
 
     /// Returns the states of the previous backup from which this backup can continue. A damaged
-    /// state is left out, so it is fetched again. Also drops the history of a cluster without
-    /// buckets, which may have been founded again (G12), or may no longer be part of the bank.
+    /// state is left out, so it is fetched again. Also drops the histories from the first cluster
+    /// without buckets on, because that cluster may have been founded again (G12), or may no longer
+    /// be part of the bank.
     fn previous_states(&mut self) -> Result<BTreeMap<ShardId, Rc<Base>>, CommandError> {
         let mut states = BTreeMap::new();
         let Some(histories) = &mut self.histories else { return Ok(states) };
@@ -244,8 +249,8 @@ impl NetworkBackup {
         Ok(states)
     }
 
-    /// Checks that the new states continue those of the previous backup. [`NetworkBackup::journal`]
-    /// compares the journals.
+    /// Checks that the new states continue those of the previous backup, and discards the new files
+    /// if they do not. [`NetworkBackup::fetch_journal`] compares the journals.
     fn check_history(&self, backup: &BackupStates) -> Result<(), CommandError> {
         let histories = self.histories.as_deref().unwrap_or_default();
         if histories.len() > backup.banks.len() && backup.left_out.is_empty() {

@@ -31,7 +31,9 @@ pub(super) struct BackupDir {
 }
 
 impl BackupDir {
-    /// Locks a directory that is new or empty, or has a backup.
+    /// Creates `dir` if necessary, and locks it. It must be empty or hold a backup. This also
+    /// finishes an interrupted replacement, and removes leftover files from the top level of
+    /// `.partial`.
     pub(super) fn open(dir: &Path) -> Result<BackupDir, CommandError> {
         let is_ours =
             |name: &PathBuf| [LOST_AND_FOUND, PARTIAL, FileDisk::LOCK].map(Path::new).contains(&&**name);
@@ -93,6 +95,7 @@ impl BackupDir {
         let _ = fs::remove_dir_all(&self.partial);
     }
 
+    /// Moves the files in the directory `next`, if there is one, to their final paths.
     fn move_next(&self) -> io::Result<()> {
         let next = self.dir.join(NEXT);
         if next.exists() { merge(&next, &self.dir) } else { Ok(()) }

@@ -43,7 +43,8 @@ pub fn restore(args: &RestoreArgs) -> Result<Exit, CommandError> {
     Ok(write_servers(args).unwrap_or_else(|e| e.report_plain()))
 }
 
-/// `bank backup verify`: runs all checks of a restore, and writes nothing.
+/// `bank backup verify`: checks the manifest, states, journals and currencies of a backup as a
+/// restore would, and writes nothing.
 pub fn verify(from: &Path) -> Result<Exit, CommandError> {
     find_manifest(from)?;
     let checked = read_backup(from).and_then(|StoredBackup { manifest, topology, mut banks, .. }| {
@@ -233,7 +234,7 @@ fn write_server(
     Ok(())
 }
 
-/// Restores a server from its directory, and returns the digest of its state.
+/// Loads the state from a directory as its server would at startup, and returns the state's digest.
 fn restored_digest(dir: &Path, expected: ExpectedIdentity) -> Result<u64, CommandError> {
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
     let (mut wal, recovered) = Wal::open(disk, expected).map_err(|e| in_directory(dir, e))?;

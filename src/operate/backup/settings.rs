@@ -41,7 +41,8 @@ struct ReplacedValues {
 }
 
 impl OldSettings {
-    /// Reads a configuration file, and the users file in its certificate directory if there is one.
+    /// Reads a configuration file and, if it enables TLS, the users file in its certificate
+    /// directory if there is one.
     pub(crate) fn read(path: &Path) -> Result<OldSettings, CommandError> {
         let (config, dir) = config_file::load_with_certificates(path).map_err(CommandError::usage)?;
         let configuration = Some(fs::read_to_string(path).or_usage(cannot_be("read", path))?);

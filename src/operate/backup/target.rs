@@ -1,5 +1,5 @@
-//! The output directory of `bank backup` or `bank restore`. It appears only when it is complete,
-//! and only its owner can read it.
+//! The output directory of `bank backup` or `bank restore`. Its contents appear only when they are
+//! complete, and only their owner can read them.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -14,7 +14,8 @@ pub(super) const PARTIAL: &str = ".partial";
 /// The directory that an empty file system has in its root.
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
-/// Fills a new or empty directory.
+/// Calls `fill` on a staging directory, makes the result private and durable, and moves it to `to`,
+/// which must be new or empty. After a failure, the staging directory is removed.
 ///
 /// A new directory is filled under another name, and then renamed. An existing directory may be the
 /// root of a volume, which a rename cannot replace, so its contents are prepared in a subdirectory

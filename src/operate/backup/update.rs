@@ -37,6 +37,8 @@ impl JournalFileUpdate {
         })
     }
 
+    /// Makes the journal file `span`, with the content `bytes`, part of the new backup. It is
+    /// written only if neither the previous backup nor an earlier attempt has it.
     pub(super) fn store(&mut self, span: FileSpan, bytes: &[u8]) -> io::Result<()> {
         let is_old = self.old.as_ref().is_some_and(|old| old.has(span, bytes));
         if is_old {

@@ -9,7 +9,8 @@ use super::{ExportFormat, ExportStart, ExportSubject, JournalRange, value_date};
 use crate::client::{Bank, Error};
 use crate::ledger::{Account, Date, Entry, Page, Query, Reading, Selection, Stamp};
 
-/// The time, in milliseconds, that one query waits for a new entry.
+/// The time, in milliseconds, that one query waits for a new entry if the export follows the
+/// journal.
 const WAIT_MS: u64 = 1000;
 /// The timeout after which an export that follows the journal reports that the bank does not
 /// answer. Its retries then use the normal timeout.
@@ -34,7 +35,8 @@ pub(super) enum ExportEvent {
     /// The progress of the scan for balances by value date: the number of entries read, and the
     /// fraction of the scan that is done.
     Scanned(usize, f64),
-    /// An export that follows the journal has reached the time at which it was started.
+    /// An export of the journal has reached the time at which it was started, or the end of its
+    /// range if that is earlier. One that follows the journal goes on.
     CaughtUp,
     Note(String),
     End(Result<(), ExportStop>),
@@ -186,7 +188,7 @@ impl ExportReader {
 
     /// Truncates `entries` before a restore that invalidates entries which the user already has,
     /// and returns the reason to stop. The restore's own entry is not written, so that no script
-    /// continues after it as if nothing had happened.
+    /// continues after it as if nothing had happened. Any other restore only causes a note.
     fn stop_at_restore(
         &self,
         entries: &mut Vec<Entry>,
@@ -195,7 +197,9 @@ impl ExportReader {
     ) -> Result<Option<ExportStop>, ExportStop> {
         for index in 0..entries.len() {
             let Entry { stamp: at, backup: Some(backup), .. } = entries[index] else { continue };
-            // In any other case, all exported entries after the backup come from the restored bank.
+            // Stop if the restore happened during this export, or if the export continues an
+            // earlier one that reached beyond the backup. Otherwise, all exported entries after the
+            // backup come from the restored bank.
             if at > present || from.is_continued && from.stamp > backup.next() {
                 entries.truncate(index);
                 return Ok(Some(ExportStop::Restored { at, backup }));

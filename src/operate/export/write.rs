@@ -21,7 +21,8 @@ use crate::ledger::Stamp;
 const TICK: Duration = Duration::from_millis(500);
 const BAR_STEPS: u64 = 1000;
 
-/// Writes what the reading thread sends, until the export completes, fails or is interrupted.
+/// Writes what the reading thread sends, until the export completes, fails or is interrupted. A
+/// closed output pipe ends it with success.
 pub(super) fn write(events: &Receiver<ExportEvent>, header: &str) -> Result<Exit, CommandError> {
     let interrupt = interrupt_or_exit()?;
     let mut output = ExportWriter::open().or_failure("standard output cannot be written")?;
@@ -72,7 +73,8 @@ struct ExportWriter {
     is_terminal: bool,
     opened: Instant,
     bar: ProgressBar,
-    /// The number of entries or accounts that have been written.
+    /// The number of entries or accounts in the pieces written so far, including those that have no
+    /// row.
     count: usize,
     /// The stamp of the last entry that has been written.
     last: Option<Stamp>,

@@ -33,19 +33,21 @@ impl BankHealth {
         BankHealth { topology, clusters, outdated_file: outdated_file(roster, answers.values().copied()) }
     }
 
-    /// Whether every server is ready, and none reports a fault.
+    /// Whether every server of the joined clusters is ready, no server reports a fault, no cluster
+    /// is waiting for its buckets, and the configuration lacks no cluster.
     pub(crate) fn is_well(&self) -> bool {
         self.outdated_file.is_none() && self.clusters.iter().all(ClusterHealth::is_healthy)
     }
 
-    /// Whether all servers are up, but some are not ready, as after a start.
+    /// Whether the bank is not well although no server of a joined cluster is absent. That is usual
+    /// just after a start, but a lasting fault gives `true` too.
     pub(crate) fn is_settling(&self) -> bool {
         !self.is_well()
             && self.clusters.iter().all(|cluster| !cluster.has_joined || cluster.absent().is_empty())
     }
 
-    /// Returns one line for each cluster with a problem, followed by advice, or a single line if
-    /// the bank is healthy. The findings come last.
+    /// Returns one line for each cluster with a problem, or one line that says that the bank is
+    /// healthy. Lines about splits, advice and the findings follow in either case.
     pub(crate) fn verdict(&self) -> String {
         let mut lines: Vec<String> = self.clusters.iter().filter_map(complaint).collect();
         if self.is_well() {

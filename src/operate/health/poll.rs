@@ -24,8 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Calls `look` and returns its result. While all servers answer but are not ready, for example
-/// without a leader, it calls `look` again, for up to [`READY_TIMEOUT`].
+/// Calls `look` and returns its result. While the bank [is settling](BankHealth::is_settling), for
+/// example without a leader, it calls `look` again, for up to [`READY_TIMEOUT`]. The result may
+/// therefore still be unhealthy.
 pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, BankHealth)) -> (T, BankHealth) {
     let begun = Instant::now();
     loop {
@@ -57,7 +58,8 @@ pub(crate) fn counted(context: &Context) -> Context {
     counted
 }
 
-/// Adds the number of accounts to a status. Servers report it only on a separate request.
+/// Adds the number of accounts to a status. Servers report it only on a separate request; without
+/// an answer, the number in the configuration is used.
 fn with_accounts(context: &Context, status: Status) -> Status {
     let request = AdminCommand::Accounts { at_least: 0 };
     let accounts = if Feature::Growth.is_in(status.level)
@@ -91,7 +93,7 @@ pub(crate) fn is_down(context: &Context) -> bool {
     !context.roster().servers_of(ShardId(1)).any(|server| listens(context, server))
 }
 
-/// Whether anything accepts connections at the address of a server. This needs no login.
+/// Whether anything accepts connections at the client address of a server. This needs no login.
 pub(crate) fn listens(context: &Context, server: NodeId) -> bool {
     let connect = |found| TcpStream::connect_timeout(&found, CONNECT_TIMEOUT).map(drop);
     context.addresses[&server].client.try_each(connect).is_ok()

@@ -12,7 +12,8 @@ use crate::ledger::{Account, Cause, Limit, Query, Request};
 /// An account that the import needs, as (first line that needs it, account).
 type Needed<'a> = (usize, &'a Account);
 
-/// Opens the missing accounts with `--open-missing`, and otherwise reports them.
+/// With `--open-missing`, opens the missing accounts. Otherwise, missing accounts are an error, or
+/// only a warning with `--keep-going`.
 pub(super) fn prepare(bank: &Bank, needed: &[Needed], args: &ImportArgs) -> Result<(), CommandError> {
     if let Some(limit) = args.open_missing {
         return open(bank, needed, limit, args);

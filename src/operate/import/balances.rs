@@ -70,8 +70,8 @@ pub(super) struct BalanceChecker {
     chains: HashMap<Account, Chain>,
     interpretations: Vec<Interpretation>,
     header_line: usize,
-    /// For each account, the first of the rows without a balance that come before its first
-    /// balance.
+    /// A note on the accounts whose topmost rows have no balance. It counts one line for each such
+    /// account.
     unchecked_at_top: Occurrences,
 }
 

@@ -5,8 +5,9 @@
 //! the requests of a shorter one.
 //!
 //! Each request keeps its idempotency key, its kind and its contents, so that the original client
-//! can retry it in the importing bank. Requests that a limit, a freeze or the end of a reservation
-//! could stop are marked as replays (L9).
+//! can retry it in the importing bank. The exceptions are that an expiry becomes a `VOID`, a second
+//! `OPEN` becomes a `LIMIT`, and a partially recovered transaction may get a new key. Requests that
+//! a limit, a freeze or the end of a reservation could stop are marked as replays (L9).
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};

@@ -54,8 +54,9 @@ impl DerivedKeys {
     }
 }
 
-/// Returns the digits and unaccented Latin letters of a memo, in lower case. White space, quotes
-/// and accents are left out, because they may change when the file is saved again.
+/// Returns the ASCII digits and letters of a memo, in lower case. Everything else is left out,
+/// because it may change when the file is saved again. That includes a letter with an accent, even
+/// if the accent is a separate character.
 fn stable_letters(memo: &str) -> impl Iterator<Item = u8> {
     let has_combining_accent =
         |offset: usize| memo[offset + 1..].starts_with(|c| matches!(c, '\u{300}'..='\u{36f}'));

@@ -34,7 +34,8 @@ named_enum! {
 }
 
 impl Column {
-    /// The columns that hold money.
+    /// The main columns that hold money. The fee and the running balance of a statement are not
+    /// among them.
     pub(super) const NUMBERS: [Column; 4] = [Column::Amount, Column::Debit, Column::Credit, Column::Limit];
 }
 

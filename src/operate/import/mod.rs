@@ -97,8 +97,9 @@ impl ImportArgs {
 ///
 /// # Errors
 ///
-/// [`Exit::Usage`] if nothing was sent, [`Exit::Failure`] after a refusal, and [`Exit::Unknown`] if
-/// a request may or may not take effect.
+/// [`Exit::Usage`] if no row was sent, [`Exit::Failure`] after a refusal or if a row was booked out
+/// of order, [`Exit::Unknown`] if a request may or may not take effect, and [`Exit::Interrupted`]
+/// after a signal.
 pub fn import(args: &ImportArgs) -> Result<Exit, CommandError> {
     let name = args.file.display();
     args.layout.check().map_err(CommandError::usage)?;
@@ -143,8 +144,8 @@ pub(crate) fn import_text(bank: &Bank, text: &str) -> Result<(), CommandError> {
     execute(bank, &mut plan, &args, || Ok(never())).map(drop)
 }
 
-/// Sends a plan to a bank. `watch` is called just before the sending starts, and returns a channel
-/// that signals an interrupt.
+/// Sends a plan to a bank, after checking or opening the accounts that it needs. `watch` is called
+/// just before the plan's first request, and returns a channel that signals an interrupt.
 fn execute(
     bank: &Bank,
     plan: &mut ImportPlan,

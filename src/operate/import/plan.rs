@@ -155,7 +155,8 @@ impl ImportPlan {
         self.known
     }
 
-    /// The number of steps, including those that the bank already has.
+    /// The number of steps, including those that the bank already has, but not those that
+    /// [`ImportPlan::finish`] has dropped.
     pub(super) fn total(&self) -> u64 {
         self.written - self.skipped.len() as u64 + self.known
     }
@@ -190,7 +191,8 @@ pub(super) struct StepReader<'a> {
 }
 
 impl StepReader<'_> {
-    /// Returns the next step, or `None` at the end.
+    /// Returns the next step that is to be sent, or `None` at the end. A reservation that the
+    /// journal leaves open gets its remaining duration.
     pub(super) fn read(&mut self) -> io::Result<Option<ImportStep>> {
         while !self.input.fill_buf()?.is_empty() {
             let mut length = [0; size_of::<u32>()];

@@ -174,6 +174,7 @@ impl<'a> HeaderCandidate<'a> {
         self.index_of_fees().and(self.header.unread().find(is_net))
     }
 
+    /// Whether the cells at `index` look like those of `column`.
     fn fits(&self, column: Column, index: usize) -> bool {
         let mut seen = HashSet::new();
         let mut cells = self.cells(index).peekable();

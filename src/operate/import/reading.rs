@@ -232,7 +232,8 @@ impl<'s> RowParser<'s> {
         Ok(NamedTransfer { from, to, amount: Amount(change.unsigned_abs()) })
     }
 
-    /// The effect of a one-sided row on its account: positive for a credit, negative for a debit.
+    /// The effect of a one-sided row on its account, after its fee: positive for a credit, negative
+    /// for a debit.
     pub(super) fn change(&self, row: &CsvRow, unit: AmountUnit) -> Result<i64, ImportMistake> {
         let gross = self.change_before_fee(row, unit)?;
         let fee = self.signed_or_zero(row, Column::Fee, unit)?;

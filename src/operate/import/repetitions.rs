@@ -71,7 +71,8 @@ impl DuplicateChecker {
     }
 
     /// Reads the entry of the first step in `wanted`, and of as many others as the same read
-    /// returns.
+    /// returns. The result is empty if the allowed reads are used up, or if every way of reading
+    /// has failed.
     fn read(&mut self, wanted: &[(Stamp, &ImportStep)]) -> Vec<Entry> {
         let (first, ImportStep { request, .. }) = wanted[0];
         let (last, _) = wanted[wanted.len() - 1];

@@ -32,7 +32,8 @@ pub(super) struct Post {
 pub(super) struct Replays<'a> {
     bank: &'a Bank,
     is_journal: bool,
-    /// The reason why the requests are sent without the replay mark, if they are.
+    /// The reason why requests are sent without the replay mark, if they are. Those for which
+    /// [`needs_mark`] holds keep it.
     obstacle: Option<String>,
     /// The payments that the bank already has in another form.
     altered: Occurrences,
@@ -126,7 +127,8 @@ impl<'a> Replays<'a> {
         all
     }
 
-    /// Returns the stamp of an entry that has the key of `request` and the same effect.
+    /// Returns the stamp of an entry that has the key of `request` and the same effect. A payment
+    /// that is found this way is added to `altered`, unless its key is blocked.
     fn find_copy(&mut self, request: &Request) -> Option<Stamp> {
         let key = request.key.as_deref()?;
         let lines = self.bank.lookup_key(&request.account, key).ok()?;

@@ -170,8 +170,8 @@ impl PlanBuilder<'_> {
         self.push(&ImportStep { line: row.line, request: Request::open(&account, limit) })
     }
 
-    /// Adds a row of transfers. Rows form one transaction only if they have the same key, and name
-    /// that key's account in the column `account`.
+    /// Adds a row of transfers. Rows form one transaction only if they are adjacent, have the same
+    /// key, and name that key's account in the column `account`.
     fn add_transfer(&mut self, row: &CsvRow, header_line: usize) -> Result<(), ImportMistake> {
         let parser = self.parser;
         let Some(mut step) = self.single_transfer(row, header_line)? else { return Ok(()) };
@@ -189,8 +189,8 @@ impl PlanBuilder<'_> {
         self.add_leg(row, step)
     }
 
-    /// Returns the step for one row as if it were a transaction of its own, or `None` if the row is
-    /// skipped.
+    /// Returns the step for one row as if it were a transaction of its own, or `None` if
+    /// `--skip-no-ops` skips the row.
     fn single_transfer(
         &mut self,
         row: &CsvRow,

@@ -19,7 +19,7 @@ pub(super) const FULL_CHUNK: usize = 32_000;
 /// moves, and an interrupt is noticed, only between chunks.
 const FIRST_CHUNK: usize = 4;
 /// The size of the first chunk with `--keep-going`. A gateway of an earlier release needs one round
-/// for each row.
+/// trip for each row.
 const FIRST_PIPELINED_CHUNK: usize = 500;
 /// An import is considered slow if it has run for this long and is not half done.
 const SLOW_AFTER: Duration = Duration::from_secs(2);
@@ -67,7 +67,8 @@ impl fmt::Display for ImportTally {
 }
 
 /// Passes the steps to `execute` in chunks, until all are done, or an interrupt or an error occurs.
-/// With `keeps_going`, a refusal is only listed. `now` reads the wall clock.
+/// With `keeps_going`, a refusal is listed and the import goes on. Refused rows, and rows that were
+/// booked out of order, still make the result an error at the end. `now` reads the wall clock.
 pub(super) fn send(
     now: impl Fn() -> SystemTime,
     plan: &ImportPlan,
@@ -176,6 +177,7 @@ pub(super) fn may_continue(plan: &ImportPlan, error: &Error) -> bool {
 }
 
 /// Returns (exit code, cause, condition for running the import again) for an error.
+/// [`Error::UnknownKey`] means that the outcome of a request with a key is unknown.
 pub(super) fn explain(error: &Error) -> (Exit, String, &'static str) {
     let cause = match error {
         Error::UnknownKey { refusal, .. } => {

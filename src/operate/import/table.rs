@@ -250,7 +250,7 @@ impl CsvHeader {
         self.has(Column::Debit) || self.has(Column::Credit)
     }
 
-    /// Whether `bank export` has written the file.
+    /// Whether the header begins with the columns that `bank export` writes.
     pub(super) fn is_export(&self) -> bool {
         self.names.get(..OLD_EXPORT.len()).is_some_and(|names| names == OLD_EXPORT)
     }
@@ -369,8 +369,8 @@ pub(super) struct DataRowReader<'a> {
 }
 
 impl DataRowReader<'_> {
-    /// Reads the next row of data, or returns `false` at the end. The pass can continue after an
-    /// [`ImportMistake::Line`].
+    /// Reads the next row of data into `row`, passing over repeated headers and empty rows. Returns
+    /// `false` at the end. The pass can continue after an [`ImportMistake::Line`].
     pub(super) fn read(&mut self, row: &mut CsvRow) -> Result<bool, ImportMistake> {
         let width = self.header.width();
         let max_width =

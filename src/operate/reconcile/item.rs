@@ -29,8 +29,10 @@ pub(crate) enum RecoveryItem {
     Partial(Stamp, Box<Request>),
     /// A `POST` without a reference of its own has lost its `HOLD`.
     WithoutReference(String),
+    /// A shard had lost this named account, which is opened again with the limit 0.
     Opened(String),
     Overdrawn(String, i128),
+    /// The numbered account should return this amount, but has already spent it.
     Owes(AccountId, i128),
     /// The account absorbs this part of the difference in the sum of all numbered accounts.
     Absorbs(AccountId, i128),

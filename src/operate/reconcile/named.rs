@@ -185,7 +185,8 @@ impl NamedEvidence {
 /// The changes to named accounts that make the shards consistent.
 pub(super) struct Repairs {
     unfinished: Vec<Unfinished>,
-    /// Stamps that a shard may have issued in its lost slots.
+    /// The stamps of these transactions. A shard may have issued them in its lost slots, so a
+    /// reopened account must not get one of them.
     stamps: BTreeSet<Stamp>,
 }
 
@@ -199,7 +200,8 @@ impl Repairs {
         self.unfinished.iter().any(|txn| !txn.lacking.is_empty() || txn.blocked_in.is_some())
     }
 
-    /// Commits the locks whose transactions another shard has committed.
+    /// Reopens the accounts that shards have lost and that the missing sides need. Then commits the
+    /// locks whose transactions another shard has committed.
     pub(super) fn commit_locks(&self, shards: &mut StoppedShards<'_>, items: &mut Vec<RecoveryItem>) {
         shards.expect_lost_sides(true);
         // Lost accounts are reopened first, shortly before the stamps of all these transactions.
@@ -219,8 +221,8 @@ impl Repairs {
         }
     }
 
-    /// Adds the lost sides, and reports the accounts that exceed their limits afterwards. It is
-    /// called once no lock is left.
+    /// Adds the lost sides, reports the accounts that exceed their limits afterwards, and blocks
+    /// the keys of partially recovered transactions. It is called once no lock is left.
     pub(super) fn adopt(
         self,
         shards: &mut StoppedShards<'_>,

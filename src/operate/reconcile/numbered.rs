@@ -22,6 +22,7 @@ use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct FingerprintedId {
     id: TxnId,
+    /// The fingerprint that tells transactions with the same id apart, if this one has any.
     name: Option<Fingerprint>,
 }
 

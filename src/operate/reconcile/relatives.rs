@@ -67,7 +67,8 @@ impl Donor {
     }
 
     /// Applies the shared events that `shard` lacks to its state `bank`. `bucket` is the shard's
-    /// first bucket. Returns whether there were any.
+    /// first bucket. Returns whether it has applied any. If the histories differ, that is an error
+    /// only if the shard lacks one of the shared cuts.
     fn give(
         &self,
         shard: ShardId,

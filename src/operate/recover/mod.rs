@@ -53,7 +53,8 @@ struct RecoveredBank {
     banks: Vec<Bank>,
     journals: Vec<VerifiedJournal>,
     events: Vec<Vec<u8>>,
-    /// One line for each shard, and then the warnings about their slots.
+    /// One line for each shard, then the warnings about their slots, and then the lines about
+    /// splits and prolonged reservations.
     summary: Vec<String>,
     items: Vec<RecoveryItem>,
 }

@@ -11,8 +11,8 @@ use crate::operate::backup::copy::remains::Remains;
 use crate::operate::backup::journal::VerifiedJournal;
 use crate::operate::reconcile::{Extension, Irreconcilable};
 
-/// Truncates a log, so that another attempt may succeed. `journals` and `extensions` are those of
-/// the attempt that failed with `why`.
+/// Drops undecided votes or truncates a log, so that another attempt may succeed. `journals` and
+/// `extensions` are those of the attempt that failed with `why`.
 ///
 /// # Errors
 ///
@@ -49,7 +49,8 @@ pub(super) fn shorten(
 
 /// Drops the slots in which the time of `shard` has reached `stamp`, the stamp of a transaction
 /// that it lacks (R2). If these slots are gone already, drops those in which a relative has copied
-/// them (G10). Returns whether that was possible, and the remedy to show if it was not.
+/// them (G10). If the log ends with votes for which no majority vouches, it drops only those for
+/// now. Returns whether it has dropped anything, and the remedy to show if it has not.
 fn truncate_before(
     remains: &mut [Remains],
     extensions: &[Extension],

@@ -59,8 +59,9 @@ impl Survivors {
         Ok(all)
     }
 
-    /// Returns the shards that have joined, with the journals that match their extended ledgers.
-    /// Records in `remains` the children's copies whose events are discarded.
+    /// Returns the shards that have joined, with the journals that match their extended ledgers. If
+    /// a child had copied events that its parent's journal does not have, that copy is added to the
+    /// parent's [`Remains::differing`].
     pub(super) fn extended(
         self,
         extensions: &[Extension],

@@ -49,8 +49,8 @@ pub(super) fn check_clusters(args: &SplitArgs, context: &Context) -> Result<(), 
     }))
 }
 
-/// Waits until the servers are ready for the split, or a timeout expires. Returns the statuses of
-/// the servers that answer.
+/// Waits until the servers are ready for the split, and fails if that takes too long. Returns the
+/// statuses of the servers that answer.
 pub(super) fn await_servers(args: &SplitArgs, context: &Context) -> Result<Vec<Status>, CommandError> {
     let begun = Instant::now();
     let mut has_reported = false;
@@ -140,7 +140,7 @@ pub(super) fn reserve(parent: &LedgerStatus) -> u64 {
         + parent.reservations * RESERVATION_BYTES
 }
 
-/// Checks that each of `disks` has space for the `missing` bytes of journal, plus `reserve` bytes.
+/// Checks that each of `disks` has space for the `missing` bytes of journal, plus `reserve_bytes`.
 /// Servers that share a disk each need that much.
 pub(super) fn check_space(
     context: &Context,

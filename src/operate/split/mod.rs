@@ -89,6 +89,7 @@ fn missing_bytes(args: &SplitArgs, shards: &[SplitStatus]) -> u64 {
     shards[args.parent.index()].position.saturating_sub(shards[args.child.index()].position)
 }
 
+/// Returns the next step of the split of `parent` into the last of `shards`. Nothing is sent.
 fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextStep, CommandError> {
     split_plan::next(shards, parent, token).map_err(|e| match e {
         SplitError::Failed { fault, .. } => CommandError::failure(format!("{e}; {}", remedy(fault))),
@@ -96,8 +97,8 @@ fn plan(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextStep,
     })
 }
 
-/// Prints what cannot be undone, and prompts for confirmation if needed and if the user is at a
-/// terminal.
+/// Prints what cannot be undone. Fails unless `--yes` was given, or the user is at a terminal and
+/// confirms at the prompt.
 fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
     let [parent, child] = [args.parent, args.child].map(cluster);
     let copy = match missing {

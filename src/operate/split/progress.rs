@@ -15,7 +15,8 @@ use crate::base::types::ShardId;
 /// The time between two progress lines about the copy, if no progress bar can be shown.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The stage that a split has reached. Later stages compare greater.
+/// The stage that a split has reached. Later stages compare greater. In `Copying`, `lag` is the
+/// number of bytes that the child has yet to copy, so a smaller lag compares greater too.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SplitStage {
     Following,

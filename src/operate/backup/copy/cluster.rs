@@ -117,7 +117,10 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     }
 
     /// Skips the slots that the state of the previous backup covers, if every disk either leads to
-    /// that state or has a newer snapshot (J6). Returns `false` if no disk does either.
+    /// that state or has a newer snapshot (J6).
+    ///
+    /// Returns whether the shard continues the previous backup, that is, whether at least one disk
+    /// does either. `true` does not mean that slots are skipped.
     pub(super) fn continue_from(&mut self, previous: &Rc<Base>) -> bool {
         let has_newer = |disk: &OpenedServerLog<'_, D>| disk.snapshot_slot() > previous.lineage.snapshot;
         let mut matching = Vec::new();
@@ -148,7 +151,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     }
 
     /// Returns a log that starts from `base`, a state from elsewhere, and continues with the later
-    /// slots that any disk has.
+    /// slots that any disk has, up to the first gap. To that end, it sets `trusts_any`.
     pub(super) fn read_after(&mut self, base: Bank) -> Result<AssembledLog, CommandError> {
         if self.disks.is_empty() {
             return Ok(AssembledLog::of(self.shard, base, Slot::ZERO));

@@ -71,7 +71,8 @@ pub(super) struct ReadOptions {
     pub servers: BTreeMap<NodeId, LogRequester>,
     /// The states of the previous backup.
     pub previous: BTreeMap<ShardId, Rc<Base>>,
-    /// The minimum time between the passes over running servers that follow the first two.
+    /// The minimum time between passes over the logs, from the third pass on. It is zero unless
+    /// running servers are read.
     pub reread_interval: Duration,
 }
 
@@ -115,8 +116,8 @@ pub(super) fn read<D: Disk, F: Fn() -> D>(
     let mut reader = BankLogReader { topology, shards, options, fetched: BTreeMap::new() };
     // The ends of the logs and the faults in the previous pass.
     let mut before: Option<(Vec<Slot>, Vec<String>)> = None;
-    // The witness marks of the first pass are kept: a witness may be ahead of a log that is read in
-    // the same pass, but not of a log that is read later.
+    // `earlier_marks` keeps the witness marks of the first successful pass: a witness may be ahead
+    // of a log that is read in the same pass, but not of a log that is read later.
     let mut attempt = 0;
     let mut earlier_marks = None;
     loop {
@@ -302,6 +303,7 @@ impl<D: Disk, F: Fn() -> D> BankLogReader<'_, F> {
     }
 }
 
+/// Returns the error for an added cluster that has joined, but has no disk among the sources.
 fn not_here(shard: ShardId) -> CommandError {
     CommandError::failure(format!(
         "{shard}: this added cluster has joined the bank, but none of its servers is here; name their directories, \
@@ -390,7 +392,8 @@ struct Consistent {
 }
 
 /// Truncates the logs until none contains an effect without its cause, and returns the resulting
-/// states.
+/// states of the clusters that have joined. Fails if these lack a step of a split, or their money
+/// does not add up.
 fn consistent(topology: &Topology, logs: &[AssembledLog]) -> Result<Consistent, CommandError> {
     let states: Result<Vec<_>, CommandError> = logs.iter().map(|log| log.at(topology, log.last())).collect();
     let mut states = states?;

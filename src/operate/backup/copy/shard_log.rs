@@ -56,12 +56,13 @@ impl ReplayTrace {
     }
 }
 
-/// The log of one shard since its snapshot, as assembled from the disks of its cluster.
+/// The log of one shard after its *base*, a snapshot or the state in a backup, as assembled from
+/// the disks of its cluster.
 #[derive(Debug)]
 pub(super) struct AssembledLog {
     pub shard: ShardId,
     pub base: Rc<Base>,
-    /// The values of the slots after the snapshot.
+    /// The values of the slots after the base.
     pub values: Values,
     /// The last slot that a disk knows to be decided. The values of later slots are only votes.
     pub known: Slot,
@@ -77,7 +78,7 @@ pub(super) struct AssembledLog {
 }
 
 impl AssembledLog {
-    /// Creates a log that has no values after its snapshot.
+    /// Creates a log that has no values after its base.
     pub(super) fn of(shard: ShardId, base: Bank, known: Slot) -> AssembledLog {
         AssembledLog::new(shard, Base::new(base).into(), known)
     }

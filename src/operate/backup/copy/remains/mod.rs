@@ -33,7 +33,8 @@ pub(crate) struct Remains {
     /// Whether the log is known to be complete: a majority of the disks vouches for every slot, and
     /// no witness remembers a later one.
     pub is_complete: bool,
-    /// The last slot that a disk knows to be decided. Later slots are only votes.
+    /// The last slot that a disk knows to be decided, or that a matching backup includes. Later
+    /// slots are only votes.
     pub known: Slot,
     /// The last slot that any server remembers as decided (W4).
     pub remembered: Slot,
@@ -72,7 +73,7 @@ impl Remains {
         self.log.last()
     }
 
-    /// Returns the last state, and the events since the snapshot.
+    /// Returns the last state, and the events since the state from which the log starts.
     pub(crate) fn state(
         &self,
         identity: &DirectoryIdentity,
@@ -107,8 +108,8 @@ impl Remains {
         }
     }
 
-    /// Returns the time of the ledger and the end of its journal for each state: first that of the
-    /// snapshot, and then that after each slot.
+    /// Returns the time of the ledger and the end of its journal for each state: first for the
+    /// state from which the log starts, and then for the state after each slot.
     pub(crate) fn ledger_ends(&self) -> Vec<(u64, Anchor)> {
         let (mut bank, values) = self.unpack();
         let mut effects = SlotEffects::default();
@@ -121,8 +122,7 @@ impl Remains {
     }
 
     /// Truncates the log to the first `states` of the states that [`Remains::ledger_ends`] lists
-    /// (R2). Returns `false`, and changes nothing, if that would drop no slot or would drop the
-    /// snapshot too.
+    /// (R2). Returns `false`, and changes nothing, if that would drop no slot or `states` is 0.
     pub(crate) fn truncate(&mut self, states: usize, reason: String) -> bool {
         let is_possible = (1..=self.log.values.len()).contains(&states);
         if is_possible {
