@@ -16,7 +16,7 @@ use crate::runner::cluster::{DataDir, ThreadFleet};
 use crate::runner::set_file::{Set, SetCommand, SetFile, SetRow};
 use crate::runner::{Factory, RunOptions, Runner};
 
-/// The number of concurrent transfers.
+/// The maximum number of concurrent transfers.
 pub(super) const IN_FLIGHT: usize = 64;
 const DURATION: Duration = Duration::from_secs(1);
 

@@ -80,7 +80,10 @@ fn execute(path: &Path, request: &ClientRequest) -> Result<Exit, CommandError> {
 }
 
 /// Executes an operation and passes its result to `show`. If `show` returns an error, this appends
-/// a hint, such as how to start a bank whose servers are all down.
+/// a hint where one applies, such as how to start a bank whose servers are all down.
+///
+/// If the operation has failed because a server rejects this program's connection, this returns the
+/// server's reason and does not call `show`.
 fn ask<T>(
     config: &ClusterConfig,
     path: &Path,
@@ -105,8 +108,8 @@ fn ask<T>(
     })
 }
 
-/// Returns the numbers that explain an aborted transfer: the sender's balance, or the range of
-/// accounts.
+/// Returns a sentence that explains an aborted transfer, with the range of accounts or with the
+/// sender's balance, which it reads from the bank.
 fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String> {
     let transfer = match op {
         Op::Transfer(transfer) | Op::WithClientId { transfer, .. } => transfer,
@@ -116,7 +119,7 @@ fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String>
     match failure {
         Failure::Aborted(Reason::InsufficientBalance) => {
             match submit(config, &Op::Read(transfer.from, Detail::Balance)) {
-                // Money may have arrived meanwhile.
+                // Money may have arrived meanwhile, and then the balance explains nothing.
                 Ok(SubmitResult { result: Ok(Success::Read(ReadResult::Balance(held))), .. }) => {
                     (i128::from(held) < i128::from(transfer.amount))
                         .then(|| describe_shortfall(transfer, held))

@@ -17,14 +17,15 @@ use crate::runner::Runner;
 use crate::runner::set_file::SetFile;
 use crate::two_phase::Op;
 
-/// The load uses the last `ACCOUNTS_PER_SHARD` accounts of each shard.
+/// The load uses this many accounts at the end of each shard, except for those of the set file.
 const ACCOUNTS_PER_SHARD: usize = 100;
 /// The interval between two transfers of the load.
 const INTERVAL: Duration = Duration::from_millis(5);
 /// The load sends nothing while this many of its transfers are unanswered, as during an outage.
 const MAX_UNANSWERED: usize = 256;
 
-/// Prints the addresses of the demo's bank, and starts the load if `has_load` is set.
+/// Starts serving the console, prints the addresses of the demo's bank, and starts the load if
+/// `has_load` is set.
 ///
 /// # Errors
 ///

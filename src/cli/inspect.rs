@@ -90,8 +90,8 @@ enum InspectError {
     Storage(#[from] StorageError),
 }
 
-/// Verifies the write-ahead log and the snapshots, and prints all faults. Returns `true` if there
-/// are none.
+/// Verifies the write-ahead log and the snapshots, and prints all faults and a summary. Returns
+/// `true` if there are no faults. A torn tail is printed, but is no fault.
 fn verify(disk: &FileDisk, dir_name: &str, out: &mut impl Write) -> Result<bool, InspectError> {
     let mut survey = survey(disk, |_| {})?;
     if let Some(identity) = survey.identity {
@@ -154,6 +154,7 @@ fn verify_journal(disk: &FileDisk, dir_name: &str, out: &mut impl Write) -> Resu
     Ok(faults.is_empty())
 }
 
+/// Checks that all decided entries on the disk can be read and listed.
 fn check_history(disk: &FileDisk) -> Result<(), StorageError> {
     let (mut reader, _) = DecidedReader::open(disk)?;
     while let Some(entries) = reader.advance(disk)? {
@@ -260,8 +261,8 @@ struct MissingSlotsLine {
     missing_to: u64,
 }
 
-/// Prints the committed transactions that the server would list if it were started. Returns `false`
-/// if damage has made the list incomplete.
+/// Prints the committed transactions that the server would list if it were started, without
+/// changing its directory. Returns `false` if damage has made the list incomplete.
 fn log(
     disk: &FileDisk,
     dir_name: &str,

@@ -66,7 +66,7 @@ fn server_in(words: &[OsString]) -> Option<String> {
     Some(format!("S{number}"))
 }
 
-/// Starts logging to standard error, at the level in `RUST_LOG` if that is set. A server logs
+/// Starts logging to standard error, with the filter in `RUST_LOG` if that is set. A server logs
 /// through a queue, so it never blocks on standard error.
 pub fn begin(is_server: bool) {
     let default = if is_server { "info" } else { "error" };

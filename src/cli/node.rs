@@ -50,7 +50,9 @@ pub struct NodeArgs {
     /// The directory for old journal files. They move there at the age of `cold_after_hours`.
     pub cold_dir: Option<PathBuf>,
     pub cold_after_hours: u32,
+    /// Format the data directory if it is not formatted yet. The bank may be new or not.
     pub format: bool,
+    /// Format the data directory if it is not formatted yet, as the replacement of a lost disk.
     pub rejoin: bool,
     /// The host to listen on, if it differs from the one in the configuration.
     pub listen: Option<String>,
@@ -64,7 +66,8 @@ pub struct NodeArgs {
 ///
 /// # Errors
 ///
-/// The server cannot start, or it has stopped permanently because of an error.
+/// The server cannot start, it has stopped permanently because of an error, or it has stopped
+/// because its host name now resolves to another address of this machine.
 pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let (server, config, file) = configure(&args.config, &args.server)?;
     let topology = config.context.topology;
@@ -179,8 +182,9 @@ fn config_callback(
     }
 }
 
-/// Loads the configuration with the identity of the server called `name`. Returns that server's id,
-/// the configuration, and the handle for reloading the file, if any.
+/// Loads the configuration with the identity of the server called `name`. In a secured bank, it
+/// also checks that server's certificate and the users. Returns the server's id, the configuration,
+/// and the handle for reloading the file, if any.
 pub(super) fn configure(
     path: &Path,
     name: &str,
@@ -269,7 +273,8 @@ fn is_hidden<'a>(address: &Address, found: SocketAddr, mut all: impl Iterator<It
     found.ip().is_loopback() && !names_this_machine && all.any(|other| other.peer.host() != address.host())
 }
 
-/// Binds `address` by calling `attempt`. If `host` is given, it replaces the host of the address.
+/// Binds `address` by calling `attempt`, and retries for a while if the address is in use. If
+/// `host` is given, it replaces the host of the address.
 fn bind<T>(
     address: &Address,
     host: Option<&str>,

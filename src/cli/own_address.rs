@@ -27,8 +27,8 @@ pub(super) struct Bound {
 enum AddressChange {
     /// The name resolves to this other address, which belongs to this machine.
     Here(IpAddr),
-    /// The name resolves only to addresses on which the server cannot listen. This is the first of
-    /// them.
+    /// The name resolves only to addresses that are useless to the server: those of other machines,
+    /// or loopback addresses in place of a real one. This is the first of them.
     Elsewhere(IpAddr),
 }
 

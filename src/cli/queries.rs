@@ -24,8 +24,8 @@ use crate::runner::{RunServers, Runner};
 /// How long `total` keeps trying to get two consecutive counts between which no shard changes.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(2);
 /// Counting the money scans all accounts of each server and delays its clients. So between attempts
-/// `total` sleeps for this multiple of the time that the last attempt took, which leaves a large
-/// bank two attempts.
+/// `total` sleeps for this multiple of the time that the last attempt took, but no longer than
+/// [`QUIET_TIMEOUT`]. A large bank therefore gets only two attempts.
 const BACKOFF_FACTOR: u32 = 10;
 /// How long `performance` samples the load from other clients.
 const SAMPLE_DURATION: Duration = Duration::from_millis(500);
@@ -115,8 +115,8 @@ fn side_by_side(
 ) -> String {
     let Runner { servers, letters, .. } = runner;
     let roster = servers.roster();
-    // The logs are read one after the other while other clients extend them, so all are cut off at
-    // the same point.
+    // The logs are read one after the other while other clients extend them, so the logs of each
+    // cluster are all shown only up to the same point.
     let journal_ends = journal_lengths(servers);
     let ends = applied_slots(servers);
     let mut replica = |server: NodeId| {
@@ -182,7 +182,7 @@ pub(crate) fn wal(runner: &mut Runner, servers: &[NodeId]) -> Result<String, Com
     Ok(stack(parts))
 }
 
-/// Returns the current length of each cluster's journal.
+/// Returns the length of each cluster's journal: the greatest that one of its servers reports.
 fn journal_lengths(servers: &mut RunServers) -> BTreeMap<ShardId, u64> {
     let mut lengths = BTreeMap::new();
     for (server, status) in servers.statuses() {
@@ -222,7 +222,8 @@ pub(crate) fn performance(runner: &mut Runner) -> Result<String, CommandError> {
     overview(runner, None)
 }
 
-/// Formats the overview of the whole run, with the throughput of `last_set` if that is given.
+/// Formats the overview of the whole run, with the throughput of `last_set` if that is given. If
+/// other clients seem to be active, it first measures their load for [`SAMPLE_DURATION`].
 pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<String, CommandError> {
     runner.catch_up()?;
     let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
@@ -235,8 +236,8 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
         let before = runner.servers.count_before_set();
         let halves_before = runner.servers.half_commits();
         sleep(SAMPLE_DURATION);
-        // Both rounds reach each server with the same delay, so the span runs from the start of the
-        // first round to the start of the second.
+        // The queries before and after the sleep reach each server with the same delay, so the span
+        // runs from the start of the first ones to the start of the second ones.
         let mut watched = Performance { span: begun.elapsed(), ..Performance::default() };
         runner.servers.measure(&before, &mut watched);
         halves = runner.servers.half_commits();
@@ -271,7 +272,8 @@ fn numbered_total(runner: &mut Runner) -> Result<String, CommandError> {
         let mut total = count_money(&mut runner.servers, &statuses, &first.in_doubt());
         total.is_simultaneous = total.confirms(&first);
         if total.is_alarming() {
-            // A new leader may be about to apply the last slots of one that has crashed.
+            // Tries again, because the alarm may be false: a new leader may be about to apply the
+            // last slots of one that has crashed.
             alarm = Some(total.text());
         } else if total.is_simultaneous {
             return Ok(total.text());

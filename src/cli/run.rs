@@ -26,7 +26,7 @@ use crate::runner::set_file::{self, Commas, ParseError, ReportNote, RowMistake, 
 use crate::runner::{Factory, RunOptions, Runner, tracing};
 use crate::wal::{DirectoryIdentity, FileDisk, read_identity};
 
-/// The default number of concurrent transactions.
+/// The default limit on the number of concurrent transactions.
 pub const IN_FLIGHT: u32 = 8192;
 
 /// Arguments of `bank run`.
@@ -62,7 +62,7 @@ impl RunArgs {
     }
 }
 
-/// Runs a set file.
+/// Runs a set file or the tour, either to its end or at a prompt.
 pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
     let PreparedRun { mut runner, file, figures, _page_dir } = prepare_run(&args, signals::interrupt()?)?;
     let has_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
@@ -107,6 +107,7 @@ fn begin(factory: Factory, options: RunOptions, interrupt: Receiver<()>) -> Resu
     Runner::new(factory, options, Some(interrupt)).map_err(CommandError::usage)
 }
 
+/// Converts the result of a run into the exit code or the error of the command.
 fn conclude(runner: &Runner, result: Result<(), EarlyExit>) -> Result<Exit, CommandError> {
     let written = match result {
         Ok(()) => Ok(()),
@@ -126,8 +127,11 @@ struct PreparedRun {
     _page_dir: Option<PageDir>,
 }
 
-/// Checks all arguments and the set file before anything is started or changed, and then starts the
-/// servers. The tour is traced even without `--trace`, into a new temporary directory.
+/// Checks the arguments and the set file, prepares the directories, and starts the servers. With
+/// `--fresh`, this deletes the servers' old directories.
+///
+/// Unless it runs with `--config`, the tour is traced even without `--trace`, into a new temporary
+/// directory.
 fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, CommandError> {
     let name = args.file.as_ref().map_or("demo".into(), |path| path.display().to_string());
     let config = args.config.as_deref().map(configuration::load).transpose()?;

@@ -42,9 +42,9 @@ pub(super) fn warn_of_unknown(name: &str, file: &SetFile, runner: &mut Runner) {
     ));
 }
 
-/// Points out the flags under which rows would conflict on a lock. Files with contact servers are
-/// often written to test that, but by default the runner runs such rows in order, whatever the lock
-/// mode.
+/// Points out that rows of the file would conflict on a lock under `--race --locks exclusive`.
+/// Files with contact servers are often written to test such conflicts, but without `--race`, rows
+/// that share an account run in order, whatever the lock mode.
 pub(super) fn note_lock_flags(
     name: &str,
     file: &SetFile,

@@ -138,6 +138,7 @@ fn to_table(statuses: &BTreeMap<NodeId, StatusResult>, cluster: impl Fn(NodeId) 
     [vec![states.to_string(), logs.to_string()], notes].concat().join("\n")
 }
 
+/// Returns the cells of a server's row in the table of states.
 fn state_of(server: NodeId, status: &Status, lag: u64) -> [String; 8] {
     let role = match (status.stopped.is_some(), status.failed, status.repairing) {
         (true, ..) => "stopped".into(),

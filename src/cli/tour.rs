@@ -72,8 +72,8 @@ impl Drop for PageDir {
     }
 }
 
-/// Formats the report that `note` requests after a set. It begins with an empty line and a title
-/// that names the equivalent prompt command.
+/// Formats the report that `note` requests after a set, after an empty line and a title. With
+/// [`FigureSource::UnderLoad`], a report on performance first runs the [`burst`].
 pub(super) fn requested_report(
     runner: &mut Runner,
     file: &SetFile,
@@ -93,7 +93,8 @@ pub(super) fn requested_report(
     Ok(titled(title, note, text))
 }
 
-/// Formats the throughput and latency at the end of a run, and the total of all money.
+/// Formats the throughput and latency at the end of a run, and the total of all money. With
+/// [`FigureSource::UnderLoad`], it runs the [`burst`] to get the figures.
 pub(super) fn last_figures(runner: &mut Runner, figures: FigureSource) -> Result<String, CommandError> {
     Ok(match figures {
         FigureSource::OfRun => {

@@ -21,8 +21,8 @@ impl Runner {
                 None => absent.push(server),
             }
         }
-        // The first choices are notified last: they campaign at once, and peers that have not been
-        // notified yet would refuse them.
+        // The servers that the coordinator contacts first are notified last: they campaign at once,
+        // and peers that have not been notified yet would refuse them.
         listeners.sort_by_key(|server| self.first_choices.contains(server));
         let roster = self.topology().roster();
         for server in listeners {

@@ -15,8 +15,8 @@ use crate::base::os;
 /// The file descriptors that each server reserves for its disk, peers, HTTP pages and operators.
 /// The index of a terabyte of journal has up to 42 open files.
 const RESERVED_DESCRIPTORS: u64 = 112;
-/// The further descriptors that it reserves per server of the bank, because its gateway and its
-/// recoverer may connect to all servers.
+/// The further descriptors that each server reserves per server of the bank, because its gateway
+/// and its recoverer may connect to all servers.
 const RESERVED_PER_SERVER: u64 = 2;
 
 /// The minimum number of file descriptors of a running server with one client, apart from two per
@@ -51,7 +51,8 @@ fn descriptors() -> u64 {
 }
 
 /// Returns how many of the `wanted` client connections each server can have, if this process runs
-/// `servers` servers. Logs a warning if there are not enough file descriptors for all.
+/// `servers` servers. It raises the limit of file descriptors first, and logs a warning if there
+/// are not enough file descriptors for all.
 pub(crate) fn affordable_connections(wanted: u32, servers: usize, topology: &Topology) -> u32 {
     let limit = descriptors();
     let reserved = RESERVED_DESCRIPTORS

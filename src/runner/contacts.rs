@@ -12,7 +12,8 @@ use crate::runner::report::{ServerState, Takeover};
 const ATTEMPTS: u32 = 3;
 
 impl Runner {
-    /// Lets each live contact server take over its cluster, if that has another leader.
+    /// Lets each live contact server take over its cluster, if that has another leader. Returns the
+    /// handovers, including those that have failed.
     pub(super) fn install_contacts(&mut self, contacts: &[NodeId]) -> Result<Vec<Takeover>, CommandError> {
         let mut takeovers = Vec::new();
         for &contact in contacts {

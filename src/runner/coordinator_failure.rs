@@ -16,7 +16,8 @@ pub(super) struct Orphan {
 }
 
 impl Runner {
-    /// The accounts of a transaction whose coordinator has died, until the shards have finished it.
+    /// The accounts of a transaction whose coordinator has died, until the runner has waited for
+    /// its recovery.
     pub(crate) fn orphaned_accounts(&self) -> Option<&[AccountId]> {
         self.orphan.as_ref().map(|orphan| &orphan.accounts[..])
     }
@@ -87,6 +88,7 @@ impl Runner {
         if self.pending_row(0, &run.rest()[0], run.file).scope == Some(Scope::CrossShard) {
             self.client.send(CoordinatorCommand::DieAfter(self.next_tag));
         }
+        // `run_rows` returns whether the coordinator has died.
         if !self.run_rows(1, run)? {
             return Ok(None);
         }
@@ -104,8 +106,8 @@ impl Runner {
         Ok(Some(death))
     }
 
-    /// Waits until `account` is unlocked by reading it, because a read waits for its locks to be
-    /// released (T6).
+    /// Waits until `account` is unlocked. It does so by reading the account, because a read waits
+    /// for the locks to be released (T6).
     fn await_release(&mut self, account: AccountId) -> Result<(), CommandError> {
         let begun = Instant::now();
         while self.op(Op::Read(account, Detail::Balance))? == Outcome::Aborted(Reason::LockContention) {

@@ -17,7 +17,8 @@ use crossbeam::channel::bounded;
 use crate::base::os;
 
 /// Starts a thread. With `core_index`, the thread is pinned to one of the cores that this process
-/// may use; successive indexes take the cores round-robin.
+/// may use; successive indexes take the cores round-robin. The thread's result is always `Some` if
+/// this function has succeeded.
 ///
 /// # Errors
 ///

@@ -1,9 +1,9 @@
 //! The JSON object that `bank run --json` prints for each set, as defined by
 //! `data/run-output.schema.json`.
 //!
-//! Keys without a value are left out: `reason` of a commit, `scope` of unknown accounts,
-//! `latency_us` without a reply, `reshard` unless the set file asks for it. Only the balance on a
-//! crashed server is `null`.
+//! Keys without a value are left out, such as `reason` of a commit, `scope` of unknown accounts,
+//! `latency_us` without a reply, and `reshard` unless the set file asks for it. Only a balance can
+//! be `null`, if its server has crashed or refuses to report it.
 
 use std::collections::BTreeMap;
 

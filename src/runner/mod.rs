@@ -56,7 +56,8 @@ use requests::UnknownRequests;
 use rows::{add_measurements, for_coordinator, outcome_of};
 pub(crate) use servers::RunServers;
 
-/// Longer than any barrier takes unless something is broken.
+/// How long the runner waits for any update from the coordinator, or for the release of a lock. A
+/// barrier takes less unless something is broken.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of transfers that the prompt lists for an account.
 const MAX_HISTORY: u32 = 20;
@@ -128,13 +129,14 @@ pub struct Runner {
     coordinator_number: u32,
     /// The transaction of a coordinator that has died, while the shards hold its locks.
     orphan: Option<Orphan>,
-    /// The servers that the coordinator contacts first in the current set.
+    /// The servers that the coordinator contacts first in the current set, at most one per cluster.
     first_choices: Vec<NodeId>,
     options: RunOptions,
     interrupt: Receiver<()>,
     next_tag: u64,
     sets_run: usize,
-    /// Whether servers have been started since the last barrier that confirmed them.
+    /// Whether servers have been started, reconnected or disconnected for a set since the last
+    /// [`Runner::catch_up`].
     needs_catch_up: bool,
     /// The transfers of sets whose outcome is unknown, by their tags.
     unknown_transfers: BTreeMap<u64, UnknownTransfer>,
@@ -142,7 +144,7 @@ pub struct Runner {
     unknown_requests: UnknownRequests,
     whole: Performance,
     tracing: Option<Tracing>,
-    /// The subject that the trace page shows for each row of the current set.
+    /// For each row of the current set, which recorded events the trace page shows under it.
     subjects: Vec<RowSubject>,
 }
 
@@ -181,7 +183,7 @@ impl Runner {
         &self.interrupt
     }
 
-    /// Records all further sets for a trace page in `dir`.
+    /// Records all further sets for a trace page in `dir`. This replaces any earlier trace.
     pub(crate) fn trace(&mut self, dir: &Path, title: &str, file: &SetFile) -> Result<(), CommandError> {
         self.tracing = Some(Tracing::new(dir, title, file, self.servers.fleet.as_ref())?);
         Ok(())
@@ -211,8 +213,8 @@ impl Runner {
         self.run_traced(file, set, false)
     }
 
-    /// Runs a row that was typed at the prompt. If its coordinator dies, the locks stay until
-    /// [`Runner::await_recovery`], so that the user can look at them.
+    /// Runs a row that was typed at the prompt, without resetting the bank. If its coordinator
+    /// dies, the locks stay until [`Runner::await_recovery`], so that the user can look at them.
     pub(crate) fn run_typed(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
         self.run_traced(file, set, true)
     }
@@ -301,7 +303,8 @@ impl Runner {
         })
     }
 
-    /// Tells the coordinator which servers to contact first.
+    /// Chooses the server of each cluster that the coordinator should contact first, and tells the
+    /// coordinator.
     fn choose_first(&mut self, set: &Set) {
         self.first_choices = self.servers.first_choices(set);
         self.client.send(CoordinatorCommand::Hints(self.first_choices.clone()));
@@ -321,8 +324,8 @@ impl Runner {
         let mut command = row.command;
         match command {
             _ if run.file.leader_failures.contains_key(&row.line) => {
-                // The bank may have accounts that were unknown when the file was parsed, so the
-                // cluster is determined again.
+                // The parser did not know accounts that were added to the bank after its founding,
+                // so the cluster is determined again.
                 let cluster =
                     cluster_of(run.set, run.results.len(), |account| self.servers.shard_of(account));
                 command = SetCommand::Fail(self.fail_leader(cluster)?);
@@ -345,6 +348,7 @@ impl Runner {
         self.servers.fleet.recorder().map_or(Time::default(), Recorder::now)
     }
 
+    /// Returns the report of a row that has no outcome yet. `n` is the row's number in its set.
     fn pending_row(&self, n: usize, &SetRow { line, command }: &SetRow, file: &SetFile) -> RowReport {
         let transaction = file.transactions.get(&line).cloned();
         let keyed = file.keyed.get(&line).cloned();
@@ -370,8 +374,9 @@ impl Runner {
         Some(if shards.len() == 1 { Scope::IntraShard } else { Scope::CrossShard })
     }
 
-    /// Passes the next `count` rows to the coordinator, and waits until all have an outcome.
-    /// Returns whether the coordinator died while it ran them.
+    /// Passes the next `count` rows to the coordinator, and waits until each has an answer, which
+    /// may be that its outcome is unknown. Returns `true` if the coordinator died while it ran
+    /// them.
     fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<bool, CommandError> {
         let set = run.set.number;
         let from = run.results.len();
@@ -431,6 +436,7 @@ impl Runner {
         }
     }
 
+    /// Records the late outcome of the row or request with this tag.
     fn resolve(&mut self, tag: u64, outcome: Outcome) {
         let Some(open) = self.unknown_transfers.remove(&tag) else {
             self.unknown_requests.resolve(tag, &outcome);
@@ -465,6 +471,7 @@ impl Runner {
         }
     }
 
+    /// Executes an operation that is not a row, and waits for its answer.
     fn op(&mut self, op: Op) -> Result<Outcome, CommandError> {
         self.client.send(CoordinatorCommand::Op(op));
         loop {
@@ -488,8 +495,9 @@ impl Runner {
         })
     }
 
-    /// Waits until servers that were just started have applied everything that their cluster has
-    /// decided. Until then, they would show stale data.
+    /// Waits until servers that were just started or reconnected have applied everything that their
+    /// cluster has decided. Until then, they would show stale data. Does nothing unless
+    /// `needs_catch_up` is set.
     pub(crate) fn catch_up(&mut self) -> Result<(), CommandError> {
         if self.needs_catch_up {
             self.barrier(true)?;
@@ -501,7 +509,8 @@ impl Runner {
     /// Waits until three conditions hold. First, every shard has a confirmed leader or is known to
     /// have no majority; `anew` forces this to be checked again, because servers have changed.
     /// Second, all submitted transactions are finished. Third, all live servers of clusters with a
-    /// majority have applied all decided slots.
+    /// majority have applied all decided slots. A server whose disk is full is skipped with a
+    /// warning.
     fn barrier(&mut self, anew: bool) -> Result<(), CommandError> {
         if anew {
             self.announce_absent()?;
@@ -533,6 +542,7 @@ impl Runner {
         }
     }
 
+    /// Replaces the servers and the coordinator with new ones from the factory.
     fn reset(&mut self) -> Result<(), CommandError> {
         self.servers.collect_elections();
         // Unknown outcomes stay unknown, because the servers that knew them are gone. Dropping the

@@ -17,7 +17,7 @@ use crate::two_phase::Retries;
 use crate::wal::Ballots;
 
 /// The balances of accounts on each server of their clusters. A balance is `None` if its server has
-/// crashed.
+/// crashed or refuses to report it.
 pub(crate) type ServerBalances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64>>>;
 
 /// The results of one set.
@@ -25,15 +25,18 @@ pub(crate) type ServerBalances = BTreeMap<AccountId, BTreeMap<NodeId, Option<u64
 pub struct SetReport {
     /// The set's number in the file, which need not be unique.
     pub set: u64,
-    /// The servers that were up when the set started, in ascending order.
+    /// The servers that the set lists as live, in ascending order. One that cannot be started is
+    /// listed, too.
     pub live: Vec<NodeId>,
-    /// The handovers to contact servers that did not lead when the set was about to begin.
+    /// The attempts to hand over to contact servers that did not lead when the set was about to
+    /// begin, whether they succeeded or not.
     pub takeovers: Vec<Takeover>,
     /// One for each row, in file order.
     pub results: Vec<RowReport>,
     /// Transfers, usually of earlier sets, whose unknown outcome became known during this set.
     pub resolved: Vec<Resolved>,
-    /// The balances of all accounts in the set's transfers.
+    /// The balances of all existing accounts in the set's transfers, whether they have changed or
+    /// not.
     pub modified: ServerBalances,
     pub performance: Performance,
     /// The proposal of accounts to move to other shards, if the set file asks for one.
@@ -53,7 +56,7 @@ pub struct Takeover {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RowReport {
-    /// The position in the set, from 1.
+    /// The number of the row in its set, from 1.
     pub n: usize,
     pub command: SetCommand,
     /// All transfers of a row that has several. `command` holds the first of them.
@@ -63,14 +66,14 @@ pub struct RowReport {
     /// Whether the row crosses shards. It is set only for transfers between existing accounts.
     pub scope: Option<Scope>,
     pub outcome: RowOutcome,
-    /// The time from the first request to the reply. `None` if nothing was sent or no server
-    /// replied.
+    /// The time from the first request to the reply, including the backoff between attempts. `None`
+    /// if nothing was sent or no server replied.
     pub latency: Option<Duration>,
     pub retries: Retries,
 }
 
-/// The outcome of a row: `Committed`, `Aborted` or `Unknown` for transfers, `Balance` or `Aborted`
-/// for reads, and `Done` for changes of servers.
+/// The outcome of a row: `Committed`, `Aborted`, `Refused` or `Unknown` for transfers, `Balance` or
+/// `Aborted` for reads, and `Done` for changes of servers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RowOutcome {
     Committed,
@@ -110,7 +113,8 @@ pub struct Resolved {
 /// Outcomes and speed of the transactions in a set, or in a whole run.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Performance {
-    /// The number of committed transfers. Reads are not counted here, in `aborted` or in `unknown`.
+    /// The number of committed transfers, where a row with several counts once. Reads are not
+    /// counted here, in `aborted` or in `unknown`.
     pub committed: u64,
     /// The number of aborted and refused transfers, by outcome.
     pub aborted: BTreeMap<RowOutcome, u64>,
@@ -185,11 +189,12 @@ pub struct ScopeTally {
     pub latency: Latencies,
 }
 
-/// One server at the end of a set.
+/// The state and the figures of one server at some time, such as the end of a set.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServerRow {
     pub server: NodeId,
     pub shard: ShardId,
+    /// Whether the server is live, failed or crashed.
     pub up: ServerState,
     pub role: ServerRole,
     pub ballot: Ballot,
@@ -205,7 +210,8 @@ pub enum ServerState {
     Live,
     /// Disconnected, with its memory and disk intact.
     Failed,
-    /// The server's thread and memory are gone, and only its directory is left.
+    /// The server's thread and memory are gone, and only its directory is left. A process that
+    /// cannot be reached also counts as crashed.
     Crashed,
 }
 
@@ -230,7 +236,7 @@ pub struct ElectionReport {
     pub shard: ShardId,
     pub server: NodeId,
     pub ballot: Ballot,
-    /// The time since the start of the run.
+    /// The time since the servers were started, or since the server's own start if it is a process.
     pub at: Duration,
     /// The number of open slots that phase 1 found.
     pub phase1_slots: u64,
@@ -300,7 +306,7 @@ impl RowReport {
         self.latency.map(|latency| latency.saturating_sub(self.retries.paused()))
     }
 
-    /// The transfers of this row, if it moves money.
+    /// The transfers of this row, whatever its outcome. `None` for a read or a change of servers.
     pub fn transfers(&self) -> Option<Arc<[Transfer]>> {
         let SetCommand::Transfer(transfer) = self.command else { return None };
         Some(self.transaction.clone().unwrap_or_else(|| Arc::from([transfer])))
@@ -313,7 +319,7 @@ impl ServerWork {
         ServerWork { commits: metrics.counts.committed, syncs: metrics.syncs }
     }
 
-    /// Returns the part of this work that was done after the snapshot `before`. A server that was
+    /// Returns the part of this work that was done after `before` was measured. A server that was
     /// restarted meanwhile counts from zero.
     pub(crate) fn since(self, before: ServerWork) -> ServerWork {
         match (self.commits.checked_sub(before.commits), self.syncs.checked_sub(before.syncs)) {
@@ -374,7 +380,8 @@ impl Performance {
         })
     }
 
-    /// Committed transfers per second, from the first request to the last reply.
+    /// Committed transfers per second, from the first request to the last reply. Unlike `span`,
+    /// that time includes `paused`.
     pub fn throughput(&self) -> f64 {
         per_second(self.committed, self.span + self.paused)
     }

@@ -33,7 +33,9 @@ impl UnknownRequests {
 }
 
 impl Runner {
-    /// Executes an operation, and waits until all live servers have applied it.
+    /// Executes an operation, and waits until all live servers have applied it. Returns its first
+    /// answer. If that is [`Outcome::Unknown`], [`Runner::take_late_outcomes`] may provide the
+    /// outcome later.
     pub(crate) fn request(&mut self, op: &Op) -> Result<Outcome, CommandError> {
         self.catch_up()?;
         // The operation is sent as a row, because only rows have tags, and a tag distinguishes a
@@ -55,7 +57,8 @@ impl Runner {
             }
         }
         if matches!(first, Outcome::Committed | Outcome::Stamped(_)) {
-            // Earlier attempts of the same request have this outcome, too.
+            // Earlier attempts of the same request have this outcome too, so they are no longer
+            // unknown.
             self.unknown_requests.open.retain(|_, earlier| earlier != op);
         }
         self.barrier(false)?;

@@ -3,9 +3,9 @@
 //!
 //! Finding the best partition is NP-hard. This is a local search that starts from the current one:
 //! each account in turn moves to the shard with which it has the most transfers, until no move
-//! helps. The sizes of the shards stay within 10 % of each other. If a move would break that, an
-//! account of the target shard moves the opposite way, preferably one whose transfers do not
-//! suffer.
+//! helps. The sizes of the shards stay within 10 % of each other, or at least no further apart than
+//! they were. If a move would break that, an account of the target shard moves the opposite way,
+//! preferably one whose transfers do not suffer.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +16,7 @@ use crate::base::types::{AccountId, ShardId};
 use crate::runner::report::{RowOutcome, RowReport, SetReport};
 use crate::runner::set_file::{Action, RowKey, SetCommand};
 
-/// The maximum number of rounds through all accounts. The third round nearly always changes
-/// nothing.
+/// The maximum number of passes through all accounts. The third pass nearly always changes nothing.
 const ROUNDS: usize = 32;
 /// The number of a shard's accounts that are considered for a move in the opposite direction.
 const CANDIDATES: usize = 1000;
@@ -223,8 +222,8 @@ impl TradeGraph<'_> {
         }
     }
 
-    /// Whether the largest shard has at most 10 % more accounts than the smallest one. A bank that
-    /// is less balanced to begin with only must not get worse.
+    /// Whether the largest shard has at most 10 % more accounts than the smallest one, or else all
+    /// sizes are still between the initial extremes.
     fn is_balanced(&self) -> bool {
         let (least, most) = extremes(&self.sizes);
         let (initial_least, initial_most) = self.initial_extremes;

@@ -80,15 +80,17 @@ impl RunServers {
         }
     }
 
-    /// Returns the servers whose state has to change so that exactly `live` are up, each with
-    /// `true` if it has to come up. Excluded servers stay down.
+    /// Returns the founding servers whose state has to change so that exactly `live` are up, each
+    /// with `true` if it has to come up. Excluded servers, which cannot start from their
+    /// directories, stay down.
     pub fn changes(&self, live: &[NodeId]) -> Vec<(NodeId, bool)> {
         let wanted = self.topology.roster().servers().map(|server| (server, live.contains(&server)));
         let changes = wanted.filter(|(server, up)| *up != (self.fleet.state(*server) == ServerState::Live));
         changes.filter(|(server, up)| !(*up && self.fleet.is_excluded(*server))).collect()
     }
 
-    /// Applies the [changes](RunServers::changes) for `live`, and returns whether there were any.
+    /// Recovers the servers in `live` and disconnects the others; see [`RunServers::changes`].
+    /// Returns whether any server had to change.
     pub(super) fn bring_up(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
         let changes = self.changes(live);
         for (server, up) in &changes {
@@ -120,7 +122,8 @@ impl RunServers {
         self.fleet.recorder().is_some()
     }
 
-    /// Returns the address of the page that shows the bank live.
+    /// Returns the address of the page that shows the bank live. For servers that are threads, the
+    /// first call starts serving it.
     pub fn console(&mut self) -> Result<String, CommandError> {
         self.fleet.console()
     }
@@ -133,6 +136,8 @@ impl RunServers {
         self.count_in(&statuses)
     }
 
+    /// Updates the number of accounts from `statuses`, asks the servers if necessary, and returns
+    /// it.
     fn count_in(&mut self, statuses: &[(NodeId, Option<Status>)]) -> u64 {
         for status in statuses.iter().filter_map(|(_, status)| status.as_ref()) {
             // Only servers that are threads of this process include the number in their status.
@@ -200,9 +205,9 @@ impl RunServers {
         performance.syncs = performance.work.values().map(|work| work.syncs).sum();
     }
 
-    /// Returns the commits of each server since its start, counted in halves so that a transaction
-    /// across shards is not counted twice. Summed over one server per shard, each transaction
-    /// contributes two.
+    /// Returns the commits of each server since its start, in units of half a commit. A plain
+    /// transfer across shards counts one unit on each of its two shards, and any other transaction
+    /// counts two on one shard. So the sum over one server per shard is twice the bank's commits.
     pub(crate) fn half_commits(&mut self) -> BTreeMap<NodeId, u64> {
         let statuses = self.statuses();
         let mut halves = |status: Status| {
@@ -239,7 +244,7 @@ impl RunServers {
     }
 
     /// Queries the balances of `accounts` on each server of their clusters. A balance is `None` if
-    /// the server has crashed or refuses the query.
+    /// the server has crashed or refuses the query. Accounts that do not exist are left out.
     pub fn balances(
         &mut self,
         accounts: impl IntoIterator<Item = AccountId>,
@@ -275,7 +280,8 @@ impl RunServers {
         self.log_with(server, false, u64::MAX)
     }
 
-    /// Like [`RunServers::log`], with the arguments of [`LogDetail::Full`].
+    /// Like [`RunServers::log`], but includes the phases of two-phase commits if `with_phases` is
+    /// set, and reads the journal only up to the position `journal_end`.
     pub(crate) fn log_with(
         &mut self,
         server: NodeId,
@@ -383,6 +389,7 @@ impl RunServers {
         Ok(None)
     }
 
+    /// Asks the servers which elections they have won, and remembers them.
     pub(super) fn collect_elections(&mut self) {
         for (server, status) in self.statuses() {
             for won in status.into_iter().flat_map(|s| s.elections) {

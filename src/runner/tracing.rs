@@ -75,7 +75,8 @@ impl Tracing {
         }
     }
 
-    /// Ends the recording, and adds its set to the page.
+    /// Ends the recording, and adds its set to the page unless the set has no rows. This does not
+    /// write the file.
     pub(crate) fn end(&mut self, recorder: &Recorder) {
         let Some(set) = self.current.take() else { return };
         let record = recorder.end();

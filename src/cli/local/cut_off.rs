@@ -11,8 +11,9 @@ use crate::node::http::readyz::Cause;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits until every server takes part in its cluster, for at most [`LEADER_TIMEOUT`]. Returns one
-/// line for each server that does not.
+/// Waits until every server takes part in its cluster or is catching up, for at most
+/// [`LEADER_TIMEOUT`]. It does not wait for servers that an operator has disconnected. Returns one
+/// line for each server that is still cut off.
 pub(super) fn wait_for_all(context: &Context) -> Vec<String> {
     let begun = Instant::now();
     let mut servers: Vec<NodeId> = context.roster().servers().collect();

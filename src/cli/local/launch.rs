@@ -127,7 +127,8 @@ impl Started {
     }
 }
 
-/// Returns the last line that a server wrote to its log file after the byte offset `since`.
+/// Returns the message of the last line that a server wrote to its log file after the byte offset
+/// `since`, or else a reference to the file. It reads at most 1 MiB.
 fn last_line_after(path: &Path, since: u64) -> String {
     let mut text = String::new();
     let read = File::open(path).and_then(|mut file| {

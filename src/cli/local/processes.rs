@@ -53,7 +53,7 @@ struct Starting {
     /// The descriptors of the server processes that were already running.
     older: BTreeMap<NodeId, OwnedFd>,
     started: Vec<Started>,
-    /// Servers that listen.
+    /// The servers that listen, including those that were already running.
     running: BTreeSet<NodeId>,
     /// One message for each server that has failed.
     failed: Vec<String>,
@@ -69,7 +69,8 @@ impl Starting {
         }
     }
 
-    /// Updates which servers listen and which have exited.
+    /// Updates which servers listen and which have exited. If a process that was already running
+    /// has ended, this starts its server again.
     fn poll(&mut self) {
         // A process that was killed just before this command may have been taken for running.
         let ended = |process: &OwnedFd| ends_within(process, Duration::ZERO);
@@ -97,9 +98,9 @@ impl Starting {
         self.running.extend(self.started.iter().filter(|s| s.listens).map(|s| s.server));
     }
 
-    /// Kills the processes that this command started, which they survive like a power failure. If
-    /// left running, they would wait for addresses that another bank uses, and take them when that
-    /// bank stops.
+    /// Kills the processes that this command started. Their data survives that as it does a power
+    /// failure. If left running, they would wait for addresses that another bank uses, and take
+    /// them when that bank stops.
     fn stop(&mut self) {
         for Started { server, child, .. } in &mut self.started {
             // The process may have exited by itself.
@@ -202,7 +203,7 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
 }
 
 /// Waits until all started servers listen and all clusters with a majority have a leader, or for
-/// `START_STOP_TIMEOUT`.
+/// `START_STOP_TIMEOUT`. A timeout is no error here: `all` records what is missing.
 fn wait_for_leaders(config: &ClusterConfig, all: &mut Starting, begun: Instant) -> Result<(), CommandError> {
     let client = CoordinatorThread::start(config.context.clone())
         .map_err(|e| CommandError::failure(format!("no coordinator: {e}")))?;
@@ -276,7 +277,8 @@ fn file_id(path: &Path) -> Option<(u64, u64)> {
 }
 
 /// Returns the data directory of process `pid`, resolved in that process's view of the file system,
-/// if the process is a server that [`up`] started.
+/// if its command line looks like those that [`up`] uses: `node` with `--pid-file` and
+/// `--data-dir`.
 fn data_dir_of_process(pid: u32) -> Option<PathBuf> {
     let arguments = fs::read(os::proc_path(&format!("{pid}/cmdline"))).ok()?;
     let words: Vec<&[u8]> = arguments.split(|byte| *byte == 0).collect();

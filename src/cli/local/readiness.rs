@@ -27,6 +27,7 @@ pub(super) enum ServerReadiness {
     Refuses(String),
     /// The server cannot be asked: it accepts no admin commands and has no HTTP pages.
     Hidden,
+    /// The server is ready, and is not the leader.
     Follows,
     Leads,
 }

@@ -1,8 +1,8 @@
 //! `bank restart`: a rolling restart, which replaces the processes of `bank up` one by one while
 //! the bank stays available.
 //!
-//! The command stops a server only while the other servers of its cluster are ready and form a
-//! majority. A server that it has stopped is always started again, even after Ctrl-C.
+//! The command stops a server only while enough other servers of its cluster are ready to form a
+//! majority. Once the process has ended, the command starts the server again, even after Ctrl-C.
 //!
 //! Deliberately absent: rollback. The earlier executable and configuration are gone, and a server
 //! that has run a later release must not be downgraded.
@@ -48,8 +48,9 @@ const WITH_OUTAGE: &str = "`bank down` and `bank up` restart the bank with an ou
 ///
 /// # Errors
 ///
-/// A server could not start with this configuration, a cluster cannot spare a server, a server does
-/// not come back, or the user interrupts. The error says which servers have been restarted.
+/// A server would be unable to start with this configuration, a cluster cannot spare a server, a
+/// server does not come back, or the user interrupts. The error says which servers have been
+/// restarted.
 pub fn restart(path: &Path, data: Option<PathBuf>, timeout: Duration) -> Result<String, CommandError> {
     let begun = Instant::now();
     let config = configuration::load(path)?;
@@ -117,8 +118,8 @@ fn check(path: &Path, config: &ClusterConfig, data: &Path, server: NodeId) -> Re
     Ok(())
 }
 
-/// Whether nobody listens on an address of this machine. A running server holds those of its
-/// addresses that have not changed.
+/// Whether nobody listens on `address`. A running server holds those of its addresses that have not
+/// changed. Fails if this machine cannot listen there at all.
 fn is_free(address: &Address) -> io::Result<bool> {
     address.try_each(|found| match TcpListener::bind(found) {
         Ok(_) => Ok(true),
@@ -142,8 +143,9 @@ struct LastNotice {
 }
 
 impl LastNotice {
-    /// Returns whether to print `reason` now, and records it if so. A reason may contain a number
-    /// that changes constantly, so the interval between messages grows with the wait.
+    /// Returns whether to print `reason` now, and records it if so. The same reason is never
+    /// printed twice in a row. A reason may contain a number that changes constantly, so the
+    /// interval between messages grows with the wait.
     fn update(&mut self, waited: Duration, reason: &str) -> bool {
         let is_due = reason != self.reason && waited > self.waited + PROGRESS_DELAY.max(self.waited / 4);
         if is_due {
@@ -256,7 +258,7 @@ impl Restart {
     fn replace(&mut self, server: NodeId) -> Result<Started, CommandError> {
         self.left.retain(|other| *other != server);
         if let Some((_, process)) = running(&self.data, self.context.roster()).remove(&server) {
-            // This fails if the process has just ended, and the wait reports any other cause.
+            // An error is ignored: either the process has just ended, or the wait below times out.
             let _ = os::terminate(&process);
             // A signal interrupts a single wait, so this loops: Ctrl-C must not leave the server
             // stopped.
@@ -326,6 +328,9 @@ const HIDDEN: &str = "it runs without allow_admin and without an admin address, 
 /// Returns the order in which the servers in `left` can be restarted, given the readiness of all
 /// servers of their cluster in `reports`. Servers that are not ready come first, because the
 /// cluster needs them least. The leader comes last, so that leadership changes only once.
+///
+/// Fails if one of these restarts would leave the cluster without a ready majority, or if a server
+/// refuses the configuration.
 fn order(
     reports: &BTreeMap<NodeId, ServerReadiness>,
     left: &[NodeId],

@@ -1,4 +1,4 @@
-//! The locks of undecided transactions, and the servers that hold them.
+//! The locks of transactions in doubt, and the servers that hold them.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ struct LockRow {
 }
 
 /// Formats a table with a row for each locked account of each transaction, and the servers that
-/// hold the lock.
+/// hold the lock. A long table is abridged.
 pub(crate) fn table(servers: &[ServerLocks], letters: Letters) -> String {
     let mut holders: BTreeMap<LockRow, Vec<String>> = BTreeMap::new();
     let mut notes = Vec::new();

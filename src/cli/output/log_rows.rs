@@ -30,7 +30,8 @@ pub(super) struct LogRow {
     pub ballot: Option<Ballot>,
     /// The phase of two-phase commit, or an empty string.
     pub phase: &'static str,
-    /// Whether the row lists a committed transaction. Other rows only show a phase.
+    /// Whether the row comes from the server's list of committed transactions. The other rows only
+    /// show a phase of two-phase commit, which may also be a commit.
     pub is_committed: bool,
 }
 

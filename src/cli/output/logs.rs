@@ -30,11 +30,11 @@ pub struct ReplicaLog {
 /// The logs of some servers of one cluster.
 pub struct ClusterLog {
     shard: ShardId,
-    /// The lines that any of the servers has, in log order.
+    /// The rows that any of the servers has, in log order.
     lines: Vec<LogRow>,
     /// One line per server that says how much of `lines` the server has.
     coverage: Vec<String>,
-    /// Footnotes that explain why servers are missing lines.
+    /// Footnotes that explain the marks in `coverage`, and why servers are missing rows.
     notes: Vec<String>,
 }
 
@@ -152,6 +152,7 @@ fn notes(replicas: &[ReplicaLog]) -> Vec<String> {
     notes
 }
 
+/// Returns a note on what the server's list of transactions leaves out, if anything.
 fn omission(server: NodeId, log: &CommittedLog) -> Option<String> {
     if log.is_of_older_release {
         Some(format!("{server} runs an earlier release, which lists neither phases nor named accounts."))

@@ -84,7 +84,8 @@ impl Overview<'_> {
         whole.committed + whole.aborted_total() + whole.unknown > 0
     }
 
-    /// The largest number of commits that this program's transfers can account for.
+    /// The largest number of commits that this program's transfers can account for: the committed
+    /// ones, and those whose outcome is unknown.
     fn own_commits(&self) -> u64 {
         self.whole_run.committed + self.whole_run.unknown
     }
@@ -175,8 +176,9 @@ fn title(text: &str) -> GridCell {
     GridCell::new(text, Tone::Title)
 }
 
-/// Formats the outcomes and latencies of transfers inside a shard and across shards, with their
-/// rates if `has_rates` is set. `whose` is the title of the first column.
+/// Formats the outcomes and latencies of transfers inside a shard and across shards. The rates are
+/// included if `has_rates` is set and no outcome is unknown. `whose` is the title of the first
+/// column.
 fn scopes(whose: &str, run: &Performance, has_rates: bool) -> String {
     // A line is too narrow for both the rates and the unknown outcomes.
     let has_unknown = run.unknown > 0;
@@ -229,8 +231,8 @@ fn histogram(run: &Performance) -> String {
 }
 
 /// Returns the upper bounds of at most `ranges` histogram ranges in microseconds, from the series
-/// 1, 2, 5, 10, …. The ranges divide the bulk of the latencies evenly, and the last one covers all
-/// higher latencies.
+/// 1, 2, 5, 10, …. The bounds are evenly spaced in this series between the 5th and the 95th
+/// percentile, and the last one covers all higher latencies.
 fn bounds(latencies: &Latencies, ranges: usize) -> Vec<u64> {
     let summary = latencies.summary();
     if summary.count == 0 {
@@ -352,7 +354,7 @@ fn latencies(columns: &[(&str, &Performance)]) -> String {
 }
 
 /// Formats a table with a row for each server. The columns from index `numbers` on are aligned to
-/// the right.
+/// the right, where the server's name has index 0.
 fn by_server<const N: usize>(
     servers: &[ServerRow],
     header: [&str; N],

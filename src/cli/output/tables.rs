@@ -85,8 +85,8 @@ pub fn summary(report: &SetReport) -> String {
     format!("set {}: {}", report.set, parts.join(", "))
 }
 
-/// Formats one line for each row of the set, and one for each new leader and each coordinator
-/// failure.
+/// Formats a table of the set's rows, which is abridged if `rows` allows it. A line for each new
+/// leader and each coordinator failure follows.
 pub fn results(report: &SetReport, rows: RowLimit) -> String {
     let Performance { failovers, coordinator_failures, .. } = &report.performance;
     let mut table = Grid::new(["n", "transaction", "scope", "outcome", "latency"]).right([0, 4]).wrapping();
@@ -180,7 +180,7 @@ pub(crate) fn resolved(report: &SetReport) -> String {
     format!("Unknown before, known now:\n{table}")
 }
 
-/// Formats the balances of the accounts in the set's transfers.
+/// Formats the balances of the accounts in the set's transfers, whether they have changed or not.
 pub fn modified(report: &SetReport, rows: RowLimit) -> String {
     if report.modified.is_empty() {
         let has_transfers = report.results.iter().any(|row| row.transfers().is_some());

@@ -71,6 +71,8 @@ impl ShardMoney {
         }
     }
 
+    /// Whether a server's total may be out of date: the server is disconnected, or it lags and its
+    /// total differs from the newest one.
     fn is_stale(&self, holding: &Holding) -> bool {
         let (Ok(money), Some(newest)) = (&holding.money, self.newest()) else { return false };
         holding.state == ServerState::Failed
@@ -84,7 +86,8 @@ impl Total {
         self.shards.iter().filter_map(ShardMoney::newest)
     }
 
-    /// Returns the transactions in doubt, which the next count has to ask about.
+    /// Returns the transactions in doubt, which the next count has to ask about, but at most
+    /// `MAX_LISTED`.
     pub fn in_doubt(&self) -> Vec<TxnId> {
         let ids: BTreeSet<TxnId> =
             self.newest().flat_map(|money| &money.in_doubt).map(|(id, _)| *id).collect();

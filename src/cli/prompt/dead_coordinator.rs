@@ -9,7 +9,8 @@ use crate::cli::queries;
 use crate::runner::Runner;
 
 /// Whether a command must wait until the locks are released. As in a set file, only single
-/// transfers run against those locks. Commands that merely inspect the servers do not wait either.
+/// transfers without a key run against those locks. Commands that merely inspect the servers do not
+/// wait either, but `history` and the requests of the grammar do, even those that only read.
 pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
     matches!(
         command,
@@ -26,7 +27,8 @@ pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
     )
 }
 
-/// Returns the message that the coordinator has died, with the commands to type next.
+/// Returns the message that the coordinator has died, with the commands to type next. If the
+/// servers are processes, this instead shows the locks and waits for the recovery.
 pub(super) fn announce(runner: &mut Runner) -> Result<String, CommandError> {
     let Some(&[account, ..]) = runner.orphaned_accounts() else {
         return Ok("The coordinator has refused the transfer before any vote, and is alive.".into());

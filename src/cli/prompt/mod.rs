@@ -271,8 +271,8 @@ impl PromptSession<'_> {
         set.map_or(String::new(), |set| format!("\nNext, set {}:\n{}", set.number, comment(self.file, set)))
     }
 
-    /// Returns the text after the last set: the path of the trace page, and commands to try next.
-    /// It is empty for a script that records no trace.
+    /// Writes the trace page, and returns the text after the last set: the path of that page, and
+    /// commands to try next. The text is empty for a script that records no trace.
     fn ending(&mut self) -> String {
         let page = match self.runner.write_trace() {
             Ok(None) if !self.has_user => return String::new(),
@@ -355,9 +355,11 @@ impl PromptSession<'_> {
     }
 }
 
-/// Writes the page of a traced run, and returns a line with its path. While the transfer of a dead
-/// coordinator awaits recovery, this does nothing: that transfer, and those that conflicted with
-/// its locks, are added to the page only afterwards.
+/// Writes the page of a traced run, and returns a line with its path or with an error. Returns an
+/// empty string if the run is not traced.
+///
+/// While the transfer of a dead coordinator awaits recovery, this does nothing: that transfer, and
+/// those that conflicted with its locks, are added to the page only afterwards.
 fn write_trace_page(runner: &Runner) -> String {
     if runner.orphaned_accounts().is_some() {
         return String::new();
@@ -398,8 +400,8 @@ fn held(report: &SetReport, account: AccountId) -> Option<u64> {
     balances.iter().find(|(server, held)| is_live(server) && held.is_some()).and_then(|(_, held)| *held)
 }
 
-/// Returns the cluster of the last transaction, which is the one that `LF` means in a set file. The
-/// default is the first cluster.
+/// Returns the cluster that `LF` means, as in a set file: that of the first account in the last
+/// transaction or read. The default is the first cluster.
 fn last_cluster(runner: &Runner, last: Option<&SetReport>) -> ShardId {
     let rows = last.map_or(&[][..], |report| &report.results).iter().rev();
     let mut accounts = rows.filter_map(|row| row.command.accounts().next());

@@ -37,7 +37,8 @@ pub(super) fn execute(runner: &mut Runner, typed: &TypedRequest) -> Result<Strin
     Ok(stack([result, fold(&stack(outages))]))
 }
 
-/// Describes the final outcomes of requests whose outcome was unknown at first.
+/// Describes the final outcomes that have arrived since the last call, for requests whose outcome
+/// was unknown at first.
 pub(super) fn late_outcomes(runner: &mut Runner) -> String {
     stack(runner.take_late_outcomes().into_iter().map(|(op, outcome)| {
         let what = match &op {

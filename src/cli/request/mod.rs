@@ -59,7 +59,8 @@ impl TypedRequest {
 
     fn check(&self) -> Result<(), Invalid> {
         match self.with_key().0.check() {
-            // Every request that may have a generated key has one by now.
+            // `with_key` has generated a key wherever it may, so a key that is still missing must
+            // name an earlier request.
             Err(Invalid::NoKey) => Err(Invalid::Syntax(
                 "the KEY is missing; add that of the earlier request to which this one refers".into(),
             )),
@@ -67,7 +68,8 @@ impl TypedRequest {
         }
     }
 
-    /// Returns the command with a generated key if it needs one, and that key.
+    /// Returns the command with a generated key if it needs one, and that key. Each call generates
+    /// another one.
     fn with_key(&self) -> (Command, Option<String>) {
         match &self.command {
             Command::Write(request) if request.lacks_key() => {
@@ -79,7 +81,8 @@ impl TypedRequest {
         }
     }
 
-    /// Performs the reads that the request needs. `execute` runs one query.
+    /// Answers a request that only reads the past. For any other request, returns the operation to
+    /// execute, after the read on which it depends, if any. `execute` runs one query.
     pub(super) fn begin(
         &self,
         mut execute: impl FnMut(&Op) -> Result<Reading, CommandError>,

@@ -44,9 +44,9 @@ fn count_values(word: &str) -> Option<usize> {
     keywords.find(|keyword| keyword.word.eq_ignore_ascii_case(word)).map(|keyword| keyword.values.len())
 }
 
-/// Replaces flags by their keywords, and moves them after the request's operands. Values stay
-/// unchanged whatever they look like, and so does everything after `--`. The `bool` says whether
-/// `--json` was given to a request that supports it.
+/// Replaces flags by their keywords, and moves them after the request's operands. The value after a
+/// plain keyword is never taken for a flag, and neither is anything after `--`. The `bool` says
+/// whether `--json` was given to a request that supports it.
 pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
     let page = words.first().and_then(|name| ManualPage::of(name));
     let mut is_json = false;

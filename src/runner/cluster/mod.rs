@@ -1,10 +1,10 @@
 //! Runs all servers of a bank as threads of this process, and defines the interface through which a
 //! runner controls servers.
 //!
-//! The servers share nothing. Each has its own listener, connections, directory and log, and the
-//! servers find each other by address. For each server, this module keeps a control channel and the
-//! published status, and reserves the port. It reads balances and logs directly, under the lock of
-//! the server's state.
+//! The servers share only the clock and the trace recorder. Each has its own listener, connections,
+//! directory and log, and the servers find each other by address. For each server, this module
+//! keeps a control channel and the published status, and reserves the port. It reads balances and
+//! logs directly, under the lock of the server's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -55,7 +55,8 @@ pub(crate) use processes::Processes;
 
 /// The loopback address, with a port that the system chooses.
 const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-/// Longer than any catch-up takes. A server that takes longer is reported as an error.
+/// How long to wait for a server's answer to any admin command. The slowest ones wait for the
+/// server to catch up, which takes less.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of changing a server's state. It holds the new path of the server's old directory, if
@@ -283,8 +284,8 @@ pub struct ThreadFleet {
 impl ThreadFleet {
     /// Starts all servers, on ports that the system chooses. If no directory is formatted yet, all
     /// are formatted. Otherwise, all directories must exist and belong to the same bank. A server
-    /// whose log is damaged beyond use is left out and treated as crashed, provided that its
-    /// cluster has a majority without it.
+    /// whose directory is empty or damaged beyond use is left out and treated as crashed, provided
+    /// that its cluster has a majority without it.
     pub fn start(topology: Topology, settings: Settings, data: DataDir) -> Result<ThreadFleet, CommandError> {
         topology.validate().map_err(CommandError::usage)?;
         check_descriptors(&topology)?;

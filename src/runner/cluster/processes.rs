@@ -13,8 +13,8 @@ use crate::runner::report::{ServerChange, ServerState};
 
 /// Servers that run as processes.
 ///
-/// A process that cannot be reached is treated as crashed until a later set finds it up again. The
-/// outcomes of the rows show whether its cluster can work without it.
+/// A process that cannot be reached is treated as crashed until a later set or `recover` finds it
+/// up again. The outcomes of the rows show whether its cluster can work without it.
 pub(crate) struct Processes {
     context: Context,
     states: BTreeMap<NodeId, ServerState>,
@@ -27,9 +27,9 @@ impl Processes {
         Processes { context: context.clone(), states, connections: AdminConnections::default() }
     }
 
-    /// Contacts all servers to find out which are up, and recovers those that an earlier run left
-    /// disconnected. Fails if a server refuses because it belongs to another bank, has another
-    /// topology, or forbids admin commands.
+    /// Contacts all servers to find out which are up, and recovers all that are disconnected, for
+    /// example by an earlier run. Fails if a server refuses because it belongs to another bank, has
+    /// another topology, or forbids admin commands.
     pub(crate) fn connect(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {

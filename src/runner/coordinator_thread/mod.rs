@@ -65,7 +65,7 @@ pub enum CoordinatorUpdate {
     Op(Outcome),
     /// A server rejected this client, which belongs to another bank or has another configuration.
     TurnedAway(String),
-    /// The late outcome of a transfer that was first reported as unknown.
+    /// The late outcome of a row that was first answered as unknown.
     Resolved {
         tag: u64,
         outcome: Outcome,
@@ -293,7 +293,7 @@ impl CoordinatorLoop {
                 Ok(CoordinatorCommand::DieAfter(tag)) => self.dies_after = Some(tag),
                 Ok(CoordinatorCommand::Op(op)) => {
                     // The operation may be a barrier after which servers are disconnected, so
-                    // failures are reported now.
+                    // failed transactions are reported now.
                     self.reporter.hurry();
                     let tag = self.next_op;
                     self.next_op += 1;
@@ -317,8 +317,8 @@ impl CoordinatorLoop {
         }
     }
 
-    /// Submits all rows that may run, and repeats this as long as immediate answers let further
-    /// rows start.
+    /// Submits all rows that may run, sends the coordinator's requests, and passes on its answers.
+    /// It repeats this as long as immediate answers let further rows start.
     fn turn(&mut self, now: Time, mut out: Output) {
         loop {
             if let Some(batch) = &mut self.batch {

@@ -9,7 +9,7 @@ use crate::net::admin::failures::Failures;
 use crate::net::connections::Conns;
 use crate::shard::witness::Testimony;
 
-/// The minimum interval between two reports.
+/// The minimum interval between two reports, unless [`Reporter::hurry`] is called.
 const REPORT_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Default)]

@@ -38,7 +38,7 @@ pub(super) enum ParsedCell {
     Grouped(SetCommand),
 }
 
-/// Parses a transaction as written in a set file.
+/// Parses the text of one row of a set: transfers, a read, a failure or a recovery.
 pub(super) fn transaction(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
     numbered(text, topology).map_err(|mistake| named_account(text).unwrap_or(mistake))
 }

@@ -30,8 +30,8 @@ pub(super) fn begins_row(text: &str) -> bool {
     }
 }
 
-/// Splits a cell at each separator that is followed by a transaction or by the end of the cell.
-/// Separators inside parentheses or quoted keys are ignored.
+/// Splits a cell at each semicolon, and with [`Commas::Split`] at each comma, that is followed by a
+/// transaction or by the end of the cell. Separators inside parentheses or quoted keys are ignored.
 pub(super) fn split(cell: &str, commas: Commas) -> Vec<&str> {
     let mut rows = Vec::new();
     let mut from = 0;

@@ -16,7 +16,7 @@ const CONTACTS: usize = 3;
 enum ColumnMeaning {
     /// A list of servers, identified by the index of its standard column: [`LIVE`] or [`CONTACTS`].
     List(usize),
-    /// Servers in a role that this bank does not know.
+    /// Servers in a role that this bank does not know, or a second column for the same list.
     OtherServers,
     /// An unrecognized name. The column may hold anything, because the header may be in any
     /// language.
@@ -74,7 +74,8 @@ impl Columns {
     }
 
     /// Puts the fields of a row into the standard order: set number, transaction, live servers,
-    /// contact servers, and then any other fields that the parser has to check.
+    /// contact servers, and then any other fields that the parser has to check. Fields in columns
+    /// that set files do not use are dropped with a warning.
     pub(crate) fn arrange<'a>(
         &self,
         fields: Vec<Cow<'a, str>>,

@@ -11,7 +11,7 @@ use crate::base::types::{AccountId, Reason};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Conflict {
     pub set: u64,
-    /// The positions of the rows in their set, from 1.
+    /// The numbers of the rows in their set, from 1.
     pub rows: [usize; 2],
     pub account: AccountId,
 }
@@ -46,8 +46,8 @@ impl SetFile {
             next += 1;
             let coordinator_dies = self.coordinator_failures.contains(&row.line);
             if coordinator_dies {
-                // These rows run against the dead coordinator's locks without any flag, so they are
-                // skipped.
+                // These rows run against the dead coordinator's locks even without `--race`, so
+                // they are skipped.
                 next += self.rows_meeting_locks(&set.rows[next..]);
             }
             if coordinator_dies || matches!(row.command, SetCommand::Fail(_) | SetCommand::Recover(_)) {

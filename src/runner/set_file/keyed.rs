@@ -85,7 +85,8 @@ fn split_quoted(text: &str) -> Result<(&str, &str), &'static str> {
     Ok((&inside[..end], &inside[end + close.len_utf8()..]))
 }
 
-/// Parses a cell with a key. Returns `None` for a cell with anything else.
+/// Parses a cell that has a key, or that begins with `HOLD`, `POST` or `VOID`. Returns `None` for
+/// any other cell.
 ///
 /// The key is the user's own text, so it stays as it is. Around it, typographic characters are
 /// replaced.

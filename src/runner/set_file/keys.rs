@@ -16,7 +16,8 @@ enum KeyState {
     Released,
 }
 
-/// The state of every used key. A key is scoped to the account that pays.
+/// The state of every used key. A key is scoped to the account that pays, or to the lowest one if
+/// several pay.
 #[derive(Clone, Default, Debug)]
 pub(super) struct KeyTable(BTreeMap<(AccountId, String), KeyState>);
 

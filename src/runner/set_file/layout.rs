@@ -187,7 +187,7 @@ impl<'a> DataRows<'a> {
         rows.any(|row| matches!(&row.fields[..], [number, cell, ..] if looks_like_number(number) && begins_row(cell)))
     }
 
-    /// Whether a comment is a row of a set that its author disabled.
+    /// Whether a comment is really a row that the author has commented out.
     fn is_disabled(&self, comment: &RawRow<'_>) -> bool {
         let [number, command, ..] = &comment.fields[..] else { return false };
         let number = number.trim_start_matches(MARKS);
@@ -238,7 +238,8 @@ fn are_transactions(cell: &str, topology: &Topology) -> bool {
     are_valid(Commas::Join) || are_valid(Commas::Split)
 }
 
-/// Refuses an unclosed quote in a header or comment, because it would swallow the rows after it.
+/// Refuses a header or comment with a quoted field that spans lines and contains digits. Its quote
+/// was probably left open, and has swallowed the rows after it.
 fn check_lines(row: &RawRow<'_>) -> Result<(), MistakeAtLine> {
     let holds_rows =
         |field: &&Cow<'_, str>| field.contains('\n') && field.contains(|c: char| c.is_ascii_digit());
@@ -247,15 +248,15 @@ fn check_lines(row: &RawRow<'_>) -> Result<(), MistakeAtLine> {
     Err((row.line, invalid(what, "a header or comment of one line")))
 }
 
-/// Whether the row is `sep=;`, which tells Excel the separator.
+/// Whether the row is a first line such as `sep=;`, which tells Excel the separator.
 fn is_separator_hint(row: &RawRow<'_>) -> bool {
     row.line == 1 && row.fields[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("sep="))
 }
 
 /// Detects the field separator. In order of preference, it is the separator that puts a transaction
-/// into the second column, a set number into the first one, or a list after a transaction; of
-/// several, the one that does so on the earliest line wins. Spaces are accepted only if they
-/// separate a set number from a transaction.
+/// into the second column; spaces, if they separate a set number from a transaction; the separator
+/// that puts a set number into the first column; the one that puts a list after a transaction; or a
+/// comma. If several separators fit one rule, the one that does so on the earliest line wins.
 fn find_separator(text: &str, topology: &Topology) -> char {
     let first = |separators: &[char], fits: &dyn Fn(&RawRow<'_>) -> bool| {
         let found = separators.iter().filter_map(|separator| {

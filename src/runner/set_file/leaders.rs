@@ -37,7 +37,7 @@ pub(super) fn resolve(
 
 /// Returns the cluster that the `LF` row at index `at` refers to: that of the first account in the
 /// nearest row above with an account, or else below. `shard_of` returns `None` for unknown
-/// accounts.
+/// accounts, which are skipped. The default is the first cluster.
 pub(crate) fn cluster_of(set: &Set, at: usize, shard_of: impl Fn(AccountId) -> Option<ShardId>) -> ShardId {
     let (above, below) = set.rows.split_at(at);
     let mut nearest = above.iter().rev().chain(below);

@@ -30,6 +30,7 @@ impl Letters {
         self.0 |= more.0;
     }
 
+    /// Formats an account: as its letter if it is in this set, and otherwise as its number.
     pub fn account(self, account: AccountId) -> String {
         match account.0 {
             n @ 1..=10 if self.0 & (1 << n) != 0 => char::from(b'A' + n as u8 - 1).into(),

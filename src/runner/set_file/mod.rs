@@ -1,4 +1,5 @@
-//! Set files: the transactions that `bank run` executes, and their expected outcomes.
+//! Set files, which list the transactions that `bank run` executes, and a model that computes their
+//! expected outcomes.
 //!
 //! A file consists of *sets*. Each lists the servers that are up when it starts, and the rows to
 //! run. The submodules use no sockets or clocks:
@@ -10,7 +11,8 @@
 //!   `cell_rows` (cells with several rows), `triples` (transfers without parentheses), `cell`
 //!   (transactions and servers), `numbers` (numbers with a point), `live` (lists of live servers on
 //!   later rows), `leaders` (rows that fail a leader), `coordinator` (rows whose coordinator dies),
-//!   and `notes` (requests for reports).
+//!   `transaction` (rows with several transfers), `keyed` (keys and reservations), `letters`
+//!   (accounts written as letters), and `notes` (requests for reports).
 //! * [`shape`] guesses the topology of the bank for which a file was written.
 //! * [`model`] runs the file row by row on a map of balances. End-to-end tests compare the real
 //!   servers with it, and `conflicts` uses it to find rows that would conflict on a lock.
@@ -65,7 +67,7 @@ use warnings::{WarningKind, Warnings};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer};
 
-/// A parsed file: at least one set, in file order.
+/// A parsed file: at least one set, in file order. The default value has no sets.
 ///
 /// A [`SetCommand`] cannot express every row. The maps hold the extras of such rows, keyed by
 /// [`SetRow::line`]. The row's command is then the nearest equivalent, for code that ignores the
@@ -104,8 +106,9 @@ pub struct Set {
     pub line: usize,
     /// The servers that are up at the start, ascending and unique. Empty if all are down.
     pub live: Vec<NodeId>,
-    /// The servers that the client should contact first, ascending, at most one per cluster. This
-    /// is only a hint: a contact server that is not in `live` stays down.
+    /// The servers that the client should contact first, ascending, at most one per cluster. The
+    /// runner asks each cluster's leader to hand over to its contact server. One that is not in
+    /// `live` stays down.
     pub contacts: Vec<NodeId>,
     /// The rows, at least one. A row's number in the set (`n` in JSON) is its index plus one,
     /// whatever its command.
@@ -128,7 +131,8 @@ pub enum SetCommand {
     Balance(AccountId),
     /// `F(S2)`: disconnect this server. Has no effect if it is down already.
     Fail(NodeId),
-    /// `R(S2)`: reconnect this server. Has no effect if it is up.
+    /// `R(S2)`: reconnect this server, or start it if it is a thread that has crashed. Has no
+    /// effect if it is up.
     Recover(NodeId),
 }
 
@@ -145,7 +149,8 @@ impl SetCommand {
 }
 
 impl Set {
-    /// Returns the accounts of this topology that occur in transfers, whatever their outcomes.
+    /// Returns the accounts of this topology that occur in transfers, whatever their outcomes. Of a
+    /// row with several transfers, it sees only the first.
     pub fn transfer_accounts(&self, topology: &Topology) -> BTreeSet<AccountId> {
         SetFile::default().transfer_accounts(self, topology)
     }
@@ -212,8 +217,9 @@ impl SetFile {
         self.notes.get(&set.line).into_iter().flatten().copied()
     }
 
-    /// Returns the accounts in the file that the bank does not have, ascending and unique. They
-    /// deserve a warning at the start, because the file was usually written for a larger bank.
+    /// Returns the accounts in the file that the bank did not have at its founding, ascending and
+    /// unique. They deserve a warning at the start, because the file was usually written for a
+    /// larger bank.
     pub fn unknown_accounts(&self, topology: &Topology) -> Vec<AccountId> {
         self.all_accounts().into_iter().filter(|a| topology.placement().first_home_of(*a).is_none()).collect()
     }

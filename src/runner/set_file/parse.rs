@@ -1,12 +1,13 @@
 //! Parses a set file.
 //!
 //! The columns are set number, transaction, live servers and contact servers. The last two are
-//! optional. A set's number and lists appear on its first row only, or on every row. Other modules
-//! handle the variants: `text` (encodings), `rows` (quotes), `layout` (separators, headers and
-//! comments), and `cell` (the spellings of a transaction).
+//! optional. A set's number and lists appear on its first row, and later rows may repeat them.
+//! Other modules handle the variants: `text` (encodings), `rows` (quotes), `layout` (separators,
+//! headers and comments), and `cell` (the spellings of a transaction).
 //!
-//! Every field is either understood or reported as an error, because a dropped row would silently
-//! make every later balance wrong. The parser repairs unambiguous mistakes, with a warning.
+//! No field is dropped silently, because a lost row would make every later balance wrong. The
+//! parser skips titles and unused columns, and repairs unambiguous mistakes, each with a warning.
+//! Anything else that it does not understand is an error.
 
 use std::collections::BTreeSet;
 
@@ -204,7 +205,8 @@ impl SetsBuilder {
         Ok(())
     }
 
-    /// Checks the number and the contact servers in a further line of the open set.
+    /// Checks the number and the contact servers in a further line of the open set. The set adopts
+    /// these contact servers if it has none yet.
     fn continue_set(
         &mut self,
         line: usize,
@@ -228,7 +230,8 @@ impl SetsBuilder {
         Ok(())
     }
 
-    /// Returns the notes that have an effect, from column `from` on.
+    /// Returns the notes that have an effect, from column `from` on. A field there that is not a
+    /// note is an error.
     fn read_notes(&mut self, row: &DataRow<'_>, from: usize) -> Result<Vec<ReportNote>, RowMistake> {
         let mut notes = Vec::new();
         for note in row.fields_from(from) {
@@ -308,6 +311,7 @@ impl SetsBuilder {
         parsed.map_err(|_| invalid(what, "semicolons between them, or the flag --split-commas"))
     }
 
+    /// Parses the command of the current row, and records its extras, such as a key, in the file.
     fn command(&mut self, text: &str, row: &DataRow<'_>) -> Result<SetCommand, RowMistake> {
         Ok(match self.transaction(text, row.line)? {
             ParsedCell::Command(command) => command,

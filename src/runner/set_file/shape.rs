@@ -19,8 +19,8 @@ use crate::base::types::NodeId;
 const LETTER_SERVERS: u16 = 5;
 /// The number of accounts in the larger of the two common banks.
 const MORE_ACCOUNTS: u64 = 9000;
-/// The number of accounts just above the default bank's range that are taken as tests of
-/// `unknown-account`.
+/// In a file that writes its servers as `n1`, this many accounts just above the default bank's
+/// range are taken as tests of `unknown-account`, not as evidence of a larger bank.
 const JUST_BEYOND: u64 = 10;
 
 /// A topology that fits a file better than the default one.
@@ -75,7 +75,8 @@ pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
         topology.servers_per_cluster = 3;
         evidence.push(format!("it names {servers} servers"));
     }
-    // The first account beyond the bank is the usual test of `unknown-account`.
+    // The first account beyond the bank is no evidence, because it is the usual test of
+    // `unknown-account`.
     if 2 * mentions.beyond > mentions.rows && mentions.highest > usual.accounts + 1 {
         topology.accounts = MORE_ACCOUNTS;
         evidence

@@ -49,9 +49,9 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Decodes a file from UTF-8 or UTF-16, and otherwise from Windows-1252. A wrong guess is harmless:
-/// only ASCII has a meaning in a set file, and other characters are errors where they matter.
-/// The lines of the result end in LF.
+/// Decodes a file from UTF-8 or UTF-16, and otherwise from Windows-1252. A wrong guess changes no
+/// account or amount: those are ASCII, and a misread character among them is an error. The lines of
+/// the result end in LF.
 ///
 /// # Errors
 ///
@@ -118,7 +118,7 @@ pub(crate) fn windows_1252(byte: u8) -> char {
 }
 
 /// Replaces typographic characters of a cell by ASCII: quotes, dashes and spaces of word
-/// processors, and full-width characters.
+/// processors, and full-width characters. It also removes zero-width characters.
 pub(crate) fn plain(text: &str) -> Cow<'_, str> {
     if text.is_ascii() {
         return Cow::Borrowed(text);

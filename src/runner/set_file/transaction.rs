@@ -7,7 +7,8 @@ use crate::base::types::Transfer;
 const ACCEPTED: &str = "several transfers such as \"(100, 501, 8) (100, 1501, 3)\"";
 
 /// Splits `(100, 501, 8) (100, 1501, 3)` into the contents of its parentheses. Commas, semicolons
-/// and plus signs may appear between them. Returns `None` for any other text.
+/// and plus signs may appear between them. Returns `None` for a single pair of parentheses, and for
+/// any other text.
 fn split(text: &str) -> Option<Vec<&str>> {
     let mut rest = text.strip_prefix('(')?;
     let mut groups = Vec::new();
@@ -34,7 +35,8 @@ pub fn transfer(text: &str) -> Result<Transfer, RowMistake> {
     }
 }
 
-/// Parses a cell with several transfers. Returns `None` for a cell with anything else.
+/// Parses a cell with several pairs of parentheses, which must all hold transfers. Returns `None`
+/// for any other cell, including one with a single transfer.
 pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, RowMistake>> {
     let Some(groups) = split(text) else {
         let inside = text.strip_prefix('(')?.strip_suffix(')')?;

@@ -16,8 +16,8 @@ const NAMES: [&[&str]; 3] = [
     &["to", "receiver", "recipient", "payee", "destination", "dest", "dst", "target", "credit"],
     &["amount", "amt", "value", "sum", "units"],
 ];
-/// If one of a header's first three columns has one of these words, those columns do not hold a
-/// transfer.
+/// If a header does not name the payer, the payee and the amount, and one of its first three
+/// columns has one of these words, those columns do not hold a transfer.
 const OTHER_NAMES: [&str; 4] = ["set", "balance", "date", "time"];
 
 /// The column indexes of the payer, the payee and the amount.

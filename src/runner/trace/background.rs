@@ -21,7 +21,7 @@ pub(crate) struct Outage {
 /// Collects the background steps of a recording, in chronological order.
 pub(crate) struct Background {
     roster: Roster,
-    /// The steps of elections, failures and recoveries.
+    /// The steps of elections, failures, recoveries and catching up.
     changes: Vec<RowStep>,
     outages: Vec<Outage>,
     /// The last pre-vote or heartbeat that each server sent to each peer, by sender and receiver.
@@ -97,7 +97,8 @@ impl Background {
         self.searches.entry((from, server)).or_default().probe = Some((request, step));
     }
 
-    /// Records a response if it answers a probe.
+    /// Records a response if it refuses the last probe. A response from a leader instead ends the
+    /// coordinator's searches in that cluster.
     pub(crate) fn response_sent(&mut self, server: NodeId, to: Actor, step: usize, response: &ShardResponse) {
         let peers = self.roster.cluster_of(server);
         if let ShardResponse::Leading { .. } = response {
@@ -125,7 +126,8 @@ impl Background {
         searches.flat_map(steps).collect()
     }
 
-    /// Returns the changes from `from` to `until`, inclusive.
+    /// Returns the background steps from `from` to `until`, inclusive, except for those of searches
+    /// for a leader.
     pub(crate) fn between(&self, steps: &[TraceStep], from: Time, until: Time) -> &[RowStep] {
         let first = self.changes.partition_point(|part| steps[part.step].at < from);
         let count = self.changes[first..].partition_point(|part| steps[part.step].at <= until);

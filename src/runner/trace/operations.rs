@@ -11,8 +11,8 @@ use crate::base::config::{Scope, Topology};
 use crate::base::types::{ShardId, Time, Transfer};
 use crate::two_phase::{Op, Outcome};
 
-/// Returns all transfers and reads in the order in which they began, in the format of `bank run
-/// --json`.
+/// Returns all transactions and balance reads of numbered accounts in the order in which they
+/// began, in the format of `bank run --json`.
 pub fn operations(topology: &Topology, record: &TraceRecording) -> Vec<(Value, RowSubject)> {
     let mut order = Vec::new();
     let mut ends: BTreeMap<u64, (Time, &Outcome)> = BTreeMap::new();

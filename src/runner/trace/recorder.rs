@@ -67,7 +67,7 @@ pub enum TraceEventKind {
     },
     Paxos(paxos::Event),
     Shard(shard::Event),
-    /// The server was disconnected or has stopped.
+    /// The server was disconnected or has stopped, or the coordinator has died.
     Down,
     /// The server is back.
     Up,

@@ -80,7 +80,8 @@ fn purpose(command: &Command<'_>, i: usize) -> Purpose {
     }
 }
 
-/// Returns every slot of the recording with its transactions and their effects.
+/// Returns every slot of the recording with its transactions, and with their effects as far as they
+/// can be determined.
 pub(crate) fn replay(topology: &Topology, events: &[TraceEvent]) -> Slots {
     let mut states: BTreeMap<(ShardId, Slot), &Bank> = BTreeMap::new();
     let mut values: BTreeMap<(ShardId, Slot), &Value> = BTreeMap::new();
@@ -155,7 +156,7 @@ impl ShardReplay {
     }
 
     /// Applies a value, and returns its transactions with their effects. Returns `None` if the
-    /// value needs a later release.
+    /// value is malformed or needs a later release.
     fn apply(&mut self, value: &[u8]) -> Option<Vec<ReplayedTxn>> {
         let mut all = Vec::new();
         let mut guards = None;

@@ -45,7 +45,8 @@ impl ServerTap {
         self.recording = 0;
     }
 
-    /// Records that the server is down, or is back.
+    /// Records that the server is down, or is back: `what` is [`TraceEventKind::Down`] or
+    /// [`TraceEventKind::Up`].
     pub(crate) fn changed(&self, at: Time, what: TraceEventKind) {
         self.recorder.add_one(at, Actor::Server(self.me), what);
     }
@@ -76,13 +77,15 @@ impl ServerTap {
     }
 }
 
-/// A wrapper that forwards every call to `ports`, and records it.
+/// A wrapper that forwards every call to `ports`, and records the messages, syncs and events that
+/// the page can show.
 struct Tapped<'a, P, C> {
     tap: &'a mut ServerTap,
     ports: &'a mut P,
     clock: C,
     events: Vec<TraceEvent>,
-    /// The time at which the current disk operation began, if there is one.
+    /// The time of the last flush, or else of the turn's start. The next sync is taken to begin
+    /// then.
     since: Time,
     /// The slots for which this turn has votes that are not on disk yet.
     unsynced: Vec<Slot>,

@@ -9,8 +9,8 @@ use crate::two_phase::message::{ServerRefusal, ShardResponse};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct TraceStep {
     pub at: Time,
-    /// The time at which the message arrived or the work was done; `None` for a message that was
-    /// lost.
+    /// The time at which the message arrived or the work was done. `None` for a message that was
+    /// lost, or was still on its way when the recording ended.
     pub until: Option<Time>,
     pub from: Actor,
     pub to: Actor,
@@ -18,7 +18,8 @@ pub(crate) struct TraceStep {
     pub ballot: Option<Ballot>,
 }
 
-/// The ballot that a message belongs to.
+/// The ballot that a message belongs to. For a refusal, it is the ballot that the sender has
+/// promised.
 pub(crate) fn ballot_of(message: &Message) -> Option<Ballot> {
     match message {
         Message::Promise(m) => Some(m.ballot),
@@ -38,13 +39,16 @@ named_enum! {
         /// The server refused the request and proposed nothing of it.
         NotLeader,
         NoQuorum,
+        /// The server refused a coordinator's request for another reason.
         Refused,
         Unsure,
         Accept,
         /// Like `Accept`, for a slot that is already decided.
         AcceptDecided,
         Accepted,
+        /// A server syncs its vote for a slot.
         Disk,
+        /// A message tells a server that a slot is decided.
         Decided,
         Applied,
         Heartbeat,
@@ -53,8 +57,11 @@ named_enum! {
         Recovering,
         PreVote,
         PreVoteReply,
+        /// A candidate asks for promises. This is the prepare of Paxos, not that of two-phase
+        /// commit.
         Prepare,
         Promise,
+        /// A server refuses a Paxos message of a peer.
         Refuse,
         Resign,
         Leads,

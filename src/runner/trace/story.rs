@@ -416,8 +416,8 @@ impl<'a> Joiner<'a> {
     // ---- rows ----
 
     fn finish(mut self, subjects: &[RowSubject]) -> Story {
-        // The occurrences of each transaction and read: the index of the carrier, and the position
-        // in it.
+        // The occurrences of each transaction and read: the index of the carrier, and the index
+        // among its items.
         let mut occurrences: BTreeMap<CarriedItem, Vec<(usize, usize)>> = BTreeMap::new();
         for (at, carrier) in self.carriers.iter().enumerate() {
             for (i, (key, ..)) in carrier.refers.iter().enumerate() {
@@ -480,8 +480,8 @@ impl<'a> Joiner<'a> {
         let at = |part: &RowStep| self.steps[part.step].at;
         let asked = row.parts.iter().filter(|part| matches!(part.role, Role::Request | Role::Answer));
         let ended = asked.map(at).chain(row.answered).max().unwrap_or(from);
-        // A server that was down receives the slots long after the operation has ended. Of that
-        // later period, only its return is needed as an explanation.
+        // A server that was down receives the slots long after the operation has ended. From the
+        // time after that end, the row shows only the steps in which servers come back.
         let caught_up = row.parts.iter().map(at).fold(ended, Time::max);
         row.parts.extend(self.background.between(&self.steps, from, caught_up).iter().filter(|part| {
             (at(part) <= ended || part.role == Role::Up)

@@ -25,7 +25,8 @@ use crate::ledger::Invalid;
 use crate::runner::report::ServerChange;
 use crate::runner::set_file::{Letters, RowKey, RowMistake, coordinator, keyed, transaction};
 
-/// A parsed command. Each list has at least one item, and no duplicates.
+/// A parsed command. Each list has at least one item, and lists of accounts and of servers have no
+/// duplicates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PromptCommand {
     /// Run the next set.
@@ -34,6 +35,7 @@ pub enum PromptCommand {
     Skip,
     /// Show the balances of accounts on each server of their clusters.
     Balance(Vec<AccountId>),
+    /// Show the most recent transfers of accounts.
     History(Vec<AccountId>),
     Log(Vec<NodeId>, RowLimit),
     /// Show one slot of the log on each server.
@@ -44,6 +46,7 @@ pub enum PromptCommand {
     Wal(Vec<NodeId>),
     /// Show the total of all money.
     Total,
+    /// Show the current balances of the accounts in the last set.
     Db,
     /// Show the health of each cluster.
     Status,
@@ -52,6 +55,7 @@ pub enum PromptCommand {
     AllPerformance,
     /// Show the address of the console.
     Console,
+    /// List the elections so far.
     Views,
     /// Show which accounts to move to other shards.
     Reshard,
@@ -123,6 +127,7 @@ pub enum PromptError {
 #[derive(Clone, Copy, Debug)]
 pub struct Language {
     pub topology: Topology,
+    /// All servers, including those of added clusters, which `topology` lacks.
     pub roster: Roster,
     pub has_sets: bool,
     /// Whether the servers are threads of this process.
@@ -348,7 +353,7 @@ fn starts_with(name: &str, typed: &str) -> bool {
     name.get(..typed.len()).is_some_and(|head| head.eq_ignore_ascii_case(typed))
 }
 
-/// Whether the argument of the command in `typed` is a file.
+/// Whether the argument of the command in `typed` is a file or a directory.
 pub(crate) fn takes_file(typed: &str) -> bool {
     let (name, rest) = split_name(typed.trim_start());
     !rest.is_empty()

@@ -42,7 +42,7 @@ pub(crate) enum Takes {
     File(fn(PathBuf) -> PromptCommand),
     /// An optional directory. The first field is the default.
     Directory(&'static str, fn(PathBuf) -> PromptCommand),
-    /// Nothing, or the name of a command.
+    /// Nothing, the name of a command, or one of [`LEDGER`], [`NAMED`] and [`PAST`].
     Topic,
     /// The words of a request that exists only in the grammar, not as a command of the prompt.
     Request(&'static ManualPage),
@@ -67,7 +67,7 @@ pub(crate) struct Spec {
     pub works: Availability,
     /// A few words for the list of all commands.
     pub brief: &'static str,
-    /// The text of `help COMMAND`.
+    /// The description in `help COMMAND`.
     pub about: &'static str,
     pub examples: &'static [&'static str],
 }
