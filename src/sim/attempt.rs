@@ -23,15 +23,15 @@ const SERVER_LINES: usize = 8;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SeedViolation {
     pub seed: u64,
-    /// The message of the assertion, with the number of the rule.
+    /// The message of the panic, which usually contains the number of a rule.
     pub message: String,
     /// The file and line of the assertion.
     pub place: String,
 }
 
 impl SeedViolation {
-    /// Returns the number of the rule, such as P2, or `None` for a failure without a rule (a
-    /// livelock, an overflow).
+    /// Returns the number of the rule, such as P2. Returns `None` for a failure without a rule (a
+    /// livelock, an overflow), and for a number with two digits, such as G10.
     pub fn rule(&self) -> Option<&str> {
         let text = self.message.as_bytes();
         let at = text
@@ -128,7 +128,8 @@ pub fn attempt(seed: u64, trace: TraceSink) -> Result<SeedSummary, SeedViolation
     attempt_recorded(seed, trace, None)
 }
 
-/// Like [`attempt`]. The recorder receives every message, also in a run that ends with a violation.
+/// Like [`attempt`]. The recorder receives every message of the seed's first bank, also in a run
+/// that ends with a violation.
 pub fn attempt_recorded(
     seed: u64,
     trace: TraceSink,

@@ -27,7 +27,7 @@ use crate::two_phase::{Detail, Op, Outcome};
 
 /// The virtual time within which the world must become quiescent after it has healed.
 pub(crate) const QUIESCENCE_LIMIT_US: u64 = 60_000_000;
-/// The maximum number of unanswered operations of one coordinator.
+/// A coordinator with this many unanswered operations gets no further random ones.
 pub(crate) const MAX_OPEN_OPERATIONS: usize = 40;
 
 /// Statistics of one run.
@@ -36,6 +36,7 @@ pub struct SeedSummary {
     pub seed: u64,
     /// A hash of the run's packets, faults and final states. Identical runs have the same hash.
     pub hash: u64,
+    /// The number of transactions that took effect in all their shards.
     pub committed: u64,
     /// The number of submitted operations, such as transfers and reads.
     pub submitted: u64,
@@ -63,8 +64,9 @@ pub(crate) struct Clogged {
 pub(crate) struct Simulation {
     pub world: World,
     pub plan: Plan,
-    /// The transfers submitted so far, as (client, from, to, amount). A client never submits the
-    /// same transfer twice.
+    /// The transfers drawn for each client, as (client, from, to, amount). The checker identifies a
+    /// transaction by its transfers, so a client repeats one only under a key or a client-chosen
+    /// id.
     pub(crate) used_transfers: BTreeSet<(u32, u64, u64, i64)>,
     /// Links that keep failing and recovering.
     pub flapping: Vec<(Endpoint, Endpoint)>,
@@ -373,7 +375,8 @@ impl Simulation {
         transfers
     }
 
-    /// Repairs all faults. Permanently lost servers stay down. In half of the runs, further servers
+    /// Repairs the faults, except wrong wall clocks and some faults that are armed but have not
+    /// struck yet. Servers whose disks are lost stay down. In half of the runs, further servers
     /// stay down with them, up to a minority of each cluster.
     pub(crate) fn heal(&mut self) {
         self.world.note(|| "healing".into());
@@ -432,7 +435,8 @@ impl Simulation {
     /// Chooses the servers that stay down: those that are lost, and sometimes others.
     fn choose_kept_down(&mut self) -> BTreeSet<NodeId> {
         let roster = self.world.options.roster();
-        // If the digests of two servers differ, neither can determine which state is wrong (P4).
+        // A server with a wrong state counts as missing. If it were one of only two servers left,
+        // neither could determine whose state is wrong (P4).
         let is_missing = |id: &NodeId| {
             let server = &self.world.servers[id];
             server.is_gone() || server.misreading.is_present() || self.world.lacks_founding(*id)
@@ -482,8 +486,8 @@ impl Simulation {
             Weather { min_delay_us: max_us / 6, max_delay_us: max_us, ..Weather::CALM };
     }
 
-    /// Runs the healed world for `length_us`, then restarts the servers that have died of a fault
-    /// that was armed earlier.
+    /// Runs the healed world for `length_us`, then starts every stopped server that is not kept
+    /// down. A fault that was armed before the healing may have stopped it.
     pub(crate) fn pass_time(&mut self, length_us: u64) {
         self.world.run_until(Time(self.world.now.0 + length_us));
         for id in self.world.options.roster().servers() {
@@ -589,7 +593,8 @@ impl Simulation {
         self.world.clients[&client].submissions[&tag].outcomes.clone()
     }
 
-    /// Checks that the remaining servers still commit transfers, and that reads agree with them.
+    /// Checks that the remaining servers answer a `Settle`, a read in each founding shard, and all
+    /// earlier operations of one client.
     fn check_service(&mut self) {
         let Some(client) = self.world.clients.keys().next().copied() else { return };
         self.world.submit(client, Op::Settle);
@@ -607,7 +612,8 @@ impl Simulation {
         assert!(bad.is_empty(), "unanswered in a healthy world: {bad:?}");
     }
 
-    /// Checks that shards forget all sessions some time after their last use (T7).
+    /// Checks that shards forget all sessions some time after their last use (T7), in the runs with
+    /// a short idle timeout.
     fn check_sessions_expire(&mut self) {
         if self.world.options.timeouts.session_idle_timeout_ms > FORGETFUL_MS {
             return;

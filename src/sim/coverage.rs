@@ -1,6 +1,6 @@
 //! Counts the situations that runs have met: every kind of fault, and every rare path of the
-//! protocol. A fault is counted where it takes effect, not where it is injected. A suite of runs
-//! that never meets some situation has a gap in its coverage, and reports that situation.
+//! protocol. Nearly every fault is counted where it takes effect, not where it is injected. A suite
+//! of runs that never meets some situation has a gap in its coverage, and reports that situation.
 
 use serde::{Deserialize, Serialize};
 
@@ -126,6 +126,7 @@ situations! {
     TooSlow "a leader that was too slow transferred leadership",
     Succeeded "a server campaigned at once because its leader resigned",
     OldTail "a new leader proposed the undecided values of an old ballot again",
+    // Counted whenever any server learns some fetched entries, although it may still lag behind.
     CaughtUp "a candidate fetched values that others knew as decided",
     Resent "a leader sent lost messages again",
     ReadFromDisk "entries for a follower were read from disk",
@@ -136,7 +137,7 @@ situations! {
     DigestsDiffer "a server heard of a digest that differed from its own",
     Outvoted "a server with a wrong state was outvoted by a majority and stopped",
     StoppedInDispute "a server stopped because no majority could tell who was right",
-    // Transactions.
+    // Transactions, and the recoverers that finish those of failed coordinators.
     FenceFirst "a fence was decided before the prepare",
     FenceAfterYes "a fence found a YES and left it unchanged",
     RetryRecorded "a repeated request was decided and answered from the record",
@@ -151,7 +152,9 @@ situations! {
     InsufficientBalance "a transaction aborted on an insufficient balance",
     ReadWaited "a read waited for an in-doubt lock",
     ReadGaveUp "a read gave up on a lock",
+    // A drain: the leader withholds its votes on new transactions (T6).
     Draining "a leader kept votes back because a read waited",
+    // Shared locks on a numbered account.
     Shared "several undecided transactions held one account",
     RetriedAfterConflict "a transfer was repeated because others in progress had prevented it",
     RulesChanged "a shard changed its rules while transactions were undecided",
@@ -159,8 +162,9 @@ situations! {
     NotYetThere "a client used an account before the bank had it",
     BeyondWindow "a shard refused a sequence number beyond its window",
     SessionRenewed "a coordinator replaced a session whose window was stuck",
+    // The status `Finished`: the transaction is below its session's low-water mark.
     Finished "a shard answered that it no longer knows a transaction",
-    // The end of sessions.
+    // The end of sessions; client-chosen ids, keys and reservations of numbered accounts.
     SessionClosed "a session was closed",
     SessionExpired "a session expired",
     SpanExpired "an expiry told another shard of a span with several expired sessions",
@@ -173,6 +177,7 @@ situations! {
     IdReplaced "a transaction got another id in a new session",
     ClientIdAgain "a client submitted a transfer again with the id that it had chosen",
     IdReused "a client used one id for two transfers, and a shard refused the second",
+    // Not every transaction: only one that committed with more than two participants.
     Transaction "several transfers took effect together in three shards or more",
     TransactionRefused "one shard refused several transfers for which another one had voted YES",
     KeyDone "a transaction with a key was asked for again after it had taken effect",
@@ -190,6 +195,7 @@ situations! {
     NotForClientIds "a client used an id of a coordinator's own session, and the shard refused it",
     LookedUp "a client looked up an id, and the outcome was known",
     LookedUpInDoubt "a client looked up an id whose outcome was in doubt",
+    // Counted when a coordinator finds that a transaction's outcome is lost, not for `Op::Lookup`.
     Forgotten "a client looked up a transaction that every shard had forgotten",
     NoSession "a client was refused a session because there were too many",
     TooManySessions "a request for a session was decided when there were too many",
@@ -275,6 +281,7 @@ situations! {
     CutRepeated "the order to cut came again after the cut (G3)",
     CutAfterRaise "a shard cut when its time was beyond its last vote and its last event (G4)",
     ReservationMoved "a child took over an open reservation (G5)",
+    // The answer `Moved`, not the move of an account.
     Moved "a shard refused a transaction that was routed before its cut (G6)",
     VoteOutlivedCut "a shard repeated its YES to a transaction that was routed before its cut (G6)",
     ReadAcrossCut "a shard cut between a query and its answer (G7)",
@@ -283,7 +290,7 @@ situations! {
     HoldsListedAcrossCut "a shard cut while a client paged through the reservations (J8)",
     IssuedByChild "a child issued a session (G11)",
     WrittenWithoutFounders "a new client that reached no founder wrote to a child (G11)",
-    // Full buffers, and recoveries from lost disks.
+    // Full buffers, and recoveries from lost disks by `bank recover`.
     BufferFull "a request did not fit into the buffer of its connection (Q1)",
     GaveUp "a gateway gave up the operations of its coordinator (Q2)",
     RecoveryCompleted "a recovery gave a shard its side of a transaction (R2)",

@@ -12,8 +12,8 @@
 //!   it: it injects faults, then *heals* (repairs) them, and then the bank must become quiescent.
 //!   [`attempt`] catches violations. [`Coverage`] counts the situations that runs have met.
 //!
-//! Deliberately absent: sockets, real time, code that runs in parallel, and any second description
-//! of the protocol. The simulator checks the code that ships.
+//! Deliberately absent from a run: sockets, real time, code that runs in parallel, and any second
+//! description of the protocol. The simulator checks the code that ships.
 
 mod attempt;
 mod chaos;

@@ -70,31 +70,30 @@ pub struct Swarm {
     pub pause: u64,
     /// A fault is repaired.
     pub mend: u64,
-    /// The operations on transactions with client-chosen ids; per thousand submitted operations.
-    /// For named accounts, see `ledger`.
+    /// The operations with client-chosen ids; per thousand operations that `ledger` leaves over.
     pub named: u64,
     /// The transactions with several transfers, with or without client-chosen ids; per thousand
     /// transactions.
     pub transactions: u64,
-    /// The operations on numbered accounts with idempotency keys; per thousand submitted
-    /// operations.
+    /// The operations on numbered accounts with idempotency keys; per thousand operations that
+    /// `ledger` and `client_ids` leave over.
     pub keyed: u64,
     /// The operations on named accounts; per thousand submitted operations.
     pub ledger: u64,
-    /// The queries about the past; per thousand operations on named accounts. If this is not 0, a
-    /// consumer also follows the journal's stream.
+    /// The queries about the past; per thousand operations on named accounts. It is also the
+    /// probability that the consumer of the journal's stream and the paging readers act in a step.
     pub queries: u64,
     /// The keeper, the thread that writes a server's journal, stalls.
     pub keeper_stall: u64,
     /// A file of a journal or of an index is damaged.
     pub journal_damage: u64,
-    /// A client submits an operation; per thousand attempts.
+    /// A client submits an operation; per thousand attempts, of which each step makes one to three.
     pub submit: u64,
     /// A coordinator abandons its open operations, as it does when they time out in a gateway.
     pub give_up: u64,
 }
 
-/// All choices that a seed makes before its run begins.
+/// The choices that a seed makes before its run begins.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub options: Options,
@@ -112,7 +111,8 @@ pub struct Plan {
     pub thread_lag_us: u64,
     /// The bytes that a coordinator can send to one server in a turn.
     pub buffer_bytes: usize,
-    /// The reads of a balance; per thousand requests.
+    /// The reads of a numbered account's balance; per thousand operations that have neither a key
+    /// nor a client-chosen id.
     pub reads: u64,
     /// The initial balance and the usual amounts are multiples of this number. In some runs it is
     /// large enough that amounts need more than one byte.
@@ -179,7 +179,8 @@ impl Plan {
         if !plan.options.releases.keeps_first_rules() && rng.below(5) < 2 {
             plan.use_named_accounts(rng);
         }
-        // No seed in `data/seeds.txt` has this remainder, so the choice changes none of those runs.
+        // The seed decides instead of a draw. The older seeds in `data/seeds.txt` do not have this
+        // remainder, so their runs stay the same.
         if seed % 25 == 13 {
             plan.change_timeouts(rng);
         }
@@ -202,7 +203,7 @@ impl Plan {
         self.options.limits.lock_bytes = 1_500 + rng.below(3_000);
     }
 
-    /// Draws the basic plan: a bank with the usual faults, all of which heal.
+    /// Draws the basic plan: a bank, its network, and the basic faults.
     fn draw_usual(seed: u64, rng: &mut SplitMix64) -> Plan {
         let clusters = [1, 2, 2, 2, 3, 4][rng.below(6) as usize];
         let unit = if seed % 4 == 3 { 100 } else { 1 };
@@ -257,7 +258,8 @@ impl Plan {
         }
     }
 
-    /// In some runs, servers die again soon after they start.
+    /// Draws the frequencies of `overwrite` and `lag`, and how power failures tear writes. In a
+    /// quarter of the runs, also lets most servers die again soon after they start.
     fn add_relapses(&mut self, rng: &mut SplitMix64) {
         self.swarm.overwrite = zero_or_below(rng, 20);
         self.swarm.lag = zero_or_below(rng, 20);
@@ -477,7 +479,8 @@ fn limits(rng: &mut SplitMix64) -> Limits {
 }
 
 /// In half of the runs, lets servers take snapshots often and keep so little log that many of them
-/// need a snapshot from another server. The other half has no snapshots.
+/// need a snapshot from another server. The other half keeps the defaults. Changes `limits`
+/// accordingly, and returns how much log is kept.
 fn snapshots(rng: &mut SplitMix64, limits: &mut Limits) -> Retention {
     if rng.one_in(2) {
         return Retention::default();

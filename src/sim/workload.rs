@@ -19,7 +19,8 @@ pub struct SetFileOptions {
     /// servers down. Some of these leave a cluster without a majority.
     pub failures: bool,
     /// Include transfers that every server must refuse: with an amount of zero or less, with one
-    /// account twice, or with unknown accounts.
+    /// account twice, or with unknown accounts. With `reads`, also include reads of an unknown
+    /// account.
     pub invalid: bool,
     /// If set, the number of accounts of each shard to use. With few accounts, transfers conflict
     /// and balances run out.

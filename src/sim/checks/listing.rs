@@ -1,6 +1,6 @@
-//! Checks the history of numbered accounts at the end of a run. Every server lists, from its disk,
-//! its committed transactions and the last transfers of one account. Each list must agree with the
-//! decided log (B3).
+//! Checks the history of numbered accounts at the end of a run. Every running server lists, from
+//! its disk, its committed transactions and the last transfers of one account. Each list must agree
+//! with the decided log (B3).
 
 use crate::base::types::AccountId;
 use crate::shard::history::committed_log::{CommitLister, Listing};
@@ -11,8 +11,9 @@ use crate::sim::world::server::RunningServer;
 use crate::wal::StorageError;
 
 impl World {
-    /// Reads the statement of one account on every running server. It must list the last transfers
-    /// that committed. If it is complete, it must lead back to the initial balance.
+    /// Reads the statement of one account on every running server whose files were never damaged.
+    /// It must list the last transfers that committed. If it is complete, it must lead back to the
+    /// initial balance.
     pub(crate) fn check_statements(&mut self) {
         for server in self.servers.values().filter(|server| server.is_up() && !server.was_damaged) {
             let Some(RunningServer { shard, wal, .. }) = &server.running else { continue };

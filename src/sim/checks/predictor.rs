@@ -13,8 +13,8 @@ use crate::two_phase::{Op, Outcome};
 #[derive(Default)]
 pub(crate) struct Predictor {
     model: NamedAccountsModel,
-    /// The accounts of requests without a definite answer. Such a request may take effect at any
-    /// time, so their balances cannot be predicted.
+    /// The accounts of requests that may have taken effect, but had no definite answer or involved
+    /// another such account. Their balances cannot be predicted.
     unpredictable: BTreeSet<Account>,
 }
 
@@ -45,9 +45,9 @@ impl Predictor {
         self.model.accounts().filter_map(|account| Some((account, self.model.account(account)?.balance)))
     }
 
-    /// Compares the answer to the client's next operation with the model's answer, and returns
-    /// whether the model could predict it. `has_effect` says whether this submission, as opposed to
-    /// another one with its key, has or may have taken effect.
+    /// Runs the client's next operation on the model, and panics if the answers differ. Returns
+    /// whether the model could predict the answer. `has_effect` says whether this submission, as
+    /// opposed to another one with its key, has or may have taken effect.
     pub(crate) fn check(&mut self, submission: &SubmittedOp, has_effect: bool) -> bool {
         match (&submission.op, definite(submission)) {
             (Op::Account(account), Some(Outcome::Account(info))) => {

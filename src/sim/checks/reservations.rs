@@ -66,7 +66,8 @@ impl ReservationAccounts {
         Topology { accounts: last, ..self.topology }
     }
 
-    /// Translates a request with a key into transfers. Returns `None` if it moves no money.
+    /// Translates a request with a key into transfers. Returns `None` for a cancellation, and for a
+    /// post or void whose reservation nobody has requested.
     pub(crate) fn call(&self, key: &KeyText, transfers: &[Transfer], intent: Intent) -> Option<Call> {
         let transfer = transfers[0];
         let reserved = || self.all.get(&(transfer.from, key.clone()));

@@ -25,7 +25,7 @@ pub(crate) struct SessionHistory {
 }
 
 impl SessionHistory {
-    /// Records that a shard has decided to close a session.
+    /// Records a shard's answer `status` to a decided command that closes a session.
     pub(crate) fn close(
         &mut self,
         shard: ShardId,
@@ -52,8 +52,8 @@ impl SessionHistory {
         closers.map(|(_, added)| *added).min().unwrap_or_default()
     }
 
-    /// Records that a shard has decided to let a session expire. Returns whether the shard has just
-    /// forgotten it.
+    /// Records that a shard has decided to let a session expire, and panics if the shard has
+    /// refused that. Returns false if the session had already expired there.
     pub(crate) fn expire(&mut self, shard: ShardId, session: Session, status: TxnStatus) -> bool {
         assert_eq!(status, TxnStatus::Done, "T7: {shard} was told to let {session} expire too early");
         self.expired.insert((shard, session))

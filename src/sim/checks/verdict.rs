@@ -25,8 +25,8 @@ fn aborted(reason: Reason) -> Reply {
     Reply::Aborted(if reason == Reason::UnknownAccount { Reason::NoQuorum } else { reason })
 }
 
-/// Returns an operation as its client saw it, or `None` for requests that are not operations on the
-/// bank.
+/// Returns a request of numbered accounts as an operation of its own. Returns `None` if
+/// [`joint_operation`] combines it with its retries, or if the search does not check its kind.
 fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAccounts) -> Option<Operation> {
     let call = match &submitted.op {
         Op::Transfer(transfer) => Call::Transfer(*transfer),
@@ -71,7 +71,7 @@ enum OperationKey {
 }
 
 /// Returns the id or key of a request, with its call. Returns `None` if the request has neither, or
-/// has a key and was refused.
+/// if it has a key and was refused or moves no money.
 fn joint_call(submitted: &SubmittedOp, reservations: &ReservationAccounts) -> Option<(OperationKey, Call)> {
     match &submitted.op {
         Op::WithClientId { id, transfer } => Some((OperationKey::Id(*id), Call::Transfer(*transfer))),
@@ -161,8 +161,8 @@ fn answered_query(submitted: &SubmittedOp) -> Option<AnsweredQuery> {
 }
 
 impl World {
-    /// Returns the operations of all coordinators, running or dead, each with its coordinator's
-    /// number.
+    /// Returns the operations of all coordinators, running or dead, and of the clients of gateways,
+    /// each with its client's number.
     pub(crate) fn all_submissions(&self) -> impl Iterator<Item = (u32, &SubmittedOp)> {
         let living =
             self.clients.iter().flat_map(|(id, client)| client.submissions.values().map(|a| (*id, a)));

@@ -63,8 +63,8 @@ pub(super) fn check(original: &mut Simulation, copy: &mut Simulation, rng: &mut 
     original.gateways.stop(&mut original.run.world);
 }
 
-/// Retries every request that has taken effect, and every reversal, at both banks, and compares the
-/// answers.
+/// Retries every request with a key that has taken effect, and every reversal, at both banks, and
+/// compares the answers.
 fn compare(original: &mut BankWithGateways<'_>, copy: &mut BankWithGateways<'_>, journal: &[Entry]) {
     let world = &original.run.world;
     let memos: BTreeSet<&str> =
@@ -164,6 +164,7 @@ impl<'a> BankWithGateways<'a> {
     }
 
     /// Runs `run` as a program of the library, and retries it until it succeeds, as a user would.
+    /// Panics after [`HEALTHY_ATTEMPTS`] failures in the healed bank.
     fn retry_until_success<T, E>(&mut self, run: impl Fn(&Bank) -> Result<T, E> + Clone + Send + 'static) -> T
     where
         T: Send + 'static,

@@ -248,7 +248,8 @@ impl Customer {
         }
     }
 
-    /// Compares the answers with those of the model, and adds them to the transcript of the run.
+    /// Compares the answers with those of the model, unless the customer's calls keep no order.
+    /// Adds all steps but the reads of named accounts to the transcript of the run.
     pub(super) fn check(mut self, world: &mut World) {
         let is_ordered = self.protocol != CustomerProtocol::Library(Calls::All);
         // Stamps are in order only within one burst (O3), and only if its steps are pipelined.

@@ -99,6 +99,7 @@ impl Gateways {
         }
     }
 
+    /// Starts one gateway on a random server, if a gateway is missing and that server is up.
     fn start_missing(&mut self, world: &mut World) {
         let server = NodeId(1 + self.rng.below(world.servers.len() as u64) as u16);
         if self.hosts.len() == GATEWAYS || !world.servers[&server].is_up() {

@@ -3,9 +3,10 @@
 //! Some seeds simulate two further banks after their first one. The *original* has the usual faults
 //! and the usual load on named accounts. It also has [`gateways`], which lose answers, die, and
 //! exhaust their budgets. Their [`customer`]s speak [`resp`] or [`http`], or call the [`library`]
-//! from a [`program`]. Every answer to a customer is added to the transcript of the run, and
-//! compared with the sequential model. The [`copy`] then imports an export of the original, under
-//! faults of its own, and must give the same answers as the original.
+//! from a [`program`]. The answers to a customer are compared with the sequential model wherever it
+//! can predict them. Except for reads of named accounts, they also join the transcript of the run.
+//! The [`copy`] then imports an export of the original, under faults of its own, and must give the
+//! same answers as the original.
 //!
 //! Deliberately absent: logins, and the library's relay and lanes, which choose among sockets.
 
@@ -66,7 +67,8 @@ pub(super) fn run(seed: u64, trace: &TraceSink) -> [SeedSummary; 2] {
 }
 
 /// Draws a usual plan with named accounts that satisfies `is_wanted`. All servers run the current
-/// release and lose no data. Only the clients of gateways use the numbered accounts.
+/// release, and no disk is damaged, wiped or restored. Only the clients of gateways use the
+/// numbered accounts.
 fn draw_plan(rng: &mut SplitMix64, is_wanted: impl Fn(&Plan) -> bool) -> Plan {
     let mut plan = loop {
         let plan = Plan::draw(rng.next_u64());

@@ -1,5 +1,5 @@
 //! Generates the requests of a customer. No other client uses the customer's accounts, so the
-//! sequential model can predict every answer.
+//! sequential model can predict the answers until one of them is lost.
 
 use std::time::Duration;
 
@@ -99,7 +99,8 @@ impl StepGenerator {
         }
     }
 
-    /// Records that a request has taken effect, so that the customer may reverse it.
+    /// Records that a request has taken effect. If it is a payment, the customer may reverse it
+    /// later.
     pub(super) fn stamped(&mut self, stamp: Stamp, request: &Request) {
         if request.kind.pays() {
             self.paid.push((stamp, request.clone()));

@@ -51,7 +51,7 @@ const LOG: &[FileDamage] = &[
 /// Damage that a server can distinguish from a torn write even after a power failure, when the sync
 /// point may be older than the log (W1).
 const AFTER_POWER: &[FileDamage] = &[FileDamage::Cut, FileDamage::Gone];
-/// Damage to any other file of a stopped server.
+/// Damage to a file other than a log segment.
 pub(crate) const ANY: &[FileDamage] =
     &[FileDamage::Bit, FileDamage::Noise, FileDamage::Sector, FileDamage::Cut, FileDamage::Gone];
 
@@ -118,7 +118,7 @@ impl World {
     }
 
     /// Kills a server that has replaced votes and acknowledged the new ones, and undoes that write,
-    /// as if its disk had never performed it.
+    /// as if its disk had never performed it. Does nothing if its cluster cannot spare it.
     pub(crate) fn lose_write(&mut self, id: NodeId) {
         if self.can_spare(id) {
             self.stop(id, StopCause::ProcessDies);
@@ -126,7 +126,8 @@ impl World {
         }
     }
 
-    /// Cuts the power of a server, and then truncates or deletes its last log segment.
+    /// Cuts the power of a server, and then truncates or deletes its last log segment. Does nothing
+    /// if its cluster cannot spare it, or its disk has a fault already.
     pub(crate) fn lose_segment(&mut self, id: NodeId) {
         if self.can_spare(id) && self.servers[&id].disk_fault.is_none() {
             self.stop(id, StopCause::PowerFails);
@@ -193,7 +194,8 @@ impl World {
     }
 }
 
-/// Damages a file unless it is empty, and returns the offset of the damage.
+/// Damages a file, and returns the offset of the damage. Returns `None` if nothing was damaged, for
+/// example because the file is empty.
 pub(crate) fn inflict(rng: &mut SplitMix64, disk: &MemDisk, name: &str, harm: FileDamage) -> Option<u64> {
     let mut content = disk.contents(name)?;
     let written = content.iter().rposition(|byte| *byte != 0)? as u64 + 1;

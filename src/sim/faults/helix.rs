@@ -1,5 +1,6 @@
-//! Damages the logs of all servers of a cluster, but leaves every record intact on some of them
-//! (W2). The name alludes to the two strands of DNA, each of which holds a copy of the other.
+//! Damages the logs of all servers of a cluster, but so that each slot stays intact on at least one
+//! server (W2). The name alludes to the two strands of DNA, each of which holds a copy of the
+//! other.
 
 use crate::base::types::{NodeId, ShardId, Slot};
 use crate::sim::coverage::Seen;
@@ -15,8 +16,8 @@ const SPOTS: u64 = 3;
 
 impl World {
     /// Kills every server of a cluster and damages some values in each log, but each slot on only
-    /// one server. The servers then restart and must recover everything together. Does nothing if a
-    /// server is unavailable, because recovery would be impossible.
+    /// one server. The servers then restart and must recover everything together. Does nothing
+    /// unless the cluster has at least three servers, all of them healthy and without a full disk.
     pub(crate) fn helix(&mut self, shard: ShardId) {
         let members: Vec<NodeId> = self.options.roster().servers_of(shard).collect();
         let is_healthy = |id: &NodeId| {
@@ -50,7 +51,7 @@ impl World {
     }
 
     /// Damages some records whose slot modulo `strands` is `strand`. It damages the value, or
-    /// sometimes the whole record if that puts no vote in doubt.
+    /// sometimes the whole record if the server still knows all its votes without it.
     fn damage_strand(&mut self, id: NodeId, strand: u64, strands: u64) {
         let disk = self.servers[&id].disk.inner.clone();
         let mut spots = Vec::new();
@@ -77,7 +78,7 @@ impl World {
         let bounded = !self.servers[&id].was_damaged;
         for _ in 0..1 + self.rng.below(SPOTS) {
             let (top, segment, at, len) = spots[self.rng.below(spots.len() as u64) as usize];
-            // A lost record puts as many votes in doubt as its bytes could have held, starting at
+            // A lost record makes as many votes uncertain as its bytes could have held, starting at
             // the position that the server had reached, unless all of those slots are known to be
             // decided.
             let votes = (RECORD_HEADER_BYTES + len).div_ceil(RECORD_HEADER_BYTES) as u64 * 2 * SPOTS;

@@ -29,16 +29,18 @@ pub struct UndetectedRollback {
     witness: NodeId,
     /// The number of times that the witness's disk had been replaced.
     disk_replacements: u64,
-    /// The state of the restored disk that the witness remembers.
+    /// The state of the disk that the witness remembers, which is later than the image.
     seen: DiskMark,
 }
 
 impl World {
+    /// The part of server `id` that acts as a witness, if the server runs and has one.
     fn witness(&self, id: NodeId) -> Option<&Witness> {
         self.servers[&id].running.as_ref()?.shard.witness()
     }
 
-    /// Copies the disk of a running server, with its unsynced writes.
+    /// Copies the disk of a running server, with its unsynced writes. Does nothing unless the
+    /// server is healthy and is a witness.
     pub(crate) fn take_image(&mut self, id: NodeId) {
         let server = &self.servers[&id];
         let Some(witness) = self.witness(id).filter(|witness| !witness.requires_suspension()) else { return };
@@ -90,8 +92,9 @@ impl World {
         self.start(id);
     }
 
-    /// Keeps a stale disk within the fault model, by restarting its server or wiping the disk if
-    /// necessary. Returns whether the server may take its next turn.
+    /// Returns whether a server may take its next turn. If it has a stale disk that it has not
+    /// recognised yet, this may instead restart it or wipe its disk, to stay within the fault
+    /// model, and then returns false.
     pub(crate) fn awaits_witness(&mut self, id: NodeId) -> bool {
         let (Some(UndetectedRollback { witness, disk_replacements, seen }), Some(own)) =
             (self.servers[&id].rollback, self.witness(id))
@@ -112,7 +115,8 @@ impl World {
         false
     }
 
-    /// Wipes the server's disk if it is stale and has not been recognised as such yet.
+    /// Wipes the server's disk if it is stale and has not been recognised as such yet. The server
+    /// then refuses to start, and counts as lost.
     pub(crate) fn give_up_rollback(&mut self, id: NodeId) {
         if self.servers[&id].rollback.is_some() {
             if self.servers[&id].running.is_some() {
@@ -132,7 +136,7 @@ impl World {
     }
 
     /// Checks that a server refuses to take part with a stale disk, and that it raises no false
-    /// alarm.
+    /// alarm. Once the server has recognised the stale disk, marks it as waiting for readmission.
     pub(crate) fn check_rollback_detection(&mut self, id: NodeId) {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(shard) = server.running.as_ref().map(|running| &running.shard) else { return };

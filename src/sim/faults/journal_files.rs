@@ -27,6 +27,7 @@ const EVENT_BYTES: u64 = 1024;
 /// The faults of one server's journal and index.
 #[derive(Default)]
 pub struct JournalFaults {
+    /// Whether a file of the journal or of its index was ever damaged.
     pub(crate) has_occurred: bool,
     /// The start position and the damage of each damaged file that has not been fetched again.
     damaged: Vec<(u64, FileDamage)>,
@@ -139,7 +140,7 @@ impl World {
         }
     }
 
-    /// Damages a file of a server's journal, if other servers have all of its events durably.
+    /// Damages a file of a server's journal, if other servers have all events of that file durably.
     fn damage_journal(&mut self, id: NodeId) {
         let roster = self.options.roster();
         let disk = self.servers[&id].disk.inner.clone();
@@ -203,7 +204,8 @@ impl World {
     }
 
     /// Checks that a server has synced all events up to a snapshot that it has just taken itself,
-    /// so that no power failure can lose them (J2).
+    /// so that no power failure can lose them (J2). Skips a server whose files were damaged, or
+    /// that was ever sent a snapshot.
     pub(crate) fn check_synced(&self, id: NodeId, snapshot: Slot) {
         let server = &self.servers[&id];
         let shard = self.options.roster().shard_of(id);
@@ -284,7 +286,8 @@ impl World {
         for anchor in files.spans().flat_map(|span| [span.start, span.end]) {
             assert!(self.checker.has_anchor(shard, anchor), "J1: a file of {id} names {anchor:?}");
         }
-        // A file has no sorted run of the index that starts with it only if runs were merged.
+        // Each file begins a sorted run of the index. If the second file has none any more, runs
+        // were merged.
         let has_run =
             |start: u64| self.index_files(id).iter().any(|run| run.contains(&format!("{start:016x}")));
         let is_merged = files.spans().nth(1).is_some_and(|span| !has_run(span.start.position)) && has_run(0);

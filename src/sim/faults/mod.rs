@@ -262,6 +262,7 @@ impl Simulation {
         self.abandon_scenario();
     }
 
+    /// Repairs some faults at random, each with the probability `mend`.
     pub(crate) fn repair_faults(&mut self) {
         for id in self.world.options.roster().servers() {
             // A supervisor restarts servers that die again and again.

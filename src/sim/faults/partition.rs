@@ -1,5 +1,5 @@
-//! Network partitions of several shapes. Most systems survive a split into two halves; the other
-//! shapes are the ones that cause endless elections.
+//! Network partitions of several shapes. Most systems survive a partition into two halves; the
+//! other shapes are the ones that cause endless elections.
 
 use crate::base::types::NodeId;
 use crate::sim::coverage::Seen;
@@ -95,7 +95,8 @@ impl World {
         }
     }
 
-    /// Chooses a link that begins to fail and recover repeatedly, in one direction or both.
+    /// Chooses a link that is to fail and recover repeatedly, and returns one or both of its
+    /// directions. Returns none if the same endpoint is drawn twice.
     pub(crate) fn flapping_pair(&mut self) -> Vec<(Endpoint, Endpoint)> {
         let endpoints = self.endpoints();
         let a = endpoints[self.rng.below(endpoints.len() as u64) as usize];

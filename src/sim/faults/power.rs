@@ -196,7 +196,8 @@ impl World {
         }
     }
 
-    /// Starts a server from its disk. Returns false if it does not start.
+    /// Starts a server from its disk. Returns false if an armed fault strikes during the start, or
+    /// if the server refuses a wiped or damaged disk, which marks it as lost.
     pub fn start(&mut self, id: NodeId) -> bool {
         let Options { topology, timeouts, limits, retention, .. } = self.options;
         let now = self.now;
@@ -313,8 +314,8 @@ impl World {
         let disk_fault = server.disk_fault.take();
         if reported_damage && let Some(DiskFault::Damaged(harm)) = disk_fault {
             self.coverage.see(harm.situation());
-            // The power is never cut before damage is found, so the damage happened after the power
-            // failure.
+            // A server with undiscovered damage never loses its power, so this damage happened
+            // after the power failure.
             self.coverage.see_if(server.power_lost, Seen::FoundAfterPower);
         }
         if damaged && let Some(slot) = vouched(&server.disk) {
@@ -344,7 +345,7 @@ impl World {
         self.wake(Endpoint::Server(id), self.now);
     }
 
-    /// Marks a server that refuses to start as permanently lost.
+    /// Marks a server that refuses to start as lost. It stays down unless it gets a new disk.
     fn mark_lost(&mut self, id: NodeId, why: &str) {
         self.note(|| format!("{id} permanently refuses to start: {why}"));
         self.server(id).lost = true;
@@ -504,8 +505,8 @@ impl World {
         }
         let server = self.server(id);
         server.is_unplugged = true;
-        // The server's thread closes every connection, but its core receives only the input that it
-        // has resumed.
+        // Pending input is dropped. The core is not told of each closed connection; it gets only
+        // `Input::Resume`, when the cable is plugged in again.
         server.inbox = vec![Input::Resume];
         self.servers[&id].record(self.now, TraceEventKind::Down);
         self.events.cancel_turn(Endpoint::Server(id));
@@ -532,7 +533,8 @@ impl World {
         self.note(|| format!("{id} stalls until {until:?}"));
     }
 
-    /// Slows down all operations of a server's disk by the factor `slowness`.
+    /// Slows down the syncs of a server's disk by the factor `slowness`. 1 restores the usual
+    /// speed.
     pub(crate) fn slow_disk(&mut self, id: NodeId, slowness: u64) {
         self.server(id).disk_slowness = slowness;
     }

@@ -1,6 +1,6 @@
-//! Scenarios: targeted sequences of faults, each designed to violate one rule, that random faults
-//! would hardly ever produce. The other faults of a run continue meanwhile. If they disrupt a
-//! scenario, it is abandoned.
+//! Scenarios: targeted sequences of faults that random faults would hardly ever produce. Each
+//! exposes a server that implements one rule wrongly. The other faults of a run continue meanwhile.
+//! If they disrupt a scenario, it is abandoned.
 
 use crate::bank::command;
 use crate::base::types::{NodeId, ShardId, Slot, Time};
@@ -326,9 +326,9 @@ impl Simulation {
         self.end_old_promise(roles);
     }
 
-    /// The victim loses its latest writes. A candidate receives the votes from the old leader, and
-    /// dies before it writes its own. The victim receives the new ballot, but not the values
-    /// proposed in it.
+    /// The victim loses its latest writes. `unaware` campaigns, receives the votes from the old
+    /// leader, and dies before it writes its own. The victim receives the new ballot, but not the
+    /// values proposed in it.
     fn begin_doubt(&mut self, leader: NodeId, victim: NodeId, unaware: NodeId) -> Option<Scenario> {
         self.restore_links(&[unaware], &[leader, victim]);
         self.world.lose_segment(victim);
@@ -397,8 +397,8 @@ impl Simulation {
         self.replica(id).is_some_and(|r| r.promised().leader() == Some(candidate))
     }
 
-    /// Advances event by event while a condition holds. Returns false if it still holds at
-    /// `end_old_promise`.
+    /// Advances event by event while `holds` is true. Returns true as soon as it is false, and
+    /// false if the time `end` comes first or no event is left.
     fn run_while(&mut self, end: Time, holds: impl Fn(&Simulation) -> bool) -> bool {
         while holds(self) {
             if self.world.now >= end || !self.world.step() {
@@ -408,7 +408,8 @@ impl Simulation {
         true
     }
 
-    /// Kills a server and replaces its disk at once. Returns false if its cluster cannot spare it.
+    /// Kills a server and replaces its disk at once. Does nothing and returns false if the server
+    /// is stopped, or its cluster cannot spare it.
     fn lose_disk(&mut self, id: NodeId) -> bool {
         if self.world.servers[&id].running.is_none() || !self.world.can_spare(id) {
             return false;

@@ -16,7 +16,7 @@ const RECENT: u64 = 6;
 #[derive(Default)]
 pub(crate) struct LedgerLoad {
     /// The number in the name of each account holder. A holder whose account is closed gets a new
-    /// number.
+    /// number after a while.
     holders: Vec<u64>,
     /// The last number that was used in a holder's name.
     names: u64,
@@ -196,7 +196,7 @@ impl Simulation {
         Some(match (self.below(10), &earlier.key) {
             (0, Some(key)) => Request::cancel(key, account),
             (1, Some(key)) => Request::deposit(key, account, self.any_amount()),
-            // Keys are scoped to their account, so this one is unused.
+            // Keys are scoped to their account, so another account may use the same key.
             (2, Some(key)) => Request::withdraw(key, &self.any_named(account.currency()), self.any_amount()),
             (3 | 4, _) => self.reversal().unwrap_or(earlier),
             _ => earlier,
@@ -218,8 +218,8 @@ impl Simulation {
         Some(reversal)
     }
 
-    /// Draws a request that changes the limit or the freeze of `account`, or works towards closing
-    /// it.
+    /// Draws a request that changes the limit or the freeze of `account`, opens it again, empties
+    /// it, or closes it.
     fn change(&mut self, account: &Account) -> Request {
         let info = self.world.checker.named_account(account);
         let is_frozen = info.as_ref().is_some_and(|info| info.state != State::Open);

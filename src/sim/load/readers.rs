@@ -23,11 +23,11 @@ pub(crate) type Ticket = (u32, u64);
 /// The readers that send a further query after each answer.
 #[derive(Default)]
 pub(crate) struct Readers {
-    /// The consumer's open query.
+    /// The consumer's latest query.
     consumer: Option<Ticket>,
     /// The last stamp that the consumer has seen.
     cursor: Option<Stamp>,
-    /// The open query of a reader that pages through a statement or through all accounts.
+    /// The latest query of a reader that pages through a statement or through all accounts.
     pager: Option<Ticket>,
 }
 
@@ -99,7 +99,7 @@ impl World {
         (client, self.submit(client, Op::Query(Arc::new(query))))
     }
 
-    /// Whether a query is unanswered, and its coordinator is still running.
+    /// Whether a query is unanswered, and its coordinator is neither dead nor suspended.
     pub(crate) fn is_open(&self, (client, tag): Ticket) -> bool {
         self.clients
             .get(&client)
@@ -210,7 +210,8 @@ impl Simulation {
     }
 
     /// Checks that every server gets its complete journal and a sufficient index (J2), and that the
-    /// bank then finds old keys and answers queries.
+    /// bank then finds old keys and answers queries. Excuses a cluster in which faults have
+    /// destroyed a part of the journal.
     pub(crate) fn finish_journals(&mut self) {
         let roster = self.world.options.roster();
         if self.world.checker.events.is_empty() {
@@ -236,6 +237,8 @@ impl Simulation {
         }
     }
 
+    /// Retries some old requests, reads every statement, the books and the rest of the stream, and
+    /// then checks that an idle consumer causes no writes.
     fn read_everything(&mut self) {
         let Some(client) = self.any_client() else { return };
         for _ in 0..FINAL_RETRIES {
@@ -267,8 +270,8 @@ impl Simulation {
         assert!(!is_idle || counts(self).1 == raises, "J4: a consumer raises the time of an idle bank");
     }
 
-    /// Retries an operation until it succeeds, because its first attempts may come across damage.
-    /// Panics with the number `rule` after a timeout.
+    /// Retries an operation until it succeeds or finds no free session, because its first attempts
+    /// may come across damage. Panics with the number `rule` after a timeout.
     fn retry_until_success(&mut self, rule: &str, client: u32, mut op: impl FnMut(&mut Simulation) -> Op) {
         let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US);
         loop {

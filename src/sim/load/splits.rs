@@ -141,6 +141,7 @@ impl Simulation {
         }
     }
 
+    /// Polls the shards, and orders the next step of `split` or records that it has finished.
     fn operate(&mut self, split: PlannedSplit) {
         for shard in 1..=split.child.0 {
             self.poll_status(ShardId(shard));

@@ -99,7 +99,8 @@ const RESTART: u64 = 128;
 
 impl Component {
     /// Decides whether there is an order of instants, each within its interval, that satisfies
-    /// every claim. Takes at most `most` steps, and subtracts them from `budget`.
+    /// every claim. Gives up after `most` steps, or when `budget` is used up. Subtracts the steps
+    /// from `budget`.
     pub(crate) fn solve(&self, budget: &mut u64, most: u64) -> SearchResult {
         self.solve_or_blame(budget, most).0
     }

@@ -145,6 +145,7 @@ fn describe(operations: &[Operation], index: usize) -> String {
     format!("#{index} client {client}, {invoked} to {until}: {call}: {reply}")
 }
 
+/// Whether the search proves that `part` has no order. False also if it runs out of steps.
 fn is_impossible(part: &Component, effort: &mut u64) -> bool {
     *effort > 0 && part.solve(effort, ATTEMPT) == SearchResult::Impossible
 }

@@ -36,7 +36,7 @@
 //!
 //! 1. [`claims`] checks everything that needs no state. What remains are *effects* (transfers that
 //!    may have moved money) and *claims* (bounds on one balance at an operation's instant).
-//! 2. [`split`] cuts the transcript into independent parts, at times when balances are known.
+//! 2. [`split`] divides the transcript into independent parts, at times when balances are known.
 //! 3. [`component`] guesses an order (every operation in the middle of its interval) and replays
 //!    it. This suffices for most parts of a correct transcript.
 //! 4. Otherwise each claim becomes a sum: a known balance, and a term for each transfer that could

@@ -52,8 +52,8 @@ impl TopologicalOrder {
         self.position[node as usize]
     }
 
-    /// Adds an edge. If that would close a cycle, fails with the tags of the path back. Adds the
-    /// number of visited nodes to `work`.
+    /// Adds an edge. If that would close a cycle, fails with the tags on the path back, except
+    /// [`FIXED`]. Adds the number of visited nodes to `work`.
     pub(crate) fn add(&mut self, from: u32, to: u32, tag: Tag, work: &mut u64) -> Result<(), Vec<Tag>> {
         let last = self.position(from);
         let first = self.position(to);
@@ -87,8 +87,8 @@ impl TopologicalOrder {
         debug_assert!(out.map(|(n, _)| n) == Some(to) && inc == Some(from), "edges are undone in reverse");
     }
 
-    /// Returns the nodes reachable from `start` up to position `last`, and the tags on a shortest
-    /// path to `goal` if there is one.
+    /// Returns the nodes reachable from `start` up to position `last`. If `goal` is among them,
+    /// stops there, and also returns the tags on a shortest path to it.
     fn search_forward(&mut self, start: u32, goal: u32, last: u32) -> (Vec<u32>, Option<Vec<Tag>>) {
         let mut reached = vec![start];
         let mut queue = VecDeque::from([start]);

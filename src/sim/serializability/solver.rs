@@ -42,6 +42,7 @@ impl Not for Lit {
     }
 }
 
+/// The value of a literal. `Open` means unassigned, and has nothing to do with open transfers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TruthValue {
     Open,
@@ -188,7 +189,7 @@ impl Solver {
         self.edges[lit.var()].map(|(a, b)| if lit.is_positive() { (a, b) } else { (b, a) })
     }
 
-    /// Assigns an open variable as a new decision.
+    /// Makes `lit`, whose variable has no value yet, true as a new decision.
     pub(crate) fn decide(&mut self, lit: Lit) {
         debug_assert!(self.value(lit) == TruthValue::Open);
         self.levels.push(self.trail.len());
@@ -254,6 +255,7 @@ impl Solver {
         self.trail.push(lit);
     }
 
+    /// Queues a sum to be checked again.
     fn touch(&mut self, number: u32) {
         let index = number as usize;
         if !std::mem::replace(&mut self.is_dirty[index], true) {

@@ -1,4 +1,4 @@
-//! Cuts a transcript into parts that can be checked independently.
+//! Divides a transcript into parts that can be checked independently.
 //!
 //! While no transfer is in progress on an account, its balance is known, because every transfer
 //! that began has ended. The transfers of an account therefore fall into *busy periods*: maximal
@@ -43,7 +43,8 @@ struct BusyPeriod {
     change: i128,
 }
 
-/// Returns the parts in which something could be wrong, in the order of their first operations.
+/// Returns the parts in which something could be wrong. Those with transfers come first, in the
+/// order of `effects`.
 pub(crate) fn split(
     initial: i128,
     effects: &[TransferEffect],

@@ -106,7 +106,8 @@ impl Sum {
         self.high.is_some_and(|high| self.least + size > high).then_some((!up, ViolatedBound::High))
     }
 
-    /// Returns the literals that follow from the subset sum, or `None` if no subset fits.
+    /// Returns the literals that follow from the subset sum, or `None` if no subset fits. The list
+    /// is empty if the claim is not an exact balance, or the target exceeds [`KNAPSACK_WIDTH`].
     pub(crate) fn knapsack(&self, value: impl Fn(Lit) -> TruthValue, work: &mut u64) -> Option<Vec<Lit>> {
         let mut forced = Vec::new();
         let target = match self.low {

@@ -36,8 +36,8 @@ pub fn run_seed(seed: u64, log: bool, trace: Option<&Path>) -> Result<Exit, Comm
     Ok(conclude(is_good))
 }
 
-/// Runs a range of seeds. The command fails if a rule was violated, or a full suite has missed a
-/// situation.
+/// Runs a range of seeds. The command fails if a rule was violated, too many transcripts were too
+/// hard to check, or a full suite has missed a situation.
 pub fn run_seeds(plan: &SoakPlan) -> Result<Exit, CommandError> {
     let totals = soak(plan)?;
     report(&totals);

@@ -23,8 +23,8 @@ use queue::SeedQueue;
 
 /// A suite with at least this many runs must have met every situation.
 pub const FULL_COVERAGE: u64 = 500;
-/// At most one transcript in this many runs may be too hard for the search for a serial order. All
-/// other rules are still checked in those runs.
+/// One transcript, and one more for each this many runs, may be too hard for the search for a
+/// serial order. All other rules are still checked in those runs.
 const RUNS_PER_UNDECIDED: u64 = 500;
 
 /// A range of seeds, and the conditions for stopping.

@@ -52,7 +52,8 @@ impl<'a> SeedQueue<'a> {
         }
     }
 
-    /// Returns the next seed to run, or `None` if the range is finished or stopped.
+    /// Returns the next seed to run, or `None` at the end of the range or of its time, after a
+    /// violation that stops it, or if the progress file could not be written.
     pub(super) fn take(&mut self) -> Option<u64> {
         let seed = self.next;
         let is_late = self.plan.limit.is_some_and(|limit| self.started.elapsed() >= limit);

@@ -202,6 +202,8 @@ impl World {
         self.drop_connections(Endpoint::Client(id));
     }
 
+    /// Suspends or resumes a coordinator. One with an unread request that has a key of a numbered
+    /// account is not suspended.
     pub fn pause_client(&mut self, id: u32, paused: bool) {
         if let Some(client) = self.clients.get_mut(&id) {
             let is_keyed = |input: &two_phase::Input| match input {
@@ -241,7 +243,8 @@ impl World {
         !submission.is_answered() && !stays_unknown
     }
 
-    /// Submits `op` to client `id`, and returns the tag of the operation.
+    /// Submits `op` to client `id`, and returns the tag of the operation. While `has_pipelines` is
+    /// set, most operations of a client with an even number join its pipeline.
     pub fn submit(&mut self, id: u32, op: Op) -> u64 {
         let is_ordered = self.has_pipelines
             && id.is_multiple_of(2)
@@ -299,6 +302,7 @@ impl World {
         tag
     }
 
+    /// Suggests to coordinator `id` that `server` leads its cluster.
     pub fn hint(&mut self, id: u32, server: NodeId) {
         self.pass_to_coordinator(Endpoint::Client(id), two_phase::Input::Hint(server));
     }

@@ -40,8 +40,8 @@ impl SimClock {
             return now;
         };
         let true_time = (u128::from(ahead) * u128::from(TRUE_RATE)).div_ceil(u128::from(self.rate));
-        // Rounding may make the result one tick too early. A turn in which nothing is due does no
-        // harm.
+        // Because of rounding, the result may be up to one tick of this clock too late. It is never
+        // too early.
         Time(now.0.saturating_add(u64::try_from(true_time).unwrap_or(u64::MAX)))
     }
 

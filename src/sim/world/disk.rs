@@ -1,4 +1,5 @@
 //! An in-memory disk with a *fuse*: the power fails after a given number of writes and syncs.
+//! Creating, removing and renaming a file count as writes.
 //!
 //! [`MemDisk`] already forgets unsynced data, and its injected failures are errors that a disk
 //! reports. The fuse adds the other kind of failure: the machine stops *between* two operations.
@@ -204,7 +205,7 @@ impl SimDisk {
         self.fuse.set(operations);
     }
 
-    /// Whether the power has failed.
+    /// Whether the fuse is used up, so that the next write or sync fails.
     pub(crate) fn is_dead(&self) -> bool {
         self.fuse.get() == Some(0)
     }

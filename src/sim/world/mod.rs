@@ -100,9 +100,10 @@ pub struct World {
     pub checker: Checker,
     pub coverage: Coverage,
     pub hash: TraceHash,
-    /// The log, if it is kept; scripts remove the lines that they have read.
+    /// The readable log of the run, with [`TraceSink::Keep`]. Scripts remove the lines that they
+    /// have read.
     pub log: Vec<String>,
-    /// Whether the log contains heartbeats.
+    /// Whether the readable log contains heartbeats and other frequent messages.
     pub chatter: bool,
     pub(crate) events: Schedule,
     pub(crate) connections: Connections,
@@ -187,7 +188,7 @@ impl World {
         self.recorder = Some(recorder.clone());
     }
 
-    /// Adds a line to the log. Calls `line` only if the log is on.
+    /// Adds a line to the readable log of the run. Calls `line` only if that log is on.
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         let text = |now: Time| format!("{:>9.3} {}", now.0 as f64 / 1000.0, line());
         match &self.options.trace {
@@ -357,6 +358,7 @@ impl World {
         }
     }
 
+    /// Puts `input` into a server's inbox, and schedules the server's turn.
     pub(crate) fn push(&mut self, id: NodeId, input: Input) {
         let server = self.server(id);
         server.inbox.push(input);
@@ -440,7 +442,8 @@ impl World {
         }
         for server in self.servers.values().filter(|s| s.is_up()) {
             let Some(RunningServer { shard, .. }) = &server.running else { continue };
-            // If the cluster has no work, a vote that will never be decided may name another disk.
+            // `rejoining` alone proves nothing: in an idle cluster, a vote for another disk that
+            // will never be decided keeps it set.
             if server.rejoining && !shard.replica().votes() {
                 return Some(format!("W3: {} is not readmitted", server.id));
             }

@@ -50,15 +50,15 @@ pub enum Packet {
     /// only now.
     Late(ShardRequest),
     Response(ClientId, ShardResponse),
-    /// The endpoint that opened the connection is gone.
+    /// The owner of the connection is gone, or the connection has broken.
     Close(ClientId),
-    /// The server is gone, or was never there.
+    /// The server is down, or does not know the connection.
     Reset(ClientId),
 }
 
 impl Packet {
-    /// Whether the packet carries data. Losses do not affect the other packets, which open and
-    /// close connections.
+    /// Whether the packet carries data. The other packets open and close connections. A partition
+    /// drops those too, but random loss does not.
     pub(crate) fn is_payload(&self) -> bool {
         !matches!(self, Packet::Open(_) | Packet::Opened(_) | Packet::Close(_) | Packet::Reset(_))
     }
@@ -130,7 +130,8 @@ pub struct Weather {
     pub duplication: u64,
     /// Whether a packet may overtake another one on its link.
     pub reorder: bool,
-    /// The probability that a packet takes up to three seconds, and that all others overtake it.
+    /// The probability that a packet takes up to three seconds longer, while later packets may
+    /// overtake it.
     pub straggle: u64,
     /// The probability that a copy of a frame is kept, to be delivered again much later. A request
     /// is held back instead, because no connection delivers one twice.

@@ -15,8 +15,8 @@ use crate::sim::world::World;
 use crate::sim::world::network::Packet;
 use crate::two_phase::message::{QueryRound, ShardRequest};
 
-/// A rolling upgrade, and configurations that differ between servers. By default, every server
-/// runs the newest release as it ships.
+/// A rolling upgrade, and configurations that differ between servers. By default, every server runs
+/// the newest release with the same configuration, and none is a witness.
 #[derive(Clone, Default, Debug)]
 pub struct Releases {
     /// The servers that begin with an older release.

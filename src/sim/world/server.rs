@@ -15,7 +15,7 @@ use crate::sim::world::journal::SimJournal;
 use crate::sim::world::network::Endpoint;
 use crate::wal::Wal;
 
-/// Faults that end a server's turn early.
+/// Faults that are armed in advance, and stop a server in a later turn or during its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Harm {
     /// The power fails after the given number of further writes and syncs.
@@ -78,7 +78,7 @@ impl Misreading {
         self.wrong_at = None;
     }
 
-    /// Whether the server misread its log at its last start.
+    /// Whether the server is running, and misread its log when it started.
     pub(crate) fn is_present(&self) -> bool {
         self.is_present
     }
@@ -130,7 +130,7 @@ pub struct SimServer {
     pub clock: SimClock,
     /// The wall clock, which counts microseconds since 1970.
     pub wall_clock: Option<SimClock>,
-    /// The factor by which all disk operations are slowed down.
+    /// The factor by which syncs are slowed down.
     pub disk_slowness: u64,
     /// The server was stalled and has not taken a turn since.
     pub stalled: bool,
@@ -141,13 +141,15 @@ pub struct SimServer {
     /// the log.
     pub power_lost: bool,
     pub disk_fault: Option<DiskFault>,
-    /// The disk was replaced and is not admitted yet.
+    /// The disk was replaced, and the server has not been seen to be admitted since it last
+    /// started.
     pub rejoining: bool,
-    /// The log was damaged, and some votes are still in doubt (W2).
+    /// The log was damaged, and the server may not know all its votes yet (W2).
     pub is_repairing: bool,
-    /// The highest level of rules that the server's release knows, or 0 until its first start.
+    /// The highest level of rules that the server's release and configuration allow, or 0 until its
+    /// first start.
     pub highest_level: u32,
-    /// The number of times that the disk was replaced.
+    /// The number of times that the disk was replaced by a new one or by an old image.
     pub disk_replacements: u64,
     /// The disk that was removed, although it was not lost.
     pub removed_disk: Option<RemovedDisk>,
@@ -157,7 +159,7 @@ pub struct SimServer {
     pub was_sent_snapshot: bool,
     /// The server has just installed a snapshot from another server.
     pub has_just_installed: bool,
-    /// Whether the files were ever damaged.
+    /// Whether the log, a snapshot or the sync point on the current disk was ever damaged.
     pub was_damaged: bool,
     pub journal_faults: JournalFaults,
     /// The furthest position of the journal that the server has ever written, across restarts.

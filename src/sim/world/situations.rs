@@ -1,5 +1,5 @@
-//! Counts situations for [`Coverage`](crate::sim::Coverage), always where they take effect. The
-//! functions named `see_…` do the counting.
+//! Counts the situations of servers for [`Coverage`](crate::sim::Coverage). Some of the functions
+//! named `see_…` also check what they see, and record it in the world.
 
 use std::io;
 

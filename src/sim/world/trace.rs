@@ -34,8 +34,8 @@ pub(crate) fn keep_recent(lines: &RefCell<VecDeque<String>>, line: String) {
     lines.push_back(line);
 }
 
-/// A running hash over every packet that arrives and every fault that strikes. Identical runs of
-/// one build have the same hash.
+/// A running hash over the packets that arrive, the crashes, unplugged cables and partitions, and
+/// the answers to the clients of gateways. Identical runs of one build have the same hash.
 #[derive(Clone, Debug, Default)]
 pub struct TraceHash(DefaultHasher);
 

@@ -153,7 +153,8 @@ impl World {
         !(misled && running.shard.replica().is_leader())
     }
 
-    /// Prepares log segments in advance, and sometimes deletes those that have become too old.
+    /// Stores what the server remembers as a witness, prepares log segments in advance, and
+    /// sometimes deletes those that have become too old.
     fn maintain_log(&mut self, id: NodeId, random: u64) -> io::Result<()> {
         let by_age = self.options.retention.audit_age.is_some() && random.is_multiple_of(16);
         let server = self.servers.get_mut(&id).expect("a server of this topology");
@@ -168,7 +169,8 @@ impl World {
         Ok(())
     }
 
-    /// Notices when a new disk is admitted, and when all votes of a damaged log are known again.
+    /// Updates `rejoining` and `is_repairing`, and counts the admission of a new disk and the
+    /// repair of a damaged log.
     fn see_repairs(&mut self, id: NodeId) {
         let server = self.servers.get_mut(&id).expect("a server of this topology");
         let Some(running) = &server.running else { return };

@@ -4,8 +4,8 @@
 use super::*;
 
 impl Checker {
-    /// Checks a shard that forgets `session`: all transactions of the session must be permanently
-    /// finished, in all shards (T7).
+    /// Records and checks that a shard forgets `session` (T7). Unless only its issuer knows it, the
+    /// session must be closed in all shards, and none of its transactions may be in doubt.
     pub(super) fn check_expiry(&mut self, shard: ShardId, session: Session, status: TxnStatus) {
         if !self.sessions.expire(shard, session, status) {
             return;

@@ -51,6 +51,8 @@ impl KeyHistory {
         self.sent.entry((client, key_of(key))).or_default().insert(id);
     }
 
+    /// Records that the attempt `id` took effect, and checks that its key was neither used nor
+    /// cancelled. Does nothing unless `shard` stores the key.
     pub(crate) fn took_effect(&mut self, shard: ShardId, id: TxnId, time: ShardTime) {
         let Some(attempt) = self.attempts.get(&id).filter(|attempt| attempt.shard == shard) else { return };
         let before = self.effects.insert(attempt.key.clone(), (id, shard, time));

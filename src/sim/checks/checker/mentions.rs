@@ -58,7 +58,8 @@ impl TxnHistory {
     }
 
     /// Returns the vote (`true` for YES) that `status` implies for `shard`, if it implies one. If
-    /// the command is an outcome, `commits` says whether it commits.
+    /// the command is an outcome, `commits` says whether it commits. Also checks an outcome against
+    /// the votes (T2), and records an abort.
     fn implied_vote(
         &mut self,
         id: TxnId,

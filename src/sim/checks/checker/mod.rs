@@ -41,7 +41,7 @@ use crate::two_phase::Outcome;
 use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 /// Identifies a transaction as its client knows it: the client's number, and the fingerprint of its
-/// transfers. A client never submits the same transfers twice.
+/// transfers. Without a key or a client-chosen id, a client never submits the same transfers twice.
 type ClientTransfer = (u32, Fingerprint);
 
 /// Identifies a transaction in the logs: its id, and its fingerprint if a client chose the id.
@@ -92,7 +92,7 @@ pub struct Checker {
     /// The client-chosen ids that were submitted before the bank had all accounts of their
     /// transfers.
     premature: BTreeSet<TxnId>,
-    /// The transfers of each transaction, by its fingerprint.
+    /// The transfers of each submitted `Op::Transaction`, by its fingerprint.
     transfers_of: BTreeMap<Fingerprint, Transfers>,
     /// The fingerprint of the transaction to which a client's transfer belongs.
     transaction_of: BTreeMap<ClientTransfer, Fingerprint>,
@@ -120,6 +120,7 @@ pub struct Checker {
     pub(crate) raises: u64,
     /// The clients' logical clock, which counts their invocations and final answers.
     logical_time: u64,
+    /// The number of transactions that took effect in all their shards.
     pub committed: u64,
     pub coverage: Coverage,
 }
@@ -180,7 +181,7 @@ impl Checker {
         self.logical_time - 1
     }
 
-    /// The transactions that committed in a shard, in log order.
+    /// The transfers of numbered accounts that committed in a shard, in log order.
     pub(crate) fn committed_in(&self, shard: ShardId) -> &[Committed] {
         &self.logs[shard.index()].committed
     }
@@ -210,8 +211,8 @@ impl Checker {
 
     /// Checks a server that has ended a turn or was just restored from its disk.
     ///
-    /// `check_read` returns a decided value from the server's log, for values that are no longer in
-    /// its memory.
+    /// `read` returns a decided value from the server's log, for values that are no longer in its
+    /// memory.
     pub(crate) fn observe(
         &mut self,
         server: &Shard,
@@ -462,7 +463,8 @@ impl Checker {
         }
     }
 
-    /// Records the ids of the transfers that a client has sent.
+    /// Records the ids of the transactions of numbered accounts that a client has sent, and checks
+    /// that it may still send them (T8, B3).
     pub(crate) fn sent(&mut self, client: u32, blocks: &Value) {
         for block in command::blocks(&blocks.0) {
             let (range, fingerprints): (_, Vec<Fingerprint>) = match block {
@@ -573,7 +575,8 @@ impl Checker {
         }
     }
 
-    /// The balance of an account after everything that was decided.
+    /// The balance, after everything that was decided, of a numbered account that the bank has had
+    /// from the beginning.
     pub fn balance(&self, account: AccountId) -> u64 {
         let shard = self.topology.placement().first_home_of(account).expect("an account of this bank");
         self.logs[shard.index()].bank.balance(account).expect("its shard holds it")
@@ -672,7 +675,7 @@ impl Checker {
     }
 }
 
-/// Whether several undecided transactions hold one account.
+/// Whether several undecided transactions have locked the same numbered account.
 fn has_shared_account(bank: &Bank) -> bool {
     let mut accounts = BTreeSet::new();
     bank.locks().iter().any(|(_, hold)| {

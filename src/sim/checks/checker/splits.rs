@@ -97,6 +97,7 @@ impl Checker {
         }
     }
 
+    /// Checks a cut that a parent has decided, and adds it to the checker's map of buckets.
     fn check_cut(&mut self, cut: Cut) {
         let Cut { parent, child, .. } = cut;
         assert_eq!(

@@ -15,7 +15,8 @@ use crate::two_phase::message::{ShardRequest, ShardResponse};
 
 struct ArrivedRequest {
     request: ShardRequest,
-    /// The number of votes that had been sent when the request arrived.
+    /// The length of [`SentVotes::sent`] when the request arrived, which is the number of distinct
+    /// YES votes sent until then.
     votes: usize,
     /// The number of cuts that the shard had decided when the request arrived.
     cuts: usize,
@@ -38,6 +39,7 @@ impl SentVotes {
         }
     }
 
+    /// Records the YES votes in a server's response. If the response answers a read, checks it.
     pub(crate) fn replied(&mut self, server: &Shard, client: ClientId, response: &ShardResponse) {
         let me = server.id();
         let Some(arrival) = self.unanswered.remove(&(me, client, response.number())) else { return };

@@ -59,7 +59,7 @@ impl Checker {
         clocks.filter(|clock| now + clock.greatest_lead + allowance >= wall).count() >= roster.majority()
     }
 
-    /// Checks the wall time in a decided slot, and returns it.
+    /// Checks the wall time in a decided slot, and returns it. Returns `None` if the slot has none.
     pub(super) fn check_wall_time(&mut self, shard: ShardId, value: &Value) -> Option<u64> {
         let wall = command::blocks(&value.0).find_map(|block| match block {
             Ok(Command::Ledger(block)) => Some(block.wall),

@@ -124,7 +124,7 @@ pub(super) fn check(
     }
     check_sides(map, &paid, &items, &banks);
     let mut restarted = restart(map, banks, &events);
-    // In the first round the keys are in the shards' states, and in the second only in their
+    // In the first pass the keys are in the shards' states, and in the second only in their
     // journals (J3).
     for _ in 0..2 {
         for (stamp, (request, _)) in &paid {

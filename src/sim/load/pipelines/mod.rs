@@ -40,6 +40,7 @@ impl PipelineLoad {
         self.is_on
     }
 
+    /// Whether the pipeline's mode skips all requests after a failure.
     fn can_stop(&self) -> bool {
         matches!(self.id.mode, PipelineMode::UntilUnknown | PipelineMode::UntilRefused)
     }

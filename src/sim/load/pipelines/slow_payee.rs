@@ -15,8 +15,9 @@ const PIPELINE: PipelineId = PipelineId { number: MAX_PIPELINES + 1, mode: Pipel
 const STALL_US: u64 = 25_000;
 
 impl Simulation {
-    /// Pays from the shard with the fastest clock into the one with the slowest, sends a payment
-    /// that the payer's shard refuses, and withdraws the money. The payee's shard answers late.
+    /// Pays from the shard whose wall clocks are furthest ahead into the one whose clocks are
+    /// furthest behind, sends a payment that the payer's shard refuses, and withdraws the money.
+    /// The payee's shard answers late.
     pub(in crate::sim) fn pay_slow_payee(&mut self) {
         let has_guards = Feature::Guards.is_in(self.world.checker.lowest_level());
         let is_due = self.pipelines.is_on && self.plan.swarm.ledger > 0 && has_guards;

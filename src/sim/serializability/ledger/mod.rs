@@ -121,7 +121,8 @@ pub enum WriteReply {
     Declined(Decline),
     /// The request had no effect, for a reason that has nothing to do with its accounts.
     Aborted,
-    /// The request's pipeline skipped it, so no shard has checked its key.
+    /// The request had no effect, and no shard need have checked its key: its pipeline skipped it,
+    /// or a gateway could not carry it out.
     Unsent,
 }
 

@@ -47,7 +47,7 @@ pub fn expected_kind(kind: Kind) -> EntryKind {
     }
 }
 
-/// Returns the lines of `all` that `selection` selects, among those up to the stamp `settled`.
+/// Returns the items of `all` that `selection` selects, among those up to the stamp `settled`.
 fn select<T>(all: impl Iterator<Item = (Stamp, T)>, selection: Selection, settled: Stamp) -> Vec<(Stamp, T)> {
     let Selection { from, to, count, is_reversed } = selection;
     let mut taken: Vec<_> = all.filter(|(stamp, _)| (from..=to.min(settled)).contains(stamp)).collect();
