@@ -18,7 +18,7 @@ pub struct Offline {
 }
 
 impl Offline {
-    fn reach(&self) -> ChangeScope {
+    fn scope(&self) -> ChangeScope {
         if self.offline { ChangeScope::FileOnly } else { ChangeScope::Servers }
     }
 }
@@ -79,7 +79,7 @@ impl Cert {
                 access::renew_certificates(&config.path, &names, &hosts)
             }
             Some(CertCommand::Revoke { config, certificate, offline }) => {
-                access::revoke_certificate(&config.path, &certificate, offline.reach())
+                access::revoke_certificate(&config.path, &certificate, offline.scope())
             }
         }
     }
@@ -148,10 +148,10 @@ impl User {
             User::Add { config, name, role, accounts, names, treasury, no_treasury, password, offline } => {
                 let treasury = (treasury || no_treasury).then_some(treasury);
                 let new = NewUser { name, role, accounts, names, treasury, has_password: password };
-                access::add_user(&config.path, new, offline.reach())
+                access::add_user(&config.path, new, offline.scope())
             }
             User::Remove { config, name, offline } => {
-                access::remove_user(&config.path, &name, offline.reach())
+                access::remove_user(&config.path, &name, offline.scope())
             }
             User::Sync { config } => access::sync_users(&config.path),
             User::List { config } => access::list_users(&config.path),

@@ -69,12 +69,12 @@ fn names_bank(words: &[OsString]) -> bool {
 
 /// Turns `key rent` into `--key rent`, but leaves `--key key` alone.
 fn add_dashes(request: &mut [OsString]) {
-    let mut is_value = false;
+    let mut expects_value = false;
     for word in request {
         let lower = word.to_string_lossy().to_ascii_lowercase();
         let name = lower.strip_prefix("--").unwrap_or(&lower);
-        is_value = !is_value && KEYWORDS.contains(&name);
-        if is_value {
+        expects_value = !expects_value && KEYWORDS.contains(&name);
+        if expects_value {
             *word = format!("--{name}").into();
         }
     }

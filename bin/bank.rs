@@ -77,7 +77,7 @@ enum Command {
     Demo(Demo),
     /// Run the transactions and failures of a set file.
     #[command(after_help = SET_FILE_HELP)]
-    RunFlags(RunFlags),
+    Run(RunFlags),
     /// Run one server as a process of its own.
     Node(Node),
     /// Create the configuration and directories of a new bank.
@@ -575,7 +575,7 @@ fn execute(command: Command, typed: Option<TypedRequest>) -> Result<Exit, Comman
             let args = RunArgs::demo(mode.is_interactive(), mode.json);
             run::run(RunArgs { trace: mode.trace, load, ..args })?
         }
-        Command::RunFlags(run) => run::run(run.into_args())?,
+        Command::Run(run) => run::run(run.into_args())?,
         Command::Node(node) => node::node(NodeArgs {
             config: node.config.path,
             server: node.server,

@@ -10,7 +10,8 @@ use crate::ConfigFlag;
 const HELP: &str = "\
 Use it when a cluster has permanently lost a majority of its disks, or was
 started from stale copies. Stop all servers first. The command lists what may be
-lost, and asks before it writes. It only reads the old directories. For example:
+lost, and asks before it writes. The old directories stay unchanged.
+For example:
 
   bank down mybank
   bank recover --config mybank mybank --to again

@@ -302,7 +302,7 @@ fn are_alike(one: &OpAnswer, next: &OpAnswer) -> bool {
 
 /// The progress of a control operation, which every client's coordinator executes before or after
 /// the load.
-struct ControlRound {
+struct ControlProgress {
     left: usize,
     /// The last decided slot of each shard, according to the first answer to a `Confirm`.
     decided: Option<Vec<Slot>>,
@@ -359,8 +359,12 @@ impl LoadDriver<'_> {
     }
 
     fn check_timeout(&self, since: Time, what: &str) -> Result<(), CommandError> {
-        let is_over = self.clock.now().since(since) >= ANSWER_TIMEOUT;
-        if is_over { Err(CommandError::failure(format!("{what} after {ANSWER_TIMEOUT:?}"))) } else { Ok(()) }
+        let has_timed_out = self.clock.now().since(since) >= ANSWER_TIMEOUT;
+        if has_timed_out {
+            Err(CommandError::failure(format!("{what} after {ANSWER_TIMEOUT:?}")))
+        } else {
+            Ok(())
+        }
     }
 
     /// Reports the progress, and ends the measurement when its time or its number of operations is
@@ -416,15 +420,15 @@ impl LoadDriver<'_> {
         op: Op,
     ) -> Result<Vec<Slot>, CommandError> {
         let since = self.clock.now();
-        let mut round = ControlRound { left: self.clients.len(), decided: None };
+        let mut control = ControlProgress { left: self.clients.len(), decided: None };
         for n in 0..self.clients.len() {
             self.clients[n].submit(since, CONTROL_TAG, op.clone());
             self.touched.push(n);
         }
         loop {
-            self.serve(self.clock.now(), Some(&mut round));
-            if round.left == 0 {
-                return Ok(round.decided.unwrap_or_default());
+            self.serve(self.clock.now(), Some(&mut control));
+            if control.left == 0 {
+                return Ok(control.decided.unwrap_or_default());
             }
             self.check_timeout(since, "some shard has no leader")?;
             self.wait(poll, events)?;
@@ -432,7 +436,7 @@ impl LoadDriver<'_> {
     }
 
     /// Runs one turn of each client that has input or a deadline.
-    fn serve(&mut self, now: Time, mut round: Option<&mut ControlRound>) {
+    fn serve(&mut self, now: Time, mut control: Option<&mut ControlProgress>) {
         let mut touched = std::mem::take(&mut self.touched);
         for n in touched.drain(..) {
             let client = &mut self.clients[n];
@@ -445,7 +449,7 @@ impl LoadDriver<'_> {
                 }
             }
             loop {
-                if round.is_none() && self.over.is_none() {
+                if control.is_none() && self.over.is_none() {
                     self.submit_batches(now, n);
                 }
                 let client = &mut self.clients[n];
@@ -453,7 +457,7 @@ impl LoadDriver<'_> {
                 let is_done = answers.is_empty() && client.out.answers.is_empty();
                 for run in answers.chunk_by(are_alike) {
                     if run[0].tag == CONTROL_TAG {
-                        self.record_control_answer(n, &run[0].outcome, round.as_deref_mut());
+                        self.record_control_answer(n, &run[0].outcome, control.as_deref_mut());
                     } else {
                         self.record_answers(now, n, run);
                     }
@@ -477,23 +481,23 @@ impl LoadDriver<'_> {
 
     /// Records an answer to a control operation. All shards need a leader, so a client that does
     /// not know one for each repeats its `Confirm`.
-    fn record_control_answer(&mut self, n: usize, outcome: &Outcome, round: Option<&mut ControlRound>) {
-        let Some(round) = round else { return };
+    fn record_control_answer(&mut self, n: usize, outcome: &Outcome, control: Option<&mut ControlProgress>) {
+        let Some(control) = control else { return };
         if let Outcome::Confirmed(reaches) = outcome {
             let decided =
                 |reach| if let ShardReach::Leader { decided, .. } = reach { Some(decided) } else { None };
             let Some(decided) = reaches.iter().copied().map(decided).collect() else {
                 return self.clients[n].submit(self.clock.now(), CONTROL_TAG, Op::Confirm { anew: true });
             };
-            round.decided.get_or_insert(decided);
+            control.decided.get_or_insert(decided);
         }
-        round.left -= 1;
+        control.left -= 1;
     }
 
     fn submit_batches(&mut self, now: Time, n: usize) {
-        let open = self.load.rate.is_some();
+        let is_open_loop = self.load.rate.is_some();
         while self.clients[n].in_flight < self.load.in_flight {
-            let due = if open { self.clients[n].waiting.pop_front() } else { Some(now) };
+            let due = if is_open_loop { self.clients[n].waiting.pop_front() } else { Some(now) };
             let Some(due) = due else { return };
             let mut ops = self.spare.pop().unwrap_or_default();
             let client = &mut self.clients[n];

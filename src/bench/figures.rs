@@ -100,7 +100,7 @@ impl Figures {
         per_second(self.measured.reads, self.measured.span)
     }
 
-    fn transfers(&self) -> Latencies {
+    fn transfer_latencies(&self) -> Latencies {
         let mut all = self.measured.within.clone();
         all.merge(&self.measured.across);
         all
@@ -130,7 +130,7 @@ impl Figures {
             "reads_refused": measured.refused_reads,
             "seconds": measured.span.as_secs_f64(),
             "latency_us": {
-                "transfer": percentiles(&self.transfers()),
+                "transfer": percentiles(&self.transfer_latencies()),
                 "intra": percentiles(&measured.within),
                 "cross": percentiles(&measured.across),
                 "read": percentiles(&measured.read),

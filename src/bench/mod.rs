@@ -196,8 +196,9 @@ impl BankUnderTest {
         let dir = args.work_dir()?;
         let place = dir.path().join("bank");
         let &BenchArgs { topology, pinned, locks, tls, .. } = args;
-        let connect =
-            |config: &Path| Processes::connect(&poll::counted(&load(config)?.context)).map(Box::new);
+        let connect = |config: &Path| {
+            Processes::connect_and_recover(&poll::counted(&load(config)?.context)).map(Box::new)
+        };
         let mut pids = BTreeMap::new();
         let mut stop_guard = None;
         let fleet: Box<dyn Fleet> = match &args.deployment {

@@ -78,26 +78,26 @@ pub(crate) struct Plot {
 impl Scale {
     /// Maps a value to a number that grows evenly along the axis: the value itself, or its
     /// logarithm.
-    fn position(self, value: f64) -> f64 {
+    fn coordinate(self, value: f64) -> f64 {
         match self {
             Scale::Linear => value,
             Scale::Log => value.max(1e-3).log10(),
         }
     }
 
-    fn value(self, position: f64) -> f64 {
+    fn value(self, coordinate: f64) -> f64 {
         match self {
-            Scale::Linear => position,
-            Scale::Log => 10_f64.powf(position),
+            Scale::Linear => coordinate,
+            Scale::Log => 10_f64.powf(coordinate),
         }
     }
 
     /// Returns a range of [coordinates](Scale::coordinate) that covers `values`. A linear axis
     /// includes zero, and a logarithmic one begins and ends at powers of ten.
     fn range(self, values: impl Iterator<Item = f64>) -> Range<f64> {
-        let positions = values.map(|value| self.position(value));
-        let (least, most) =
-            positions.fold((f64::MAX, f64::MIN), |(a, b), position| (a.min(position), b.max(position)));
+        let coordinates = values.map(|value| self.coordinate(value));
+        let (least, most) = coordinates
+            .fold((f64::MAX, f64::MIN), |(a, b), coordinate| (a.min(coordinate), b.max(coordinate)));
         match self {
             _ if least > most => 0.0..1.0,
             Scale::Linear => least.min(0.0)..if most > 0.0 { most * 1.05 } else { 1.0 },
@@ -126,7 +126,7 @@ impl Scale {
                 let factors: &[f64] = if span > 2.0 { &[1.0] } else { &[1.0, 2.0, 5.0] };
                 let powers = range.start as i32..=range.end as i32;
                 let all = powers.flat_map(|power| factors.iter().map(move |f| f64::from(power) + f.log10()));
-                all.filter(|position| *position <= range.end).collect()
+                all.filter(|coordinate| *coordinate <= range.end).collect()
             }
         }
     }
@@ -135,14 +135,15 @@ impl Scale {
 /// Maps the values of an axis to pixels.
 struct Ruler<'a> {
     axis: &'a Axis,
-    positions: Range<f64>,
+    coordinates: Range<f64>,
     pixels: Range<f64>,
 }
 
 impl Ruler<'_> {
     fn pixel(&self, value: f64) -> f64 {
-        let Ruler { axis, positions, pixels } = self;
-        let share = (axis.scale.position(value) - positions.start) / (positions.end - positions.start);
+        let Ruler { axis, coordinates, pixels } = self;
+        let share =
+            (axis.scale.coordinate(value) - coordinates.start) / (coordinates.end - coordinates.start);
         (pixels.start + share * (pixels.end - pixels.start)).round()
     }
 
@@ -151,9 +152,9 @@ impl Ruler<'_> {
         let values = self
             .axis
             .scale
-            .ticks(&self.positions)
+            .ticks(&self.coordinates)
             .into_iter()
-            .map(|position| self.axis.scale.value(position));
+            .map(|coordinate| self.axis.scale.value(coordinate));
         values.map(|value| (self.pixel(value), self.axis.text(value)))
     }
 }
@@ -181,9 +182,9 @@ pub(crate) fn svg(plot: &Plot) -> String {
     let right = if has_legend { RIGHT - LEGEND } else { RIGHT };
     let points = || plot.series.iter().flat_map(|series| &series.points);
     let x =
-        Ruler { axis: &plot.x, positions: plot.x.scale.range(points().map(|p| p.0)), pixels: LEFT..right };
+        Ruler { axis: &plot.x, coordinates: plot.x.scale.range(points().map(|p| p.0)), pixels: LEFT..right };
     let y =
-        Ruler { axis: &plot.y, positions: plot.y.scale.range(points().map(|p| p.1)), pixels: BOTTOM..TOP };
+        Ruler { axis: &plot.y, coordinates: plot.y.scale.range(points().map(|p| p.1)), pixels: BOTTOM..TOP };
     let mut svg =
         format!(r#"<svg role="img" viewBox="0 0 {WIDTH} {HEIGHT}" font-size="13" fill="currentColor">"#);
     svg += &path(format!("M{LEFT} {TOP}V{BOTTOM}H{right}"), AXES);
@@ -236,8 +237,9 @@ mod tests {
     fn ticks_stand_at_round_numbers() {
         assert_eq!(Scale::Linear.ticks(&(0.0..1_234_567.0)), [0.0, 5e5, 1e6]);
         assert_eq!(Scale::Linear.ticks(&(0.0..1.05)), [0.0, 0.2, 0.4, 0.6000000000000001, 0.8, 1.0]);
-        let values =
-            |range| Scale::Log.ticks(&range).into_iter().map(|position| Scale::Log.value(position).round());
+        let values = |range| {
+            Scale::Log.ticks(&range).into_iter().map(|coordinate| Scale::Log.value(coordinate).round())
+        };
         assert_eq!(values(1.0..5.0).collect::<Vec<_>>(), [1e1, 1e2, 1e3, 1e4, 1e5]);
         assert_eq!(values(2.0..3.0).collect::<Vec<_>>(), [100.0, 200.0, 500.0, 1000.0]);
         let latency = Axis { label: "", scale: Scale::Log, unit: AxisUnit::Microseconds };

@@ -238,7 +238,7 @@ fn page(machine: &Machine, base: &Figures, plots: &[Plot]) -> String {
         let title = escaped(plot.title);
         let note = escaped(&plot.note);
         body += &format!("<section id=\"{id}\">\n<h2>{title}</h2>\n<p>{note}</p>\n");
-        body += &format!("<figure>{}</figure>\n{}</section>\n", svg(plot), figures_of(plot));
+        body += &format!("<figure>{}</figure>\n{}</section>\n", svg(plot), points_table(plot));
     }
     let mut settings = String::new();
     for (name, value) in base.settings.as_object().into_iter().flatten() {
@@ -249,7 +249,7 @@ fn page(machine: &Machine, base: &Figures, plots: &[Plot]) -> String {
 
 /// Renders the first 100 points of each line as a table, for readers who cannot see the plot or
 /// want the numbers.
-fn figures_of(plot: &Plot) -> String {
+fn points_table(plot: &Plot) -> String {
     let mut rows = String::new();
     for series in &plot.series {
         for (x, y) in series.points.iter().take(100) {

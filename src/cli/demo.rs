@@ -30,7 +30,7 @@ const MAX_UNANSWERED: usize = 256;
 /// # Errors
 ///
 /// The system has no threads or file descriptors left.
-pub(super) fn open(
+pub(super) fn start_services(
     runner: &mut Runner,
     file: &SetFile,
     has_load: bool,

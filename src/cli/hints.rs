@@ -49,7 +49,7 @@ pub(super) fn at_start(runner: &mut Runner, sets: usize) -> String {
     hints.push(Hint::new("balance 1", "show an account's balance on every server"));
     hints.push(Hint::new("help", "list all commands"));
     if sets == 0 {
-        hints.push(ledger());
+        hints.push(ledger_hint());
     }
     list(&hints)
 }
@@ -76,7 +76,7 @@ pub(super) fn after_sets(runner: &mut Runner, last: &SetReport) -> String {
         }
     }));
     hints.extend(failure_hint(runner));
-    hints.push(ledger());
+    hints.push(ledger_hint());
     what_next(&hints)
 }
 
@@ -117,7 +117,7 @@ fn what_next(hints: &[Hint]) -> String {
     stack(parts)
 }
 
-fn ledger() -> Hint {
+fn ledger_hint() -> Hint {
     Hint::new("help ledger", "use the bank as a ledger, with names and currencies")
 }
 

@@ -95,8 +95,10 @@ enum InspectError {
 fn verify(disk: &FileDisk, dir_name: &str, out: &mut impl Write) -> Result<bool, InspectError> {
     let mut survey = survey(disk, |_| {})?;
     if let Some(identity) = survey.identity {
-        for cut in &survey.snapshots {
-            survey.faults.extend(committed_log::check_snapshot(disk, &identity, *cut).err().map(Into::into));
+        for snapshot in &survey.snapshots {
+            survey
+                .faults
+                .extend(committed_log::check_snapshot(disk, &identity, *snapshot).err().map(Into::into));
         }
         // The history is only meaningful if the log and the snapshots are intact.
         if survey.faults.is_empty() && survey.torn.is_none() {
@@ -112,8 +114,8 @@ fn verify(disk: &FileDisk, dir_name: &str, out: &mut impl Write) -> Result<bool,
     }
     let snapshots = match &snapshots[..] {
         [] => "no snapshot".to_string(),
-        [cut] => format!("a snapshot of slot {}", cut.slot),
-        cuts => format!("snapshots of slots {}", joined(cuts.iter().map(|cut| cut.slot))),
+        [snapshot] => format!("a snapshot of slot {}", snapshot.slot),
+        several => format!("snapshots of slots {}", joined(several.iter().map(|snapshot| snapshot.slot))),
     };
     let segments = count(segments.into(), "segment");
     let records = count(records, "record");
@@ -188,8 +190,8 @@ fn dump(
 }
 
 fn print(seen: &SurveyedRecord<'_>, json: bool, out: &mut impl Write) -> io::Result<()> {
-    let value = matches!(seen.kind, "accept" | "learn");
-    let blocks: Vec<String> = if value { blocks(seen.payload, Letters::default()) } else { Vec::new() };
+    let has_value = matches!(seen.kind, "accept" | "learn");
+    let blocks: Vec<String> = if has_value { blocks(seen.payload, Letters::default()) } else { Vec::new() };
     if json {
         let record = json!({
             "file": seen.segment,
@@ -289,12 +291,12 @@ fn log(
     match started {
         Ok((wal, shard, loss, is_damaged)) => {
             let applied = shard.bank().applied();
-            let mut replay = CommitLister::new(&wal, applied);
+            let mut lister = CommitLister::new(&wal, applied);
             let mut missing = Listing::default();
             let mut is_last = false;
             while !is_last {
                 let part;
-                (part, is_last) = replay.advance(&wal, &shard)?;
+                (part, is_last) = lister.advance(&wal, &shard)?;
                 missing.append(Listing { gaps: part.gaps.clone(), ..Listing::default() });
                 list(part, &mut keys, &identity, options, out)?;
             }
@@ -303,14 +305,14 @@ fn log(
             let lost = Listing { gaps: lost.into_iter().collect(), ..Listing::default() };
             list(lost, &mut keys, &identity, options, out)?;
             out.flush()?;
-            if !is_damaged && let Some(damage) = replay.damage() {
+            if !is_damaged && let Some(damage) = lister.damage() {
                 print::note(format_args!("{dir_name}/{damage}"));
             }
             if shard.bank().ledger().opened_accounts() > 0 {
                 let what = "the list covers only numbered accounts; `bank wal dump` shows the requests of named ones";
                 print::note(format_args!("{dir_name}: {what}"));
             }
-            Ok(explain(dir_name, &missing.gaps, replay.damage().is_some(), loss.as_ref(), applied))
+            Ok(explain_gaps(dir_name, &missing.gaps, lister.damage().is_some(), loss.as_ref(), applied))
         }
         // The server could not start from this log, but the intact part of its history can still be
         // listed.
@@ -329,7 +331,13 @@ fn log(
 
 /// Explains on standard error why a list that ends with the slot `last` is incomplete. Returns
 /// `false` if damage is one of the causes.
-fn explain(dir_name: &str, gaps: &[(Slot, Slot)], met_damage: bool, loss: Option<&Loss>, last: Slot) -> bool {
+fn explain_gaps(
+    dir_name: &str,
+    gaps: &[(Slot, Slot)],
+    met_damage: bool,
+    loss: Option<&Loss>,
+    last: Slot,
+) -> bool {
     let say = |what: String| print::note(format_args!("{dir_name}: {what}"));
     let others = "the other servers of the cluster may list";
     for (from, to) in gaps {

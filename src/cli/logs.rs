@@ -81,11 +81,11 @@ pub fn begin(is_server: bool) {
     };
     let wanted = std::env::var("RUST_LOG").unwrap_or_else(|_| default.into());
     // The logger would report an invalid filter in plain text, which would break a JSON log.
-    let is_refused = print::logs_in_json() && !is_filter(&wanted);
+    let is_filter_invalid = print::logs_in_json() && !is_filter(&wanted);
     env_logger::Builder::new()
         .write_style(style)
         .target(Target::Pipe(Box::new(print::queue::Stderr)))
-        .parse_filters(if is_refused { default } else { &wanted })
+        .parse_filters(if is_filter_invalid { default } else { &wanted })
         .format(|out, record| {
             let level = record.level();
             let target = record.target();
@@ -101,7 +101,7 @@ pub fn begin(is_server: bool) {
             writeln!(out, "[{time} {style}{level:<5}{style:#} {name} {target}] {what}")
         })
         .init();
-    if is_refused {
+    if is_filter_invalid {
         log::warn!(
             "RUST_LOG is {wanted:?}, which is no filter such as shardpaxosbank=debug; {default} applies"
         );

@@ -76,7 +76,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let Listening { listeners, description, bound } =
         open_listeners(server, &config, host).map_err(with_server_name)?;
     let id = config.context.cluster_id;
-    let blank = match (args.format, args.rejoin) {
+    let if_unformatted = match (args.format, args.rejoin) {
         (true, _) => IfUnformatted::Format(id, Origin::Provisional),
         (_, true) => IfUnformatted::Format(id, Origin::Replacement),
         _ => IfUnformatted::Refuse,
@@ -86,7 +86,7 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         // lock again.
         let _ = when_free(|| FileDisk::open(&args.data_dir));
     }
-    let log = open_log(&args.data_dir, server, topology, Some(id), blank).or_usage("--data-dir")?;
+    let log = open_log(&args.data_dir, server, topology, Some(id), if_unformatted).or_usage("--data-dir")?;
     protect(&args.data_dir, &config.context);
     let (control, commands) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
@@ -101,8 +101,8 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         let _ = wake.wake();
     })?;
     let own_address = watch_address(server, bound, control.clone(), waker.clone())?;
-    let news = SharedConfigState::default();
-    let on_update = config_callback(news.clone(), control.clone(), waker.clone());
+    let config_state = SharedConfigState::default();
+    let on_update = config_callback(config_state.clone(), control.clone(), waker.clone());
     let watcher = file.map(|file| file.watch(server, config.clone(), on_update)).transpose();
     let _watcher = watcher.or_usage(format_args!("{server}: no thread"))?;
     let status = Arc::new(Mutex::new(Status::new(server)));
@@ -121,8 +121,9 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     setup.directories = directories(&args)?;
     // Serves the pages until this function returns.
     let pages = || ServerPages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);
-    let serve =
-        |address| bind(address, host, |found| http::serve(found, pages().with_config_updates(news.clone())));
+    let serve = |address| {
+        bind(address, host, |found| http::serve(found, pages().with_config_updates(config_state.clone())))
+    };
     let _http = context.addresses[&server].admin.as_ref().map(serve).transpose().map_err(with_server_name)?;
     // The lock on the directory guarantees that no running server's file is overwritten.
     if let Some(path) = &args.pid_file {
@@ -174,10 +175,10 @@ fn config_callback(
     control: Sender<Control>,
     waker: Arc<Waker>,
 ) -> impl Fn(Arc<ConfigState>) {
-    move |news| {
-        *latest.lock() = Some(news.clone());
+    move |config_state| {
+        *latest.lock() = Some(config_state.clone());
         // If the loop has ended, the process is about to end too.
-        let _ = control.send(Control::Configured(news));
+        let _ = control.send(Control::Configured(config_state));
         let _ = waker.wake();
     }
 }
@@ -229,7 +230,7 @@ fn open_listeners(
 ) -> Result<Listening, CommandError> {
     let endpoints = &config.context.addresses[&server];
     let (listener, peer) = bind(&endpoints.peer, host, listen)?;
-    if host.is_none() && is_hidden(&endpoints.peer, peer, config.context.addresses.values()) {
+    if host.is_none() && is_loopback_by_mistake(&endpoints.peer, peer, config.context.addresses.values()) {
         log::warn!(
             "{server} listens on {} only, to which {} resolves on this machine (see /etc/hosts): other machines cannot reach \
              it; --listen names another host",
@@ -268,7 +269,11 @@ fn on_host(address: &Address, host: Option<&str>) -> Result<Address, CommandErro
 
 /// Whether the server listens only on a loopback address, although its host name suggests that
 /// other machines should reach it.
-fn is_hidden<'a>(address: &Address, found: SocketAddr, mut all: impl Iterator<Item = &'a Endpoints>) -> bool {
+fn is_loopback_by_mistake<'a>(
+    address: &Address,
+    found: SocketAddr,
+    mut all: impl Iterator<Item = &'a Endpoints>,
+) -> bool {
     let names_this_machine = address.host() == "localhost" || address.is_literal();
     found.ip().is_loopback() && !names_this_machine && all.any(|other| other.peer.host() != address.host())
 }
@@ -346,16 +351,20 @@ mod tests {
     #[test]
     fn a_name_that_means_this_machine_by_accident_is_noticed() {
         let endpoints = |host: &str| Endpoints::from(format!("{host}:7001").parse::<Address>().expect("one"));
-        let is_hidden = |host: &str, found: &str, other: &str| {
+        let is_loopback_by_mistake = |host: &str, found: &str, other: &str| {
             let own = endpoints(host);
             let other = endpoints(other);
-            is_hidden(&own.peer, format!("{found}:7001").parse().expect("one"), [&own, &other].into_iter())
+            is_loopback_by_mistake(
+                &own.peer,
+                format!("{found}:7001").parse().expect("one"),
+                [&own, &other].into_iter(),
+            )
         };
-        assert!(is_hidden("bank-1", "127.0.1.1", "bank-2"));
-        assert!(!is_hidden("bank-1", "10.0.0.1", "bank-2"));
+        assert!(is_loopback_by_mistake("bank-1", "127.0.1.1", "bank-2"));
+        assert!(!is_loopback_by_mistake("bank-1", "10.0.0.1", "bank-2"));
         // Either all servers run on this machine, or loopback was chosen on purpose.
-        assert!(!is_hidden("bank-1", "127.0.1.1", "bank-1"));
-        assert!(!is_hidden("localhost", "127.0.0.1", "bank-2"));
-        assert!(!is_hidden("127.0.0.1", "127.0.0.1", "bank-2"));
+        assert!(!is_loopback_by_mistake("bank-1", "127.0.1.1", "bank-1"));
+        assert!(!is_loopback_by_mistake("localhost", "127.0.0.1", "bank-2"));
+        assert!(!is_loopback_by_mistake("127.0.0.1", "127.0.0.1", "bank-2"));
     }
 }

@@ -228,28 +228,29 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
     runner.catch_up()?;
     let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
     let mut servers = runner.servers.server_rows();
-    let mut halves = runner.servers.half_commits();
+    let mut half_commits = runner.servers.half_commits();
     let mut others = None;
     // Commits since the last set come from other clients, or from a server that has caught up.
     if commits(&servers) != commits(&runner.whole_run().servers) {
         let begun = Instant::now();
-        let before = runner.servers.count_before_set();
-        let halves_before = runner.servers.half_commits();
+        let before = runner.servers.begin_measuring();
+        let half_commits_before = runner.servers.half_commits();
         sleep(SAMPLE_DURATION);
         // The queries before and after the sleep reach each server with the same delay, so the span
         // runs from the start of the first ones to the start of the second ones.
         let mut watched = Performance { span: begun.elapsed(), ..Performance::default() };
         runner.servers.measure(&before, &mut watched);
-        halves = runner.servers.half_commits();
+        half_commits = runner.servers.half_commits();
         servers = std::mem::take(&mut watched.servers);
         // Only leaders are included, because a follower may be catching up.
         let leaders =
             servers.iter().filter(|row| row.up == ServerState::Live && row.role == ServerRole::Leader);
-        let grown = leaders.map(|row| halves[&row.server].saturating_sub(halves_before[&row.server]));
+        let grown =
+            leaders.map(|row| half_commits[&row.server].saturating_sub(half_commits_before[&row.server]));
         watched.committed = grown.sum::<u64>().div_ceil(2);
         others = (watched.committed > 0).then_some(watched);
     }
-    let all_commits = highest(&servers, |row| halves[&row.server]).values().sum::<u64>().div_ceil(2);
+    let all_commits = highest(&servers, |row| half_commits[&row.server]).values().sum::<u64>().div_ceil(2);
     let whole_run = runner.whole_run();
     Ok(Overview { whole_run, last_set, servers: &servers, all_commits, others: others.as_ref() }.text())
 }

@@ -13,7 +13,7 @@ use crate::base::{os, print, signals};
 use crate::cli::demo;
 use crate::cli::output::tables;
 use crate::cli::prompt::{EarlyExit, comment, interact};
-use crate::cli::run_warnings::{note_lock_flags, warn_of_absent_clusters, warn_of_unknown};
+use crate::cli::run_warnings::{note_lock_flags, warn_of_absent_clusters, warn_of_unknown_accounts};
 use crate::cli::tour::{self, FigureSource, PageDir};
 use crate::client::config_file::ClusterConfig;
 use crate::operate::configuration::{self, advise_start};
@@ -65,8 +65,8 @@ impl RunArgs {
 /// Runs a set file or the tour, either to its end or at a prompt.
 pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
     let PreparedRun { mut runner, file, figures, _page_dir } = prepare_run(&args, signals::interrupt()?)?;
-    let has_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
-    let _load = has_addresses.then(|| demo::open(&mut runner, &file, args.load)).transpose()?;
+    let shows_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
+    let _load = shows_addresses.then(|| demo::start_services(&mut runner, &file, args.load)).transpose()?;
     if args.interactive {
         let result = interact(&mut runner, &file, figures);
         return conclude(&runner, result);
@@ -95,15 +95,19 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
 pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
     let config = configuration::load(path)?;
     let path = path.to_path_buf();
-    let factory: Factory = Box::new(move || reached(Processes::attach(&config.context)?, &path));
+    let factory: Factory = Box::new(move || require_reachable(Processes::attach(&config.context)?, &path));
     let mut runner =
-        begin(factory, RunOptions { in_flight: 1, ..RunOptions::default() }, signals::interrupt()?)?;
+        create_runner(factory, RunOptions { in_flight: 1, ..RunOptions::default() }, signals::interrupt()?)?;
     let result = interact(&mut runner, &SetFile::default(), FigureSource::OfRun);
     conclude(&runner, result)
 }
 
 /// Creates a runner. Every failure is a usage error, because nothing has run yet.
-fn begin(factory: Factory, options: RunOptions, interrupt: Receiver<()>) -> Result<Runner, CommandError> {
+fn create_runner(
+    factory: Factory,
+    options: RunOptions,
+    interrupt: Receiver<()>,
+) -> Result<Runner, CommandError> {
     Runner::new(factory, options, Some(interrupt)).map_err(CommandError::usage)
 }
 
@@ -169,24 +173,25 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
         ));
     }
     warn_of_absent_clusters(&name, &file, &topology);
+    args.keep.validate().map_err(|e| CommandError::usage(format!("--{}", e.replacen('_', "-", 1))))?;
     if args.options.reset_each_set && (args.data_dir.is_some() || args.config.is_some()) {
         let what = "works only with servers in temporary directories, not with --data-dir or --config";
         return Err(CommandError::usage(what).about("--reset-each-set"));
     }
     if let Some(dir) = &args.trace {
         if config.is_some() {
-            return Err(CommandError::usage(tracing::ELSEWHERE).about("--trace"));
+            return Err(CommandError::usage(tracing::NEEDS_THREADS).about("--trace"));
         }
-        tracing::create(dir).map_err(|e| e.about("--trace"))?;
+        tracing::create_page_dir(dir).map_err(|e| e.about("--trace"))?;
     }
+    // This comes after all checks, so that a refused command removes nothing.
     if let Some(dir) = &args.data_dir {
         let prepared = if args.fresh { remove_server_dirs(dir) } else { check_founders_only(dir) };
         prepared.map_err(|e| e.about("--data-dir"))?;
     }
-    args.keep.validate().map_err(|e| CommandError::usage(format!("--{}", e.replacen('_', "-", 1))))?;
-    let mut runner = begin(factory(args, config, topology), args.options, interrupt)?;
+    let mut runner = create_runner(factory(args, config, topology), args.options, interrupt)?;
     runner.letters = file.letters;
-    warn_of_unknown(&name, &file, &mut runner);
+    warn_of_unknown_accounts(&name, &file, &mut runner);
     // The tour demonstrates a lock conflict itself, and with `--config` the configuration sets the
     // lock mode.
     if !is_tour && args.config.is_none() {
@@ -194,7 +199,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     }
     let page_dir = needs_page_dir.then(PageDir::create).transpose()?;
     if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
-        runner.trace(dir, &name, &file)?;
+        runner.start_trace(dir, &name, &file)?;
     }
     // The burst of load runs on the default bank, so its figures say nothing about any other.
     let is_default_bank = args.config.is_none()
@@ -210,7 +215,7 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
 /// process.
 fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) -> Factory {
     if let Some((config, path)) = config.zip(args.config.clone()) {
-        return Box::new(move || reached(Processes::connect(&config.context)?, &path));
+        return Box::new(move || require_reachable(Processes::connect_and_recover(&config.context)?, &path));
     }
     let timeouts = shared_timeouts(&topology);
     let data_dir = args.data_dir.clone();
@@ -295,7 +300,7 @@ fn check_founders_only(data: &Path) -> Result<(), CommandError> {
 }
 
 /// Returns `fleet`, or an error if none of its servers answers.
-fn reached(fleet: Processes, config: &Path) -> Result<Box<dyn Fleet>, CommandError> {
+fn require_reachable(fleet: Processes, config: &Path) -> Result<Box<dyn Fleet>, CommandError> {
     let mut servers = fleet.context().roster().servers();
     match servers.all(|server| fleet.state(server) == ServerState::Crashed) {
         true => Err(CommandError::usage(advise_start(fleet.context(), config))),
@@ -330,7 +335,7 @@ fn run_all(
         let mut report = runner.run_set_of(file, set)?;
         if as_json {
             report.reshard =
-                file.notes(set).any(|note| note == ReportNote::Reshard).then(|| runner.plan(&report));
+                file.notes(set).any(|note| note == ReportNote::Reshard).then(|| runner.plan_reshard(&report));
             let mut out = print::buffered();
             print::json_line(&mut out, &SetJson(&report))?;
             out.flush()?;

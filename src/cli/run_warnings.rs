@@ -25,7 +25,7 @@ pub(super) fn warn_of_absent_clusters(name: &str, file: &SetFile, topology: &Top
 
 /// Warns about accounts in the file that the bank does not have. It asks the servers, because the
 /// bank may have grown since its creation.
-pub(super) fn warn_of_unknown(name: &str, file: &SetFile, runner: &mut Runner) {
+pub(super) fn warn_of_unknown_accounts(name: &str, file: &SetFile, runner: &mut Runner) {
     let mut unknown = file.unknown_accounts(runner.topology());
     if unknown.is_empty() {
         return;

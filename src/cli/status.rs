@@ -17,7 +17,7 @@ use crate::net::connections::Context;
 use crate::node::http;
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::health::BankHealth;
-use crate::operate::health::poll::{StatusResult, look, settled};
+use crate::operate::health::poll::{StatusResult, look, poll_while_settling};
 
 /// The interval between two overviews of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,15 +37,15 @@ pub fn status(path: &Path, format: StatusFormat) -> Result<Exit, CommandError> {
     if format == StatusFormat::Watch {
         return Ok(watch(context, path, &signals::interrupt()?));
     }
-    let (statuses, health) = settled(|| look(context));
+    let (statuses, health) = poll_while_settling(|| look(context));
     let text = match format {
         StatusFormat::Json => format!("{:#}", to_json(&statuses, &health, context)),
         _ => to_text(&statuses, &health, context, path),
     };
-    Ok(deliver(text, exit(&health)))
+    Ok(deliver(text, exit_code(&health)))
 }
 
-fn exit(health: &BankHealth) -> Exit {
+fn exit_code(health: &BankHealth) -> Exit {
     if health.is_well() { Exit::Success } else { Exit::Failure }
 }
 
@@ -57,7 +57,7 @@ fn watch(context: &Context, path: &Path, interrupt: &Receiver<()>) -> Exit {
         let clear = if print::out_is_terminal() { print::CLEAR } else { "" };
         let written = print::line(format_args!("{clear}{}", to_text(&statuses, &health, context, path)));
         if written.is_err() || interrupt.recv_timeout(WATCH_INTERVAL).is_ok() {
-            return after_output(written, exit(&health));
+            return after_output(written, exit_code(&health));
         }
     }
 }

@@ -86,9 +86,9 @@ pub(super) fn requested_report(
             ("The balances on every server", tables::modified(report, tables::RowLimit::Abridged))
         }
         ReportNote::Log => ("The committed transactions of every server", logs(runner, file)?),
-        ReportNote::Performance if figures == FigureSource::UnderLoad => return under_load(runner),
+        ReportNote::Performance if figures == FigureSource::UnderLoad => return measure_under_load(runner),
         ReportNote::Performance => (FIGURES_TITLE, performance(runner)?),
-        ReportNote::Reshard => ("The placement of accounts", runner.plan(report).text()),
+        ReportNote::Reshard => ("The placement of accounts", runner.plan_reshard(report).text()),
     };
     Ok(titled(title, note, text))
 }
@@ -100,11 +100,11 @@ pub(super) fn last_figures(runner: &mut Runner, figures: FigureSource) -> Result
         FigureSource::OfRun => {
             titled(FIGURES_TITLE, ReportNote::Performance, stack([performance(runner)?, total(runner)?]))
         }
-        FigureSource::UnderLoad => stack([total(runner)?, under_load(runner)?]),
+        FigureSource::UnderLoad => stack([total(runner)?, measure_under_load(runner)?]),
     })
 }
 
-fn under_load(runner: &Runner) -> Result<String, CommandError> {
+fn measure_under_load(runner: &Runner) -> Result<String, CommandError> {
     let overview = burst::measure(*runner.topology(), runner.interrupt().clone())?;
     let title = Tone::Title.paint(format_args!("{FIGURES_TITLE} of a second bank, under load:"));
     let why = fold(&format!(

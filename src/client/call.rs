@@ -96,19 +96,19 @@ impl Bank {
         interpret: impl Fn(&Op, Outcome, Option<Reason>) -> Result<T, Failure>,
     ) -> Vec<Result<T, Error>> {
         match self.check_transport() {
-            Ok(()) => self.retry_all(ops, expiry, interpret, Error::of),
+            Ok(()) => self.call_with_retries(ops, expiry, interpret, Error::of),
             Err(broken) => ops.iter().map(|_| Err(broken.clone())).collect(),
         }
     }
 
     /// Like [`Bank::call`], but `to_error` converts each final failure into an error, and the
     /// transport is not checked first.
-    pub(super) fn retry_all<T, E>(
+    pub(super) fn call_with_retries<T, E>(
         &self,
         ops: &[impl Borrow<Op>],
         Expiry { deadline, last_attempt }: Expiry,
         interpret: impl Fn(&Op, Outcome, Option<Reason>) -> Result<T, Failure>,
-        encode: impl Fn(&Op, Failure) -> E,
+        to_error: impl Fn(&Op, Failure) -> E,
     ) -> Vec<Result<T, E>> {
         let transport = &self.shared.transport;
         let mut scheduler = schedule(ops);
@@ -151,10 +151,10 @@ impl Bank {
                 if reply.refusal.is_some() {
                     rejection = reply.refusal.take();
                 }
-                if !self.has_met_own_lock(op, &reply, began, deadline) {
+                if !self.may_have_met_own_lock(op, &reply, began, deadline) {
                     let result = reply.into_result(|outcome, obstacle| interpret(op, outcome, obstacle));
                     if let Some(result) = attempts[number].record(CallerKind::Independent, op, result) {
-                        results[number] = Some(result.map_err(|failure| encode(op, failure)));
+                        results[number] = Some(result.map_err(|failure| to_error(op, failure)));
                         scheduler.finish(number);
                         unfinished -= 1;
                         continue;
@@ -165,7 +165,7 @@ impl Bank {
         }
         let give_up = |number: usize| {
             let op = ops[number].borrow();
-            Err(encode(op, attempts[number].give_up(CallerKind::Independent, op, rejection.clone())))
+            Err(to_error(op, attempts[number].give_up(CallerKind::Independent, op, rejection.clone())))
         };
         results
             .into_iter()
@@ -178,7 +178,7 @@ impl Bank {
     /// took another lane, and should therefore be retried. This is false from about halfway through
     /// the timeout, to leave time for a definite answer.
     #[inline]
-    fn has_met_own_lock(&self, op: &Op, reply: &RelayReply, began: Instant, deadline: Instant) -> bool {
+    fn may_have_met_own_lock(&self, op: &Op, reply: &RelayReply, began: Instant, deadline: Instant) -> bool {
         matches!((op, &reply.outcome), (Op::Ledger { .. }, Outcome::Aborted(Reason::LockContention)))
             && self.now() - began + RETRY_BACKOFF < (deadline - began) / 2
             && self.shared.lanes.as_ref().is_some_and(|lanes| lanes.may_have_overtaken(began))

@@ -131,10 +131,10 @@ impl Error {
             (Failure::SessionForgotten, Some(id)) => Error::SessionExpired { id, ruled_out: false },
             (Failure::Unsupported, Some(id)) => Error::Unsupported { id },
             (Failure::Unknown { detail, .. }, Some(id)) => Error::Unknown { id, refusal: detail },
-            (Failure::Unknown { obstacle, detail, .. }, None) => unknown_key(op, obstacle, detail),
+            (Failure::Unknown { obstacle, detail, .. }, None) => unknown_outcome_error(op, obstacle, detail),
             (failure, _) if !op.is_transaction() => Error::Refused(failure.to_string()),
             (failure, _) if failure.is_definite() => Error::KeyRefused(failure.to_string()),
-            (failure, _) => unknown_key(op, None, Some(failure.to_string())),
+            (failure, _) => unknown_outcome_error(op, None, Some(failure.to_string())),
         }
     }
 
@@ -166,7 +166,7 @@ impl Error {
 }
 
 /// Builds the error for an operation without an id whose outcome is unknown.
-fn unknown_key(op: &Op, obstacle: Option<Reason>, detail: Option<String>) -> Error {
+fn unknown_outcome_error(op: &Op, obstacle: Option<Reason>, detail: Option<String>) -> Error {
     let key = match op {
         Op::Keyed { key, .. } => String::from_utf8_lossy(key).into_owned(),
         Op::Ledger { request, .. } => request.key.as_deref().unwrap_or_default().into(),

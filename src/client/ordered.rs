@@ -65,7 +65,7 @@ enum Until {
     /// At the first [`Error::Denied`].
     Denial,
     /// At the first error of any kind.
-    Refusal,
+    FirstError,
 }
 
 struct OrderedCall<'a> {
@@ -79,7 +79,7 @@ struct OrderedCall<'a> {
     has_new_lost_answer: bool,
     results: Vec<Option<Result<Executed, Error>>>,
     /// The latest reason that a server gave for rejecting this client.
-    refusal: Option<String>,
+    rejection: Option<String>,
 }
 
 impl Bank {
@@ -117,7 +117,7 @@ impl Bank {
         &self,
         requests: impl IntoIterator<Item = Request>,
     ) -> Vec<Result<Executed, Error>> {
-        OrderedCall::new(self, requests, Until::Refusal).run()
+        OrderedCall::new(self, requests, Until::FirstError).run()
     }
 
     /// Like [`Bank::execute_in_order`], but sends nothing after an [`Error::Denied`]. The results
@@ -142,7 +142,7 @@ impl<'a> OrderedCall<'a> {
                     op: Op::ledger(with_random_key_if_missing(request, || bank.random())),
                     attempts: AttemptHistory::default(),
                 });
-            } else if until == Until::Refusal {
+            } else if until == Until::FirstError {
                 break;
             }
         }
@@ -153,7 +153,7 @@ impl<'a> OrderedCall<'a> {
             done: Vec::new(),
             has_new_lost_answer: false,
             results,
-            refusal: None,
+            rejection: None,
         }
     }
 
@@ -166,7 +166,7 @@ impl<'a> OrderedCall<'a> {
             self.attempt(window.size(), deadline);
             window.adapt(before - self.pending.len(), self.bank.now() - sent);
             // In a call that stops at the first error, no request can overtake a refused one (O4).
-            if std::mem::take(&mut self.has_new_lost_answer) && self.until != Until::Refusal {
+            if std::mem::take(&mut self.has_new_lost_answer) && self.until != Until::FirstError {
                 self.give_up_overtaken(deadline);
             }
             if self.pending.len() < before {
@@ -180,7 +180,7 @@ impl<'a> OrderedCall<'a> {
                 Err(broken) if !tracked.attempts.has_unknown_attempt() => broken,
                 _ => Error::of(
                     &tracked.op,
-                    tracked.attempts.give_up(CallerKind::Ordered, &tracked.op, self.refusal.clone()),
+                    tracked.attempts.give_up(CallerKind::Ordered, &tracked.op, self.rejection.clone()),
                 ),
             };
             self.fail(&tracked, error);
@@ -193,7 +193,7 @@ impl<'a> OrderedCall<'a> {
     fn fail(&mut self, failed: &TrackedRequest, error: Error) {
         self.results[failed.number] = Some(Err(error.clone()));
         match (self.until, &error) {
-            (Until::Refusal, _) => {
+            (Until::FirstError, _) => {
                 self.pending.clear();
                 self.results.truncate(failed.number + 1);
             }
@@ -263,13 +263,13 @@ impl<'a> OrderedCall<'a> {
     /// results.
     fn attempt(&mut self, window: usize, deadline: Instant) {
         let (calls, count) = encode_sequence(self.pending.iter().take(window).map(TrackedRequest::request));
-        let op = Op::Sequence { calls, stops_at_refusal: self.until == Until::Refusal };
+        let op = Op::Sequence { calls, stops_at_refusal: self.until == Until::FirstError };
         match self.bank.attempt(op, deadline) {
             Some(RelayReply { denied: Some(why), .. }) => self.record_results([Err(Failure::Denied(why))]),
             Some(RelayReply { outcome: Outcome::Sequence(steps), .. }) => self.record_steps(&steps),
             Some(RelayReply { outcome: Outcome::Unsupported, .. }) => self.execute_first(),
             lost => {
-                self.refusal = lost.and_then(|reply| reply.refusal).or(self.refusal.take());
+                self.rejection = lost.and_then(|reply| reply.refusal).or(self.rejection.take());
                 self.record_steps(&vec![StepOutcome::Unknown; count]);
             }
         }
@@ -281,14 +281,15 @@ impl<'a> OrderedCall<'a> {
         self.has_new_lost_answer |= steps.contains(&StepOutcome::Unknown);
         let needs_newer_rules = steps.first() == Some(&StepOutcome::Unsupported)
             && steps.iter().all(|step| matches!(step, StepOutcome::Unsupported | StepOutcome::Skipped));
-        let is_first_sure = self.pending.front().is_some_and(|first| !first.attempts.has_unknown_attempt());
+        let first_has_no_unknown_attempt =
+            self.pending.front().is_some_and(|first| !first.attempts.has_unknown_attempt());
         let results = self
             .pending
             .iter()
             .zip(steps)
             .map(|(tracked, step)| executed(&tracked.op, &(*step).into(), None));
         self.record_results(results.collect::<Vec<_>>());
-        if needs_newer_rules && is_first_sure {
+        if needs_newer_rules && first_has_no_unknown_attempt {
             self.give_up_after_unsupported();
         }
     }
@@ -320,7 +321,7 @@ impl<'a> OrderedCall<'a> {
                 }
                 // If the call stops at the first error, an error is final only once all earlier
                 // requests have succeeded.
-                Some(Err(failure)) if to_retry.is_empty() || self.until != Until::Refusal => {
+                Some(Err(failure)) if to_retry.is_empty() || self.until != Until::FirstError => {
                     self.fail(&tracked, Error::of(&tracked.op, failure))
                 }
                 _ => to_retry.push(tracked),
@@ -347,8 +348,12 @@ impl<'a> OrderedCall<'a> {
             let Executed { stamp, .. } = executed(op, &outcome, obstacle)?;
             Ok(Executed::new(stamp, earlier.contains(&stamp)))
         };
-        let results =
-            self.bank.retry_all(&[&tracked.op], self.bank.deadline().into(), interpret, |_, failure| failure);
+        let results = self.bank.call_with_retries(
+            &[&tracked.op],
+            self.bank.deadline().into(),
+            interpret,
+            |_, failure| failure,
+        );
         let needs_newer_rules =
             results == [Err(Failure::Unsupported)] && !tracked.attempts.has_unknown_attempt();
         self.record_results(results);

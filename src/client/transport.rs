@@ -48,7 +48,7 @@ pub(super) struct RelayTransport {
 impl Transport for RelayTransport {
     fn submit(&self, ops: Vec<(usize, Op)>, to: &ReplySender, idle_until: Option<Instant>) {
         match idle_until {
-            Some(until) => self.relay.submit_and_help(ops, to, until),
+            Some(until) => self.relay.submit_and_run_loop(ops, to, until),
             None => self.relay.submit(ops, to),
         }
     }

@@ -168,7 +168,7 @@ impl Failure {
     }
 
     /// Returns the name of the reason for metrics and `bank client`, if a shard refused a write.
-    pub(crate) fn reason(&self) -> Option<&'static str> {
+    pub(crate) fn refusal_name(&self) -> Option<&'static str> {
         Some(match self {
             Failure::Aborted(reason) => reason.name(),
             Failure::Declined { cause, .. } => cause.name(),

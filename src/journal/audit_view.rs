@@ -79,8 +79,9 @@ pub(crate) struct AuditedState {
 impl AuditedState {
     pub(crate) fn of(shard: &Shard) -> AuditedState {
         let tail = shard.unwritten_events().cloned().collect();
-        let open = (shard.bank().applied().next().0..).map_while(|slot| shard.replica().entry(Slot(slot)));
-        let unapplied = open.map(|(_, value)| value.clone()).collect();
+        let accepted =
+            (shard.bank().applied().next().0..).map_while(|slot| shard.replica().entry(Slot(slot)));
+        let unapplied = accepted.map(|(_, value)| value.clone()).collect();
         AuditedState { tail, unapplied, ..AuditedState::of_bank(shard.bank()) }
     }
 

@@ -78,7 +78,7 @@ pub(super) struct Fetcher {
     /// The number of requests that have failed since the last intact event arrived.
     failures: usize,
     /// How often all servers have failed one after the other. It selects the gap to fetch.
-    rounds: usize,
+    failed_rounds: usize,
     /// The end of the gap that is being fetched, and the bytes that have arrived.
     current: Option<(Anchor, Option<PartialFile>)>,
     is_request_pending: bool,
@@ -99,7 +99,7 @@ impl Fetcher {
         Fetcher {
             sources,
             failures: 0,
-            rounds: 0,
+            failed_rounds: 0,
             current: None,
             is_request_pending: false,
             due: Time::default(),
@@ -130,12 +130,12 @@ impl Fetcher {
         if self.failures > self.sources.len() {
             self.current = None;
             self.failures = 0;
-            self.rounds += 1;
+            self.failed_rounds += 1;
             self.due = now + self.timeout * ROUND_BACKOFF;
             return;
         }
         self.is_request_pending = true;
-        let (_, end) = gaps[self.rounds % gaps.len()];
+        let (_, end) = gaps[self.failed_rounds % gaps.len()];
         self.current.take_if(|(other, _)| *other != end);
         let (_, received) = self.current.get_or_insert((end, None));
         let from = received.as_ref().map(|got| got.start.position + got.bytes.len() as u64);

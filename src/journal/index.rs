@@ -254,7 +254,7 @@ impl<D: Disk> JournalIndex<D> {
         let run = built.or_else(|e| self.abandon(summary, e))?;
         self.runs.push(Arc::new(run));
         match self.merges.iter().map(|merge| merge.summary.tier).filter(|tier| *tier >= PACED_TIER).max() {
-            Some(tier) => self.pace.indexed(summary.records, tier),
+            Some(tier) => self.pace.record_indexed(summary.records, tier),
             None => self.pace = MergePace::default(),
         }
         Ok(true)
@@ -352,7 +352,7 @@ impl<D: Disk> JournalIndex<D> {
         }
         if self.records.len() == STEP_RECORDS {
             if summary.tier >= PACED_TIER {
-                self.pace.merged(now, STEP_RECORDS as u64);
+                self.pace.record_merged(now, STEP_RECORDS as u64);
             }
             self.merges.push(merge);
             return Ok(true);

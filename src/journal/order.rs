@@ -28,11 +28,7 @@ pub(super) enum EventFilter<'a> {
     /// The events of the account with this position (its index in the shard) and this name.
     Account(u32, &'a [u8]),
     /// The events with a reference, as far as `scope` lets a user see them.
-    Reference {
-        hash: u64,
-        text: &'a [u8],
-        scope: &'a Scope,
-    },
+    Reference { hash: u64, text: &'a [u8], scope: &'a Scope },
 }
 
 impl EventFilter<'_> {
@@ -206,7 +202,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
 
     /// Returns the entry of the `HOLD` with the idempotency key `key`, if `account` is in this
     /// shard.
-    pub(super) fn hold(&mut self, account: &[u8], key: &[u8]) -> Result<Option<Entry>, ReadFailure> {
+    pub(super) fn find_hold(&mut self, account: &[u8], key: &[u8]) -> Result<Option<Entry>, ReadFailure> {
         let topic = Topic::Key(index_hash(account, key));
         let mut end = self.head;
         while let Some(position) = self.previous(topic, end)? {
@@ -223,12 +219,12 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
 
     /// Completes `end`, an entry that ends a reservation, from its `HOLD`. It gets the texts of the
     /// `HOLD` if `inherits` is set, and a `VOID` gets the transfer that it has released.
-    fn add_reservation(&mut self, end: &mut Entry, inherits: bool) -> Result<(), ReadFailure> {
+    fn complete_from_hold(&mut self, end: &mut Entry, inherits: bool) -> Result<(), ReadFailure> {
         if !inherits && end.kind != EntryKind::Void {
             return Ok(());
         }
         let Some(owner) = &end.account else { return Ok(()) };
-        let Some(hold) = self.hold(owner.as_bytes(), end.key.as_bytes())? else { return Ok(()) };
+        let Some(hold) = self.find_hold(owner.as_bytes(), end.key.as_bytes())? else { return Ok(()) };
         if inherits {
             end.inherit(&hold);
         }
@@ -338,7 +334,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
         let is_cut = builder.is_truncated && builder.entries.len() < selection.count;
         let mut entries: Vec<Entry> = builder.entries.into_values().collect();
         for entry in &mut entries {
-            self.add_reservation(entry, builder.inheriting.contains(&entry.stamp))?;
+            self.complete_from_hold(entry, builder.inheriting.contains(&entry.stamp))?;
             if let Some(original) = entry.reverses()
                 && (original >= entry.stamp || !self.is_reversal(&entry.key, original)?)
             {

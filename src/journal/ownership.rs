@@ -35,7 +35,7 @@ impl Ownership<'_> {
 
     /// Whether the account had been opened by the stamp of the query, even if it was closed again.
     /// `world` has no opening stamp, and counts as opened at any time.
-    pub(super) fn was_open(&self, row: &AccountRow) -> bool {
+    pub(super) fn had_been_opened(&self, row: &AccountRow) -> bool {
         let opener = || self.map.home_at(row.opened, || bucket_of(row.name.as_bytes()));
         row.opened < self.at.nanos() || Stamp::new(row.opened, opener()) <= self.at
     }

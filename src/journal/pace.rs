@@ -34,7 +34,7 @@ pub(super) struct MergePace {
 impl MergePace {
     /// Adds credit for `records` new records. Each is merged once in each of the `tiers`, so twice
     /// that credit lets the merges catch up.
-    pub(super) fn indexed(&mut self, records: u64, tiers: u32) {
+    pub(super) fn record_indexed(&mut self, records: u64, tiers: u32) {
         self.credit += 2 * records * u64::from(tiers);
     }
 
@@ -44,7 +44,7 @@ impl MergePace {
 
     /// Takes the credit for a step that has merged `records`, and schedules the step that follows
     /// if no credit is left.
-    pub(super) fn merged(&mut self, now: Time, records: u64) {
+    pub(super) fn record_merged(&mut self, now: Time, records: u64) {
         self.credit = self.credit.saturating_sub(records);
         self.due = now + MERGE_INTERVAL;
     }
@@ -65,8 +65,9 @@ mod tests {
     fn a_merge_outruns_the_index_and_goes_on_without_it() {
         let now = Time::default();
         let mut pace = MergePace::default();
-        pace.indexed(100, 3);
-        let steps = (0..100).map_while(|_| (pace.next_step() <= now).then(|| pace.merged(now, 100))).count();
+        pace.record_indexed(100, 3);
+        let steps =
+            (0..100).map_while(|_| (pace.next_step() <= now).then(|| pace.record_merged(now, 100))).count();
         assert_eq!((steps, pace.next_step()), (6, now + MERGE_INTERVAL));
     }
 }

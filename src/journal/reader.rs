@@ -319,9 +319,9 @@ fn read<D: Disk>(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Reading, ReadFailure> {
     let at = task.at;
-    let first_position = task.positions.first().copied().flatten();
+    let first_account_index = task.positions.first().copied().flatten();
     let owned = Ownership::of(task, shard);
-    Ok(match (&*task.query, first_position) {
+    Ok(match (&*task.query, first_account_index) {
         (Query::Statement { account, selection }, Some(position)) => {
             Reading::Page(journal.page(EventFilter::Account(position, account.as_bytes()), *selection, at)?)
         }
@@ -435,7 +435,7 @@ fn held_texts<D: Disk>(
 ) -> Result<Page, ReadFailure> {
     let mut entries = Vec::new();
     for (account, key) in keys {
-        let hold = journal.hold(account.as_bytes(), key.as_bytes())?;
+        let hold = journal.find_hold(account.as_bytes(), key.as_bytes())?;
         if let Some(hold) = hold.filter(|hold| !hold.reference().is_empty()) {
             let mut texts = Entry::new(hold.stamp, hold.kind);
             texts.inherit(&hold);

@@ -45,7 +45,7 @@ pub(super) fn add_up<D: Disk>(
             totals.issued -= amount;
         } else {
             totals.held += amount;
-            *has_account |= owned.was_open(row);
+            *has_account |= owned.had_been_opened(row);
         }
     };
     // Up to this number of accounts, looking up each balance is cheaper than reading the events.
@@ -91,9 +91,10 @@ pub(super) fn accounts<D: Disk>(
     let owned = Ownership::of(task, shard);
     let at = task.at;
     let start = journal.start_of(task.at.nanos())?;
-    let open = task.rows.iter_from(first).zip(first..u32::MAX).take_while(|(row, _)| owned.was_open(row));
+    let opened =
+        task.rows.iter_from(first).zip(first..u32::MAX).take_while(|(row, _)| owned.had_been_opened(row));
     let mut rows =
-        open.filter(|(row, _)| selects(&row.name) && owned.includes(&row.name) && !row.name.is_world());
+        opened.filter(|(row, _)| selects(&row.name) && owned.includes(&row.name) && !row.name.is_world());
     let mut list = List::empty(at);
     for (row, position) in rows.by_ref().take(count.min(List::MAX_ITEMS)) {
         let (limit, state) = terms(journal, position, at, start)?;
@@ -151,7 +152,7 @@ pub(super) fn holds<D: Disk>(
         }
         // The state does not keep the stamp of a reservation, so its entry is read from the
         // journal.
-        let mut entry = journal.hold(hold.account, hold.key)?.ok_or(ReadFailure::Event(task.head))?;
+        let mut entry = journal.find_hold(hold.account, hold.key)?.ok_or(ReadFailure::Event(task.head))?;
         // R5: a recovery may have extended the reservation.
         entry.until = task.holds.deadline_of(key);
         bytes += entry.bytes();

@@ -72,7 +72,7 @@ impl<D: Disk> Searcher<'_, D> {
             probes.clear();
             let mut seen = search.done;
             let next = entries.by_ref().inspect(|_| seen += 1);
-            batch.extend(next.filter(|(_, entry)| self.owns_key(entry)).take(BATCH));
+            batch.extend(next.filter(|(_, entry)| self.must_search(entry)).take(BATCH));
             let runs = &self.view.runs;
             index_hashes(batch.iter().map(|(_, entry)| entry), |hash| {
                 let key = probes.push_mut(FilterProbe::new(hash));
@@ -101,7 +101,7 @@ impl<D: Disk> Searcher<'_, D> {
 
     /// Whether this shard has to search the key of `entry`. Only the shard of the account that owns
     /// a key remembers it (L5), but without `buckets` every key is searched.
-    fn owns_key(&self, entry: &LedgerEntry<'_>) -> bool {
+    fn must_search(&self, entry: &LedgerEntry<'_>) -> bool {
         !entry.key.is_empty() && self.buckets.is_none_or(|own| own.contains(bucket_of(entry.account)))
     }
 

@@ -149,9 +149,9 @@ fn days_before(month: i128) -> i128 {
 /// its last digit is worth.
 fn time_of_day(text: &str) -> Option<(i128, i128)> {
     let (whole, fraction) = text.split_once('.').map_or((text, None), |(one, other)| (one, Some(other)));
-    let (minutes, seconds) = whole.rsplit_once(':')?;
+    let (before_seconds, seconds) = whole.rsplit_once(':')?;
     // Unix time has no leap seconds, and repeats the second before one.
-    let nanos = hours_and_minutes(minutes)? + two_digits(seconds, 60)?.min(59) * SECOND;
+    let nanos = hours_and_minutes(before_seconds)? + two_digits(seconds, 60)?.min(59) * SECOND;
     let Some(fraction) = fraction else { return Some((nanos, SECOND)) };
     let places = fraction.len().min(9);
     let length = SECOND / 10_i128.pow(places as u32);

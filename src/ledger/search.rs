@@ -45,25 +45,16 @@ impl Filter {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Subject {
     /// At most `count` accounts of one shard, without `world`.
-    Accounts {
-        cursor: AccountCursor,
-        count: usize,
-    },
+    Accounts { cursor: AccountCursor, count: usize },
     /// At most `count` open reservations of one founding shard and the shards that have split from
     /// it.
-    Holds {
-        cursor: HoldCursor,
-        count: usize,
-    },
+    Holds { cursor: HoldCursor, count: usize },
     /// The totals of each currency, over the accounts that the filter selects.
     Books(Filter),
     /// Like `Books`, without `world`.
     Sum(Filter),
     /// The entries that have the reference `text`.
-    Reference {
-        text: String,
-        selection: Selection,
-    },
+    Reference { text: String, selection: Selection },
     /// The entry with this stamp.
     Entry(Stamp),
     /// Like `Entry`, for the entry that a reversal undoes. If the user may not see all of its

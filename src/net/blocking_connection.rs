@@ -10,7 +10,7 @@ use super::Address;
 use crate::base::types::NodeId;
 use crate::net::security::certificate::CertificateSubject;
 use crate::net::security::explain;
-use crate::net::security::session::subject;
+use crate::net::security::session::checked_certificate;
 
 pub enum BlockingConnection {
     Plain(TcpStream),
@@ -37,7 +37,7 @@ impl BlockingConnection {
         stream.set_read_timeout(Some(timeout))?;
         match tls.complete_io(&mut &stream) {
             Ok(_) => {
-                subject(tls.peer_certificates(), Some(&CertificateSubject::Server(server)))
+                checked_certificate(tls.peer_certificates(), Some(&CertificateSubject::Server(server)))
                     .map_err(|why| io::Error::new(io::ErrorKind::PermissionDenied, why))?;
                 Ok(BlockingConnection::Encrypted(Box::new(StreamOwned::new(tls, stream))))
             }

@@ -398,7 +398,7 @@ impl Connection {
     }
 
     /// The certificate of the other end, if it has shown one.
-    pub fn peer(&self) -> Option<&Certificate> {
+    pub fn peer_certificate(&self) -> Option<&Certificate> {
         self.channel.session()?.peer()
     }
 

@@ -130,7 +130,7 @@ impl Listener {
         for _ in 0..MAX_ACCEPTS_PER_TURN {
             match accept(&self.socket) {
                 AcceptOutcome::Stream(stream, remote) => {
-                    conns.accepted(now, stream, remote, self.audience, received)
+                    conns.add_accepted(now, stream, remote, self.audience, received)
                 }
                 AcceptOutcome::Lost(e) => log::debug!("a connection was lost before it was accepted: {e}"),
                 AcceptOutcome::Drained => return Ok(None),

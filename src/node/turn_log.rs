@@ -186,7 +186,7 @@ impl StatusPublisher {
     }
 
     /// Records that a leader reported all slots up to `decided` as decided.
-    pub(crate) fn note_decided(&mut self, decided: Slot) {
+    pub(crate) fn record_decided(&mut self, decided: Slot) {
         self.known_decided = self.known_decided.max(decided);
     }
 
@@ -236,7 +236,7 @@ impl StatusPublisher {
     }
 
     /// Publishes the reason why the server has stopped permanently.
-    pub(crate) fn stopped(&self, error: &io::Error) {
+    pub(crate) fn publish_stopped(&self, error: &io::Error) {
         let mut status = self.status.lock();
         status.metrics.counts.digest_mismatches += u64::from(drive::divergence(error).is_some());
         status.stopped = Some(error.to_string());
@@ -281,17 +281,17 @@ impl StatusPublisher {
         let replica = shard.replica();
         let bank = shard.bank();
         let standing = replica.standing(now);
-        let role = role(standing, replica.votes());
+        let role = role(standing, replica.is_voter());
         self.show_role_in_thread_name(shard.id(), role, state.is_disconnected);
         let leader = match standing {
             Standing::Leading => Some(shard.id()),
             Standing::Following(leader) => Some(leader),
             Standing::Searching | Standing::NoQuorum => None,
         };
-        let awaited = replica.awaited(now);
+        let awaited = replica.awaited_founders(now);
         let led_until = replica.led_until(now).map_or(Duration::ZERO, uptime);
         let in_flight = if replica.is_leader() { replica.position().0 - replica.decided().0 } else { 0 };
-        let known_decided = self.known_decided.max(replica.known());
+        let known_decided = self.known_decided.max(replica.known_decided());
         let (queued, queued_bytes) = shard.queue();
         let log_bytes = wal.segments_bytes();
         let syncs = wal.disk().syncs();

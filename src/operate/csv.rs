@@ -99,7 +99,7 @@ pub(crate) struct Cell {
 impl Cell {
     /// Creates a cell from its text in the file, and removes the marks. An apostrophe before a
     /// letter is not a mark, so `'s-Hertogenbosch` needs no escaping in a hand-written file.
-    fn unmarked(written: &str) -> Cell {
+    fn from_written(written: &str) -> Cell {
         let is_marked =
             written.strip_prefix(MARK).is_some_and(|rest| rest.starts_with(|c: char| !c.is_alphabetic()));
         let mut parts = written.split_inclusive(BREAKS);
@@ -144,7 +144,7 @@ impl CsvRow {
             }
             let cell = &mut self.cells[count];
             if may_have_marks && text.contains(MARK) {
-                *cell = Cell::unmarked(text);
+                *cell = Cell::from_written(text);
             } else {
                 text.clone_into(&mut cell.text);
                 cell.is_marked = false;
@@ -218,7 +218,7 @@ impl<R: BufRead> RowReader<R> {
         Ok(self.input.fill_buf()?.first().copied())
     }
 
-    fn byte(&mut self) -> Result<Option<u8>, RowError> {
+    fn read_byte(&mut self) -> Result<Option<u8>, RowError> {
         let Some(byte) = self.peek()? else { return Ok(None) };
         self.input.consume(1);
         if byte == b'\n' || byte == b'\r' && self.peek()? != Some(b'\n') {
@@ -230,32 +230,32 @@ impl<R: BufRead> RowReader<R> {
 
     /// Reads the content of a quoted cell, whose opening quote has been consumed, and consumes the
     /// closing quote.
-    fn quoted(&mut self) -> Result<Vec<u8>, RowError> {
+    fn read_quoted(&mut self) -> Result<Vec<u8>, RowError> {
         let mut bytes = Vec::new();
         loop {
-            let byte = self.byte()?.ok_or(RowError::OpenQuote(self.row_line))?;
+            let byte = self.read_byte()?.ok_or(RowError::OpenQuote(self.row_line))?;
             if byte == b'"' {
                 if self.peek()? != Some(b'"') {
                     return Ok(bytes);
                 }
-                self.byte()?;
+                self.read_byte()?;
             }
             bytes.push(byte);
         }
     }
 
     /// Reads a cell. Also returns the byte that ends it, or `None` at the end of the input.
-    fn cell(&mut self) -> Result<(Cell, Option<u8>), RowError> {
+    fn read_cell(&mut self) -> Result<(Cell, Option<u8>), RowError> {
         let mut bare = Vec::new();
         let mut quoted = None;
         let mut may_open = true;
         let end = loop {
-            match self.byte()? {
+            match self.read_byte()? {
                 Some(b'"')
                     if std::mem::take(&mut may_open)
                         && String::from_utf8_lossy(&bare).chars().all(is_blank) =>
                 {
-                    quoted = Some(self.quoted()?);
+                    quoted = Some(self.read_quoted()?);
                 }
                 Some(b'\r') if self.peek()? == Some(b'\n') => {}
                 Some(byte) if ![self.separator, b'\r', b'\n'].contains(&byte) => bare.push(byte),
@@ -263,8 +263,8 @@ impl<R: BufRead> RowReader<R> {
             }
         };
         match (quoted, String::from_utf8_lossy(&bare).trim_matches(is_blank)) {
-            (None, bare) => Ok((Cell::unmarked(bare), end)),
-            (Some(quoted), "") => Ok((Cell::unmarked(&String::from_utf8_lossy(&quoted)), end)),
+            (None, bare) => Ok((Cell::from_written(bare), end)),
+            (Some(quoted), "") => Ok((Cell::from_written(&String::from_utf8_lossy(&quoted)), end)),
             (Some(_), _) => Err(RowError::TextAfterQuote(self.row_line)),
         }
     }
@@ -307,7 +307,7 @@ impl<R: BufRead> RowReader<R> {
             if cells.len() == MAX_CELLS {
                 self.skip_separators()?;
             }
-            let (cell, end) = self.cell()?;
+            let (cell, end) = self.read_cell()?;
             if cells.len() < MAX_CELLS {
                 cells.push(cell);
             } else {

@@ -54,13 +54,13 @@ pub fn grow(path: &Path, accounts: u64) -> Result<String, CommandError> {
         )));
     }
     if accounts > before {
-        let (_, health) = poll::settled(|| poll::look(context));
+        let (_, health) = poll::poll_while_settling(|| poll::look(context));
         if let Some(outage) = health.outages().first() {
             return Err(CommandError::failure(format!("no cluster got more accounts: {outage}")));
         }
     }
     for shard in context.roster().shards() {
-        add(context, shard, accounts)?;
+        add_accounts(context, shard, accounts)?;
     }
     Ok(match accounts - before {
         0 => format!("the bank has {accounts} accounts"),
@@ -118,7 +118,7 @@ fn advise_new_rules(ShardId(cluster): ShardId, down: &[NodeId]) -> String {
 
 /// Asks the leader of `shard` to raise the bank's number of accounts to `accounts`, and waits until
 /// one of the shard's servers reports that number.
-pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandError> {
+pub(super) fn add_accounts(context: &Context, shard: ShardId, accounts: u64) -> Result<(), CommandError> {
     let (send, answers) = unbounded();
     for server in context.roster().servers_of(shard) {
         let context = context.clone();
@@ -128,8 +128,8 @@ pub(super) fn add(context: &Context, shard: ShardId, accounts: u64) -> Result<()
         std::thread::spawn(move || {
             // The server logs each request to add accounts, so most polls only query the current
             // number.
-            for round in 0.. {
-                let at_least = if round % POLLS_PER_REQUEST == 0 { accounts } else { 0 };
+            for polls in 0.. {
+                let at_least = if polls % POLLS_PER_REQUEST == 0 { accounts } else { 0 };
                 if send.send(request_accounts(&context, server, at_least)).is_err() {
                     break;
                 }

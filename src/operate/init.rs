@@ -62,8 +62,8 @@ pub fn init(args: &InitArgs) -> Result<String, CommandError> {
         return Ok(format!("Created {shown} for {servers} servers; {advice}"));
     }
     format_founders(&args.dir, cluster_id, args.topology, args.topology.roster().servers())?;
-    let is_reachable = !args.hosts.iter().all(|host| is_local(host));
-    let advice = match is_reachable && !args.tls {
+    let has_remote_hosts = !args.hosts.iter().all(|host| is_local(host));
+    let advice = match has_remote_hosts && !args.tls {
         true => "\nAnybody who reaches these hosts can move all the money; `bank init --tls` protects a bank",
         false => "",
     };

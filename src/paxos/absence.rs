@@ -26,7 +26,7 @@ impl Replica {
             Role::Leader(_) => _ = self.begin_round(out),
             // The pre-vote may have been lost or refused before the report. The next client request
             // starts a new one.
-            Role::PreCandidate { .. } => self.resume(now, out),
+            Role::PreCandidate { .. } => self.restart_as_follower(now, out),
             Role::Follower | Role::Candidate { .. } => self.election.end_search(),
         }
     }

@@ -105,18 +105,18 @@ impl Replica {
 
     /// The maximum number of bytes that this server may have to write because of messages from
     /// earlier turns.
-    pub(crate) fn demand(&self) -> u64 {
+    pub(crate) fn space_demand(&self) -> u64 {
         match &self.role {
             // After phase 1, each of these votes may be proposed again.
             Role::Candidate { promises, .. } => {
-                let votes = promises.values().flat_map(|promise| promise.cast());
+                let votes = promises.values().flat_map(|promise| promise.remembered_votes());
                 votes.map(|(_, _, value)| record_bytes(value)).sum()
             }
             _ => 0,
         }
     }
 
-    fn left(&self, out: &Output) -> u64 {
+    fn bytes_left(&self, out: &Output) -> u64 {
         match &self.full_disk {
             None => u64::MAX,
             Some(disk) => disk.bytes.saturating_sub(out.records.iter().map(cost).sum()),
@@ -130,13 +130,13 @@ impl Replica {
 
     /// The space for acceptances, learned values and bookkeeping records.
     pub(super) fn space_to_accept(&self, out: &Output) -> u64 {
-        self.left(out).saturating_sub(self.promise_reserve())
+        self.bytes_left(out).saturating_sub(self.promise_reserve())
     }
 
     /// The space for the list of committed transactions, which gets only what other records leave
     /// above the reserve.
     pub(crate) fn space_for_history(&self, out: &Output) -> u64 {
-        self.left(out).saturating_sub(self.limits.reserve_bytes)
+        self.bytes_left(out).saturating_sub(self.limits.reserve_bytes)
     }
 
     pub(super) fn fits(&self, value: &Value, out: &Output) -> bool {
@@ -144,7 +144,7 @@ impl Replica {
     }
 
     pub(super) fn can_promise(&self, out: &Output) -> bool {
-        RECORD_BYTES <= self.left(out)
+        RECORD_BYTES <= self.bytes_left(out)
     }
 
     /// Whether there is space for new work.
@@ -160,10 +160,10 @@ impl Replica {
             return None;
         }
         let others = self.others_with_space(now);
-        let own = self.left(out).saturating_sub(self.limits.reserve_bytes);
-        let accepted = others + usize::from(own > 0) >= self.majority();
+        let own = self.bytes_left(out).saturating_sub(self.limits.reserve_bytes);
+        let majority_has_space = others + usize::from(own > 0) >= self.majority();
         Some(ProposalSpace {
-            new_work: if accepted { own } else { 0 },
+            new_work: if majority_has_space { own } else { 0 },
             total: self.space_to_accept(out),
             shared: self.space_to_accept(out).min(self.space_of_majority(now)),
             transfers_leadership: others >= self.majority(),
@@ -184,7 +184,7 @@ impl Replica {
     }
 
     /// Whether a leader without space should transfer its leadership, because a majority has space.
-    pub(super) fn transfers_leadership(&self, now: Time) -> bool {
+    pub(super) fn should_transfer_leadership(&self, now: Time) -> bool {
         !self.has_space() && self.others_with_space(now) >= self.majority()
     }
 

@@ -145,7 +145,9 @@ pub(super) fn highest_votes<'a>(
     promises: impl Iterator<Item = &'a Promise>,
 ) -> BTreeMap<Slot, (Ballot, &'a Value)> {
     let mut votes: BTreeMap<Slot, (Ballot, &Value)> = BTreeMap::new();
-    for (slot, ballot, value) in promises.flat_map(Promise::cast).filter(|(slot, ..)| *slot > decided) {
+    for (slot, ballot, value) in
+        promises.flat_map(Promise::remembered_votes).filter(|(slot, ..)| *slot > decided)
+    {
         let vote = votes.entry(slot).or_insert((ballot, value));
         if vote.0 < ballot {
             *vote = (ballot, value);
@@ -162,7 +164,7 @@ impl Replica {
     /// from their clients after each other's prepare would depose each other forever.
     pub(crate) fn campaign_if_leaderless(&mut self, now: Time, out: &mut Output) {
         let yields = self.election.yields_until.is_some_and(|until| now < until);
-        let free = matches!(self.role, Role::Follower) && (self.votes() || self.may_found());
+        let free = matches!(self.role, Role::Follower) && (self.is_voter() || self.may_found());
         if free && self.live_leader(now).is_none() && !yields {
             self.begin_pre_vote(now, out);
         }
@@ -170,7 +172,7 @@ impl Replica {
 
     /// Starts afresh as a follower that knows no leader, as after a disconnection: steps down from
     /// any other role, and restarts the election timer.
-    pub(crate) fn resume(&mut self, now: Time, out: &mut Output) {
+    pub(crate) fn restart_as_follower(&mut self, now: Time, out: &mut Output) {
         self.step_down(now, "the server was disconnected", out);
         self.election.stop_waiting_for_leader();
         self.election.end_search();
@@ -228,13 +230,13 @@ impl Replica {
         self.election.wait(now, delay);
         out.events.push(Event::PreVoteBegun);
         let ask =
-            PreVote { attempt: self.election.attempt(), has_space: self.has_space(), voter: self.votes() };
+            PreVote { attempt: self.election.attempt(), has_space: self.has_space(), voter: self.is_voter() };
         out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::PreVote(ask.clone()))));
         self.campaign_if_granted(now, out);
     }
 
     pub(super) fn on_pre_vote(&mut self, now: Time, from: NodeId, m: PreVote, out: &mut Output) {
-        let voter = self.votes();
+        let voter = self.is_voter();
         if !voter && !self.may_found() {
             return;
         }
@@ -272,7 +274,7 @@ impl Replica {
         let may_found = !self.membership.is_founded
             && voters <= self.majority()
             && 1 + fresh().count() == self.servers.len();
-        if self.votes() && voters >= self.majority() || may_found {
+        if self.is_voter() && voters >= self.majority() || may_found {
             self.campaign(now, out);
         }
     }
@@ -288,7 +290,7 @@ impl Replica {
         self.promise(now, ballot, out);
         self.role = Role::Candidate { promises: BTreeMap::new(), fetching: false };
         self.decided_before_campaign =
-            self.reported_decided.max(self.repair.as_ref().map_or(Slot::ZERO, |_| self.known()));
+            self.reported_decided.max(self.repair.as_ref().map_or(Slot::ZERO, |_| self.known_decided()));
         out.events.push(Event::Campaigning { ballot });
         // P1: nobody receives the prepare before this server's own promise is durable, the server
         // itself included.
@@ -305,7 +307,7 @@ impl Replica {
             return;
         }
         if m.loss.is_some() {
-            self.reported_decided = self.reported_decided.max(m.known());
+            self.reported_decided = self.reported_decided.max(m.known_decided());
         }
         promises.insert(from, m);
         // W2: a server that answers late may have a value that all others have lost.
@@ -340,18 +342,18 @@ impl Replica {
         let valid = self.valid_promises(out);
         if valid.len() < majority || !valid.contains_key(&me) {
             // A decided value may replace the vote that makes a promise invalid.
-            self.ask_all(out);
+            self.fetch_as_candidate(out);
         }
         if valid.len() < majority {
-            return self.found_bank(now, out);
+            return self.try_to_found_bank(now, out);
         }
         if !valid.contains_key(&me) {
             return;
         }
-        let (votes, doubtful) = choose(&valid, decided, majority);
-        if let Some(doubtful) = doubtful {
-            if !self.learn_chosen(now, &votes, doubtful, out) {
-                self.ask_all(out);
+        let (votes, unvouched) = choose(&valid, decided, majority);
+        if let Some(unvouched) = unvouched {
+            if !self.learn_chosen(now, &votes, unvouched, out) {
+                self.fetch_as_candidate(out);
             }
             return;
         }
@@ -360,7 +362,7 @@ impl Replica {
 
     pub(super) fn on_entries(&mut self, now: Time, from: NodeId, m: Entries, out: &mut Output) {
         self.restore_entry(&m, out);
-        if !matches!(self.role, Role::Candidate { .. }) && self.votes() {
+        if !matches!(self.role, Role::Candidate { .. }) && self.is_voter() {
             return;
         }
         let before = self.decided;
@@ -388,25 +390,25 @@ impl Replica {
             return;
         }
         out.events.push(Event::CaughtUp { from, decided: self.decided });
-        if !self.votes() && self.decided < self.membership.known {
+        if !self.is_voter() && self.decided < self.membership.known {
             out.now.push((from, Message::Fetch(Fetch { from: self.decided.next() })));
         }
-        self.caught_up(now, out);
+        self.continue_campaign(now, out);
     }
 
     /// Continues a campaign after this server has learned of more decided slots, which may have
     /// been all it lacked.
-    pub(super) fn caught_up(&mut self, now: Time, out: &mut Output) {
+    pub(super) fn continue_campaign(&mut self, now: Time, out: &mut Output) {
         if let Role::Candidate { fetching, .. } = &mut self.role {
             *fetching = false;
         }
-        self.catching_up(now);
+        self.restart_campaign_timeout(now);
         self.lead_if_prepared(now, out);
     }
 
     /// Restarts the timeout of a campaign, because the snapshot or entries that it waits for are
     /// arriving.
-    pub(crate) fn catching_up(&mut self, now: Time) {
+    pub(crate) fn restart_campaign_timeout(&mut self, now: Time) {
         if matches!(self.role, Role::Candidate { .. }) {
             self.reset_deadline(now);
         }

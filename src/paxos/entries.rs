@@ -77,7 +77,7 @@ impl Replica {
     }
 
     pub(super) fn on_fetch(&mut self, from: NodeId, m: Fetch, out: &mut Output) {
-        if m.from > self.known() {
+        if m.from > self.known_decided() {
             out.events.push(Event::Ignored { from, what: "a fetch of undecided slots" });
         } else if m.from <= self.log.floor() || m.from > self.decided {
             out.reads.push(self.read_log(ReadPurpose::Fetch(from), m.from));
@@ -88,6 +88,6 @@ impl Replica {
     }
 
     pub(super) fn read_log(&self, purpose: ReadPurpose, from: Slot) -> ReadLog {
-        ReadLog { purpose, from, to: self.known(), max_bytes: self.limits.catch_up_bytes }
+        ReadLog { purpose, from, to: self.known_decided(), max_bytes: self.limits.catch_up_bytes }
     }
 }

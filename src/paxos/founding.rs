@@ -42,25 +42,25 @@ const FIRST: Slot = Slot(1);
 impl Replica {
     /// Whether this server is a voter, as far as it knows, so that its promises and acceptances
     /// count towards a majority.
-    pub(crate) fn votes(&self) -> bool {
-        if self.decided < self.membership.outdated {
+    pub(crate) fn is_voter(&self) -> bool {
+        if self.decided < self.membership.outdated_until {
             return false;
         }
-        match self.open_founding() {
+        match self.undecided_founding_disks() {
             Some(disks) => self.is_among(&disks),
-            None => self.membership.votes(),
+            None => self.membership.is_voter(),
         }
     }
 
     /// Whether this server has a provisional disk and knows of no bank.
     pub(super) fn may_found(&self) -> bool {
-        let knows_no_bank = self.known() < FIRST && self.membership.outdated < FIRST;
-        self.membership.is_provisional() && knows_no_bank && !self.votes()
+        let knows_no_bank = self.known_decided() < FIRST && self.membership.outdated_until < FIRST;
+        self.membership.is_provisional() && knows_no_bank && !self.is_voter()
     }
 
     /// Returns the servers that keep a new bank from starting, because they have been silent for an
     /// election timeout.
-    pub(crate) fn awaited(&self, now: Time) -> Vec<NodeId> {
+    pub(crate) fn awaited_founders(&self, now: Time) -> Vec<NodeId> {
         let timeout = self.timeouts.election();
         if let Role::Leader(leader) = &self.role {
             let silent = |server: &NodeId| now.since(leader.progress[server].heard) >= timeout;
@@ -73,7 +73,7 @@ impl Replica {
 
     /// Returns the disks in the founding entry, if this server has accepted one and does not know
     /// it to be decided.
-    fn open_founding(&self) -> Option<Vec<(NodeId, Rejoined)>> {
+    fn undecided_founding_disks(&self) -> Option<Vec<(NodeId, Rejoined)>> {
         if self.decided >= FIRST {
             return None;
         }
@@ -90,7 +90,7 @@ impl Replica {
             let progress = &leader.progress[server];
             progress.acked >= Some(FIRST) || progress.replaced
         };
-        let disks = self.open_founding().unwrap_or_default();
+        let disks = self.undecided_founding_disks().unwrap_or_default();
         let own = disks.into_iter().filter(|(_, known)| known.ballot == self.promised);
         own.map(|(server, _)| server).filter(|server| !accepted(server)).collect()
     }
@@ -98,7 +98,8 @@ impl Replica {
     /// Handles the answer of a disk that does not vote yet. Either the founding entry that names it
     /// has not arrived there, or the entry names another disk of that server.
     pub(super) fn on_learner(&mut self, now: Time, from: NodeId, m: &Learner, out: &mut Output) {
-        let Some(disks) = self.open_founding().filter(|_| self.is_leader() && m.ballot == self.promised)
+        let Some(disks) =
+            self.undecided_founding_disks().filter(|_| self.is_leader() && m.ballot == self.promised)
         else {
             return;
         };
@@ -151,13 +152,13 @@ impl Replica {
         let all = promises.len() == self.servers.len();
         let mut valid = BTreeMap::new();
         for (server, promise) in promises {
-            let bound = match founding {
-                true => all || promise.cast().any(|(slot, ..)| slot == FIRST),
+            let counts = match founding {
+                true => all || promise.remembered_votes().any(|(slot, ..)| slot == FIRST),
                 false => promise.voter,
             };
             if is_replaced(*server, promise.incarnation) {
                 out.events.push(Event::Ignored { from: *server, what: LOST_DISK_PROMISED });
-            } else if bound {
+            } else if counts {
                 valid.insert(*server, promise.clone());
             }
         }
@@ -166,9 +167,9 @@ impl Replica {
 
     /// Founds the bank if every server has promised and none knows of an existing one. The caller
     /// has checked that the voting disks are no majority.
-    pub(super) fn found_bank(&mut self, now: Time, out: &mut Output) {
+    pub(super) fn try_to_found_bank(&mut self, now: Time, out: &mut Output) {
         let Role::Candidate { promises, .. } = &self.role else { return };
-        let knows_no_bank = promises.values().all(|promise| promise.known() < FIRST)
+        let knows_no_bank = promises.values().all(|promise| promise.known_decided() < FIRST)
             && choose(promises, Slot::ZERO, self.majority()) == (BTreeMap::new(), None);
         if promises.len() < self.servers.len() || !knows_no_bank {
             return;

@@ -133,7 +133,13 @@ impl Leader {
 
     /// W2: whether some server may have forgotten votes of this ballot, while a majority that
     /// includes this leader has certainly forgotten none. Phase 1 of a new ballot resolves that.
-    pub(crate) fn should_renew(&self, me: NodeId, majority: usize, now: Time, timeout: Duration) -> bool {
+    pub(crate) fn should_renew_ballot(
+        &self,
+        me: NodeId,
+        majority: usize,
+        now: Time,
+        timeout: Duration,
+    ) -> bool {
         let others = self.progress.iter().filter(|(id, p)| **id != me && now.since(p.heard) < timeout);
         let said: Vec<ForgottenVotes> = others.filter_map(|(_, p)| p.forgotten_votes).collect();
         let sure = said.iter().filter(|forgotten_votes| **forgotten_votes == ForgottenVotes::None).count();

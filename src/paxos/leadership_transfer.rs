@@ -64,11 +64,11 @@ impl Replica {
     /// Campaigns at once, because the leader steps down and has chosen this server as its
     /// successor. Ignores the request if this server is unable to lead.
     pub(super) fn on_resign(&mut self, now: Time, from: NodeId, out: &mut Output) {
-        let able = self.votes() && self.forgotten_votes() == ForgottenVotes::None && self.has_space();
+        let able = self.is_voter() && self.forgotten_votes() == ForgottenVotes::None && self.has_space();
         if !matches!(self.role, Role::Follower) || !able {
             return out.events.push(Event::Ignored { from, what: "a transfer of leadership" });
         }
-        out.events.push(Event::Succeeds { from });
+        out.events.push(Event::CampaignsAsSuccessor { from });
         self.campaign(now, out);
     }
 }

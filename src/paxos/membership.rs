@@ -21,7 +21,7 @@ use crate::paxos::output::Output;
 use crate::paxos::replica::{Replica, Role};
 
 /// The reason for ignoring a message from a replaced disk.
-pub(crate) const LOST_DISK_VOUCHED: &str = "the vote of a lost disk";
+pub(crate) const LOST_DISK_VOTED: &str = "the vote of a lost disk";
 /// Why a candidate discards a promise when it learns that the disk was replaced.
 pub(crate) const LOST_DISK_PROMISED: &str = "the promise of a lost disk";
 /// Why a leader steps down when it decides that another disk replaces its own.
@@ -47,7 +47,7 @@ pub(crate) struct Membership {
     /// The decided slot that a leader reported to this learner.
     pub(super) known: Slot,
     /// The decided slot of a server that reported that another disk had replaced this one.
-    pub(super) outdated: Slot,
+    pub(super) outdated_until: Slot,
     /// Whether the promise in this server's own `Rejoin` lacks a record of its own. The entry
     /// itself implies the promise, so a full disk may delay the record.
     pub(super) promise_unsaved: bool,
@@ -72,7 +72,7 @@ impl Membership {
             rejoined: BTreeMap::new(),
             codec: Incidental(codec),
             known: Slot::ZERO,
-            outdated: Slot::ZERO,
+            outdated_until: Slot::ZERO,
             promise_unsaved: false,
             is_founded: false,
         }
@@ -83,7 +83,7 @@ impl Membership {
     }
 
     /// Whether this server votes, according to the slots that it knows as decided.
-    pub(super) fn votes(&self) -> bool {
+    pub(super) fn is_voter(&self) -> bool {
         self.rejoined
             .get(&self.me)
             .map_or(self.origin == Origin::Founder, |known| known.incarnation == self.mine)
@@ -101,7 +101,7 @@ impl Membership {
     /// Whether the latest decided `Rejoin` of `server` names another disk, or there is none. A
     /// learner with such a disk still waits to be readmitted. The result is also true for a first
     /// disk that votes without a `Rejoin`.
-    pub(crate) fn is_outside(&self, server: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn lacks_rejoin(&self, server: NodeId, incarnation: Incarnation) -> bool {
         self.rejoined.get(&server).is_none_or(|known| known.incarnation != incarnation)
     }
 
@@ -150,7 +150,7 @@ impl Replica {
     /// least until it has caught up with the decided slot in the message.
     pub(super) fn on_outdated(&mut self, now: Time, m: Outdated, out: &mut Output) {
         if m.incarnation == self.membership.mine && m.decided > self.decided {
-            self.membership.outdated = m.decided;
+            self.membership.outdated_until = m.decided;
             self.step_down(now, REPLACED, out);
         }
     }
@@ -204,7 +204,7 @@ impl Replica {
 
     /// Answers a heartbeat as a learner. The answer counts towards no majority: it reports this
     /// server's position and asks for the decided slots beyond it.
-    pub(super) fn learn_from(&mut self, from: NodeId, m: Heartbeat, out: &mut Output) {
+    pub(super) fn answer_as_learner(&mut self, from: NodeId, m: Heartbeat, out: &mut Output) {
         let decided = self.decided;
         let incarnation = self.membership.mine();
         out.now.push((from, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));

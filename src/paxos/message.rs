@@ -42,7 +42,7 @@ pub enum Message {
 
 impl Message {
     /// The ballot of a message that only the owner of that ballot may send.
-    pub(crate) fn written_in(&self) -> Option<Ballot> {
+    pub(crate) fn senders_ballot(&self) -> Option<Ballot> {
         match self {
             Message::Prepare(m) => Some(m.ballot),
             Message::Accept(m) => Some(m.ballot),
@@ -62,7 +62,7 @@ impl Message {
     }
 
     /// The incarnation of the sender's disk, for messages that count towards a majority.
-    pub(crate) fn vouched_by(&self) -> Option<Incarnation> {
+    pub(crate) fn voting_disk(&self) -> Option<Incarnation> {
         match self {
             Message::Promise(m) => Some(m.incarnation),
             Message::Accepted(m) => Some(m.incarnation),
@@ -72,7 +72,7 @@ impl Message {
     }
 
     /// Whether the sender's disk may be one that does not vote (W3).
-    pub(crate) fn is_from_outside(&self) -> bool {
+    pub(crate) fn may_be_from_non_voter(&self) -> bool {
         match self {
             Message::PreVote(m) => !m.voter,
             Message::PreVoteReply(m) => !m.voter,
@@ -86,7 +86,7 @@ impl Message {
     pub fn values(&self) -> Box<dyn Iterator<Item = &Value> + '_> {
         match self {
             Message::Accept(m) => Box::new(m.values.iter()),
-            Message::Promise(m) => Box::new(m.cast().map(|(_, _, value)| value)),
+            Message::Promise(m) => Box::new(m.remembered_votes().map(|(_, _, value)| value)),
             Message::Entries(m) => Box::new(m.entries.iter().map(|(_, value)| value)),
             _ => Box::new(std::iter::empty()),
         }

@@ -70,7 +70,7 @@ pub enum Event {
         why: &'static str,
     },
     /// The previous leader stepped down in favour of this server, which campaigns at once.
-    Succeeds {
+    CampaignsAsSuccessor {
         from: NodeId,
     },
     /// Entries from the server `from` have advanced this server's decided slot to `decided`. It may

@@ -81,12 +81,12 @@ impl Repair {
 
 impl Promise {
     /// The last slot that the acceptor knows as decided.
-    pub(crate) fn known(&self) -> Slot {
+    pub(crate) fn known_decided(&self) -> Slot {
         self.loss.as_ref().map_or(self.decided, |loss| loss.known)
     }
 
     /// The votes that the acceptor remembers.
-    pub fn cast(&self) -> Box<dyn Iterator<Item = (Slot, Ballot, &Value)> + '_> {
+    pub fn remembered_votes(&self) -> Box<dyn Iterator<Item = (Slot, Ballot, &Value)> + '_> {
         match &self.loss {
             None => {
                 let slots = (self.decided.0 + 1..).map(Slot);
@@ -132,7 +132,7 @@ pub(crate) fn choose(
 ) -> (BTreeMap<Slot, (Ballot, Value)>, Option<Slot>) {
     let mut votes: BTreeMap<Slot, (Ballot, Value)> = BTreeMap::new();
     for (slot, ballot, value) in
-        promises.values().flat_map(Promise::cast).filter(|(slot, ..)| *slot > decided)
+        promises.values().flat_map(Promise::remembered_votes).filter(|(slot, ..)| *slot > decided)
     {
         match votes.get(&slot) {
             Some((highest, known)) if *highest == ballot => {
@@ -171,7 +171,7 @@ impl Replica {
 
     /// The last slot that this server knows as decided. Values above [`Replica::decided`] may be
     /// lost.
-    pub(crate) fn known(&self) -> Slot {
+    pub(crate) fn known_decided(&self) -> Slot {
         self.repair.as_ref().map_or(self.decided, |repair| repair.loss.known.max(self.decided))
     }
 
@@ -208,7 +208,7 @@ impl Replica {
             (from <= *to).then_some((from, *to))
         };
         let gaps = loss.gaps.iter().filter_map(after).collect();
-        Some(Loss { known: self.known(), votes, hidden, gaps })
+        Some(Loss { known: self.known_decided(), votes, hidden, gaps })
     }
 
     /// W2: whether this server may have forgotten votes, and of which ballots.
@@ -296,7 +296,7 @@ impl Replica {
             return;
         }
         let before = self.decided;
-        let known = self.known();
+        let known = self.known_decided();
         for (slot, (ballot, value)) in (first.0..=known.0).map(Slot).zip(entries) {
             if slot != self.decided.next() {
                 continue;
@@ -309,7 +309,7 @@ impl Replica {
         }
         if self.decided > before {
             out.events.push(Event::Salvaged { decided: self.decided });
-            self.caught_up(now, out);
+            self.continue_campaign(now, out);
         }
         if let Some(repair) = &mut self.repair {
             repair.due = Some(now + SALVAGE_INTERVAL);
@@ -341,11 +341,11 @@ impl Replica {
         &mut self,
         now: Time,
         votes: &BTreeMap<Slot, (Ballot, Value)>,
-        doubtful: Slot,
+        unvouched: Slot,
         out: &mut Output,
     ) -> bool {
         let before = self.decided;
-        while self.decided.next() < doubtful.min(self.decided_before_campaign.next()) {
+        while self.decided.next() < unvouched.min(self.decided_before_campaign.next()) {
             let slot = self.decided.next();
             let Some((ballot, value)) = votes.get(&slot).filter(|(_, value)| self.fits(value, out)) else {
                 break;
@@ -357,14 +357,14 @@ impl Replica {
         }
         if self.decided > before {
             self.repair_log(out);
-            self.caught_up(now, out);
+            self.continue_campaign(now, out);
         }
         self.decided > before
     }
 
     /// Asks all servers for the next decided entries, if this candidate has heard of decided slots
     /// that it lacks and is not fetching already.
-    pub(super) fn ask_all(&mut self, out: &mut Output) {
+    pub(super) fn fetch_as_candidate(&mut self, out: &mut Output) {
         let from = self.decided.next();
         let Role::Candidate { fetching, .. } = &mut self.role else { return };
         if self.reported_decided > self.decided && !std::mem::replace(fetching, true) {
@@ -376,15 +376,15 @@ impl Replica {
 
     /// Asks all servers for decided slots, for a learner that hears from no leader. One of those
     /// slots may readmit it, and without its vote there may be no leader that could send it (W3).
-    pub(super) fn ask_peers(&self, out: &mut Output) {
+    pub(super) fn fetch_as_learner(&self, out: &mut Output) {
         let from = self.decided.next();
         out.now.extend(self.peers().into_iter().map(|peer| (peer, Message::Fetch(Fetch { from }))));
     }
 
     /// Exchanges decided slots with a candidate, as a server that does not vote (W3). If damage
     /// keeps every campaign from succeeding, no leader would ever do that for them.
-    pub(super) fn compare_decided(&self, candidate: NodeId, m: &Prepare, out: &mut Output) {
-        let decided = self.known();
+    pub(super) fn exchange_decided(&self, candidate: NodeId, m: &Prepare, out: &mut Output) {
+        let decided = self.known_decided();
         let incarnation = self.membership.mine();
         if decided > m.decided {
             out.now.push((candidate, Message::Learner(Learner { ballot: m.ballot, decided, incarnation })));
@@ -410,7 +410,7 @@ impl Replica {
         if promises.len() < self.majority() || promises.values().all(|promise| promise.loss.is_none()) {
             return;
         }
-        let known = promises.values().map(Promise::known).max().unwrap_or_default();
+        let known = promises.values().map(Promise::known_decided).max().unwrap_or_default();
         let (_, Some(slot)) = choose(promises, self.decided, self.majority()) else { return };
         if slot > known {
             let slots = vec![(slot, slot)];

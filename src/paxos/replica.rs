@@ -12,7 +12,7 @@ use crate::paxos::disk_space::FullDisk;
 use crate::paxos::election::Election;
 use crate::paxos::leader::Leader;
 use crate::paxos::log::Log;
-use crate::paxos::membership::{LOST_DISK_VOUCHED, Membership};
+use crate::paxos::membership::{LOST_DISK_VOTED, Membership};
 use crate::paxos::message::*;
 use crate::paxos::output::{Event, Output, Standing};
 use crate::paxos::repair::Repair;
@@ -188,7 +188,11 @@ impl Replica {
 
     pub fn standing(&self, now: Time) -> Standing {
         if self.is_leader() {
-            return if self.awaited(now).is_empty() { Standing::Leading } else { Standing::NoQuorum };
+            return if self.awaited_founders(now).is_empty() {
+                Standing::Leading
+            } else {
+                Standing::NoQuorum
+            };
         }
         let timeout = self.timeouts.election();
         if let Some(leader) = self.live_leader(now) {
@@ -198,7 +202,7 @@ impl Replica {
         // A learner does not count towards a majority, and a new bank needs every server (W3).
         let (own, needed) = match self.may_found() {
             true => (1, self.servers.len()),
-            false => (usize::from(self.votes()), self.majority()),
+            false => (usize::from(self.is_voter()), self.majority()),
         };
         let is_alone = peers + own < needed && self.election.has_searched(now, timeout);
         if is_alone { Standing::NoQuorum } else { Standing::Searching }
@@ -222,15 +226,15 @@ impl Replica {
         }
         // A learner without a leader asks for slots that nobody knows yet. That is no sign of a
         // voting disk.
-        let in_vain = matches!(&message, Message::Fetch(m) if m.from > self.known());
-        let answers = !message.is_from_outside() || self.may_found();
-        if from != self.me && answers && !in_vain {
+        let fetches_unknown_slot = matches!(&message, Message::Fetch(m) if m.from > self.known_decided());
+        let shows_presence = !message.may_be_from_non_voter() || self.may_found();
+        if from != self.me && shows_presence && !fetches_unknown_slot {
             self.heard.insert(from, now);
         }
         if let Some(incarnation) =
-            message.vouched_by().filter(|disk| !self.membership.is_valid_disk(from, *disk))
+            message.voting_disk().filter(|disk| !self.membership.is_valid_disk(from, *disk))
         {
-            out.events.push(Event::Ignored { from, what: LOST_DISK_VOUCHED });
+            out.events.push(Event::Ignored { from, what: LOST_DISK_VOTED });
             if from != self.me {
                 let outdated = Outdated { incarnation, decided: self.decided };
                 out.now.push((from, Message::Outdated(outdated)));
@@ -239,7 +243,7 @@ impl Replica {
         }
         // This is the only check of a sender's own ballot against this server's promise. It covers
         // every message that only a leader or a candidate may send.
-        if let Some(ballot) = message.written_in() {
+        if let Some(ballot) = message.senders_ballot() {
             self.election.hear_ballot(ballot);
             if ballot.leader() != Some(from) {
                 out.events.push(Event::Ignored { from, what: "a ballot of another server" });
@@ -323,10 +327,10 @@ impl Replica {
 
     /// Reacts to an election timeout.
     fn seek_leader(&mut self, now: Time, out: &mut Output) {
-        let votes = self.votes();
+        let votes = self.is_voter();
         if !votes {
             self.election.search(now);
-            self.ask_peers(out);
+            self.fetch_as_learner(out);
         }
         if votes || self.may_found() {
             self.begin_pre_vote(now, out);
@@ -341,13 +345,13 @@ impl Replica {
         let majority = self.majority();
         let timeout = self.timeouts.election();
         let interval = self.heartbeat_interval;
-        let transfers_leadership = self.transfers_leadership(now);
+        let transfers_leadership = self.should_transfer_leadership(now);
         let remembers_votes = self.forgotten_votes() == ForgottenVotes::None;
         let leader = self.leading();
         // This timer is independent of the rounds for reads, which must not delay check-quorum.
         leader.heartbeat_due = now + interval;
         leader.race_due = true;
-        let renews = remembers_votes && leader.should_renew(me, majority, now, timeout);
+        let renews = remembers_votes && leader.should_renew_ballot(me, majority, now, timeout);
         let hears_majority = leader.hears_majority(me, majority, now, timeout);
         if transfers_leadership {
             self.step_down(now, STEP_DOWN_FOR_SPACE, out);
@@ -433,7 +437,7 @@ impl Replica {
         self.position = self.position.max(slot);
         self.saved = slot;
         self.repair_log(out);
-        self.caught_up(now, out);
+        self.continue_campaign(now, out);
     }
 
     // ---- the acceptor ----
@@ -451,10 +455,10 @@ impl Replica {
     }
 
     fn on_prepare(&mut self, m: Prepare, out: &mut Output) {
-        let voter = self.votes();
+        let voter = self.is_voter();
         let to = m.ballot.leader().expect("the ballot check named the candidate");
         if !voter && to != self.me {
-            self.compare_decided(to, &m, out);
+            self.exchange_decided(to, &m, out);
         }
         if !voter && !self.may_found() {
             return;
@@ -471,15 +475,15 @@ impl Replica {
 
     fn on_accept(&mut self, now: Time, from: NodeId, m: Accept, out: &mut Output) {
         self.follow(now, from);
-        if !self.votes() && !self.is_invited(&m) {
+        if !self.is_voter() && !self.is_invited(&m) {
             return;
         }
         // W2: this server knows some slots as decided but has lost their values. It accepts a
         // proposal for such a slot only if the leader knows the slot as decided, too. Otherwise the
         // decision may come from a later ballot than the leader's.
-        let free = |slot| slot > self.known() || slot <= m.decided.max(self.decided);
+        let may_accept = |slot| slot > self.known_decided() || slot <= m.decided.max(self.decided);
         let mut values: Vec<(Slot, Value)> = (m.first.0..).map(Slot).zip(m.values).collect();
-        if let Some(first) = values.iter().position(|(slot, _)| !free(*slot)) {
+        if let Some(first) = values.iter().position(|(slot, _)| !may_accept(*slot)) {
             let what = "a proposal for a slot that is decided, unknown to its leader, and lost here";
             out.events.push(Event::Ignored { from, what });
             values.truncate(first);
@@ -500,7 +504,7 @@ impl Replica {
         }
         self.learn_decided(now, m.decided, out);
         // W3: the value that was just accepted may name another disk of this server.
-        if !self.votes() {
+        if !self.is_voter() {
             return;
         }
         let incarnation = self.membership.mine();
@@ -510,8 +514,8 @@ impl Replica {
 
     fn on_heartbeat(&mut self, now: Time, from: NodeId, m: Heartbeat, out: &mut Output) {
         self.follow(now, from);
-        if !self.votes() {
-            return self.learn_from(from, m, out);
+        if !self.is_voter() {
+            return self.answer_as_learner(from, m, out);
         }
         self.learn_decided(now, m.decided, out);
         self.settle_forgotten_votes(m.phase1_end, out);

@@ -76,8 +76,8 @@ impl Replica {
         let leader = self.leading();
         let progress = leader.progress_of(to);
         let due = progress.notify_due.take_if(|due| *due <= now).is_some();
-        let catches_up = progress.acked.is_some_and(|acked| acked.0 + half_window < last.0);
-        if due || catches_up || !leader.can_wait(to, me, majority, NOTIFY_DELAY) {
+        let is_far_behind = progress.acked.is_some_and(|acked| acked.0 + half_window < last.0);
+        if due || is_far_behind || !leader.can_wait(to, me, majority, NOTIFY_DELAY) {
             self.send_entries(to, out);
         }
         if due && self.leading().progress_of(to).sent_decided < decided {

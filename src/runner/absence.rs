@@ -30,7 +30,7 @@ impl Runner {
             // A server that refuses the notification falls back on its timeouts.
             self.servers.ask(server, AdminCommand::Absent(peers))?;
         }
-        self.client.send(CoordinatorCommand::Absent(absent));
+        self.coordinator.send(CoordinatorCommand::Absent(absent));
         Ok(())
     }
 }

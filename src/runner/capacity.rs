@@ -27,10 +27,10 @@ const PROCESS_DESCRIPTORS: u64 = 16;
 
 /// The number of threads per server: its event loop, and the keeper and reader threads of its
 /// journal.
-const THREADS: u64 = 3;
+const THREADS_PER_SERVER: u64 = 3;
 
 /// The memory of a server and its threads at startup, in bytes.
-const MEMORY: u64 = 3 << 20;
+const MEMORY_PER_SERVER: u64 = 3 << 20;
 /// The further bytes that a server needs per server of the bank, for that server's address and
 /// connection state.
 const MEMORY_PER_OTHER_SERVER: u64 = 1400;
@@ -123,7 +123,7 @@ pub(crate) fn check_threads(topology: &Topology) -> Result<(), CommandError> {
 
 fn check_threads_against(topology: &Topology, limit: u64) -> Result<(), CommandError> {
     let servers = topology.roster().server_count() as u64;
-    match servers * THREADS {
+    match servers * THREADS_PER_SERVER {
         needed if needed > limit => Err(CommandError::usage(format!(
             "{servers} servers need {needed} threads, and this user may have {limit}: raise the limit (`ulimit -u`), \
              or start fewer clusters"
@@ -161,7 +161,7 @@ pub(crate) fn limit_huge_pages(topology: &Topology) {
 
 fn needed_memory(topology: &Topology) -> u64 {
     let servers = topology.roster().server_count() as u64;
-    servers * (MEMORY + servers * MEMORY_PER_OTHER_SERVER)
+    servers * (MEMORY_PER_SERVER + servers * MEMORY_PER_OTHER_SERVER)
 }
 
 /// Parses the available memory in bytes from the text of `/proc/meminfo`.

@@ -14,17 +14,20 @@ const ATTEMPTS: u32 = 3;
 impl Runner {
     /// Lets each live contact server take over its cluster, if that has another leader. Returns the
     /// handovers, including those that have failed.
-    pub(super) fn install_contacts(&mut self, contacts: &[NodeId]) -> Result<Vec<Takeover>, CommandError> {
+    pub(super) fn hand_over_to_contacts(
+        &mut self,
+        contacts: &[NodeId],
+    ) -> Result<Vec<Takeover>, CommandError> {
         let mut takeovers = Vec::new();
         for &contact in contacts {
             if self.servers.state(contact) == ServerState::Live {
-                takeovers.extend(self.install(contact)?);
+                takeovers.extend(self.hand_over_to(contact)?);
             }
         }
         Ok(takeovers)
     }
 
-    fn install(&mut self, contact: NodeId) -> Result<Option<Takeover>, CommandError> {
+    fn hand_over_to(&mut self, contact: NodeId) -> Result<Option<Takeover>, CommandError> {
         let shard = self.topology().roster().shard_of(contact);
         let mut takeover = None;
         let mut attempts = 0;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{BARRIER_TIMEOUT, CoordinatorCommand, Runner, SetRun, start_client};
+use super::{BARRIER_TIMEOUT, CoordinatorCommand, Runner, SetRun, start_coordinator};
 use crate::base::exit::CommandError;
 use crate::base::types::{AccountId, Reason};
 use crate::runner::report::{CoordinatorFailure, Scope};
@@ -86,7 +86,7 @@ impl Runner {
         // The scope is checked again here: only the servers know the accounts that were added to
         // the bank later, so the parser accepted those unchecked.
         if self.pending_row(0, &run.rest()[0], run.file).scope == Some(Scope::CrossShard) {
-            self.client.send(CoordinatorCommand::DieAfter(self.next_tag));
+            self.coordinator.send(CoordinatorCommand::DieAfter(self.next_tag));
         }
         // `run_rows` returns whether the coordinator has died.
         if !self.run_rows(1, run)? {
@@ -94,8 +94,8 @@ impl Runner {
         }
         let death = Instant::now();
         self.coordinator_number += 1;
-        self.client = start_client(self.servers.fleet.as_ref(), self.coordinator_number)?;
-        self.choose_first(run.set);
+        self.coordinator = start_coordinator(self.servers.fleet.as_ref(), self.coordinator_number)?;
+        self.send_server_hints(run.set);
         // The new coordinator has to find out which clusters have no majority, or their transfers
         // would end as unknown.
         self.barrier(true)?;
@@ -110,7 +110,8 @@ impl Runner {
     /// for the locks to be released (T6).
     fn await_release(&mut self, account: AccountId) -> Result<(), CommandError> {
         let begun = Instant::now();
-        while self.op(Op::Read(account, Detail::Balance))? == Outcome::Aborted(Reason::LockContention) {
+        while self.execute_op(Op::Read(account, Detail::Balance))? == Outcome::Aborted(Reason::LockContention)
+        {
             if begun.elapsed() > BARRIER_TIMEOUT {
                 let seconds = BARRIER_TIMEOUT.as_secs();
                 let what =

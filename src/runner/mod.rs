@@ -123,7 +123,7 @@ pub struct Runner {
     /// The accounts that tables print as letters.
     pub letters: Letters,
     factory: Factory,
-    client: CoordinatorThread,
+    coordinator: CoordinatorThread,
     /// The number of the current coordinator, from 1. It increases with each simulated coordinator
     /// failure.
     coordinator_number: u32,
@@ -155,12 +155,12 @@ impl Runner {
         interrupt: Option<Receiver<()>>,
     ) -> Result<Runner, CommandError> {
         let fleet = factory()?;
-        let client = start_client(fleet.as_ref(), 1)?;
+        let coordinator = start_coordinator(fleet.as_ref(), 1)?;
         Ok(Runner {
             servers: RunServers::new(fleet),
             letters: Letters::default(),
             factory,
-            client,
+            coordinator,
             coordinator_number: 1,
             orphan: None,
             first_choices: Vec::new(),
@@ -184,7 +184,12 @@ impl Runner {
     }
 
     /// Records all further sets for a trace page in `dir`. This replaces any earlier trace.
-    pub(crate) fn trace(&mut self, dir: &Path, title: &str, file: &SetFile) -> Result<(), CommandError> {
+    pub(crate) fn start_trace(
+        &mut self,
+        dir: &Path,
+        title: &str,
+        file: &SetFile,
+    ) -> Result<(), CommandError> {
         self.tracing = Some(Tracing::new(dir, title, file, self.servers.fleet.as_ref())?);
         Ok(())
     }
@@ -261,12 +266,12 @@ impl Runner {
     ) -> Result<SetReport, CommandError> {
         let earlier_failovers = self.whole.failovers.len();
         let stopwatch = Stopwatch::start(&self.servers.changes(&set.live), &mut self.servers)?;
-        self.needs_catch_up |= self.servers.bring_up(&set.live)?;
-        self.choose_first(set);
+        self.needs_catch_up |= self.servers.set_live_servers(&set.live)?;
+        self.send_server_hints(set);
         self.catch_up()?;
         self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
-        let takeovers = self.install_contacts(&set.contacts)?;
-        let before = self.servers.count_before_set();
+        let takeovers = self.hand_over_to_contacts(&set.contacts)?;
+        let before = self.servers.begin_measuring();
         let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
         let results = Vec::with_capacity(set.rows.len());
         let mut run = SetRun { file, set, keeps_locks, results, performance: Performance::default(), bar };
@@ -282,7 +287,7 @@ impl Runner {
         self.barrier(false)?;
 
         for row in &results {
-            performance.count(row);
+            performance.count_row(row);
         }
         self.servers.measure(&before, &mut performance);
         performance.failovers = self.whole.failovers.split_off(earlier_failovers);
@@ -305,13 +310,13 @@ impl Runner {
 
     /// Chooses the server of each cluster that the coordinator should contact first, and tells the
     /// coordinator.
-    fn choose_first(&mut self, set: &Set) {
+    fn send_server_hints(&mut self, set: &Set) {
         self.first_choices = self.servers.first_choices(set);
-        self.client.send(CoordinatorCommand::Hints(self.first_choices.clone()));
+        self.coordinator.send(CoordinatorCommand::Hints(self.first_choices.clone()));
     }
 
     /// Proposes accounts to move to other shards, based on the transfers of a set.
-    pub(crate) fn plan(&mut self, report: &SetReport) -> ReshardPlan {
+    pub(crate) fn plan_reshard(&mut self, report: &SetReport) -> ReshardPlan {
         let accounts = self.servers.count_accounts();
         ReshardPlan::of(report, self.topology(), accounts)
     }
@@ -319,7 +324,7 @@ impl Runner {
     /// Executes the next row, which fails or recovers a server.
     fn change_servers(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
         let row = run.rest()[0];
-        let begun = self.time();
+        let begun = self.trace_time();
         self.barrier(false)?;
         let mut command = row.command;
         match command {
@@ -336,7 +341,7 @@ impl Runner {
             }
             _ => {}
         }
-        self.subjects.push(RowSubject::Between(begun, self.time()));
+        self.subjects.push(RowSubject::Between(begun, self.trace_time()));
         let pending = self.pending_row(run.results.len() + 1, &SetRow { command, ..row }, run.file);
         run.results.push(RowReport { outcome: RowOutcome::Done, ..pending });
         run.bar.inc(1);
@@ -344,7 +349,7 @@ impl Runner {
     }
 
     /// The current time on the trace recorder's clock, or zero without a recorder.
-    fn time(&self) -> Time {
+    fn trace_time(&self) -> Time {
         self.servers.fleet.recorder().map_or(Time::default(), Recorder::now)
     }
 
@@ -391,7 +396,7 @@ impl Runner {
         }
         let given = rows.iter().zip(first_tag..).map(|(row, tag)| for_coordinator(row, tag)).collect();
         let RunOptions { in_flight, race, .. } = self.options;
-        self.client.send(CoordinatorCommand::Rows { rows: given, in_flight, race });
+        self.coordinator.send(CoordinatorCommand::Rows { rows: given, in_flight, race });
         loop {
             match self.next_update()? {
                 CoordinatorUpdate::RowAnswered { tag, outcome, latency, retries } => {
@@ -427,8 +432,9 @@ impl Runner {
     /// Resolves as committed the unknown rows that have the same idempotency key and transfers as a
     /// row that has just committed.
     fn resolve_duplicates(&mut self, transfers: &[Transfer], keyed: &RowKey) {
-        let is_same =
-            |open: &UnknownTransfer| *open.transfers == *transfers && open.keyed.as_ref() == Some(keyed);
+        let is_same = |unknown: &UnknownTransfer| {
+            *unknown.transfers == *transfers && unknown.keyed.as_ref() == Some(keyed)
+        };
         let same: Vec<u64> =
             self.unknown_transfers.iter().filter(|(_, o)| is_same(o)).map(|(tag, _)| *tag).collect();
         for tag in same {
@@ -438,7 +444,7 @@ impl Runner {
 
     /// Records the late outcome of the row or request with this tag.
     fn resolve(&mut self, tag: u64, outcome: Outcome) {
-        let Some(open) = self.unknown_transfers.remove(&tag) else {
+        let Some(unknown) = self.unknown_transfers.remove(&tag) else {
             self.unknown_requests.resolve(tag, &outcome);
             return;
         };
@@ -448,18 +454,24 @@ impl Runner {
             other => {
                 log::error!(
                     "{} ended as {other:?}, which is not an outcome",
-                    self.letters.written(&open.transfers)
+                    self.letters.written(&unknown.transfers)
                 );
                 return;
             }
         };
-        let scope = self.scope_of(&open.transfers);
-        self.resolved.push(Resolved { set: open.set, n: open.n, transfers: open.transfers, scope, outcome });
+        let scope = self.scope_of(&unknown.transfers);
+        self.resolved.push(Resolved {
+            set: unknown.set,
+            n: unknown.n,
+            transfers: unknown.transfers,
+            scope,
+            outcome,
+        });
     }
 
     fn next_update(&self) -> Result<CoordinatorUpdate, CommandError> {
         select! {
-            recv(self.client.updates) -> update => match update {
+            recv(self.coordinator.updates) -> update => match update {
                 Ok(CoordinatorUpdate::TurnedAway(why)) => Err(CommandError::failure(why)),
                 Ok(update) => Ok(update),
                 Err(_) => Err(CommandError::failure("the coordinator has stopped; see the log above")),
@@ -472,8 +484,8 @@ impl Runner {
     }
 
     /// Executes an operation that is not a row, and waits for its answer.
-    fn op(&mut self, op: Op) -> Result<Outcome, CommandError> {
-        self.client.send(CoordinatorCommand::Op(op));
+    fn execute_op(&mut self, op: Op) -> Result<Outcome, CommandError> {
+        self.coordinator.send(CoordinatorCommand::Op(op));
         loop {
             match self.next_update()? {
                 CoordinatorUpdate::Op(outcome) => return Ok(outcome),
@@ -488,7 +500,7 @@ impl Runner {
     /// Returns an account's most recent transfers. The inner error is the reason why the servers
     /// did not provide them.
     pub fn history(&mut self, account: AccountId) -> Result<Result<Statement, String>, CommandError> {
-        Ok(match self.op(Op::Statement(account, MAX_HISTORY))? {
+        Ok(match self.execute_op(Op::Statement(account, MAX_HISTORY))? {
             Outcome::Statement(statement) => Ok(statement),
             Outcome::Aborted(reason) => Err(reason.to_string()),
             _ => Err(Failure::Unsupported.to_string()),
@@ -514,10 +526,10 @@ impl Runner {
     fn barrier(&mut self, anew: bool) -> Result<(), CommandError> {
         if anew {
             self.announce_absent()?;
-            self.op(Op::Confirm { anew: true })?;
+            self.execute_op(Op::Confirm { anew: true })?;
         }
-        self.op(Op::Settle)?;
-        for (shard, reach) in self.servers.roster().shards().zip(self.reaches()?) {
+        self.execute_op(Op::Settle)?;
+        for (shard, reach) in self.servers.roster().shards().zip(self.shard_reaches()?) {
             let ShardReach::Leader { decided, .. } = reach else { continue };
             for server in self.topology().roster().servers_of(shard) {
                 if self.servers.fleet.state(server) == ServerState::Live
@@ -535,8 +547,8 @@ impl Runner {
     }
 
     /// Returns the state of each shard: its leader, or that it has no majority.
-    fn reaches(&mut self) -> Result<Vec<ShardReach>, CommandError> {
-        match self.op(Op::Confirm { anew: false })? {
+    fn shard_reaches(&mut self) -> Result<Vec<ShardReach>, CommandError> {
+        match self.execute_op(Op::Confirm { anew: false })? {
             Outcome::Confirmed(reaches) => Ok(reaches),
             _ => Err(CommandError::failure("the coordinator sent an unexpected answer")),
         }
@@ -547,13 +559,13 @@ impl Runner {
         self.servers.collect_elections();
         // Unknown outcomes stay unknown, because the servers that knew them are gone. Dropping the
         // keys stops later rows from resolving them.
-        for open in self.unknown_transfers.values_mut() {
-            open.keyed = None;
+        for unknown in self.unknown_transfers.values_mut() {
+            unknown.keyed = None;
         }
         let fleet = (self.factory)()?;
-        let client = start_client(fleet.as_ref(), self.coordinator_number)?;
+        let client = start_coordinator(fleet.as_ref(), self.coordinator_number)?;
         self.servers.fleet = fleet;
-        self.client = client;
+        self.coordinator = client;
         self.needs_catch_up = true;
         Ok(())
     }
@@ -561,7 +573,7 @@ impl Runner {
     /// Fails the leader of a cluster, and returns that server. A cluster without a majority has no
     /// leader; then this returns a server that is already down.
     pub fn fail_leader(&mut self, cluster: ShardId) -> Result<NodeId, CommandError> {
-        if let Some(&ShardReach::Leader { server, .. }) = self.reaches()?.get(cluster.index()) {
+        if let Some(&ShardReach::Leader { server, .. }) = self.shard_reaches()?.get(cluster.index()) {
             return self.change(server, ServerChange::Fail).map(|_| server);
         }
         let mut servers = self.topology().roster().servers_of(cluster);
@@ -581,11 +593,11 @@ impl Runner {
         servers: &[NodeId],
         change: ServerChange,
     ) -> Result<Vec<ChangeResult>, CommandError> {
-        let is_up = !matches!(change, ServerChange::Fail | ServerChange::Crash);
+        let comes_up = !matches!(change, ServerChange::Fail | ServerChange::Crash);
         // The elections are collected first, because a server that crashes loses its record of
         // them.
         self.servers.collect_elections();
-        let changes: Vec<(NodeId, bool)> = servers.iter().map(|server| (*server, is_up)).collect();
+        let changes: Vec<(NodeId, bool)> = servers.iter().map(|server| (*server, comes_up)).collect();
         let stopwatch = Stopwatch::start(&changes, &mut self.servers)?;
         let changed = servers.iter().map(|server| self.servers.fleet.change(*server, change)).collect();
         self.barrier(true)?;
@@ -594,7 +606,7 @@ impl Runner {
     }
 }
 
-fn start_client(fleet: &dyn Fleet, number: u32) -> Result<CoordinatorThread, CommandError> {
+fn start_coordinator(fleet: &dyn Fleet, number: u32) -> Result<CoordinatorThread, CommandError> {
     let context = fleet.context().clone();
     let client = match fleet.recorder() {
         Some(recorder) => CoordinatorThread::start_alone(context, Some(recorder.clone()), number),

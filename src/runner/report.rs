@@ -345,7 +345,7 @@ impl SetReport {
 
 impl Performance {
     /// Counts one finished row if it is a transfer, and records its latency for its scope.
-    pub fn count(&mut self, row: &RowReport) {
+    pub fn count_row(&mut self, row: &RowReport) {
         if let SetCommand::Transfer(_) = row.command {
             self.count_outcome(row.scope, row.outcome);
             if let (Some(tally), Some(latency)) = (self.tally(row.scope), row.latency_without_backoff()) {

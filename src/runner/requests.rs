@@ -43,7 +43,7 @@ impl Runner {
         let tag = self.next_tag;
         self.next_tag += 1;
         let rows = vec![TaggedOp { tag, op: op.clone() }];
-        self.client.send(CoordinatorCommand::Rows { rows, in_flight: 1, race: false });
+        self.coordinator.send(CoordinatorCommand::Rows { rows, in_flight: 1, race: false });
         let mut first = Outcome::Unknown;
         loop {
             match self.next_update()? {

@@ -17,7 +17,7 @@ use crate::runner::report::{RowOutcome, RowReport, SetReport};
 use crate::runner::set_file::{Action, RowKey, SetCommand};
 
 /// The maximum number of passes through all accounts. The third pass nearly always changes nothing.
-const ROUNDS: usize = 32;
+const MAX_PASSES: usize = 32;
 /// The number of a shard's accounts that are considered for a move in the opposite direction.
 const CANDIDATES: usize = 1000;
 
@@ -66,13 +66,13 @@ impl ReshardPlan {
         transfers: impl Iterator<Item = (AccountId, AccountId)>,
     ) -> ReshardPlan {
         let mut trade = TradeGraph::new(topology, accounts, transfers);
-        let cross_before = trade.cross();
+        let cross_before = trade.cross_fraction();
         let mut rounds = 0;
-        while rounds < ROUNDS && trade.improve() {
+        while rounds < MAX_PASSES && trade.improve() {
             rounds += 1;
         }
         log::debug!("a division into shards was found after {rounds} rounds");
-        ReshardPlan { cross_before, cross_after: trade.cross(), moves: trade.moves() }
+        ReshardPlan { cross_before, cross_after: trade.cross_fraction(), moves: trade.moves() }
     }
 
     /// Formats the plan for people.
@@ -231,7 +231,7 @@ impl TradeGraph<'_> {
     }
 
     /// The fraction of transfers that cross shards.
-    fn cross(&self) -> f64 {
+    fn cross_fraction(&self) -> f64 {
         let mut cross = 0;
         let mut all = 0;
         for (account, partners) in &self.partners {

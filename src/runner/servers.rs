@@ -17,7 +17,7 @@ use crate::net::admin::command::{AdminCommand, AdminReport, CommittedLogReport, 
 use crate::net::admin::held_locks::HeldLocks;
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
-use crate::operate::health::poll::settled;
+use crate::operate::health::poll::poll_while_settling;
 use crate::operate::health::{BankHealth, reconnect};
 use crate::runner::cluster::{Fleet, unexpected};
 use crate::runner::report::{
@@ -91,7 +91,7 @@ impl RunServers {
 
     /// Recovers the servers in `live` and disconnects the others; see [`RunServers::changes`].
     /// Returns whether any server had to change.
-    pub(super) fn bring_up(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
+    pub(super) fn set_live_servers(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
         let changes = self.changes(live);
         for (server, up) in &changes {
             self.fleet.change(*server, if *up { ServerChange::Recover } else { ServerChange::Fail })?;
@@ -133,12 +133,12 @@ impl RunServers {
     /// Asks the servers how many accounts there are, because the bank may have grown.
     pub(crate) fn count_accounts(&mut self) -> u64 {
         let statuses = self.statuses();
-        self.count_in(&statuses)
+        self.update_account_count(&statuses)
     }
 
     /// Updates the number of accounts from `statuses`, asks the servers if necessary, and returns
     /// it.
-    fn count_in(&mut self, statuses: &[(NodeId, Option<Status>)]) -> u64 {
+    fn update_account_count(&mut self, statuses: &[(NodeId, Option<Status>)]) -> u64 {
         for status in statuses.iter().filter_map(|(_, status)| status.as_ref()) {
             // Only servers that are threads of this process include the number in their status.
             let has_to_ask = status.accounts == 0 && Feature::Growth.is_in(status.level);
@@ -167,14 +167,14 @@ impl RunServers {
     pub(crate) fn health(&mut self) -> BankHealth {
         let look = || {
             let mut statuses = self.statuses();
-            let accounts = self.count_in(&statuses);
+            let accounts = self.update_account_count(&statuses);
             for status in statuses.iter_mut().filter_map(|(_, status)| status.as_mut()) {
                 status.accounts = accounts;
             }
             let answers = statuses.iter().filter_map(|(server, status)| Some((*server, status.as_ref()?)));
             ((), BankHealth::new(self.topology, self.roster(), &answers.collect()))
         };
-        settled(look).1
+        poll_while_settling(look).1
     }
 
     /// Queries the status of each server. It is `None` for a server that does not answer.
@@ -189,9 +189,9 @@ impl RunServers {
     }
 
     /// Updates the number of accounts, and returns the work of each server since its start.
-    pub(crate) fn count_before_set(&mut self) -> BTreeMap<NodeId, ServerWork> {
+    pub(crate) fn begin_measuring(&mut self) -> BTreeMap<NodeId, ServerWork> {
         let statuses = self.statuses();
-        self.count_in(&statuses);
+        self.update_account_count(&statuses);
         let work =
             |status: Option<Status>| status.map_or_else(ServerWork::default, |s| ServerWork::of(&s.metrics));
         statuses.into_iter().map(|(server, status)| (server, work(status))).collect()

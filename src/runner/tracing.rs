@@ -16,7 +16,7 @@ use crate::runner::trace::{MAX_EVENTS, Recorder};
 
 /// The trace page of a run, with all sets so far.
 pub(crate) struct Tracing {
-    file: PathBuf,
+    page_path: PathBuf,
     about: PageInfo,
     /// The comments above the sets of the file, by the line of each set.
     comments: BTreeMap<usize, String>,
@@ -24,7 +24,7 @@ pub(crate) struct Tracing {
     /// The set that is being recorded.
     current: Option<page::TracedSet>,
     /// The number of further events that may be recorded.
-    left: usize,
+    events_left: usize,
 }
 
 impl Tracing {
@@ -40,20 +40,20 @@ impl Tracing {
         fleet: &dyn Fleet,
     ) -> Result<Self, CommandError> {
         if fleet.recorder().is_none() {
-            return Err(CommandError::usage(ELSEWHERE));
+            return Err(CommandError::usage(NEEDS_THREADS));
         }
-        create(dir)?;
+        create_page_dir(dir)?;
         let topology = fleet.context().topology;
         let timeouts = fleet.context().timeouts;
         let about = PageInfo { title: title.into(), topology, timeouts, is_simulated: false };
         let comments = file.sets.iter().map(|set| (set.line, file.comment(set).to_string())).collect();
         Ok(Tracing {
-            file: dir.join("index.html"),
+            page_path: dir.join("index.html"),
             about,
             comments,
             sets: Vec::new(),
             current: None,
-            left: MAX_EVENTS,
+            events_left: MAX_EVENTS,
         })
     }
 
@@ -64,7 +64,7 @@ impl Tracing {
             let comment = self.comments.get(&set.line).cloned().unwrap_or_default();
             self.current =
                 Some(page::TracedSet { name: set.number.to_string(), comment, down, rows: Vec::new() });
-            recorder.begin(self.left);
+            recorder.begin(self.events_left);
         }
     }
 
@@ -80,7 +80,8 @@ impl Tracing {
     pub(crate) fn end(&mut self, recorder: &Recorder) {
         let Some(set) = self.current.take() else { return };
         let record = recorder.end();
-        self.left = if record.is_truncated { 0 } else { self.left.saturating_sub(record.events.len()) };
+        self.events_left =
+            if record.is_truncated { 0 } else { self.events_left.saturating_sub(record.events.len()) };
         if !set.rows.is_empty() {
             self.sets.push(page::data(&self.about, &record, set));
         }
@@ -88,16 +89,16 @@ impl Tracing {
 
     /// Writes the page and returns its path.
     pub(crate) fn write(&self) -> Result<&Path, CommandError> {
-        let written = std::fs::write(&self.file, page::html(&self.about, &self.sets));
-        written.map(|()| &*self.file).or_failure(cannot_be("written", &self.file))
+        let written = std::fs::write(&self.page_path, page::html(&self.about, &self.sets));
+        written.map(|()| &*self.page_path).or_failure(cannot_be("written", &self.page_path))
     }
 }
 
 /// The error message that explains why a run with `--config` cannot be traced.
-pub(crate) const ELSEWHERE: &str =
+pub(crate) const NEEDS_THREADS: &str =
     "a trace needs the servers in the same process, as `bank run` without --config starts them";
 
 /// Creates the directory for a page.
-pub(crate) fn create(dir: &Path) -> Result<(), CommandError> {
+pub(crate) fn create_page_dir(dir: &Path) -> Result<(), CommandError> {
     std::fs::create_dir_all(dir).or_usage(cannot_be("created", dir))
 }

@@ -32,7 +32,7 @@ impl Shard {
             if slot == Slot(1)
                 && let Some(witness) = self.rollback.witness_mut()
             {
-                witness.founded(self.bank.digest());
+                witness.record_founding(self.bank.digest());
             }
             self.snapshot_schedule.applied(&self.bank, &value);
             self.commit_list.applied(slot, &effects.history);
@@ -42,7 +42,7 @@ impl Shard {
             // A slot that this leader inherited in its election has no batch of waiting requests.
             let batch = self.requests.take_batch(slot);
             if self.leading.is_some() {
-                self.note_effects(now, batch.is_some(), &value, &effects);
+                self.track_effects(now, batch.is_some(), &value, &effects);
             }
             if let Some(batch) = batch {
                 self.answer_batch(now, slot, &value, batch, &mut effects, out);
@@ -60,13 +60,13 @@ impl Shard {
     fn half_commits(&self, effects: &SlotEffects) -> u64 {
         let shard = self.settings.shard;
         let counted_by_others =
-            effects.tally.transactions.iter().filter(|(_, participants)| participants[0] != shard).count();
+            effects.tally.general_commits.iter().filter(|(_, participants)| participants[0] != shard).count();
         2 * (effects.commits - counted_by_others as u64) - effects.plain_cross_shard_commits
     }
 
     /// Updates a leader's tracking of transactions in doubt and of idle sessions. `is_own` says
     /// whether this leader proposed the slot.
-    fn note_effects(&mut self, now: Time, is_own: bool, value: &Value, effects: &SlotEffects) {
+    fn track_effects(&mut self, now: Time, is_own: bool, value: &Value, effects: &SlotEffects) {
         // A drain delays transactions, so those that overlap with one are no measure of how long
         // transactions normally take.
         let undisturbed = self.reads.drain().undisturbed_since(now);

@@ -186,7 +186,7 @@ pub enum Event {
         slot: Slot,
     },
     /// The transfer of a snapshot continues with `from` as the new sender.
-    SnapshotMoved {
+    SnapshotSourceChanged {
         from: NodeId,
         slot: Slot,
     },

@@ -346,7 +346,7 @@ impl Shard {
                 if let Some(witness) = self.witness_mut() {
                     witness.testify_now(now);
                 }
-                self.key_clock.log_current_time(now, &self.bank, &self.settings.limits);
+                self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             }
             Input::HandOver(to) => self.begin_handover(now, to),
             Input::Grow { .. } | Input::Split(_) if !self.is_established_leader() => {}
@@ -354,7 +354,7 @@ impl Shard {
             Input::Split(step) => propose_split(step, &self.bank, self.settings.roster, &mut self.requests),
             Input::Resume => {
                 self.digest_comparison.resume();
-                self.replica.resume(now, &mut out.paxos);
+                self.replica.restart_as_follower(now, &mut out.paxos);
             }
             Input::Absent(peers) => self.replica.note_absent(now, &peers, &mut out.paxos),
             Input::TurnEnd => self.end_turn(now, out),
@@ -371,7 +371,7 @@ impl Shard {
             Some(PeerMessage::Paxos(message)) => self.on_paxos_message(now, from, message, out),
             Some(PeerMessage::Digests(digests)) => {
                 self.digest_comparison.on_report(from, &digests, out);
-                if self.digest_comparison.awaits_report(digests.slot, self.bank.applied()) {
+                if self.digest_comparison.owes_report(digests.slot, self.bank.applied()) {
                     self.compare_digests();
                 }
                 self.replica.note_alive(now, from);
@@ -403,7 +403,7 @@ impl Shard {
     fn end_turn(&mut self, now: Time, out: &mut Output) {
         self.follow_witness(now, out);
         self.recover_in_doubt(now, out);
-        self.retire_sessions(now, out);
+        self.expire_idle_sessions(now, out);
         let ask_levels = self.rule_changes.propose_more_sessions(
             now,
             &self.bank,
@@ -416,7 +416,7 @@ impl Shard {
             self.recovery_step(now, input, out);
         }
         self.recovery_step(now, two_phase::Input::TurnEnd, out);
-        let role = self.role(now);
+        let role = self.leader_status(now);
         self.key_clock.propose_tick(now, role, &self.bank, &self.settings, &mut self.requests);
         self.before_proposing(now, role, out);
         let reserve = self.settings.limits.reserve_bytes;
@@ -432,7 +432,7 @@ impl Shard {
         self.slow_leader.set_deadline(now, self.requests.has_open_slots(), &self.settings.timeouts);
         if self.is_installing() {
             // Postpone any campaign until the snapshot is written.
-            self.replica.catching_up(now);
+            self.replica.restart_campaign_timeout(now);
         }
         if !out.paxos.records.is_empty() || self.snapshot_schedule.has_waiting() {
             let confirmed = self.confirmed_slot();

@@ -40,7 +40,7 @@ impl Shard {
         let query = match request {
             // G12: this shard may have replaced one whose disks were lost. If it voted NO or closed
             // a session, it could contradict the original disks.
-            ShardRequest::Submit { .. } if self.bank.may_replace_lost_shard() => {
+            ShardRequest::Submit { .. } if self.bank.may_be_empty_replacement() => {
                 return refuse(ServerRefusal::Busy);
             }
             ShardRequest::Submit { blocks, .. } => {

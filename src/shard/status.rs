@@ -79,7 +79,7 @@ impl Shard {
     pub(crate) fn space_demand(&self) -> u64 {
         let queued: u64 = self.requests.blocks().map(record_bytes).sum();
         let sessions = self.recoverer.retiring_bytes() + self.session_expiry.space_demand();
-        let own = sessions + self.commit_list.space_demand() + self.replica.demand();
+        let own = sessions + self.commit_list.space_demand() + self.replica.space_demand();
         self.settings.limits.reserve_bytes + queued + own
     }
 
@@ -103,12 +103,12 @@ impl Shard {
     }
 
     /// The state of this server's disk and shard, according to the witnesses (W4).
-    pub(crate) fn condition(&self) -> RollbackCondition {
+    pub(crate) fn rollback_condition(&self) -> RollbackCondition {
         self.rollback.condition(&self.replica)
     }
 
     /// The rollback that this server has detected, if any (W4).
-    pub(crate) fn rollback(&self, now: Time) -> Option<DetectedRollback> {
+    pub(crate) fn detected_rollback(&self, now: Time) -> Option<DetectedRollback> {
         self.rollback.detected(now, &self.replica, &self.settings)
     }
 

@@ -260,7 +260,7 @@ impl Simulation {
         let down = self.chance(500);
         for (from, to) in &self.flapping {
             if down {
-                self.world.network.cut_as(*from, *to, Seen::CutFlapping);
+                self.world.network.cut_as(*from, *to, Seen::LinkFlapping);
             } else {
                 self.world.network.uncut(*from, *to);
             }
@@ -289,7 +289,7 @@ impl Simulation {
         if self.plan.swarm.ledger > 0 && self.chance(self.plan.swarm.ledger) {
             return self.submit_to_ledger(client);
         }
-        if self.plan.swarm.named > 0 && self.chance(self.plan.swarm.named) {
+        if self.plan.swarm.client_ids > 0 && self.chance(self.plan.swarm.client_ids) {
             return self.submit_with_client_id(client);
         }
         if self.plan.swarm.keyed > 0 && self.chance(self.plan.swarm.keyed) {
@@ -382,7 +382,7 @@ impl Simulation {
         self.world.note(|| "healing".into());
         let roster = self.world.options.roster();
         for id in roster.servers() {
-            self.world.give_up_rollback(id);
+            self.world.wipe_undetected_rollback(id);
         }
         // A restart makes a server discover the damage on its disk.
         for id in roster.servers() {
@@ -439,7 +439,7 @@ impl Simulation {
         // neither could determine whose state is wrong (P4).
         let is_missing = |id: &NodeId| {
             let server = &self.world.servers[id];
-            server.is_gone() || server.misreading.is_present() || self.world.lacks_founding(*id)
+            server.is_unreliable() || server.misreading.is_present() || self.world.lacks_founding(*id)
         };
         let gone: BTreeSet<NodeId> = roster.servers().filter(is_missing).collect();
         // A server that waits for its admission is part of no majority, but must not stay down.
@@ -513,8 +513,9 @@ impl Simulation {
             // The pieces of a snapshot have only a few bytes here, and each takes a round trip. A
             // disk failure that was armed before the healing may stop the receiver, which then
             // needs all pieces again.
-            let transfers = 1 + failures(&self.world) - failed_before;
-            let limit_us = QUIESCENCE_LIMIT_US + transfers * self.world.max_pieces * 2 * self.plan.steady_us;
+            let snapshot_transfers = 1 + failures(&self.world) - failed_before;
+            let limit_us =
+                QUIESCENCE_LIMIT_US + snapshot_transfers * self.world.max_pieces * 2 * self.plan.steady_us;
             let Some(work) = self.world.unfinished_work() else {
                 self.steady_network(FAST_US);
                 return self.world.now.0 - healed.0;
@@ -529,8 +530,8 @@ impl Simulation {
     fn check_consecutive_transfers(&mut self) {
         let topology = self.world.options.topology;
         let Some(client) = self.world.clients.keys().next().copied() else { return };
-        let owns = |a: &u64| self.world.checker.balance(AccountId(*a)) > 0;
-        let Some(from) = (1..=topology.accounts).find(owns).map(AccountId) else { return };
+        let has_money = |a: &u64| self.world.checker.balance(AccountId(*a)) > 0;
+        let Some(from) = (1..=topology.accounts).find(has_money).map(AccountId) else { return };
         let other = |a: &u64| {
             topology.placement().first_home_of(AccountId(*a)) != topology.placement().first_home_of(from)
         };

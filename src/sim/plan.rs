@@ -71,7 +71,7 @@ pub struct Swarm {
     /// A fault is repaired.
     pub mend: u64,
     /// The operations with client-chosen ids; per thousand operations that `ledger` leaves over.
-    pub named: u64,
+    pub client_ids: u64,
     /// The transactions with several transfers, with or without client-chosen ids; per thousand
     /// transactions.
     pub transactions: u64,
@@ -149,9 +149,9 @@ impl Plan {
         }
         plan.options.retention = snapshots(rng, &mut plan.options.limits);
         plan.swarm.scenario = if rng.one_in(2) { 40 } else { 0 };
-        plan.swarm.named = if rng.one_in(4) { 100 + rng.below(700) } else { 0 };
+        plan.swarm.client_ids = if rng.one_in(4) { 100 + rng.below(700) } else { 0 };
         plan.swarm.leave = zero_or_below(rng, 20);
-        if plan.swarm.named > 0 {
+        if plan.swarm.client_ids > 0 {
             // Client-chosen ids make the state large, and in a slow network each piece of a
             // snapshot takes a round trip.
             plan.options.limits.piece_bytes = plan.options.limits.piece_bytes.max(64);

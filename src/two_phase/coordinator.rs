@@ -250,7 +250,7 @@ impl Coordinator {
             }
             Input::Submit { tag, op } => self.submit(now, tag, op, out),
             Input::Response { from, response } => self.on_response(now, from, response, out),
-            Input::Connected(server) => self.links.of_server(server).connected(server, true),
+            Input::Connected(server) => self.links.of_server(server).set_connected(server, true),
             Input::Disconnected(server) => self.on_disconnected(now, server, out),
             Input::Unsent { to, request } => self.on_unsent(now, to, request, out),
             Input::GiveUp(tags) => self.give_up_overdue(now, &tags, out),

@@ -236,7 +236,7 @@ impl TxnGroup {
         let votes = self.votes_on(i);
         match decision {
             TxnDecision::Commit => self.contents.success(votes.commit_time()),
-            TxnDecision::Keyed(KeyAnswer::Done) => self.contents.success(votes.first_time()),
+            TxnDecision::Keyed(KeyAnswer::Done) => self.contents.success(votes.original_time()),
             TxnDecision::Abort(_) if self.has_client_id() && self.never_executed(i) => Outcome::Closed,
             // An earlier attempt may have taken effect under the idempotency key.
             TxnDecision::Abort(_) | TxnDecision::Declined if !self.has_checked_key(i, decision) => {
@@ -251,7 +251,9 @@ impl TxnGroup {
             TxnDecision::Keyed(KeyAnswer::Taken) => Outcome::Aborted(Reason::IdReused),
             TxnDecision::Keyed(KeyAnswer::Pending | KeyAnswer::Late) => Outcome::Unknown,
             // The account has moved to another shard, and the retries have timed out (G6).
-            TxnDecision::Keyed(KeyAnswer::Moved) => self.contents.identity(i).unsent(Reason::NoQuorum),
+            TxnDecision::Keyed(KeyAnswer::Moved) => {
+                self.contents.identity(i).outcome_if_unsent(Reason::NoQuorum)
+            }
         }
     }
 

@@ -126,7 +126,7 @@ impl Op {
     }
 
     /// The outcome to report if the operation was not sent to any server.
-    pub(crate) fn unsent(&self) -> Outcome {
+    pub(crate) fn outcome_if_unsent(&self) -> Outcome {
         match self {
             // An earlier copy may be in flight.
             _ if self.is_identified() => Outcome::Unknown,

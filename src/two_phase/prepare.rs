@@ -28,7 +28,7 @@ impl Coordinator {
     pub(super) fn form_groups(&mut self, now: Time, out: &mut Output) {
         let Coordinator { admission, session, groups, links, timeouts, limits, .. } = self;
         if admission.wants_session() {
-            session.ask_for_issuers(now, links, timeouts, out);
+            session.probe_for_added_issuers(now, links, timeouts, out);
         }
         let mut refused = Vec::new();
         let form = |participants: &[ShardId], uses_reserve: bool, batch: &mut dyn TxnBatch| {

@@ -30,7 +30,7 @@ use crate::two_phase::links::link::TaskKind;
 impl TxnGroup {
     /// Whether the transaction commits according to the answers of the other participants, provided
     /// that `home` still has it in doubt afterwards. `None` if that depends on a missing vote.
-    fn commits_at(&self, home: ShardId) -> Option<bool> {
+    fn commits_by_other_votes(&self, home: ShardId) -> Option<bool> {
         let others = self.participants.iter().zip(&self.votes).filter(|(shard, _)| **shard != home);
         let mut answers = others.map(|(_, votes)| votes.as_ref().map(|votes| votes[0]));
         match answers.clone().flatten().find(|answer| *answer != TxnStatus::Yes) {
@@ -43,7 +43,7 @@ impl TxnGroup {
     /// Whether this group is a recovery that still needs an answer from a shard other than the home
     /// shard.
     pub(super) fn awaits_others(&self) -> bool {
-        self.recovery_home.is_some_and(|home| self.commits_at(home).is_none())
+        self.recovery_home.is_some_and(|home| self.commits_by_other_votes(home).is_none())
     }
 }
 
@@ -114,7 +114,7 @@ impl Recoveries {
     ) {
         let group = &groups[&group_id];
         let home = group.recovery_home.expect("only recoveries come here");
-        let Some(commit) = group.commits_at(home) else {
+        let Some(commit) = group.commits_by_other_votes(home) else {
             if !group.participants.iter().any(|shard| links.has_task_of(*shard, group_id)) {
                 // The shard with the missing vote has no majority, or had reached its limit of
                 // recoveries and was not asked.

@@ -315,9 +315,9 @@ impl Coordinator {
     pub(super) fn on_disconnected(&mut self, now: Time, server: NodeId, out: &mut Output) {
         let index = self.links.index_of(server);
         let link = &mut self.links[index];
-        link.connected(server, false);
+        link.set_connected(server, false);
         let was_leader = link.leader() == Some(server);
-        for request in link.lost(now, Some(server)) {
+        for request in link.lost_requests(now, Some(server)) {
             if let Some(sent) = self.links[index].take_sent(request) {
                 self.requeue(now, index, sent, false, out);
             }
@@ -352,7 +352,7 @@ impl Coordinator {
     /// Gives up requests that were not answered in time, and queues their tasks again. A read has a
     /// longer timeout. It may be slow because it waits for a lock (T6) or because its leader has
     /// stopped, so the coordinator checks once meanwhile which server leads.
-    pub(super) fn expire_lost(&mut self, now: Time, index: usize, out: &mut Output) {
+    pub(super) fn resend_timed_out(&mut self, now: Time, index: usize, out: &mut Output) {
         let link = &mut self.links[index];
         let leader = link.leader();
         let mut is_leader_suspect = false;
@@ -363,7 +363,7 @@ impl Coordinator {
         if is_leader_suspect {
             self.links.search(now, index);
         }
-        for request in self.links[index].lost(now, None) {
+        for request in self.links[index].lost_requests(now, None) {
             let server = self.resend(now, index, request, out);
             if server.is_some() && self.links[index].leader() == server {
                 self.links.search(now, index);

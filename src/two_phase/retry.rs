@@ -205,7 +205,7 @@ impl Coordinator {
         out: &mut Output,
     ) {
         let group = self.groups.get_mut(&group_id).expect("T3: a group is told before it finishes");
-        cuts::probe_moved(now, group, &mut self.links, out);
+        cuts::probe_after_moved_votes(now, group, &mut self.links, out);
         self.pipelines.0.review(group, out);
         self.retrier.retry_failed(now, group, &mut self.admission, &self.links, &self.timeouts, out);
         for i in (0..decisions.len()).filter(|i| decisions[*i] == TxnDecision::Abort(Reason::StorageFull)) {

@@ -79,7 +79,7 @@ impl Coordinator {
         sessions.extend(self.session.current().filter(|session| self.links.may_use(shard, *session)));
         self.links[index].sent_marks.retain(|session, _| sessions.contains(session));
         for session in sessions {
-            let mark = self.session.mark(index, session, &self.links);
+            let mark = self.session.low_water_mark(index, session, &self.links);
             let sent = self.links[index].sent_marks.entry(session).or_insert(1);
             // Marks only free memory, so they must not take the last space of a full log.
             if mark > *sent && !full {
@@ -111,7 +111,7 @@ impl Coordinator {
     fn send_read(&mut self, now: Time, leader: NodeId, id: TaskId, read: ShardRead, out: &mut Output) {
         let ShardRead { shard, tag, read_kind } = read;
         let index = shard.index();
-        let request = self.links.request_number();
+        let request = self.links.take_request_number();
         let message = self.reads.request(tag, read_kind, request, &self.links[index]);
         out.send.push((leader, message));
         self.note_sent(
@@ -167,7 +167,7 @@ impl Coordinator {
                 let is_ready = |shard: ShardId| {
                     self.links[shard.index()].leader().is_some() && self.links.accepts(shard, session.shard())
                 };
-                return retirement.is_begun() || retirement.shards().all(is_ready);
+                return retirement.has_clean_shard() || retirement.shards().all(is_ready);
             }
             _ => return true,
         };
@@ -184,7 +184,7 @@ impl Coordinator {
         if frame.tasks.is_empty() && frame.blocks.is_empty() {
             return;
         }
-        let request = self.links.request_number();
+        let request = self.links.take_request_number();
         out.send.push((to, ShardRequest::Submit { request, blocks: Value::from_slice(&frame.blocks) }));
         self.note_sent(now, index, to, request, frame);
     }

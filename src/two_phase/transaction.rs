@@ -34,8 +34,8 @@ pub(crate) trait Transaction {
 
     /// The outcome to report if this coordinator gives up before any shard has proposed its copy of
     /// the transaction (T8).
-    fn unsent(&self, why: Reason) -> Outcome {
-        self.identity().unsent(why)
+    fn outcome_if_unsent(&self, why: Reason) -> Outcome {
+        self.identity().outcome_if_unsent(why)
     }
 }
 
@@ -111,7 +111,7 @@ impl RetryIdentity {
     /// Returns the outcome to report for a transaction that was not sent. An abort is definite only
     /// if no other copy can exist (T8). A client with an id or a key may have submitted the
     /// transaction before, to this or another coordinator.
-    pub(crate) fn unsent(self, why: Reason) -> Outcome {
+    pub(crate) fn outcome_if_unsent(self, why: Reason) -> Outcome {
         if self == RetryIdentity::Anonymous { Outcome::Aborted(why) } else { Outcome::Unknown }
     }
 }
@@ -156,7 +156,7 @@ impl<'a> Votes<'a> {
     }
 
     /// The stamp of the earlier request with the same key, if this transaction is a duplicate.
-    pub(crate) fn first_time(self) -> Option<VoteNote> {
+    pub(crate) fn original_time(self) -> Option<VoteNote> {
         self.notes(|vote| matches!(vote, TxnStatus::Keyed(_))).find(|note| note.nanos().is_some())
     }
 

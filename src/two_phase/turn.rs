@@ -16,7 +16,7 @@ impl Coordinator {
         let earlier_answers = out.answers.len();
         self.follow_cuts(now, out);
         for index in 0..self.links.len() {
-            self.expire_lost(now, index, out);
+            self.resend_timed_out(now, index, out);
             if self.is_idle(&self.links[index]) {
                 continue;
             }
@@ -26,7 +26,7 @@ impl Coordinator {
                 // nothing about the shard.
                 self.links.search(now, index);
             }
-            if self.links[index].servers.lacks_quorum(now, &self.timeouts) {
+            if self.links[index].servers.has_search_failed(now, &self.timeouts) {
                 self.enter_no_quorum(now, index, out);
             }
         }
@@ -36,7 +36,7 @@ impl Coordinator {
         let held = flow_control::held_groups(now, &self.groups, &self.links, &self.timeouts, &self.limits);
         for index in 0..self.links.len() {
             self.flush(now, index, &held, out);
-            self.probe(now, index, out);
+            self.probe_for_leader(now, index, out);
         }
         self.waiters.answer(&self.links, self.admission.is_quiescent() && self.pipelines.0.is_empty(), out);
         self.dormant = self.links.is_lazy()
@@ -61,7 +61,7 @@ impl Coordinator {
         }
         self.seeks_children = cuts::may_have_unknown_child(now, &self.links, &self.timeouts);
         if self.seeks_children {
-            cuts::probe_added(now, &mut self.links, &self.timeouts, out);
+            cuts::probe_added_clusters(now, &mut self.links, &self.timeouts, out);
         }
     }
 
@@ -91,15 +91,15 @@ impl Coordinator {
         pipelines.0.open_gates(groups, links);
     }
 
-    fn probe(&mut self, now: Time, index: usize, out: &mut Output) {
+    fn probe_for_leader(&mut self, now: Time, index: usize, out: &mut Output) {
         if self.is_idle(&self.links[index]) {
             self.links[index].was_idle = true;
             return;
         }
-        for (server, connected) in self.links[index].servers.probes(now, &self.timeouts) {
+        for (server, connected) in self.links[index].servers.take_due_probes(now, &self.timeouts) {
             if connected {
                 let campaign = self.links[index].servers.may_campaign(now, server, &self.timeouts);
-                let request = self.links.request_number();
+                let request = self.links.take_request_number();
                 out.send.push((server, ShardRequest::Probe { request, campaign }));
             } else if self.links.has_address(server) {
                 out.connect.push(server);

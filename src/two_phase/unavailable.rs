@@ -58,7 +58,7 @@ impl Coordinator {
                 if why == Reason::StorageFull {
                     self.on_storage_full_abort(now, group_id, i, out);
                 }
-                let outcome = self.groups[&group_id].txn(i).unsent(why);
+                let outcome = self.groups[&group_id].txn(i).outcome_if_unsent(why);
                 self.groups.answer_client(group_id, i, outcome, out);
             }
             self.finish(group_id);
@@ -71,13 +71,13 @@ impl Coordinator {
         for (shard, id) in silent {
             let link = &mut self.links[shard.index()];
             let task = &link.tasks[&id];
-            let waits = !task.in_flight;
-            let fence = matches!(task.kind, TaskKind::Fence { .. });
+            let is_queued = !task.in_flight;
+            let is_fence = matches!(task.kind, TaskKind::Fence { .. });
             // A fence that was refused and is queued again shows that the shard has no space even
             // for fences.
-            expects_vote |=
-                link.servers.reach != ShardReach::NoQuorum && !(why == Reason::StorageFull && waits && fence);
-            if waits && !fence {
+            expects_vote |= link.servers.reach != ShardReach::NoQuorum
+                && !(why == Reason::StorageFull && is_queued && is_fence);
+            if is_queued && !is_fence {
                 link.replace(id, TaskKind::Fence { group: group_id });
                 fenced = true;
             }
@@ -141,7 +141,7 @@ impl Coordinator {
         }
         // The shard may have reached the level at which keys can be read.
         level_gate::ask_for_level(now, shard, Feature::KeyReads, &mut self.links, &self.timeouts, out);
-        cuts::probe_full(now, shard, &mut self.links, out);
+        cuts::probe_full_shard(now, shard, &mut self.links, out);
         self.requeue(now, index, sent, true, out);
         for (_, kind) in clients {
             self.client_sessions.on_unavailable(now, shard, kind, &mut self.admission, &mut self.links, out)
@@ -229,7 +229,7 @@ impl Coordinator {
     pub(super) fn give_up_overdue(&mut self, now: Time, given_up: &BTreeSet<u64>, out: &mut Output) {
         self.pipelines.0.give_up(given_up, out);
         for (tag, txn) in self.admission.take_overdue(given_up) {
-            out.answer(tag, txn.unsent(Reason::NoQuorum));
+            out.answer(tag, txn.outcome_if_unsent(Reason::NoQuorum));
         }
         let undecided = self.groups.iter().filter(|(_, group)| !group.fencing && !group.all_voted());
         let overdue = undecided.filter(|(_, group)| group.tags.iter().any(|tag| given_up.contains(tag)));
@@ -249,7 +249,7 @@ impl Coordinator {
             Reason::StorageFull if reads::can_read_key(&txn, &self.links) => {
                 self.reads.queue_key_check(now, tag, txn, RefusalCause::StorageFull)
             }
-            _ => out.answer(tag, txn.unsent(why)),
+            _ => out.answer(tag, txn.outcome_if_unsent(why)),
         }
     }
 

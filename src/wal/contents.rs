@@ -33,7 +33,7 @@ pub(super) enum LogContentsError {
     #[error("{kind} record of slot {slot} while the log holds 1 to {present}")]
     Record { kind: RecordKind, slot: Slot, present: Slot },
     #[error("too much is lost: it may have voted for any of {0} slots")]
-    Doubts(u64),
+    TooManyUnknownVotes(u64),
 }
 
 #[derive(Default, Debug)]
@@ -271,11 +271,11 @@ impl LogContents {
             return Ok(());
         }
         // An earlier vote need not equal the decided value.
-        let open = slot > self.known_decided;
+        let is_undecided = slot > self.known_decided;
         if kind == RecordKind::Learn && slot == self.known_decided.next() {
             self.known_decided = slot;
         }
-        if open || self.position(slot).is_none() {
+        if is_undecided || self.position(slot).is_none() {
             self.put(slot, at.pack() | VALUE_LOST);
             self.values_present_to = self.values_present_to.min(Slot(slot.0 - 1));
         }
@@ -302,7 +302,7 @@ impl LogContents {
     }
 
     fn check_unknown_votes(&self, slots: u64) -> Result<(), LogContentsError> {
-        if slots > MAX_UNKNOWN_VOTES { Err(LogContentsError::Doubts(slots)) } else { Ok(()) }
+        if slots > MAX_UNKNOWN_VOTES { Err(LogContentsError::TooManyUnknownVotes(slots)) } else { Ok(()) }
     }
 
     /// Marks the votes for the slots `from..=to` as unknown because of the damage at `at`.

@@ -306,18 +306,18 @@ impl<D: Disk + Clone> Wal<D> {
 
 impl<D: Disk> Wal<D> {
     /// Creates a reader for this log that begins at the oldest segment.
-    pub fn audit(&self) -> DecidedReader {
+    pub fn decided_reader(&self) -> DecidedReader {
         DecidedReader::new(self.segment_bytes, self.oldest)
     }
 
-    /// Advances `audit` to the end of its segment, or of the synced log. Returns `None` at the end
-    /// of the synced log.
+    /// Advances `decided_reader` to the end of its segment, or of the synced log. Returns `None` at
+    /// the end of the synced log.
     ///
     /// # Errors
     ///
     /// Fails if the disk cannot be read, or the history records contradict each other. Unlike
     /// [`DecidedReader::advance`], this skips damaged records.
-    pub fn advance_audit(&self, audit: &mut DecidedReader) -> Result<Option<Vec<AuditEntry>>, StorageError> {
+    pub fn read_decided(&self, audit: &mut DecidedReader) -> Result<Option<Vec<AuditEntry>>, StorageError> {
         audit.read(&self.disk, Some(self.end))
     }
 }

@@ -127,7 +127,7 @@ fn recovered<D: Disk>(
     damaged: Vec<String>,
 ) -> Result<RecoveredLog, StorageError> {
     let (votes, loss) = votes(wal)?;
-    let (incarnation, origin) = wal.current_incarnation();
+    let (incarnation, origin) = wal.incarnation_at_open();
     Ok(RecoveredLog {
         incarnation,
         origin,

@@ -115,7 +115,7 @@ impl<D: Disk> Wal<D> {
             Ok(None) => Ok(true),
             Ok(Some(snapshot)) => {
                 self.writing = None;
-                self.retire(snapshot).map_err(|e| {
+                self.adopt_snapshot(snapshot).map_err(|e| {
                     self.poison(format!("{}: retiring the log before it", snapshot::name(slot)), e)
                 })?;
                 Ok(true)
@@ -128,7 +128,7 @@ impl<D: Disk> Wal<D> {
 
     /// Handles a finished snapshot: removes the oldest snapshot if there are more than two, and
     /// *retires* (marks for removal) the segments that neither recovery nor the audit log needs.
-    fn retire(&mut self, snapshot: Snapshot) -> io::Result<()> {
+    fn adopt_snapshot(&mut self, snapshot: Snapshot) -> io::Result<()> {
         if snapshot.is_received {
             // The log does not lead from the older snapshots to this one, so the server must notice
             // if this one is lost. The sync point therefore records it before the server reports
@@ -211,7 +211,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     ///
     /// Fails if the disk failed. The log is then unusable.
-    pub fn retire_audit(&mut self) -> io::Result<()> {
+    pub fn trim_audit_log(&mut self) -> io::Result<()> {
         self.check()?;
         let [older, _, ..] = &self.snapshots.kept[..] else { return Ok(()) };
         let needed = older.start.at.segment;

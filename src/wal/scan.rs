@@ -100,7 +100,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     pub(crate) fn new(
         disk: &'a D,
         block: &BlockContent,
-        segments: u32,
+        last_created: u32,
         found: &FoundSyncPoint,
         contents: LogContents,
         start: RecoveryStart,
@@ -109,8 +109,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         Scan {
             disk,
             identity: block.identity,
-            last_segment: segments.max(sync_point.end.segment),
-            last_created_segment: segments,
+            last_segment: last_created.max(sync_point.end.segment),
+            last_created_segment: last_created,
             segment_bytes: block.segment_bytes,
             sync_point,
             sync_point_lost,
@@ -305,7 +305,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             if let Some(bytes) = lost {
                 // The loss is counted from the slot that the server had reached with the records
                 // before it.
-                self.note_open()?;
+                self.add_open_records()?;
                 self.note_lost_records(bytes / HEADER + 1, next, at)?;
             }
         }
@@ -321,7 +321,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     fn close_group(&mut self, end: Position) -> Result<(), StorageError> {
         self.end = end;
         self.group += 1;
-        self.note_open()?;
+        self.add_open_records()?;
         self.contents.note_group_end(self.group);
         self.note_boundary(end);
         self.check_sync_point()
@@ -334,7 +334,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     }
 
     /// Adds the records that were read of the current group to the summary of the log.
-    fn note_open(&mut self) -> Result<(), StorageError> {
+    fn add_open_records(&mut self) -> Result<(), StorageError> {
         for UncommittedHeader { header, kind, at, is_intact } in std::mem::take(&mut self.open) {
             let slot = Slot(header.slot.get());
             let ballot = header.ballot();
@@ -406,7 +406,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         if next <= stop.at {
             return Err(damaged_file(&segment_name(stop.at.segment), stop.at.offset, stop.why));
         }
-        self.note_open()?;
+        self.add_open_records()?;
         let mut records = self.bytes_between(stop.at, next) / HEADER;
         // An intact but misplaced record has overwritten the original records, and says nothing
         // about their votes.

@@ -351,13 +351,16 @@ impl SurveyWalk {
         let in_tail = |at: &Position| *at >= self.end;
         // W1: only the group after the last complete one may be torn, and only if the sync point
         // does not cover it.
-        let may_cut = self.highest <= self.last_complete_group + 1 && sync_point <= self.last_complete_group;
-        let (tail, damage): (Vec<_>, Vec<_>) =
-            self.found.into_iter().partition(|(at, fault)| may_cut && in_tail(at) && fault.offset.is_some());
+        let may_be_torn =
+            self.highest <= self.last_complete_group + 1 && sync_point <= self.last_complete_group;
+        let (tail, damage): (Vec<_>, Vec<_>) = self
+            .found
+            .into_iter()
+            .partition(|(at, fault)| may_be_torn && in_tail(at) && fault.offset.is_some());
         self.survey.faults.extend(damage.into_iter().map(|(_, fault)| fault));
         let unfinished = self.highest > self.last_complete_group;
         self.survey.torn = tail.into_iter().map(|(_, fault)| fault).next().or_else(|| {
-            (unfinished && may_cut).then(|| FileFault {
+            (unfinished && may_be_torn).then(|| FileFault {
                 file: segment_name(self.end.segment),
                 offset: Some(self.end.offset),
                 what: format!("group {} is not complete", self.highest),
@@ -381,7 +384,7 @@ impl SurveyWalk {
             );
             self.survey.faults.push(FileFault { file, offset: None, what });
         }
-        if unfinished && !may_cut && self.survey.faults.is_empty() {
+        if unfinished && !may_be_torn && self.survey.faults.is_empty() {
             let what = format!("group {} is not complete, and was on disk", self.highest);
             let file = segment_name(self.end.segment);
             let offset = Some(self.end.offset);

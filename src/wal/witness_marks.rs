@@ -65,13 +65,13 @@ impl<D: Disk> Wal<D> {
 
     /// Returns the last incarnation and memory that [`Wal::store_memory`] had stored when the log
     /// was opened. The bytes are empty if there was none.
-    pub fn memory(&self) -> (Option<Incarnation>, &[u8]) {
+    pub fn witness_memory(&self) -> (Option<Incarnation>, &[u8]) {
         (self.witness.reincarnation, &self.witness.memory)
     }
 
     /// Returns the incarnation and the origin that the disk had when it was opened, taking into
     /// account a new incarnation of a stale disk.
-    pub(crate) fn current_incarnation(&self) -> (Incarnation, Origin) {
+    pub(crate) fn incarnation_at_open(&self) -> (Incarnation, Origin) {
         let first = (Incarnation(self.identity.incarnation), self.identity.origin);
         self.witness.reincarnation.map_or(first, |new| (new, Origin::Replacement))
     }
@@ -156,7 +156,7 @@ mod tests {
             ExpectedIdentity { cluster_id: None, topology: Topology::default(), server: NodeId(1) };
         let (wal, recovered) = Wal::open(disk.clone(), expected).expect("a sound log");
         assert!(recovered.damaged.is_empty(), "{:?}", recovered.damaged);
-        let memory = Some(wal.memory().1.to_vec()).filter(|bytes| !bytes.is_empty());
+        let memory = Some(wal.witness_memory().1.to_vec()).filter(|bytes| !bytes.is_empty());
         (wal, memory)
     }
 

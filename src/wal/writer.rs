@@ -207,7 +207,7 @@ impl<D: Disk> Wal<D> {
     /// Fails if the disk failed. The log is then unusable.
     pub fn with_retention(self, retention: Retention) -> io::Result<Wal<D>> {
         let mut wal = Wal { retention, ..self };
-        wal.retire_audit()?;
+        wal.trim_audit_log()?;
         while wal.remove_retired()? {}
         Ok(wal)
     }
@@ -278,7 +278,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Whether [`Wal::commit`] has anything to write.
-    pub fn pending(&self) -> bool {
+    pub fn has_pending(&self) -> bool {
         self.next_group.end().is_some()
     }
 

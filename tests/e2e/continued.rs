@@ -141,6 +141,9 @@ fn a_directory_that_does_not_fit_is_refused_and_left_alone() {
     // The message is about the topology, not about missing directories, none of which is created.
     refused(&["topology", "clusters"], &["--accounts", "30", "--balance", "100", "--clusters", "4"]);
 
+    refused(&["--snapshot-mib"], &[&FLAGS[..], &["--fresh", "--snapshot-mib", "0"]].concat());
+    assert!(place("ours").join("S1").exists(), "a command that is refused removes nothing");
+
     // One directory belongs to another bank, or to another server of this one.
     let s5 = place("ours").join("S5");
     let aside = place("aside");

@@ -66,7 +66,7 @@ fn witnessed(all: &Processes, servers: &[usize]) {
     for server in servers {
         let synced = eventually("its log", || look(all, *server)).synced_bytes();
         let knows = |witness| {
-            let memory = Memory::decode(None, look(all, witness)?.memory().1);
+            let memory = Memory::decode(None, look(all, witness)?.witness_memory().1);
             let has_disk = memory.disks_of(NodeId(*server as u16)).iter().any(|disk| disk.synced >= synced);
             (has_disk && Some(memory.shard(ShardId(1)).decided) >= decided).then_some(())
         };
@@ -120,7 +120,7 @@ fn an_older_copy_of_a_disk_makes_no_majority() {
     assert!(balance(&all, 1).starts_with("-NOQUORUM"));
 
     // S2 stays a learner although its witnesses are gone when it starts again.
-    eventually("its new incarnation", || look(&all, 2)?.memory().0);
+    eventually("its new incarnation", || look(&all, 2)?.witness_memory().0);
     for server in [2, 4, 5, 6] {
         all.kill(server);
     }

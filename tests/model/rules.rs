@@ -233,7 +233,7 @@ fn note_register(
         state.breaks(Rule::T1, format!("the register was {before:?} and is {after:?}"));
     }
     let prepares = command::blocks(&value.0)
-        .any(|b| matches!(b, Ok(Command::Prepare { .. } | Command::NumberedTransaction { .. })));
+        .any(|b| matches!(b, Ok(Command::Prepare { .. } | Command::Transaction { .. })));
     match (before, after) {
         (None, Some(TxnStatus::Yes)) if state.client.is_none() => world.saw(Seen::LatePrepare),
         (None, Some(TxnStatus::Aborted(r))) if r != Reason::NoQuorum => world.saw(Seen::No),

@@ -225,16 +225,14 @@ impl Bank {
                 let mut block = Prepares::new(numbered, participants, range, records, has_client_ids);
                 participant.vote(&mut block, guards, session, tally);
             }
-            Command::NumberedTransaction { id, ref transaction, fingerprint }
-                if numbered.supports(transaction) =>
-            {
+            Command::Transaction { id, ref transaction, fingerprint } if numbered.supports(transaction) => {
                 let mut block = GeneralBlock {
                     accounts: numbered,
                     commits: block_commits,
                     legs,
                     id,
                     transaction,
-                    fingerprint: fingerprint,
+                    fingerprint,
                     key,
                 };
                 participant.vote(&mut block, guards, session, tally);
@@ -243,9 +241,7 @@ impl Bank {
                 let mut block = named.begin_block(block, participant.rules.excludes(), events, commits);
                 participant.vote(&mut block, guards, session, tally);
             }
-            Command::NumberedTransaction { .. } | Command::Ledger(_) => {
-                tally.answer_all(range, TxnStatus::Invalid)
-            }
+            Command::Transaction { .. } | Command::Ledger(_) => tally.answer_all(range, TxnStatus::Invalid),
             Command::Fence { .. } => participant.fence(range, command, session, tally),
             Command::Outcome { commits: bits, stamps, .. } => {
                 let decision = |index| match command::bit(bits, index) {
@@ -360,7 +356,7 @@ impl Bank {
     /// Whether this added shard may be an empty replacement for one that lost all its disks after
     /// its cut (G12). It is not if it has buckets, has a fault-free copy of its parent, or was
     /// restored.
-    pub(crate) fn may_replace_lost_shard(&self) -> bool {
+    pub(crate) fn may_be_empty_replacement(&self) -> bool {
         !self.ledger().has_buckets()
             && self.ledger().copy_status().is_none_or(|copy| copy.fault.is_some())
             && self.sessions().floor(self.shard) == 0

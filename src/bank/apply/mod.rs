@@ -221,7 +221,7 @@ impl Bank {
 fn usual_status(command: &Command<'_>) -> TxnStatus {
     match command {
         Command::Transfers { .. } => TxnStatus::Committed,
-        Command::NumberedTransaction { transaction, .. } if transaction.is_local() => TxnStatus::Committed,
+        Command::Transaction { transaction, .. } if transaction.is_local() => TxnStatus::Committed,
         Command::Outcome { .. } => TxnStatus::Done,
         _ => TxnStatus::Yes,
     }

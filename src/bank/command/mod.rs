@@ -253,7 +253,7 @@ pub enum Command<'a> {
     /// Executes several transfers as one transaction, or requests this shard's vote on it if other
     /// shards take part, too (T1). `fingerprint` identifies the whole transaction if a client chose
     /// its id.
-    NumberedTransaction { id: TxnId, transaction: NumberedTransaction<'a>, fingerprint: Option<Fingerprint> },
+    Transaction { id: TxnId, transaction: NumberedTransaction<'a>, fingerprint: Option<Fingerprint> },
     /// Commits or aborts prepared transactions. Bit i of `commits` belongs to sequence number
     /// `first + i`. `fingerprints` is empty unless clients chose the ids, and `stamps` is empty
     /// unless the transactions are of named accounts.
@@ -332,7 +332,7 @@ impl<'a> Command<'a> {
     /// Returns the idempotency key, if the block is a transaction of numbered accounts that has
     /// one.
     pub(crate) fn attempt(&self) -> Option<AttemptKey<'a>> {
-        if let Command::NumberedTransaction { transaction, .. } = self { transaction.key } else { None }
+        if let Command::Transaction { transaction, .. } = self { transaction.key } else { None }
     }
 
     /// Returns the transactions that this block executes, votes on, fences or decides. Returns
@@ -343,7 +343,7 @@ impl<'a> Command<'a> {
             | Command::Prepare { range, .. }
             | Command::Outcome { range, .. }
             | Command::Fence { range, .. } => Some(*range),
-            Command::NumberedTransaction { id, .. } => Some(TxnRange::one(*id)),
+            Command::Transaction { id, .. } => Some(TxnRange::one(*id)),
             Command::Ledger(block) => Some(block.range),
             _ => None,
         }
@@ -357,7 +357,7 @@ impl<'a> Command<'a> {
                 return (i < records.len()).then(|| records.get(i).into());
             }
             Command::Outcome { fingerprints, .. } | Command::Fence { fingerprints, .. } => fingerprints,
-            Command::NumberedTransaction { fingerprint, .. } => return *fingerprint,
+            Command::Transaction { fingerprint, .. } => return *fingerprint,
             _ => &[],
         };
         fingerprints.get(i).map(|fingerprint| fingerprint.get().into())
@@ -367,7 +367,7 @@ impl<'a> Command<'a> {
     /// work to apply it.
     fn work(&self) -> u64 {
         match self {
-            Command::NumberedTransaction { transaction, .. } => transaction.records.len() as u64,
+            Command::Transaction { transaction, .. } => transaction.records.len() as u64,
             other => other.range().map_or(0, |range| u64::from(range.count)),
         }
     }
@@ -479,7 +479,7 @@ pub enum MalformedBlock {
     #[error("session {:#x} was never issued", .0.0)]
     Session(Session),
     #[error("{count} transfers from sequence {first} on are out of range; a block has 1 to {max}")]
-    TxnRange { first: u64, count: u32, max: usize },
+    Range { first: u64, count: u32, max: usize },
 }
 
 /// The reason why a leader may not propose a value.
@@ -556,28 +556,28 @@ pub struct ValueStats {
 
 /// Validates untrusted bytes block by block, and counts their contents.
 pub fn check(value: &[u8]) -> Result<ValueStats, ValueError> {
-    let mut size = ValueStats::default();
+    let mut stats = ValueStats::default();
     for block in blocks(value) {
-        let block = block.map_err(|error| ValueError::Block(size.blocks + 1, error))?;
-        size.blocks += 1;
+        let block = block.map_err(|error| ValueError::Block(stats.blocks + 1, error))?;
+        stats.blocks += 1;
         if matches!(block, Command::Ledger(block) if !block.is_valid()) {
-            return Err(ValueError::Block(size.blocks, MalformedBlock::Fields(LEDGER)));
+            return Err(ValueError::Block(stats.blocks, MalformedBlock::Fields(LEDGER)));
         }
         if matches!(block, Command::Guards(block) if !block.is_valid()) {
-            return Err(ValueError::Block(size.blocks, MalformedBlock::Fields(GUARDS)));
+            return Err(ValueError::Block(stats.blocks, MalformedBlock::Fields(GUARDS)));
         }
-        size.entries += if let Command::Ledger(block) = block { block.range.count as usize } else { 0 };
-        size.needs_wall_time |=
+        stats.entries += if let Command::Ledger(block) = block { block.range.count as usize } else { 0 };
+        stats.needs_wall_time |=
             matches!(block, Command::Ledger(_) | Command::WallTime(_) | Command::Split { .. });
-        size.sequences += block.work();
-        size.opens += usize::from(matches!(block, Command::Open { has_client_ids: true }));
-        size.new_keys += usize::from(block.attempt().is_some_and(|attempt| attempt.may_take_key()));
-        size.posts += usize::from(block.attempt().is_some_and(|attempt| attempt.intent == Intent::Post));
+        stats.sequences += block.work();
+        stats.opens += usize::from(matches!(block, Command::Open { has_client_ids: true }));
+        stats.new_keys += usize::from(block.attempt().is_some_and(|attempt| attempt.may_take_key()));
+        stats.posts += usize::from(block.attempt().is_some_and(|attempt| attempt.intent == Intent::Post));
     }
-    if size.sequences > MAX_SEQUENCES {
-        return Err(ValueError::TooManySequences(size.sequences));
+    if stats.sequences > MAX_SEQUENCES {
+        return Err(ValueError::TooManySequences(stats.sequences));
     }
-    Ok(size)
+    Ok(stats)
 }
 
 /// Decodes the first block of `rest`, and advances `rest` past it.
@@ -638,11 +638,7 @@ impl CommandHeader {
         let first = self.first.get();
         let count = self.count.get();
         let fits = (1..=MAX_SEQUENCE).contains(&first) && (1..=max).contains(&(count as usize));
-        fits.then_some(TxnRange { session, first, count }).ok_or(MalformedBlock::TxnRange {
-            first,
-            count,
-            max,
-        })
+        fits.then_some(TxnRange { session, first, count }).ok_or(MalformedBlock::Range { first, count, max })
     }
 
     fn shard_command<'a>(&self, body: &'a [u8]) -> Option<Command<'a>> {
@@ -714,7 +710,7 @@ impl CommandHeader {
         let fits = range.count == 1 || key.is_none_or(|key| !key.intent.is_local());
         let id = range.id(range.first);
         let fingerprint = fingerprint.first().map(|fingerprint| fingerprint.get().into());
-        (ascends && fits).then_some(Command::NumberedTransaction { id, transaction, fingerprint })
+        (ascends && fits).then_some(Command::Transaction { id, transaction, fingerprint })
     }
 
     /// Decodes the blocks that refer to a range of transactions, including outcomes, fences and

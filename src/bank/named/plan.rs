@@ -116,7 +116,9 @@ impl Ledger {
     ) -> Result<LedgerPlan, PlanRefusal> {
         let planning = Planning { ledger: self, block, entry, resolved, finding, has_exclusive_locks };
         if let Kind::Open(limit) = entry.kind {
-            return planning.open(limit).map(|leg| LedgerPlan { key: None, legs: leg.into_iter().collect() });
+            return planning
+                .check_opening(limit)
+                .map(|leg| LedgerPlan { key: None, legs: leg.into_iter().collect() });
         }
         let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
         let mut key = if entry.key.is_empty() { None } else { owner.map(|owner| planning.key(owner)) };
@@ -129,10 +131,10 @@ impl Ledger {
             }
         }
         let legs = match (entry.kind, owner) {
-            (Kind::Transfer | Kind::Post, _) => planning.pay(spent)?,
+            (Kind::Transfer | Kind::Post, _) => planning.payment_legs(spent)?,
             (_, None) => return Err(Cause::UnknownAccount.into()),
             (Kind::Hold { .. }, Some(owner)) => {
-                let payer = planning.hold()?;
+                let payer = planning.check_hold()?;
                 [NamedLeg::on(payer), NamedLeg::on(owner)].into()
             }
             (Kind::Void, Some(owner)) => [NamedLeg::on(owner)].into_iter().collect(),
@@ -189,7 +191,7 @@ impl Planning<'_> {
 
     /// Checks an `OPEN`. Returns `None` for a new account, and the account's leg if a recovery has
     /// opened it again.
-    fn open(&self, limit: Limit) -> Result<Option<NamedLeg>, PlanRefusal> {
+    fn check_opening(&self, limit: Limit) -> Result<Option<NamedLeg>, PlanRefusal> {
         let accounts = &self.ledger.accounts;
         match self.position(self.entry.account, self.entry.account, Mention::OWNER) {
             Ok(Some(position)) if accounts.get(position).opening.is_retried_by(limit) => {
@@ -239,13 +241,13 @@ impl Planning<'_> {
             return if is_posting { Err(PlanRefusal::Pending) } else { Ok(KeyEffect::Takes) };
         }
         if !ends_reservation || first.purpose != KeyPurpose::Reserved {
-            return Err(self.compare(first));
+            return Err(self.answer_for_used_key(first));
         }
         let Some(reservation) = ledger.reservations.get(key) else {
             let end = earlier(reservation_end_hash(key), end)?.ok_or(PlanRefusal::Pending)?;
             // L9: in the original bank, the `POST` paid before the reservation ended.
             let is_late = entry.is_replayed_post() && end.purpose == KeyPurpose::Released;
-            return if is_late { Ok(KeyEffect::Takes) } else { Err(self.compare(end)) };
+            return if is_late { Ok(KeyEffect::Takes) } else { Err(self.answer_for_used_key(end)) };
         };
         if reservation.is_posting {
             return Err(PlanRefusal::Pending);
@@ -268,7 +270,7 @@ impl Planning<'_> {
     }
 
     /// Returns the response to a request whose key has been used before.
-    fn compare(&self, earlier: EarlierUse) -> PlanRefusal {
+    fn answer_for_used_key(&self, earlier: EarlierUse) -> PlanRefusal {
         match (earlier.purpose, self.entry.kind) {
             (KeyPurpose::Released, Kind::Void) => PlanRefusal::Duplicate(earlier.stamp),
             (KeyPurpose::Released, _) => Cause::NotReserved.into(),
@@ -280,7 +282,7 @@ impl Planning<'_> {
 
     /// Computes and checks the legs of all transfers. `spent` is the leg of the reservation that
     /// the first transfer spends.
-    fn pay(&self, spent: Option<NamedLeg>) -> Result<SmallVec<[NamedLeg; 2]>, PlanRefusal> {
+    fn payment_legs(&self, spent: Option<NamedLeg>) -> Result<SmallVec<[NamedLeg; 2]>, PlanRefusal> {
         let mut legs = SmallVec::<[NamedLeg; 2]>::new();
         let mut first = None::<Decline>;
         if let Some(leg) = spent {
@@ -324,7 +326,7 @@ impl Planning<'_> {
         let Some(position) = self.position(name, other, blamed)? else { return Ok(None) };
         match self.ledger.accounts.get(position).state {
             State::Closed => Err(Decline { cause: Cause::Closed, mention }),
-            state if state.stops(direction) && !self.entry.passes_restrictions() => {
+            state if state.stops(direction) && !self.entry.ignores_restrictions() => {
                 Err(Decline { cause: Cause::Frozen, mention })
             }
             _ => Ok(Some(NamedLeg { change, reserved: 0, position, mention })),
@@ -333,7 +335,7 @@ impl Planning<'_> {
 
     /// Checks a `HOLD`, and returns the row position of the account that pays. A reservation is
     /// checked like a debit, and its receiver is not checked.
-    fn hold(&self) -> Result<u32, PlanRefusal> {
+    fn check_hold(&self) -> Result<u32, PlanRefusal> {
         let transfer = self.entry.transfers().next().expect("P4: the leader has checked the entry");
         let debit = self.leg(&transfer, Direction::Out)?.ok_or(Cause::UnknownAccount)?;
         self.check(&[debit])?;
@@ -367,7 +369,7 @@ impl Planning<'_> {
             if row.name.is_world() {
                 continue;
             }
-            let limit = if self.entry.passes_restrictions() { Limit::NONE } else { row.limit };
+            let limit = if self.entry.ignores_restrictions() { Limit::NONE } else { row.limit };
             let available = row.balance - claim.reserved;
             let at_worst = obstacle(leg, limit, available - claim.debits, row.balance + claim.credits);
             is_contended |= at_worst.is_some() || self.has_exclusive_locks && claim.locks > 0;

@@ -95,10 +95,10 @@ impl Ledger {
         level: u32,
         events: &mut EventBuffer,
     ) -> Result<(), CopyFault> {
-        let is_known = |event: &JournalEvent<'_>| {
+        let is_supported = |event: &JournalEvent<'_>| {
             Feature::Replays.is_in(level) || event.entry.is_none_or(|entry| !entry.is_replayed)
         };
-        let mut all = JournalEvent::all(bytes).take_while(is_known).fuse().peekable();
+        let mut all = JournalEvent::all(bytes).take_while(is_supported).fuse().peekable();
         while all.peek().is_some() {
             let next: SmallVec<[JournalEvent<'_>; Ledger::LOOK_AHEAD]> =
                 all.by_ref().take(Ledger::LOOK_AHEAD).collect();

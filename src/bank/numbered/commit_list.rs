@@ -116,9 +116,7 @@ impl BlockCommits {
     pub(crate) fn put(&self, out: &mut Vec<u8>, command: &Command<'_>) {
         match command {
             Command::Transfers { .. } => out.extend(&self.bits),
-            Command::NumberedTransaction { transaction, .. } if transaction.is_local() => {
-                out.extend(&self.bits)
-            }
+            Command::Transaction { transaction, .. } if transaction.is_local() => out.extend(&self.bits),
             Command::Outcome { .. } => {
                 out.extend(&self.bits);
                 put_transfers(out, self.cross_shard.iter().copied(), &self.sizes);
@@ -218,7 +216,7 @@ fn decode_as<T>(
                         }
                     }
                 }
-                Command::NumberedTransaction { id, transaction, .. } if transaction.is_local() => {
+                Command::Transaction { id, transaction, .. } if transaction.is_local() => {
                     let has_committed = bit(reader.take(1)?, 0);
                     if has_committed {
                         for transfer in transaction.transfers() {

@@ -76,7 +76,7 @@ impl AttemptContext<'_> {
     }
 
     /// Checks that the key is unused, and returns the entry with which the attempt takes it.
-    pub(crate) fn pay(&self) -> Result<KeyEntry, KeyAnswer> {
+    pub(crate) fn check_unused(&self) -> Result<KeyEntry, KeyAnswer> {
         if self.reservation.is_some() {
             return Err(KeyAnswer::Taken);
         }
@@ -93,7 +93,7 @@ impl AttemptContext<'_> {
     }
 
     /// Checks a `HOLD`, and returns the reservation that it makes.
-    pub(crate) fn reserve(
+    pub(crate) fn check_hold(
         &self,
         transfer: Transfer,
         until: ShardTime,
@@ -101,7 +101,7 @@ impl AttemptContext<'_> {
         if let Some(known) = self.reservation {
             return Err(if known.transfer == transfer { KeyAnswer::Done } else { KeyAnswer::Taken });
         }
-        match self.pay() {
+        match self.check_unused() {
             // A key that has been spent cannot make a reservation, not even of the same amount.
             Err(KeyAnswer::Done) => Err(KeyAnswer::Taken),
             Err(answer) => Err(answer),
@@ -118,18 +118,18 @@ impl AttemptContext<'_> {
     }
 
     /// Checks a `POST`, and returns the reservation that `transfer` spends.
-    pub(crate) fn post(&self, transfer: &Transfer) -> Result<NumberedReservation, NoVote> {
+    pub(crate) fn check_post(&self, transfer: &Transfer) -> Result<NumberedReservation, NoVote> {
         let reservation = self.find_reservation(self.keyed.contents)?;
         check_form(transfer)?;
         if !reservation.covers(transfer) {
             return Err(KeyAnswer::Taken.into());
         }
-        Ok(self.may_end(reservation)?)
+        Ok(self.check_may_end(reservation)?)
     }
 
     /// Checks a `VOID`, and returns the reservation that it releases.
-    pub(crate) fn void(&self) -> Result<NumberedReservation, KeyAnswer> {
-        self.may_end(self.find_reservation(RELEASED)?)
+    pub(crate) fn check_void(&self) -> Result<NumberedReservation, KeyAnswer> {
+        self.check_may_end(self.find_reservation(RELEASED)?)
     }
 
     /// Returns the open reservation under the key, or the response if there is none. `contents` is
@@ -146,7 +146,7 @@ impl AttemptContext<'_> {
         })
     }
 
-    fn may_end(&self, reservation: NumberedReservation) -> Result<NumberedReservation, KeyAnswer> {
+    fn check_may_end(&self, reservation: NumberedReservation) -> Result<NumberedReservation, KeyAnswer> {
         if self.is_late() {
             // The attempt was meant for an earlier reservation, whose key is forgotten.
             return Err(KeyAnswer::Late);

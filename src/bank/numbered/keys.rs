@@ -52,7 +52,7 @@ impl StoredEntry for KeyEntry {
 }
 
 impl KeyEntry {
-    fn is_older(&self, limit: ShardTime) -> bool {
+    fn is_done_before(&self, limit: ShardTime) -> bool {
         self.is_done && self.since < limit
     }
 }
@@ -100,7 +100,7 @@ impl NumberedKeys {
     }
 
     pub fn get(&self, key: u128) -> Option<&KeyEntry> {
-        self.table.get(key).filter(|entry| !entry.is_older(self.clock.forgotten))
+        self.table.get(key).filter(|entry| !entry.is_done_before(self.clock.forgotten))
     }
 
     /// Advances the clock, and removes some of the forgotten keys.
@@ -110,7 +110,7 @@ impl NumberedKeys {
         // these values.
         let limit = limit.max(forgotten);
         self.clock = ExpiryClock { now: before.max(now), forgotten: limit, ticks: ticks + 1 };
-        self.table.sweep(ticks as usize % SWEEP, SWEEP, |entry| entry.is_older(limit));
+        self.table.sweep(ticks as usize % SWEEP, SWEEP, |entry| entry.is_done_before(limit));
     }
 }
 
@@ -151,12 +151,12 @@ mod tests {
                         for _ in 0..SWEEP {
                             keys.tick(time, time);
                         }
-                        model.retain(|_, entry| !entry.is_older(forgotten));
+                        model.retain(|_, entry| !entry.is_done_before(forgotten));
                         prop_assert_eq!(keys.table.len(), model.len());
                     }
                     _ => snapshot = (keys.clone(), keys.table.len()),
                 }
-                prop_assert_eq!(keys.get(key), model.get(&key).filter(|entry| !entry.is_older(forgotten)));
+                prop_assert_eq!(keys.get(key), model.get(&key).filter(|entry| !entry.is_done_before(forgotten)));
             }
             prop_assert_eq!(keys.table.iter().count(), keys.table.len());
             prop_assert_eq!(snapshot.0.table.iter().count(), snapshot.1);

@@ -184,26 +184,26 @@ impl NumberedAccounts {
         let transfer = transaction.transfers().next().expect("a transaction has a transfer");
         let change = match attempt.intent() {
             Intent::Pay => {
-                let entry = attempt.pay()?;
+                let entry = attempt.check_unused()?;
                 self.net_legs(transaction.transfers(), takes_part, legs)?;
                 KeyChange::Pay(entry)
             }
             Intent::Hold(Deadline(until)) => {
-                let reservation = attempt.reserve(transfer, until)?;
+                let reservation = attempt.check_hold(transfer, until)?;
                 check_form(&transfer)?;
                 legs.push(self.leg(transfer.from, -transfer.amount).ok_or(Reason::UnknownAccount)?);
                 KeyChange::Reserve(reservation)
             }
             Intent::Post => {
-                let reservation = attempt.post(&transfer)?;
+                let reservation = attempt.check_post(&transfer)?;
                 self.post_legs(&reservation, transaction.transfers(), takes_part, legs)?;
                 KeyChange::Post(reservation, transfer, attempt.hash_if_several(transfer))
             }
             // A `VOID` has no leg. Like an expiry, it releases the money whatever locks the account
             // has.
-            Intent::Void => KeyChange::Void(attempt.void()?),
+            Intent::Void => KeyChange::Void(attempt.check_void()?),
             Intent::Cancel => {
-                let entry = attempt.pay()?;
+                let entry = attempt.check_unused()?;
                 self.leg(transfer.from, 0).ok_or(Reason::UnknownAccount)?;
                 KeyChange::Cancel(entry.key)
             }

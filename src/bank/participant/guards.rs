@@ -15,7 +15,11 @@ pub(super) const PUT_OFF: Register = Register::No(Reason::LockContention);
 /// Writes NO into the register if a guard of the transaction fails, unless the transaction has a
 /// response already. The caller then finds that register, and responds as it does to a retry.
 #[inline]
-pub(super) fn check(block: &mut Option<GuardBlock<'_>>, session: &mut ActiveSession, txn: TxnRef) {
+pub(super) fn put_off_if_guard_fails(
+    block: &mut Option<GuardBlock<'_>>,
+    session: &mut ActiveSession,
+    txn: TxnRef,
+) {
     if !guards_hold(block, session, txn.id, 0, Register::Empty)
         && existing_answer(session, txn, true).is_none()
     {

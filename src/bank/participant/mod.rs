@@ -78,7 +78,7 @@ pub struct SlotTally {
     pub aborted: Vec<Option<Reason>>,
     /// The committed cross-shard transactions other than plain transfers, each with all its
     /// participants.
-    pub transactions: Vec<(TxnId, SmallVec<[ShardId; 4]>)>,
+    pub general_commits: Vec<(TxnId, SmallVec<[ShardId; 4]>)>,
     /// The results for the current block so far.
     statuses: Vec<TxnStatus>,
     /// Either empty, or one element for each of `statuses`.
@@ -90,7 +90,7 @@ impl SlotTally {
         self.prepared.clear();
         self.resolved.clear();
         self.aborted.clear();
-        self.transactions.clear();
+        self.general_commits.clear();
     }
 
     /// Gives `status` to all transactions of a block, none of which had an effect.

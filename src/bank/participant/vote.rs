@@ -58,7 +58,7 @@ impl<L: Lock> Participant<L> {
         for (index, seq) in range.seqs().enumerate() {
             block.advance(index);
             let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
-            guards::check(guards, session, txn);
+            guards::put_off_if_guard_fails(guards, session, txn);
             let (status, note) = match existing_answer(session, txn, true) {
                 Some(status) => self.stored_vote(block, txn, status),
                 None => self.first_vote(block, txn, session, tally),
@@ -215,7 +215,7 @@ impl<L: Lock> Participant<L> {
         if decision == Decision::Abort {
             tally.aborted.push(None);
         } else if lock.plain_hash().is_none() {
-            tally.transactions.push((txn.id, lock.participants().into()));
+            tally.general_commits.push((txn.id, lock.participants().into()));
         }
         let register =
             if decision == Decision::Abort { Register::YesAborted } else { Register::YesCommitted };
@@ -250,7 +250,7 @@ impl<L: Lock> Participant<L> {
 pub(super) fn existing_answer(
     session: &ActiveSession,
     txn: TxnRef,
-    within_window: bool,
+    is_vote_request: bool,
 ) -> Option<TxnStatus> {
     let id = txn.id;
     let state = session.state();
@@ -265,7 +265,7 @@ pub(super) fn existing_answer(
         return register.or(Some(TxnStatus::Closed));
     }
     let fits = state.in_window(id.seq) && (txn.fingerprint.is_none() || state.in_client_id_window(id.seq));
-    if within_window && !fits {
+    if is_vote_request && !fits {
         return Some(TxnStatus::Busy);
     }
     register.or_else(|| (!state.has_space_for(id.seq)).then_some(TxnStatus::Busy))

@@ -69,7 +69,7 @@ pub(super) struct Launcher {
     config: PathBuf,
     data: PathBuf,
     is_secured: bool,
-    pub(super) ready: NotifySocket,
+    pub(super) notify_socket: NotifySocket,
 }
 
 impl Launcher {
@@ -77,11 +77,16 @@ impl Launcher {
         // The servers inherit `BANK_LOG_FORMAT`, and each of them would refuse an invalid value.
         logs::LogFormat::requested()?;
         let is_secured = context.security().is_some();
-        Ok(Launcher { config: config.into(), data: data.into(), is_secured, ready: NotifySocket::open()? })
+        Ok(Launcher {
+            config: config.into(),
+            data: data.into(),
+            is_secured,
+            notify_socket: NotifySocket::open()?,
+        })
     }
 
     pub(super) fn launch(&self, server: NodeId) -> Result<Started, CommandError> {
-        let Launcher { config, data, is_secured, ready } = self;
+        let Launcher { config, data, is_secured, notify_socket } = self;
         let program = std::env::current_exe().or_failure("the path of this program cannot be found")?;
         let log_path = log_file(data, server);
         let error_prefix = format!("{server} cannot be started: {}", log_path.display());
@@ -89,7 +94,7 @@ impl Launcher {
         if *is_secured {
             keep_private(&log_path).or_failure(&error_prefix)?;
         }
-        let logged = log.metadata().or_failure(&error_prefix)?.len();
+        let log_offset = log.metadata().or_failure(&error_prefix)?.len();
         let mut command = Command::new(&program);
         command.arg("node").arg("--config").arg(config).arg("--server").arg(server.to_string());
         command.arg("--data-dir").arg(server_dir(data, server));
@@ -97,12 +102,12 @@ impl Launcher {
         if let Some(dir) = cold_dir(data, server) {
             command.arg("--cold-dir").arg(dir);
         }
-        command.env(NOTIFY_SOCKET, &ready.name).stdin(Stdio::null());
+        command.env(NOTIFY_SOCKET, &notify_socket.name).stdin(Stdio::null());
         command.stdout(log.try_clone().or_failure(&error_prefix)?).stderr(log);
         // Ctrl-C in this terminal must not reach the servers.
         command.process_group(0);
         let child = command.spawn().or_failure(format_args!("{server} cannot be started"))?;
-        Ok(Started { server, child, logged, listens: false })
+        Ok(Started { server, child, log_offset, listens: false })
     }
 }
 
@@ -111,7 +116,7 @@ pub(super) struct Started {
     pub(super) server: NodeId,
     pub(super) child: Child,
     /// The size of the server's log file in bytes before the process started.
-    logged: u64,
+    log_offset: u64,
     pub(super) listens: bool,
 }
 
@@ -123,7 +128,7 @@ impl Started {
     }
 
     pub(super) fn last_log_line(&self, data: &Path) -> String {
-        last_line_after(&log_file(data, self.server), self.logged)
+        last_line_after(&log_file(data, self.server), self.log_offset)
     }
 }
 

@@ -51,12 +51,12 @@ struct Starting {
     roster: Roster,
     data: PathBuf,
     /// The descriptors of the server processes that were already running.
-    older: BTreeMap<NodeId, OwnedFd>,
+    already_running: BTreeMap<NodeId, OwnedFd>,
     started: Vec<Started>,
     /// The servers that listen, including those that were already running.
     running: BTreeSet<NodeId>,
     /// One message for each server that has failed.
-    failed: Vec<String>,
+    failures: Vec<String>,
     /// The clusters that had no leader at the last check. Initially all clusters.
     leaderless: Vec<ShardId>,
 }
@@ -65,7 +65,7 @@ impl Starting {
     fn launch(&mut self, server: NodeId) {
         match self.launcher.launch(server) {
             Ok(started) => self.started.push(started),
-            Err(e) => self.failed.push(e.message),
+            Err(e) => self.failures.push(e.message),
         }
     }
 
@@ -74,16 +74,20 @@ impl Starting {
     fn poll(&mut self) {
         // A process that was killed just before this command may have been taken for running.
         let ended = |process: &OwnedFd| ends_within(process, Duration::ZERO);
-        let gone: Vec<NodeId> =
-            self.older.iter().filter(|(_, process)| ended(process)).map(|(server, _)| *server).collect();
+        let gone: Vec<NodeId> = self
+            .already_running
+            .iter()
+            .filter(|(_, process)| ended(process))
+            .map(|(server, _)| *server)
+            .collect();
         for server in gone {
-            self.older.remove(&server);
+            self.already_running.remove(&server);
             self.running.remove(&server);
             self.launch(server);
         }
-        let ready = self.launcher.ready.receive_pids();
+        let ready = self.launcher.notify_socket.receive_pids();
         let data = &self.data;
-        let failed = &mut self.failed;
+        let failed = &mut self.failures;
         for started in &mut self.started {
             started.listens |= ready.contains(&started.child.id());
         }
@@ -101,7 +105,7 @@ impl Starting {
     /// Kills the processes that this command started. Their data survives that as it does a power
     /// failure. If left running, they would wait for addresses that another bank uses, and take
     /// them when that bank stops.
-    fn stop(&mut self) {
+    fn kill_started(&mut self) {
         for Started { server, child, .. } in &mut self.started {
             // The process may have exited by itself.
             let _ = child.kill().and_then(|()| child.wait());
@@ -129,25 +133,25 @@ impl Starting {
         for started in self.started.iter().filter(|s| !s.listens) {
             let server = started.server;
             let last_line = started.last_log_line(&self.data);
-            self.failed.push(format!("{server} does not listen after {START_STOP_TIMEOUT:?}: {last_line}"));
+            self.failures.push(format!("{server} does not listen after {START_STOP_TIMEOUT:?}: {last_line}"));
         }
         for cluster in &self.leaderless {
             let shown = self.data.display();
-            self.failed.push(match self.has_majority(*cluster) {
+            self.failures.push(match self.has_majority(*cluster) {
                 true => format!(
                     "{cluster} has no leader after {START_STOP_TIMEOUT:?}; see `bank status`, and the logs in {shown}"
                 ),
                 false => format!("{cluster} has no leader: too few of its servers run"),
             });
         }
-        if self.failed.is_empty() {
+        if self.failures.is_empty() {
             return Ok(());
         }
-        self.failed.push(match self.running.is_empty() {
+        self.failures.push(match self.running.is_empty() {
             true => "no server runs".into(),
             false => format!("these servers run: {}", joined(&self.running)),
         });
-        Err(CommandError::failure(self.failed.join("\n")))
+        Err(CommandError::failure(self.failures.join("\n")))
     }
 }
 
@@ -166,30 +170,30 @@ pub fn up(path: &Path, data: Option<PathBuf>) -> Result<String, CommandError> {
     let directions = directions::text(&config.context, path, data.as_deref());
     let data = data_dir(path, data)?;
     let roster = config.context.roster();
-    let older: BTreeMap<NodeId, OwnedFd> =
+    let already_running: BTreeMap<NodeId, OwnedFd> =
         running(&data, roster).into_iter().map(|(server, (_, process))| (server, process)).collect();
     let mut all = Starting {
         launcher: Launcher::new(path, &config.context, &data)?,
         roster,
         data,
-        running: older.keys().copied().collect(),
-        older,
+        running: already_running.keys().copied().collect(),
+        already_running,
         started: Vec::new(),
-        failed: Vec::new(),
+        failures: Vec::new(),
         leaderless: roster.shards().collect(),
     };
     for server in roster.servers() {
-        if !all.older.contains_key(&server) {
+        if !all.already_running.contains_key(&server) {
             all.launch(server);
         }
     }
-    wait_for_leaders(&config, &mut all, begun).inspect_err(|_| all.stop())?;
-    let there = match all.older.len() {
+    wait_for_leaders(&config, &mut all, begun).inspect_err(|_| all.kill_started())?;
+    let there = match all.already_running.len() {
         0 => String::new(),
-        older => format!(" ({older} ran already)"),
+        already_running => format!(" ({already_running} ran already)"),
     };
-    if all.failed.is_empty() && all.awaited().is_none() {
-        all.failed = cut_off::wait_for_all(&config.context);
+    if all.failures.is_empty() && all.awaited().is_none() {
+        all.failures = cut_off::wait_for_all(&config.context);
         // A server may have ended meanwhile.
         all.poll();
     }

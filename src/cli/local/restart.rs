@@ -56,8 +56,8 @@ pub fn restart(path: &Path, data: Option<PathBuf>, timeout: Duration) -> Result<
     let config = configuration::load(path)?;
     let data = data_dir(path, data)?;
     let _lock = lock(&data)?;
-    let left: Vec<NodeId> = pids(&data, config.context.roster()).into_keys().collect();
-    if left.is_empty() {
+    let remaining: Vec<NodeId> = pids(&data, config.context.roster()).into_keys().collect();
+    if remaining.is_empty() {
         let shown = data.display();
         let bank = configuration::argument(path);
         return Err(CommandError::failure(format!(
@@ -70,12 +70,15 @@ pub fn restart(path: &Path, data: Option<PathBuf>, timeout: Duration) -> Result<
         context: config.context.clone(),
         data,
         timeout,
-        left,
+        remaining,
         done: Vec::new(),
     };
-    let ended = all.left.iter().try_for_each(|server| check(path, &config, &all.data, *server));
-    let ended = ended.and_then(|()| configuration::check_clusters(&config.context, path));
-    ended.and_then(|()| all.run()).map_err(|e| CommandError::new(e.exit, format!("{e}\n{}", all.state())))?;
+    let result =
+        all.remaining.iter().try_for_each(|server| check_can_start(path, &config, &all.data, *server));
+    let result = result.and_then(|()| configuration::check_clusters(&config.context, path));
+    result
+        .and_then(|()| all.run())
+        .map_err(|e| CommandError::new(e.exit, format!("{e}\n{}", all.describe_progress())))?;
     let count = match all.done.len() {
         1 => "1 server has".to_string(),
         count => format!("{count} servers have"),
@@ -98,7 +101,12 @@ fn lock(data: &Path) -> Result<File, CommandError> {
 
 /// Checks that a server will be able to start, as far as that is possible while its old process
 /// still runs.
-fn check(path: &Path, config: &ClusterConfig, data: &Path, server: NodeId) -> Result<(), CommandError> {
+fn check_can_start(
+    path: &Path,
+    config: &ClusterConfig,
+    data: &Path,
+    server: NodeId,
+) -> Result<(), CommandError> {
     node::configure(path, &server.to_string())?;
     let context = &config.context;
     let dir = server_dir(data, server);
@@ -201,7 +209,7 @@ struct Restart {
     waiter: Waiter,
     timeout: Duration,
     /// The servers that have not been signalled to stop yet.
-    left: Vec<NodeId>,
+    remaining: Vec<NodeId>,
     /// Servers that have been started again.
     done: Vec<NodeId>,
 }
@@ -212,10 +220,10 @@ impl Restart {
         // finish. A cluster that has not joined yet is skipped here, because it may become ready
         // only once the others know it.
         for cluster in poll::counted(&self.context).roster().shards() {
-            self.next_of(cluster)?;
+            self.await_next_to_stop(cluster)?;
         }
         for cluster in self.context.roster().shards() {
-            while let Some(server) = self.next_of(cluster)? {
+            while let Some(server) = self.await_next_to_stop(cluster)? {
                 self.waiter.pause(Duration::ZERO)?;
                 let begun = Instant::now();
                 let started = self.replace(server)?;
@@ -229,9 +237,9 @@ impl Restart {
 
     /// Waits until `cluster` can spare a server, and returns the one to stop next. Returns `None`
     /// if none is left.
-    fn next_of(&self, cluster: ShardId) -> Result<Option<NodeId>, CommandError> {
+    fn await_next_to_stop(&self, cluster: ShardId) -> Result<Option<NodeId>, CommandError> {
         let roster = self.context.roster();
-        let left: Vec<NodeId> = roster.servers_of(cluster).filter(|s| self.left.contains(s)).collect();
+        let left: Vec<NodeId> = roster.servers_of(cluster).filter(|s| self.remaining.contains(s)).collect();
         if left.is_empty() {
             return Ok(None);
         }
@@ -245,7 +253,7 @@ impl Restart {
     /// is treated as not ready, because its peers are about to look for it at the new address.
     fn readiness(&self, server: NodeId) -> ServerReadiness {
         let peer = &self.context.addresses[&server].peer;
-        match self.left.contains(&server) && is_free(peer).unwrap_or(false) {
+        match self.remaining.contains(&server) && is_free(peer).unwrap_or(false) {
             true => ServerReadiness::Unready(
                 Cause::Other,
                 format!("it does not listen on {peer}, its address from now on"),
@@ -256,7 +264,7 @@ impl Restart {
 
     /// Stops the process of a server, and starts a new one.
     fn replace(&mut self, server: NodeId) -> Result<Started, CommandError> {
-        self.left.retain(|other| *other != server);
+        self.remaining.retain(|other| *other != server);
         if let Some((_, process)) = running(&self.data, self.context.roster()).remove(&server) {
             // An error is ignored: either the process has just ended, or the wait below times out.
             let _ = os::terminate(&process);
@@ -290,7 +298,7 @@ impl Restart {
             }
             // Until the new process reports that it listens, any answer from its address comes from
             // another process.
-            started.listens |= self.launcher.ready.receive_pids().contains(&started.child.id());
+            started.listens |= self.launcher.notify_socket.receive_pids().contains(&started.child.id());
             let why = match started.listens.then(|| readiness::ask(&self.context, server)) {
                 Some(ServerReadiness::Follows | ServerReadiness::Leads) => return Ok(()),
                 Some(ServerReadiness::Unready(_, why) | ServerReadiness::Refuses(why)) => why,
@@ -314,19 +322,20 @@ impl Restart {
     }
 
     /// Describes the progress of the restart.
-    fn state(&self) -> String {
+    fn describe_progress(&self) -> String {
         let line = |label, servers: &[NodeId]| {
             (!servers.is_empty()).then(|| format!("{label}: {}", joined(servers)))
         };
-        let lines = [line("restarted", &self.done), line("running as before", &self.left), self.absent()];
+        let lines =
+            [line("restarted", &self.done), line("running as before", &self.remaining), self.absent()];
         lines.into_iter().flatten().collect::<Vec<_>>().join("\n")
     }
 }
 
 const HIDDEN: &str = "it runs without allow_admin and without an admin address, so it cannot be asked";
 
-/// Returns the order in which the servers in `left` can be restarted, given the readiness of all
-/// servers of their cluster in `reports`. Servers that are not ready come first, because the
+/// Returns the order in which the servers in `remaining` can be restarted, given the readiness of
+/// all servers of their cluster in `reports`. Servers that are not ready come first, because the
 /// cluster needs them least. The leader comes last, so that leadership changes only once.
 ///
 /// Fails if one of these restarts would leave the cluster without a ready majority, or if a server

@@ -40,7 +40,7 @@ pub(crate) fn blocks(value: &[u8], letters: Letters) -> Vec<String> {
             let transfers = joined(records.iter().map(|one| letters.transfer(&one)));
             format!("prepare {} for {a} {b}: {transfers}", range(r))
         }
-        Ok(Command::NumberedTransaction { id, transaction, .. }) => {
+        Ok(Command::Transaction { id, transaction, .. }) => {
             let shards: Vec<String> = transaction.participants().map(|shard| shard.to_string()).collect();
             let transfers = count(transaction.transfers().len() as u64, "transfer");
             let what = match transaction.key.map(|key| key.intent) {

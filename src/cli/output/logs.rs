@@ -56,12 +56,11 @@ impl ClusterLog {
         let describe = |(ReplicaLog { server, state, log }, server_rows): (&ReplicaLog, &Vec<LogRow>)| match (
             log, state,
         ) {
-            (Ok(log), _) if let Some(location) = difference(log, server_rows, &merged) => {
-                Tone::Bad.paint(match location {
+            (Ok(log), _) if let Some(location) = first_difference(log, server_rows, &merged) => Tone::Bad
+                .paint(match location {
                     LogLocation::Slot(slot) => format!("{server} differs at slot {slot}"),
                     LogLocation::Journal(_) => format!("{server} differs in its journal"),
-                })
-            }
+                }),
             (Ok(_), ServerState::Live) => format!("{server} has {}", describe_coverage(server_rows, &lines)),
             (Ok(_), _) => {
                 Tone::Down.paint(format_args!("{server}* has {}", describe_coverage(server_rows, &lines)))
@@ -176,7 +175,7 @@ fn commits(rows: &[LogRow]) -> impl DoubleEndedIterator<Item = (LogLocation, Opt
 
 /// Returns the first location that `log` covers and at which its `rows` have different commits than
 /// the merged rows in `all` (P1).
-fn difference(
+fn first_difference(
     log: &CommittedLog,
     rows: &[LogRow],
     all: &BTreeMap<LogLocation, &[LogRow]>,
@@ -226,7 +225,7 @@ fn entries(rows: &[LogRow]) -> impl Iterator<Item = &[LogRow]> {
     rows.chunk_by(|one, next| next.continues(one))
 }
 
-fn transactions(rows: &[LogRow]) -> u64 {
+fn count_committed(rows: &[LogRow]) -> u64 {
     entries(rows).filter(|rows| rows[0].is_committed).count() as u64
 }
 
@@ -273,7 +272,7 @@ pub fn many(clusters: &[ClusterLog], rows: RowLimit) -> String {
 pub fn one(server: NodeId, log: &CommittedLog, letters: Letters) -> String {
     let rows = rows_of(log, letters);
     let mut parts =
-        vec![format!("{server}: {} in log order", count(transactions(&rows), "committed transaction"))];
+        vec![format!("{server}: {} in log order", count(count_committed(&rows), "committed transaction"))];
     parts.extend(
         log.gaps.iter().map(|(from, to)| format!("slots {from} to {to} are not in its log any more")),
     );

@@ -17,7 +17,7 @@ use crate::runner::report::{Failover, Performance, RowOutcome, ScopeTally, Serve
 /// shards.
 const BARS: [&str; 2] = ["█", "░"];
 /// The maximum number of rows in the histogram.
-const RANGES: usize = 4;
+const MAX_RANGES: usize = 4;
 /// The length of the histogram's longest bar, in characters.
 const LONGEST_BAR: u64 = 48;
 /// The maximum number of failovers that the overview lists.
@@ -86,14 +86,15 @@ impl Overview<'_> {
 
     /// The largest number of commits that this program's transfers can account for: the committed
     /// ones, and those whose outcome is unknown.
-    fn own_commits(&self) -> u64 {
+    fn max_own_commits(&self) -> u64 {
         self.whole_run.committed + self.whole_run.unknown
     }
 
     /// Whether other clients are active, or were during the sets. If so, the duration of the sets
     /// is no measure of the bank's rate.
     fn has_other_clients(&self) -> bool {
-        self.others.is_some() || self.whole_run.work.values().any(|work| work.commits > self.own_commits())
+        self.others.is_some()
+            || self.whole_run.work.values().any(|work| work.commits > self.max_own_commits())
     }
 
     fn has_restarted(&self, row: &ServerRow) -> bool {
@@ -114,7 +115,7 @@ impl Overview<'_> {
             }
             None if !self.has_run() => format!("The bank is idle, after {all} since its servers started."),
             None if span.is_zero() => Tone::Title.paint("No server has answered a transfer yet."),
-            None if self.all_commits > self.own_commits() => {
+            None if self.all_commits > self.max_own_commits() => {
                 let rate = title(committed, span);
                 let work = duration(span);
                 format!("{rate} (your {committed} in {work} of work); {all} by all clients")
@@ -214,7 +215,7 @@ fn histogram(run: &Performance) -> String {
         (bound, counts)
     };
     // The line about retries replaces one range.
-    let most_ranges = if run.retries > 0 { RANGES - 1 } else { RANGES };
+    let most_ranges = if run.retries > 0 { MAX_RANGES - 1 } else { MAX_RANGES };
     let ranges: Vec<(u64, [u64; 2])> = bounds(&all, most_ranges).into_iter().map(in_range).collect();
     let most = ranges.iter().map(|(_, [inside, across])| inside + across).max().unwrap_or(0);
     stack(ranges.into_iter().map(|(bound, counts)| {

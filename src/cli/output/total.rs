@@ -112,7 +112,7 @@ impl Total {
 
     /// Returns the changes that shards still have to apply for transactions that another shard has
     /// committed.
-    fn on_the_way(&self) -> Vec<(TxnId, i128)> {
+    fn unapplied_changes(&self) -> Vec<(TxnId, i128)> {
         let committed: BTreeSet<&TxnId> = self.newest().flat_map(|money| &money.committed).collect();
         let in_doubt = self.newest().flat_map(|money| &money.in_doubt);
         // A transaction of named accounts changes no total.
@@ -121,7 +121,7 @@ impl Total {
 
     fn sum(&self) -> u128 {
         let applied: u128 = self.newest().map(|money| money.total).sum();
-        applied.saturating_add_signed(self.on_the_way().iter().map(|(_, change)| change).sum())
+        applied.saturating_add_signed(self.unapplied_changes().iter().map(|(_, change)| change).sum())
     }
 
     /// Lists the names of the clusters that meet `condition`, or returns `None` if none does.
@@ -173,7 +173,7 @@ impl Total {
 
     fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        let on_the_way = self.on_the_way();
+        let on_the_way = self.unapplied_changes();
         if self.is_simultaneous && !on_the_way.is_empty() {
             let change: i128 = on_the_way.iter().map(|(_, change)| change).sum();
             let ids: BTreeSet<TxnId> = on_the_way.into_iter().map(|(id, _)| id).collect();
@@ -186,13 +186,13 @@ impl Total {
             notes.push("* failed or behind: what the server last had".into());
         }
         let holdings = self.shards.iter().flat_map(|shard| &shard.servers);
-        let (crashed, up): (Vec<_>, Vec<_>) =
+        let (crashed, not_crashed): (Vec<_>, Vec<_>) =
             holdings.partition(|holding| holding.state == ServerState::Crashed);
         if !crashed.is_empty() {
             notes.push(format!("{NONE} crashed"));
         }
         let mut reasons: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
-        for Holding { server, money, .. } in up {
+        for Holding { server, money, .. } in not_crashed {
             let Err(CommandError { message: why, .. }) = money else { continue };
             reasons.entry(why.strip_prefix(&format!("{server}: ")).unwrap_or(why)).or_default().push(*server);
         }

@@ -66,7 +66,7 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: FigureSourc
     let has_user = at_terminal();
     let mut prompt = Prompt::new(language, has_user)?;
     let mut session =
-        PromptSession { runner, file, figures, has_user, next: 0, last: None, pager: Pager::default() };
+        PromptSession { runner, file, figures, has_user, next_index: 0, last: None, pager: Pager::default() };
     print::line(stack([session.greeting(), session.introduction()]))?;
     loop {
         let command = match prompt.read(&session.prompt_text(), session.runner.interrupt()) {
@@ -77,7 +77,7 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: FigureSourc
         };
         session.runner.letters.extend(prompt.letters);
         let has_next = has_user && (session.next_set().is_some() || !session.pager.is_empty());
-        let on_enter = match session.is_in_doubt() {
+        let on_enter = match session.has_dead_coordinator() {
             true => has_user.then_some(PromptCommand::Wait),
             false => has_next.then_some(PromptCommand::Next),
         };
@@ -119,21 +119,21 @@ struct PromptSession<'a> {
     /// Whether the prompt runs at a terminal, not from a script.
     has_user: bool,
     /// The index of the next set.
-    next: usize,
+    next_index: usize,
     last: Option<SetReport>,
-    /// The output of the last set that has not been shown yet. `next` shows it before it runs
+    /// The output of the last set that has not been shown yet. `next_index` shows it before it runs
     /// another set.
     pager: Pager,
 }
 
 impl PromptSession<'_> {
     fn next_set(&self) -> Option<&Set> {
-        self.file.sets.get(self.next)
+        self.file.sets.get(self.next_index)
     }
 
     /// Whether the shards hold the locks of a dead coordinator, which they do until the user
     /// continues.
-    fn is_in_doubt(&self) -> bool {
+    fn has_dead_coordinator(&self) -> bool {
         self.runner.orphaned_accounts().is_some()
     }
 
@@ -155,7 +155,7 @@ impl PromptSession<'_> {
 
     fn prompt_text(&self) -> String {
         match self.next_set() {
-            _ if self.is_in_doubt() => "bank (next: wait)> ".into(),
+            _ if self.has_dead_coordinator() => "bank (next: wait)> ".into(),
             _ if !self.pager.is_empty() => "bank (next: more)> ".into(),
             Some(set) => format!("bank (next: set {})> ", set.number),
             None if self.file.sets.is_empty() => "bank> ".into(),
@@ -177,7 +177,7 @@ impl PromptSession<'_> {
     fn dispatch(&mut self, command: PromptCommand) -> Result<String, CommandError> {
         let runner = &mut *self.runner;
         Ok(match command {
-            PromptCommand::Next if !self.pager.is_empty() => self.pager.screen(),
+            PromptCommand::Next if !self.pager.is_empty() => self.pager.take_screen(),
             PromptCommand::Next => self.run_next()?,
             PromptCommand::Skip => self.skip(),
             PromptCommand::Transfer(transfer) => self.transact(vec![transfer], None)?,
@@ -191,7 +191,7 @@ impl PromptSession<'_> {
             PromptCommand::Balance(accounts) => {
                 let table = super::queries::balances(runner, &accounts)?;
                 let note = "The transfer of the dead coordinator changes no balance until `wait`.";
-                if self.is_in_doubt() { stack([table, note.into()]) } else { table }
+                if self.has_dead_coordinator() { stack([table, note.into()]) } else { table }
             }
             PromptCommand::Locks => super::queries::locks(runner)?,
             PromptCommand::Wal(servers) => super::queries::wal(runner, &servers)?,
@@ -219,7 +219,7 @@ impl PromptSession<'_> {
             }
             PromptCommand::Console => format!("open {} in a browser", runner.servers.console()?),
             PromptCommand::Views => tables::views(&runner.servers.views()),
-            PromptCommand::Reshard if let Some(report) = &self.last => runner.plan(report).text(),
+            PromptCommand::Reshard if let Some(report) = &self.last => runner.plan_reshard(report).text(),
             PromptCommand::Save(path) if let Some(report) = &self.last => {
                 std::fs::write(&path, tables::everything(report) + "\n")
                     .or_failure(cannot_be("written", &path))?;
@@ -240,9 +240,9 @@ impl PromptSession<'_> {
     }
 
     fn run_next(&mut self) -> Result<String, CommandError> {
-        let Some(set) = self.file.sets.get(self.next) else { return Ok(NO_SET_LEFT.into()) };
-        self.next += 1;
-        let changed = describe(&self.runner.servers.changes(&set.live));
+        let Some(set) = self.file.sets.get(self.next_index) else { return Ok(NO_SET_LEFT.into()) };
+        self.next_index += 1;
+        let changed = describe_changes(&self.runner.servers.changes(&set.live));
         let report = self.runner.run_set_of(self.file, set)?;
         let mut shown = vec![changed, tables::outcomes(&report)];
         if report.performance.aborted.contains_key(&RowOutcome::Aborted(Reason::NoQuorum)) {
@@ -256,13 +256,13 @@ impl PromptSession<'_> {
         self.last = Some(report);
         let reports = reports?;
         let ending = if self.next_set().is_none() { self.ending() } else { write_trace_page(self.runner) };
-        let is_guided = !reports.is_empty() || self.next_set().is_none() && !ending.is_empty();
+        let needs_paging = !reports.is_empty() || self.next_set().is_none() && !ending.is_empty();
         let parts = [stack(shown)].into_iter().chain(reports).chain([ending, self.introduction()]);
-        if !(self.has_user && is_guided) {
+        if !(self.has_user && needs_paging) {
             return Ok(stack(parts));
         }
         self.pager = Pager::new(parts);
-        Ok(self.pager.screen())
+        Ok(self.pager.take_screen())
     }
 
     /// Returns the comment above the next set, or an empty string if there is none.
@@ -292,14 +292,14 @@ impl PromptSession<'_> {
             let page = page.display();
             return Ok(format!("recording already; `trace DIR` begins another page\ntrace: {page}"));
         }
-        self.runner.trace(dir, "The prompt", self.file)?;
+        self.runner.start_trace(dir, "The prompt", self.file)?;
         Ok(format!("recording; {} shows each set and transfer from now on", dir.join("index.html").display()))
     }
 
     fn skip(&mut self) -> String {
         let Some(set) = self.next_set() else { return NO_SET_LEFT.into() };
         let skipped = format!("set {} is left out", set.number);
-        self.next += 1;
+        self.next_index += 1;
         self.pager = Pager::default();
         let has_ended = self.next_set().is_none() && self.last.is_some();
         stack([skipped, if has_ended { self.ending() } else { self.introduction() }])
@@ -326,7 +326,7 @@ impl PromptSession<'_> {
     fn run_typed(&mut self, transfers: Vec<Transfer>, mut file: SetFile) -> Result<String, CommandError> {
         let first = transfers[0];
         let is_plain = transfers.len() == 1 && file.keyed.is_empty();
-        let set = single(self.runner, first);
+        let set = single_transfer_set(self.runner, first);
         if transfers.len() > 1 {
             file.transactions.insert(TYPED_LINE, transfers.into());
         }
@@ -372,7 +372,7 @@ fn write_trace_page(runner: &Runner) -> String {
 }
 
 /// Describes which servers a set reconnects (`true`) and disconnects (`false`) before it begins.
-fn describe(changes: &[(NodeId, bool)]) -> String {
+fn describe_changes(changes: &[(NodeId, bool)]) -> String {
     let list = |what: &str, wanted: bool| {
         let names = joined(changes.iter().filter(|(_, up)| *up == wanted).map(|(server, _)| server));
         (!names.is_empty()).then(|| format!("{what} {names}"))
@@ -409,7 +409,7 @@ fn last_cluster(runner: &Runner, last: Option<&SetReport>) -> ShardId {
 }
 
 /// Builds a set of one transfer, which keeps the currently live servers.
-fn single(runner: &Runner, transfer: Transfer) -> Set {
+fn single_transfer_set(runner: &Runner, transfer: Transfer) -> Set {
     let live = runner.servers.with_state(ServerState::Live);
     let rows = vec![SetRow { line: TYPED_LINE, command: SetCommand::Transfer(transfer) }];
     Set { number: 0, line: TYPED_LINE, live, contacts: Vec::new(), rows }

@@ -20,7 +20,7 @@ impl Pager {
     }
 
     /// Removes and returns as many parts as fit on a screen, but at least one.
-    pub(crate) fn screen(&mut self) -> String {
+    pub(crate) fn take_screen(&mut self) -> String {
         let mut screen = self.0.pop_front().unwrap_or_default().trim_start_matches('\n').to_string();
         while let Some(part) =
             self.0.pop_front_if(|part| screen.lines().count() + part.lines().count() <= ROWS)
@@ -38,7 +38,7 @@ mod tests {
     #[test]
     fn parts_stay_whole_and_in_order() {
         let mut pager = Pager::new([10, 13, 1, 0, 30, 2].map(|lines| vec!["x"; lines].join("\n")));
-        let screens = std::iter::from_fn(|| (!pager.is_empty()).then(|| pager.screen().lines().count()));
+        let screens = std::iter::from_fn(|| (!pager.is_empty()).then(|| pager.take_screen().lines().count()));
         assert_eq!(screens.collect::<Vec<_>>(), [23, 1, 30, 2]);
     }
 }

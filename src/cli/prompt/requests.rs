@@ -18,7 +18,7 @@ pub(super) fn execute(runner: &mut Runner, typed: &TypedRequest) -> Result<Strin
             Ok(BegunRequest::Operation(op, generated_key_note)) => (op, generated_key_note),
             Ok(BegunRequest::Answer(text)) => return Ok(text),
             Err(error) if error.exit == Exit::Interrupted => return Err(error),
-            Err(error) => return Ok(failed(error)),
+            Err(error) => return Ok(format_error(error)),
         };
     // The prompt is its own coordinator, so there is no gateway that would fill in the user.
     if let (Op::Ledger { user, .. }, Some(security)) = (&mut op, runner.servers.context().security()) {
@@ -61,10 +61,10 @@ fn format_result(op: &Op, outcome: &Outcome, described: Result<String, CommandEr
         }
         Ok(text) if op.is_transaction() => Tone::Good.paint(text),
         Ok(text) => text,
-        Err(error) => failed(error),
+        Err(error) => format_error(error),
     }
 }
 
-fn failed(error: CommandError) -> String {
+fn format_error(error: CommandError) -> String {
     answer::painted(&CommandError { message: fold(&error.message), ..error })
 }

@@ -49,7 +49,7 @@ pub(super) enum BegunRequest {
 impl TypedRequest {
     /// Parses and checks a request. Returns `None` if the grammar has no such request.
     pub fn parse(words: &[String]) -> Option<Result<TypedRequest, Invalid>> {
-        let (words, is_json) = words::without_flags(words);
+        let (words, is_json) = words::flags_to_keywords(words);
         let parsed = grammar::parse(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>())?;
         let checked = parsed
             .map(|command| TypedRequest { command, is_json })

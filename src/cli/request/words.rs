@@ -47,7 +47,7 @@ fn count_values(word: &str) -> Option<usize> {
 /// Replaces flags by their keywords, and moves them after the request's operands. The value after a
 /// plain keyword is never taken for a flag, and neither is anything after `--`. The `bool` says
 /// whether `--json` was given to a request that supports it.
-pub(super) fn without_flags(words: &[String]) -> (Vec<&str>, bool) {
+pub(super) fn flags_to_keywords(words: &[String]) -> (Vec<&str>, bool) {
     let page = words.first().and_then(|name| ManualPage::of(name));
     let mut is_json = false;
     let mut rest = words.iter().map(String::as_str).peekable();
@@ -129,7 +129,7 @@ mod tests {
             ("xread streams journal $ --block=0", "xread block 0 streams journal $"),
             ("balance --consistency local --reserved 7", "balance 7 --consistency local --reserved"),
         ] {
-            assert_eq!(without_flags(&split(line).expect(line)).0.join(" "), expected);
+            assert_eq!(flags_to_keywords(&split(line).expect(line)).0.join(" "), expected);
         }
     }
 }

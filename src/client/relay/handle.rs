@@ -127,7 +127,12 @@ impl Relay {
 
     /// Like [`Relay::submit`], but runs the loop on the caller's thread if it is lent out. The call
     /// may then block until the next reply, or until the time `until`.
-    pub(in crate::client) fn submit_and_help(&self, ops: Vec<(usize, Op)>, to: &ReplySender, until: Instant) {
+    pub(in crate::client) fn submit_and_run_loop(
+        &self,
+        ops: Vec<(usize, Op)>,
+        to: &ReplySender,
+        until: Instant,
+    ) {
         let mut lent = self.lent.try_lock();
         let Some(driver) = lent.as_deref_mut().and_then(Option::as_mut).filter(|driver| driver.relay.is_lent)
         else {

@@ -146,7 +146,7 @@ pub(crate) fn shuffled_servers(context: &Context) -> Vec<NodeId> {
 }
 
 /// Whether the outcome may be due to a shard that could not be reached.
-fn is_unreached(outcome: &Outcome) -> bool {
+fn suggests_unreachable_shard(outcome: &Outcome) -> bool {
     matches!(
         outcome,
         Outcome::Unknown | Outcome::NoAnswer | Outcome::Aborted(Reason::NoQuorum | Reason::NoSession)
@@ -194,7 +194,7 @@ fn probe_for(op: &Op, outcome: &Outcome) -> Option<Op> {
         {
             Some(Op::ledger(named::decode_calls(&calls.0)?.swap_remove(0).1))
         }
-        _ => (is_unreached(outcome) && is_safe_to_retry(op, outcome)).then(|| op.clone()),
+        _ => (suggests_unreachable_shard(outcome) && is_safe_to_retry(op, outcome)).then(|| op.clone()),
     }
 }
 
@@ -270,7 +270,7 @@ struct RelayLoop {
     failures: usize,
     /// The servers that have rejected this program and have not served it since, each with its
     /// reason.
-    refusals: BTreeMap<NodeId, String>,
+    rejections: BTreeMap<NodeId, String>,
     /// The replies of this turn, grouped by reply channel.
     replies: Vec<(Arc<ReplySender>, Vec<RelayReply>)>,
 }
@@ -295,7 +295,7 @@ impl RelayLoop {
             decided: VecDeque::new(),
             probe: None,
             failures: 0,
-            refusals: BTreeMap::new(),
+            rejections: BTreeMap::new(),
             replies: Vec::new(),
         }
     }
@@ -367,7 +367,7 @@ impl RelayLoop {
                     );
                 }
             }
-            Received::Reject(why) => _ = self.refusals.insert(server, why),
+            Received::Reject(why) => _ = self.rejections.insert(server, why),
             Received::Closed => self.change_gateway(now),
             _ => {}
         }
@@ -383,7 +383,7 @@ impl RelayLoop {
             self.gateway.is_ready = true;
             self.failures = 0;
             self.gateway.version = version_in(&result);
-            self.refusals.remove(&self.servers[0]);
+            self.rejections.remove(&self.servers[0]);
             let timeouts = match result {
                 CallResult::Version(_, timeouts) => timeouts,
                 // Release 0.2.0 reports no timeouts, but serves only programs whose timeouts equal
@@ -408,7 +408,7 @@ impl RelayLoop {
                 if let Some(probe) = probe_for(&pending.op, &outcome) {
                     self.begin_probe(now, &probe);
                 }
-                self.remember_decided(now, &pending, &outcome);
+                self.remember_for_replay(now, &pending, &outcome);
                 self.reply(pending, outcome, obstacle, None);
             }
             CallResult::Denied(why) => self.reply(pending, Outcome::Unknown, None, Some(why)),
@@ -428,7 +428,7 @@ impl RelayLoop {
 
     /// Adds a transaction to `decided` if its locks may still be held. Only outcomes for which the
     /// shards have recorded their votes qualify, so that a replay cannot change anything.
-    fn remember_decided(&mut self, now: Time, pending: &PendingOp, outcome: &Outcome) {
+    fn remember_for_replay(&mut self, now: Time, pending: &PendingOp, outcome: &Outcome) {
         let has_votes = matches!(outcome, Outcome::Committed | Outcome::Aborted(Reason::InsufficientBalance));
         if has_votes && pending.op.id().is_some() && pending.caller.is_some() {
             if self.decided.len() == MAX_IN_FLIGHT {
@@ -447,7 +447,11 @@ impl RelayLoop {
         denied: Option<String>,
     ) {
         let Some((number, to)) = pending.caller else { return };
-        let refusal = if is_unreached(&outcome) { self.refusals.values().next().cloned() } else { None };
+        let refusal = if suggests_unreachable_shard(&outcome) {
+            self.rejections.values().next().cloned()
+        } else {
+            None
+        };
         let reply = RelayReply { number, outcome, refusal, obstacle, denied };
         match self.replies.last_mut() {
             Some((last, replies)) if Arc::ptr_eq(last, &to) => replies.push(reply),
@@ -483,7 +487,7 @@ impl RelayLoop {
                 }
             }
             Received::CallAnswer(CallAnswer { result: CallResult::Done(outcome, _), .. })
-                if !is_unreached(&outcome) =>
+                if !suggests_unreachable_shard(&outcome) =>
             {
                 self.gateway.leave_by = Some(now + self.conns.context.timeouts.unreachable());
             }
@@ -553,7 +557,7 @@ impl RelayLoop {
         }
         for pending in std::mem::take(&mut self.unsent) {
             if all_servers_failed || now.since(pending.since) >= max_wait {
-                let outcome = pending.op.unsent();
+                let outcome = pending.op.outcome_if_unsent();
                 self.reply(pending, outcome, None, None);
             } else {
                 self.unsent.push_back(pending);
@@ -580,7 +584,7 @@ impl RelayLoop {
         if let Some(file) = &self.file
             && std::mem::take(&mut self.are_addresses_stale)
         {
-            self.conns.move_to(&file.addresses(&self.conns.context), &mut Vec::new());
+            self.conns.update_addresses(&file.addresses(&self.conns.context), &mut Vec::new());
         }
         let Some(token) = self.conns.dial(now, self.servers[0], Opener::Client) else { return };
         let gateway = &mut self.gateway;

@@ -101,7 +101,7 @@ impl Program {
             self.submit(&[]);
             std::thread::yield_now();
         }
-        self.relay.submit_and_help(
+        self.relay.submit_and_run_loop(
             vec![(0, Op::Transfer(PAYMENT))],
             &self.replies.0,
             Instant::now() + max_wait,

@@ -41,7 +41,7 @@ pub(crate) enum ExchangeStep {
 /// The state of an exchange, which determines how the result of the current step becomes a
 /// response.
 #[derive(Default)]
-pub(super) enum ResponseView {
+pub(super) enum ExchangeState {
     /// The result alone decides the response.
     #[default]
     Plain,
@@ -65,7 +65,7 @@ pub(super) enum ResponseView {
 #[derive(Default)]
 pub(crate) struct Exchange {
     encoder: Encoder,
-    view: ResponseView,
+    state: ExchangeState,
     /// Whether the status of a successful response is 201 (Created).
     creates: bool,
     /// Whether an unknown account must be the one in the URL path, so that the response gets the
@@ -91,11 +91,11 @@ impl Exchange {
             RequestPlan::Describe => self.respond(OPENAPI_DESCRIPTION.trim_end()),
             RequestPlan::Write(request) => self.write(request),
             RequestPlan::Account(account) => {
-                self.view = ResponseView::Account(account.clone());
+                self.state = ExchangeState::Account(account.clone());
                 ExchangeStep::Account(account)
             }
             RequestPlan::Read(read, view) => {
-                self.view = view;
+                self.state = view;
                 ExchangeStep::Read(read)
             }
         }
@@ -108,28 +108,28 @@ impl Exchange {
 
     fn expect_write(&mut self, request: &Arc<Request>) {
         let is_keyed_post = request.labels.post_key().is_some();
-        self.view =
-            if is_keyed_post { ResponseView::KeyedPost(request.clone()) } else { ResponseView::Plain };
+        self.state =
+            if is_keyed_post { ExchangeState::KeyedPost(request.clone()) } else { ExchangeState::Plain };
     }
 
     /// Falls back to a form of the write that older rules support, and returns its step. Only a
     /// post with an idempotency key has one: below level 6, it is sent without that key.
     pub(crate) fn write_for_older_rules(&mut self) -> Option<ExchangeStep> {
-        let ResponseView::KeyedPost(request) = &self.view else { return None };
+        let ExchangeState::KeyedPost(request) = &self.state else { return None };
         let mut request = Request::clone(request);
         request.labels.set_post_key(None);
         Some(self.write(request.into()))
     }
 
     /// Records that the read of this exchange is followed by the write `request`.
-    pub(crate) fn follow_up(&mut self, request: &Arc<Request>) {
+    pub(crate) fn record_follow_up(&mut self, request: &Arc<Request>) {
         self.account_is_in_path = false;
         self.expect_write(request);
     }
 
     /// Makes this the last exchange of its connection.
-    pub(crate) fn close(&mut self) {
-        self.encoder.close();
+    pub(crate) fn mark_last(&mut self) {
+        self.encoder.mark_last();
     }
 
     /// Whether the connection ends after the response.
@@ -139,24 +139,24 @@ impl Exchange {
 
     /// Whether the request is for an event stream, which may not have begun yet.
     pub(crate) fn is_for_events(&self) -> bool {
-        matches!(self.view, ResponseView::Events(_))
+        matches!(self.state, ExchangeState::Events(_))
     }
 
     /// Whether an event stream has begun, so the head of its response has been produced.
     pub(crate) fn is_streaming(&self) -> bool {
-        matches!(&self.view, ResponseView::Events(stream) if stream.has_begun())
+        matches!(&self.state, ExchangeState::Events(stream) if stream.has_begun())
     }
 
     /// The size in bytes of the entries that have been collected for an incomplete page.
     pub(crate) fn bytes(&self) -> usize {
-        if let ResponseView::Page(page) = &self.view { page.bytes() } else { 0 }
+        if let ExchangeState::Page(page) = &self.state { page.bytes() } else { 0 }
     }
 
     /// Handles a successful write. `is_replay` is set if an earlier request produced the stamp.
     pub(crate) fn handle_stamp(&mut self, stamp: Stamp, is_replay: bool) -> ExchangeStep {
-        if is_replay && let ResponseView::KeyedPost(request) = &self.view {
-            let read = posting::read_first(request, stamp);
-            self.view = ResponseView::ReplayedPost(request.clone());
+        if is_replay && let ExchangeState::KeyedPost(request) = &self.state {
+            let read = posting::read_first_post(request, stamp);
+            self.state = ExchangeState::ReplayedPost(request.clone());
             return ExchangeStep::ReadAsServer(read.into());
         }
         self.respond_with_stamp(stamp, is_replay)
@@ -173,7 +173,7 @@ impl Exchange {
     }
 
     pub(crate) fn handle_account(&self, info: &AccountInfo) -> ExchangeStep {
-        let ResponseView::Account(account) = &self.view else {
+        let ExchangeState::Account(account) = &self.state else {
             unreachable!("only one route reads an account")
         };
         let object: Value = [("account", account.to_string())].into_iter().chain(info.fields()).collect();
@@ -197,22 +197,22 @@ impl Exchange {
 
     fn handle_page(&mut self, read: &mut Read, page: &Page) -> Option<ExchangeStep> {
         let needs_more = read.advance(page) == Ok(true);
-        Some(match &mut self.view {
-            ResponseView::Page(gathered) => {
+        Some(match &mut self.state {
+            ExchangeState::Page(gathered) => {
                 if gathered.add(&page.entries) && needs_more {
                     return None;
                 }
                 ExchangeStep::Respond(self.encoder.json(Status::Ok, None, &gathered.to_json()))
             }
-            ResponseView::Events(_) if needs_more && page.entries.is_empty() => return None,
-            ResponseView::Events(stream) => {
+            ExchangeState::Events(_) if needs_more && page.entries.is_empty() => return None,
+            ExchangeState::Events(stream) => {
                 let head = if stream.has_begun() { String::new() } else { self.encoder.begin_stream() };
                 let piece = head + &self.encoder.chunk(&stream.advance(&page.entries));
                 ExchangeStep::Stream(piece.into(), stream.next_read().into())
             }
-            ResponseView::Entry(stamp) => match page.entries.first() {
+            ExchangeState::Entry(stamp) => match page.entries.first() {
                 Some(entry) if entry.kind.moves_money() => {
-                    self.view = ResponseView::Payment(entry.clone().into());
+                    self.state = ExchangeState::Payment(entry.clone().into());
                     read_as_server(Subject::Entry(entry.stamp).into())
                 }
                 Some(entry) => self.respond(&entry.to_json().to_string()),
@@ -221,9 +221,9 @@ impl Exchange {
                     format!("no entry that you may read has the stamp {stamp}"),
                 )),
             },
-            ResponseView::Payment(visible) => match page.entries.first().and_then(reversal::key_of) {
+            ExchangeState::Payment(visible) => match page.entries.first().and_then(reversal::key_of) {
                 Some((account, key)) => {
-                    self.view = ResponseView::ReversalOf(visible.clone());
+                    self.state = ExchangeState::ReversalOf(visible.clone());
                     read_as_server(Query::Lookup { account, key })
                 }
                 None => {
@@ -231,7 +231,7 @@ impl Exchange {
                     self.respond(&object.to_string())
                 }
             },
-            ResponseView::ReversalOf(visible) => {
+            ExchangeState::ReversalOf(visible) => {
                 let mut object = visible.to_json();
                 // A reversal has the same accounts as its payment, so this user may read it.
                 if let Some(line) = page.entries.iter().find(|line| line.kind == EntryKind::Transfer) {
@@ -239,18 +239,18 @@ impl Exchange {
                 }
                 self.respond(&object.to_string())
             }
-            ResponseView::ReplayedPost(request) => {
+            ExchangeState::ReplayedPost(request) => {
                 let Some(first) = page.entries.first() else {
                     return Some(ExchangeStep::Refuse(posting::first_post_unreadable()));
                 };
                 let checked = posting::check_same_key(request, first);
-                self.view = ResponseView::Plain;
+                self.state = ExchangeState::Plain;
                 match checked {
                     Ok(()) => self.respond_with_stamp(first.stamp, true),
                     Err(problem) => ExchangeStep::Refuse(problem),
                 }
             }
-            ResponseView::Plain | ResponseView::Account(_) | ResponseView::KeyedPost(_) => {
+            ExchangeState::Plain | ExchangeState::Account(_) | ExchangeState::KeyedPost(_) => {
                 unreachable!("no entries were asked for")
             }
         })
@@ -261,12 +261,12 @@ impl Exchange {
     ///
     /// While the line of an earlier post is being read, any problem is replaced by an unknown
     /// outcome (A3).
-    pub(crate) fn refuse(&self, problem: Problem) -> Vec<u8> {
+    pub(crate) fn encode_refusal(&self, problem: Problem) -> Vec<u8> {
         if self.is_streaming() {
             let comment = self.encoder.chunk(&format!(": {}\n\n", json_line(&problem.to_json())));
             let end = self.encoder.chunk("");
             (comment + &end).into()
-        } else if matches!(self.view, ResponseView::ReplayedPost(_)) {
+        } else if matches!(self.state, ExchangeState::ReplayedPost(_)) {
             self.encoder.problem(&posting::first_post_unreadable())
         } else if self.account_is_in_path && problem.code() == Code::UnknownAccount {
             self.encoder.problem(&problem.with_status(Status::NotFound))

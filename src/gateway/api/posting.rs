@@ -11,7 +11,7 @@ use crate::ledger::{Entry, Query, Request, Selection, Stamp};
 
 /// Returns the read for the statement line of the post that took effect at `stamp`. Unlike a lookup
 /// of the reservation's key, it does not wait for later transactions of the account.
-pub(super) fn read_first(request: &Request, stamp: Stamp) -> Read {
+pub(super) fn read_first_post(request: &Request, stamp: Stamp) -> Read {
     let selection = Selection::ALL.from(stamp).to(stamp);
     Read::unlimited(Query::Statement { account: request.account().clone(), selection }, None)
 }

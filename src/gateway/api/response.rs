@@ -49,7 +49,7 @@ impl Encoder {
     }
 
     /// Announces that the connection ends after this response.
-    pub(super) fn close(&mut self) {
+    pub(super) fn mark_last(&mut self) {
         self.is_last = true;
     }
 
@@ -90,7 +90,7 @@ impl Encoder {
 
     /// Encodes the head of an event stream, which asks proxies not to buffer events.
     pub(super) fn begin_stream(mut self) -> String {
-        self.close();
+        self.mark_last();
         let chunked = (!self.is_http_1_0).then_some(("Transfer-Encoding", "chunked"));
         self.head(
             Status::Ok,

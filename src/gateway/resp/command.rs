@@ -45,7 +45,7 @@ pub enum Command {
     Echo(Vec<u8>),
     /// Select the only database, number 0.
     Select,
-    ClientSubcommand(ClientSubcommand),
+    Client(ClientSubcommand),
     /// Return the configuration parameters whose names match any of these lower-case patterns.
     ConfigGet(Vec<String>),
     /// Reset the state of the connection.
@@ -201,7 +201,7 @@ fn client(what: &[u8], rest: &[&[u8]]) -> Result<Command, Failure> {
         }
         _ => return Err(unknown_subcommand(what, "CLIENT", "ID, GETNAME, SETNAME, SETINFO")),
     };
-    Ok(Command::ClientSubcommand(client))
+    Ok(Command::Client(client))
 }
 
 fn query(subcommand: &[&[u8]]) -> Result<CommandQuery, Failure> {

@@ -29,7 +29,7 @@ pub(crate) enum MultiStep {
     Single,
     Answer(Result<Reply, Failure>),
     /// Execute these transfers as one transaction.
-    MultiState {
+    Transaction {
         id: Option<TxnId>,
         key: Option<KeyText>,
         transfers: Vec<Transfer>,
@@ -157,7 +157,7 @@ impl MultiQueue {
                 refuse(Code::ExecAbort, "Transaction discarded because of previous errors; nothing was done")
             }
             false if transfers.is_empty() => MultiStep::Answer(Ok(Reply::Array(Vec::new()))),
-            false => MultiStep::MultiState { id, key, transfers },
+            false => MultiStep::Transaction { id, key, transfers },
         }
     }
 }

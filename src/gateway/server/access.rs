@@ -33,14 +33,14 @@ pub(super) struct LoggingIn {
 
 impl Gateway {
     /// Returns a failure if the request needs a login and the client has not logged in.
-    pub(super) fn require_login(login: &Login, request: &Result<Command, Failure>) -> Option<Failure> {
+    pub(super) fn login_refusal(login: &Login, request: &Result<Command, Failure>) -> Option<Failure> {
         use Command::{Auth, Hello, Quit, Reset};
         let needs_none = matches!(request, Ok(Auth(_) | Hello { credentials: Some(_), .. } | Quit | Reset));
         (*login == Login::Missing && !needs_none).then(own_failures::no_login)
     }
 
     /// Starts to check a password. Returns `Some` failure if the login fails without a check.
-    pub(super) fn log_in(
+    pub(super) fn begin_login(
         &mut self,
         from: RequestId,
         credentials: Credentials,
@@ -85,7 +85,7 @@ impl Gateway {
             }
             let reply = match (found, hello) {
                 (Some(rights), hello) => {
-                    client.logged_in = Some(Login::User(user.as_str().into(), rights.clone().into()));
+                    client.password_login = Some(Login::User(user.as_str().into(), rights.clone().into()));
                     conns.admit(token);
                     if client.http.is_some() {
                         self.resume_http(now, RequestId { token, number });
@@ -103,14 +103,14 @@ impl Gateway {
                 && client.logging_in.is_none()
                 && let Some(request) = client.held.pop_front()
             {
-                self.request(now, conns.visitor(token), request, shard);
+                self.resp_request(now, conns.visitor(token), request, shard);
             }
         }
     }
 
     /// Returns a failure if the client may not submit the operation, or if this server does not
     /// know yet which users were removed (U2).
-    pub(super) fn check_permission(&mut self, token: usize, op: &Op) -> Option<Failure> {
+    pub(super) fn permission_refusal(&mut self, token: usize, op: &Op) -> Option<Failure> {
         let client = self.clients.get(&token)?;
         let Err(denied) = client.login.check(op) else {
             let is_unconfirmed = self.security.as_ref().is_some_and(|security| security.is_unconfirmed());

@@ -29,7 +29,7 @@ const MAX_IDLE_CAPACITY: usize = 256;
 pub(super) struct ClientState {
     protocol: Protocol,
     name: String,
-    pub transaction: MultiState,
+    pub multi: MultiState,
     /// `None` if the client speaks RESP.
     pub http: Option<Box<HttpState>>,
     /// The address of the client, once it has sent a request.
@@ -38,7 +38,7 @@ pub(super) struct ClientState {
     pub login: Login,
     /// The user who last logged in with a password. `RESET` clears it, and so does an HTTP request
     /// with other credentials.
-    pub logged_in: Option<Login>,
+    pub password_login: Option<Login>,
     pub logging_in: Option<LoggingIn>,
     /// Requests that arrived after a login whose password is still being checked.
     pub held: VecDeque<resp::RespRequest>,
@@ -79,7 +79,7 @@ impl ClientState {
         security: Option<&Security>,
         certified: Result<Login, LoginError>,
     ) -> Result<Login, LoginError> {
-        let Some(password_login) = &self.logged_in else { return certified };
+        let Some(password_login) = &self.password_login else { return certified };
         let users = security.and_then(|security| security.users().ok());
         match users.is_some_and(|users| password_login.is_outdated(&users)) {
             true => Err(LoginError::Outdated),
@@ -132,10 +132,10 @@ impl ClientState {
     }
 
     /// Stops accepting requests. The connection closes after its last reply.
-    pub(crate) fn close(&mut self) {
+    pub(crate) fn begin_closing(&mut self) {
         self.is_closing = true;
         if let Some(http) = &mut self.http {
-            http.exchange.close();
+            http.exchange.mark_last();
         }
     }
 
@@ -213,9 +213,9 @@ impl ClientState {
         match command {
             Command::Ping(None) => Reply::Simple("PONG".into()),
             Command::Ping(Some(message)) | Command::Echo(message) => Reply::Bulk(message),
-            Command::Select
-            | Command::Unwatch
-            | Command::ClientSubcommand(resp::ClientSubcommand::SetInfo) => Reply::OK,
+            Command::Select | Command::Unwatch | Command::Client(resp::ClientSubcommand::SetInfo) => {
+                Reply::OK
+            }
             Command::Quit => {
                 self.is_closing = true;
                 Reply::OK
@@ -223,7 +223,7 @@ impl ClientState {
             Command::Reset => {
                 self.protocol = Protocol::default();
                 self.name = String::new();
-                self.logged_in = None;
+                self.password_login = None;
                 Reply::Simple("RESET".into())
             }
             Command::Hello { protocol, name, .. } => {
@@ -240,10 +240,10 @@ impl ClientState {
                     (bulk("modules"), Reply::Array(Vec::new())),
                 ])
             }
-            Command::ClientSubcommand(resp::ClientSubcommand::Id) => Reply::Integer(token as i64),
-            Command::ClientSubcommand(resp::ClientSubcommand::GetName) if self.name.is_empty() => Reply::Null,
-            Command::ClientSubcommand(resp::ClientSubcommand::GetName) => bulk(&self.name),
-            Command::ClientSubcommand(resp::ClientSubcommand::SetName(name)) => {
+            Command::Client(resp::ClientSubcommand::Id) => Reply::Integer(token as i64),
+            Command::Client(resp::ClientSubcommand::GetName) if self.name.is_empty() => Reply::Null,
+            Command::Client(resp::ClientSubcommand::GetName) => bulk(&self.name),
+            Command::Client(resp::ClientSubcommand::SetName(name)) => {
                 self.name = name;
                 Reply::OK
             }
@@ -310,7 +310,7 @@ mod tests {
         let mut client = ClientState::default();
         client.queue(None);
         let hello = Command::Hello { protocol: Some(Protocol::Resp3), credentials: None, name: None };
-        for command in [hello, Command::ClientSubcommand(resp::ClientSubcommand::GetName), Command::Reset] {
+        for command in [hello, Command::Client(resp::ClientSubcommand::GetName), Command::Reset] {
             let reply = client.answer_locally(7, command);
             client.queue(Some(reply));
         }

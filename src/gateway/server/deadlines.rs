@@ -22,7 +22,7 @@ pub(super) struct GatewayProgress {
 }
 
 /// Returns the outcome that is reported for an operation that has timed out.
-fn timed_out(op: &Op) -> Outcome {
+fn timeout_outcome(op: &Op) -> Outcome {
     match op {
         Op::Lookup(_) => Outcome::NoAnswer,
         Op::Ledger { .. } => Outcome::Unknown,
@@ -74,7 +74,7 @@ impl Gateway {
         log::warn!("gateway: gives up {} requests that have had no answer for {limit:?}", overdue.len());
         self.coordinator.step(now, Input::GiveUp(tags), &mut self.out);
         for (from, op, form) in overdue {
-            self.deliver(now, conns, from, &op, form, timed_out(&op));
+            self.deliver(now, conns, from, &op, form, timeout_outcome(&op));
         }
     }
 

@@ -57,7 +57,7 @@ impl ClientState {
     fn set_credentials(&mut self, credentials: Option<&Credentials>) {
         if self.http_state().credentials.as_ref() != credentials {
             self.http_state().credentials = credentials.cloned();
-            self.logged_in = None;
+            self.password_login = None;
         }
     }
 }
@@ -92,7 +92,7 @@ impl Gateway {
             Err(problem) => {
                 refusals::CONNECTIONS
                     .log(format_args!("closing the connection with {}: {problem}", conns.name(token)));
-                client.close();
+                client.begin_closing();
                 self.refuse_http(token, problem);
             }
         }
@@ -120,9 +120,9 @@ impl Gateway {
             // The password is new on this connection, or the user's record has changed.
             _ => {
                 let credentials = credentials.clone();
-                client.logged_in = None;
+                client.password_login = None;
                 client.http_state().waiting = Some(message);
-                if let Some(refusal) = self.log_in(from, credentials, None) {
+                if let Some(refusal) = self.begin_login(from, credentials, None) {
                     self.refuse_http(from.token, refusal.into());
                 }
             }
@@ -132,7 +132,9 @@ impl Gateway {
     /// Resumes the waiting request after its password was found to be right.
     pub(super) fn resume_http(&mut self, now: Time, from: RequestId) {
         let client = self.clients.entry(from.token).or_default();
-        if let (Some(message), Some(login)) = (client.http_state().waiting.take(), client.logged_in.clone()) {
+        if let (Some(message), Some(login)) =
+            (client.http_state().waiting.take(), client.password_login.clone())
+        {
             self.begin_exchange(now, from, login, &message);
         }
     }
@@ -181,7 +183,7 @@ impl Gateway {
         self.errors.count(problem.code());
         let client = self.clients.entry(token).or_default();
 
-        let response = client.http_state().exchange.refuse(problem);
+        let response = client.http_state().exchange.encode_refusal(problem);
         self.respond(token, response);
     }
 
@@ -222,9 +224,9 @@ mod tests {
         {
             let mut client = ClientState::default();
             client.set_credentials(of("a", "x").as_ref());
-            client.logged_in = Some(Login::Server(NodeId(1)));
+            client.password_login = Some(Login::Server(NodeId(1)));
             client.set_credentials(next.as_ref());
-            assert_eq!(client.logged_in.is_some(), lasts, "{next:?}");
+            assert_eq!(client.password_login.is_some(), lasts, "{next:?}");
         }
     }
 }

@@ -277,7 +277,7 @@ impl Gateway {
     pub(crate) fn stop_accepting(&mut self) {
         self.is_stopping = true;
         for (token, client) in &mut self.clients {
-            client.close();
+            client.begin_closing();
             self.ready.push(*token);
         }
         self.end_blocking_reads();
@@ -306,7 +306,13 @@ impl Gateway {
     }
 
     /// Handles a RESP request, or a protocol error.
-    pub(crate) fn request(&mut self, now: Time, visitor: Visitor, request: resp::RespRequest, shard: &Shard) {
+    pub(crate) fn resp_request(
+        &mut self,
+        now: Time,
+        visitor: Visitor,
+        request: resp::RespRequest,
+        shard: &Shard,
+    ) {
         let Visitor { token, remote, login } = visitor;
         let client = self.clients.entry(token).or_insert_with(|| {
             self.total_connections += 1;
@@ -330,7 +336,7 @@ impl Gateway {
                 client.is_closing = true;
                 Some(Err(Failure::new(Code::Err, why)))
             }
-            (Ok(request), Ok(login)) => match Gateway::require_login(&login, &request) {
+            (Ok(request), Ok(login)) => match Gateway::login_refusal(&login, &request) {
                 None => {
                     client.login = login;
                     self.dispatch(now, from, request, shard)
@@ -341,13 +347,13 @@ impl Gateway {
         if result.is_some() {
             self.ready.push(token);
         }
-        let reply = result.map(|result| self.encode(result));
+        let reply = result.map(|result| self.count_and_encode(result));
         self.clients.entry(token).or_default().queue(reply);
     }
 
     /// Converts a result into its reply, and counts it if it is a failure.
     #[inline]
-    fn encode(&mut self, result: Result<Reply, Failure>) -> Reply {
+    fn count_and_encode(&mut self, result: Result<Reply, Failure>) -> Reply {
         result.unwrap_or_else(|failure| {
             self.errors.count(failure.code());
             failure.into()
@@ -365,7 +371,7 @@ impl Gateway {
         shard: &Shard,
     ) -> Option<Result<Reply, Failure>> {
         let client = self.clients.entry(from.token).or_default();
-        match (client.transaction.step(&request), request) {
+        match (client.multi.step(&request), request) {
             (MultiStep::Answer(result), _) => Some(result),
             (MultiStep::Single, Err(failure)) => Some(Err(failure)),
             // A fast path for the most frequent request, which avoids moving the command through
@@ -374,10 +380,10 @@ impl Gateway {
                 self.submit(now, from, Op::ledger(request), ReplyShape::Single).map(Err)
             }
             (MultiStep::Single, Ok(command)) => self.execute(now, from, command, shard),
-            (MultiStep::MultiState { id: None, key: None, .. }, _) if self.settings.require_id => {
+            (MultiStep::Transaction { id: None, key: None, .. }, _) if self.settings.require_id => {
                 Some(Err(own_failures::id_required()))
             }
-            (MultiStep::MultiState { id, key, transfers }, _) => {
+            (MultiStep::Transaction { id, key, transfers }, _) => {
                 let transfers = transfers.into();
                 let op = match key {
                     Some(key) => Op::Keyed { owner: None, key, transfers, intent: Intent::Pay },
@@ -404,7 +410,7 @@ impl Gateway {
                 self.submit_history(now, from, account, count).map(Err)
             }
             Command::Numbered(Numbered::Balance { account, local: true }) => {
-                match self.check_permission(from.token, &Op::Read(account, Detail::Balance)) {
+                match self.permission_refusal(from.token, &Op::Read(account, Detail::Balance)) {
                     Some(refusal) => Some(Err(refusal)),
                     None => Some(replies::local_balance(account, shard)),
                 }
@@ -421,9 +427,9 @@ impl Gateway {
             }
             Command::Session => self.submit(now, from, Op::Open, ReplyShape::Single).map(Err),
             Command::Txn(id) => self.submit(now, from, Op::Lookup(id), ReplyShape::Single).map(Err),
-            Command::Auth(credentials) => self.log_in(from, credentials, None).map(Err),
+            Command::Auth(credentials) => self.begin_login(from, credentials, None).map(Err),
             Command::Hello { credentials: Some(credentials), protocol, name } => self
-                .log_in(from, credentials, Some(Command::Hello { credentials: None, protocol, name }))
+                .begin_login(from, credentials, Some(Command::Hello { credentials: None, protocol, name }))
                 .map(Err),
             Command::Info(sections) => {
                 let load = GatewayCounters {
@@ -448,7 +454,7 @@ impl Gateway {
 
     /// Passes an operation to the coordinator. Returns `Some` failure if it is refused instead.
     fn submit(&mut self, now: Time, from: RequestId, mut op: Op, form: ReplyShape) -> Option<Failure> {
-        if let Some(refusal) = self.check_permission(from.token, &op) {
+        if let Some(refusal) = self.permission_refusal(from.token, &op) {
             return Some(refusal);
         }
         let has_room = self.has_room_for_names(&op);
@@ -473,7 +479,7 @@ impl Gateway {
         account: AccountId,
         count: u32,
     ) -> Option<Failure> {
-        let is_full = self.statements >= MAX_STATEMENTS || self.has_unread_statements(from.token);
+        let is_full = self.statements >= MAX_STATEMENTS || self.exceeds_statement_lines(from.token);
         let client = self.clients.entry(from.token).or_default();
         if is_full || !client.admit_statement(count, self.statements >= MAX_STATEMENTS / 2) {
             self.served.refused += 1;
@@ -484,7 +490,7 @@ impl Gateway {
 
     /// Whether a connection has undelivered statements while all connections together exceed
     /// [`MAX_TOTAL_STATEMENT_LINES`].
-    fn has_unread_statements(&self, token: usize) -> bool {
+    fn exceeds_statement_lines(&self, token: usize) -> bool {
         self.clients.get(&token).is_some_and(|client| client.statement_lines > 0)
             && self.clients.values().map(|client| u64::from(client.statement_lines)).sum::<u64>()
                 > MAX_TOTAL_STATEMENT_LINES
@@ -534,7 +540,7 @@ impl Gateway {
         let is_http = self.clients.get(&token).is_some_and(|client| client.http.is_some());
         let reply = match result {
             Err(failure) if is_http => return self.refuse_http(token, failure.into()),
-            result => self.encode(result),
+            result => self.count_and_encode(result),
         };
         if self.clients.get_mut(&token).is_some_and(|client| client.answer(number, reply)) {
             self.ready.push(token);

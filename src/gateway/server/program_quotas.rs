@@ -22,7 +22,7 @@ fn is_long(op: &Op) -> bool {
 pub(super) struct Programs {
     /// The counts of each open connection that has operations in progress. Operations of closed
     /// connections are included only in [`Programs::total`].
-    open: DenseMap<usize, OpCount>,
+    by_connection: DenseMap<usize, OpCount>,
     /// The number of operations in progress, except those that block for new journal entries. A
     /// stopping server does not wait for those, because their programs retry at another server.
     total: usize,
@@ -32,13 +32,13 @@ impl Programs {
     /// Whether connection `token` may start `op`. `allowance` is the number of operations that it
     /// may have in progress, and `statements` is the number of statement requests of all clients.
     pub(crate) fn may_begin(&self, token: usize, op: &Op, allowance: usize, statements: usize) -> bool {
-        let own = self.open.get(&token).copied().unwrap_or_default();
+        let own = self.by_connection.get(&token).copied().unwrap_or_default();
         let is_within_statement_limit = !matches!(op, Op::Statement(..)) || statements < MAX_STATEMENTS;
         own.total < allowance && is_within_statement_limit && (!is_long(op) || own.long < GUARANTEED_REQUESTS)
     }
 
     pub(crate) fn record_start(&mut self, token: usize, op: &Op) {
-        let count = self.open.entry(token).or_default();
+        let count = self.by_connection.entry(token).or_default();
         count.total += 1;
         self.total += usize::from(!is_blocking(op));
         count.long += usize::from(is_long(op));
@@ -46,17 +46,17 @@ impl Programs {
 
     pub(crate) fn record_end(&mut self, token: usize, op: &Op) {
         self.total -= usize::from(!is_blocking(op));
-        let Some(count) = self.open.get_mut(&token) else { return };
+        let Some(count) = self.by_connection.get_mut(&token) else { return };
         count.total -= 1;
         count.long -= usize::from(is_long(op));
         if count.total == 0 {
-            self.open.remove(&token);
+            self.by_connection.remove(&token);
         }
     }
 
     /// Forgets a connection. Its operations continue to execute.
     pub(crate) fn disconnected(&mut self, token: usize) {
-        self.open.remove(&token);
+        self.by_connection.remove(&token);
     }
 
     /// Whether any operation is in progress, other than those that block for new journal entries.

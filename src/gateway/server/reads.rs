@@ -37,7 +37,7 @@ const MAX_QUEUED_ACCOUNTS: usize = 16 * Query::MAX_ACCOUNTS;
 /// The limit on the unsent entries and the buffers of all connections together. Above it, replies
 /// of several pages are refused with `BUSY`, and so are all reads of clients that do not read their
 /// replies (Q4).
-const MAX_LISTED_BYTES: usize = 256 * 1024 * 1024;
+const MAX_BUFFERED_BYTES: usize = 256 * 1024 * 1024;
 
 /// The numbers of queries in progress, over all connections and programs.
 ///
@@ -166,12 +166,12 @@ impl Gateway {
         // Only a post can be checked here. The transfers of a reversal are not known yet, so its
         // permissions are checked later.
         if let Some(FollowUp::Post(posting)) = read.follow_up()
-            && let Some(refusal) = self.check_permission(from.token, &Op::ledger(posting.request.clone()))
+            && let Some(refusal) = self.permission_refusal(from.token, &Op::ledger(posting.request.clone()))
         {
             return Some(refusal);
         }
         let op = Op::Query(Arc::new(read.query().clone()));
-        if let Some(refusal) = self.check_permission(from.token, &op) {
+        if let Some(refusal) = self.permission_refusal(from.token, &op) {
             return Some(refusal);
         }
         let login = self.clients.entry(from.token).or_default().login.clone();
@@ -251,7 +251,7 @@ impl Gateway {
         }
         let users = self.security.as_ref().and_then(|security| security.users().ok());
         if users.is_some_and(|users| job.login.is_outdated(&users)) {
-            client.close();
+            client.begin_closing();
             let code = if client.http.is_some() { Code::NoPerm } else { Code::Err };
             return self.end_read(token, Err(Failure::new(code, LoginError::Outdated)));
         }
@@ -348,7 +348,7 @@ impl Gateway {
         let request = Arc::new(request);
         let client = self.clients.entry(from.token).or_default();
         if let Some(http) = &mut client.http {
-            http.exchange.follow_up(&request);
+            http.exchange.record_follow_up(&request);
         }
         if let Some(job) = client.reads.jobs.front_mut() {
             job.is_executing = true;
@@ -380,11 +380,11 @@ impl Gateway {
     /// Whether a reply has to be refused: [`MAX_BUFFERED_BYTES`] is exceeded, and the reply is long
     /// or its client does not read (Q4).
     fn exceeds_memory_limit(&self, conns: &dyn Sockets, token: usize, is_long: bool) -> bool {
-        (is_long || conns.unread_bytes(token) > 0) && self.listed_bytes(conns) > MAX_LISTED_BYTES
+        (is_long || conns.unread_bytes(token) > 0) && self.buffered_bytes(conns) > MAX_BUFFERED_BYTES
     }
 
     /// Returns the bytes that count against [`MAX_BUFFERED_BYTES`].
-    fn listed_bytes(&self, conns: &dyn Sockets) -> usize {
+    fn buffered_bytes(&self, conns: &dyn Sockets) -> usize {
         let mut bytes = 0;
         for (token, client) in &self.clients {
             bytes += client.reads.listing.bytes() + client.unsent_bytes() + conns.buffer_bytes(*token);

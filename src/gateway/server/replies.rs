@@ -37,7 +37,7 @@ fn of_read(form: ReplyShape, fetched: ReadResult) -> Result<Reply, Failure> {
         ReadResult::Statement(Statement { movements, end: End::TimeUp }) if movements.is_empty() => {
             return Err(own_failures::history_timed_out());
         }
-        ReadResult::Statement(statement) => listed(&statement),
+        ReadResult::Statement(statement) => statement_reply(&statement),
         ReadResult::Session(session) => bulk(session.to_string()),
         // A bulk string, because some libraries turn every simple string into `true`.
         ReadResult::Found(found) => bulk(found.to_string()),
@@ -57,7 +57,7 @@ fn money(units: u64) -> Reply {
 /// Encodes a statement. Each transfer is an array of its amount (positive for a credit, negative
 /// for a debit), the other account, its idempotency key or id, and the balance afterwards. A final
 /// null means that older transfers could not be read.
-fn listed(statement: &Statement) -> Reply {
+fn statement_reply(statement: &Statement) -> Reply {
     let line = |movement: &Movement| {
         let name = movement.key.clone().unwrap_or_else(|| movement.id.to_string().into_bytes());
         let other = Reply::Integer(movement.other.0 as i64);

@@ -24,7 +24,7 @@ struct Sequence {
 /// The sequences in progress, by the numbers of their pipelines.
 #[derive(Default)]
 pub(super) struct Sequences {
-    open: BTreeMap<u64, Sequence>,
+    in_progress: BTreeMap<u64, Sequence>,
     /// The number of pipelines that have been created.
     count: u64,
 }
@@ -72,7 +72,7 @@ impl Gateway {
             return;
         }
         let outcomes = vec![StepOutcome::Unknown; begun];
-        self.sequences.open.insert(pipeline.number, Sequence { token, tag, outcomes, missing: begun });
+        self.sequences.in_progress.insert(pipeline.number, Sequence { token, tag, outcomes, missing: begun });
     }
 
     /// Stores the outcome of one transaction, and answers the program after the last one.
@@ -84,12 +84,13 @@ impl Gateway {
         op: &Op,
         outcome: Outcome,
     ) {
-        let Some(sequence) = self.sequences.open.get_mut(&pipeline.number) else { return };
+        let Some(sequence) = self.sequences.in_progress.get_mut(&pipeline.number) else { return };
         self.programs.record_end(sequence.token, op);
         sequence.outcomes[index as usize] = outcome.into();
         sequence.missing -= 1;
         if sequence.missing == 0
-            && let Some(Sequence { token, tag, outcomes, .. }) = self.sequences.open.remove(&pipeline.number)
+            && let Some(Sequence { token, tag, outcomes, .. }) =
+                self.sequences.in_progress.remove(&pipeline.number)
         {
             let result = CallResult::Done(Outcome::Sequence(outcomes), None);
             conns.answer_call(token, CallAnswer { tag, result });

@@ -59,14 +59,14 @@ pub(crate) fn reported_error(message: String) -> io::Error {
 }
 
 /// Returns the error for a data directory that does not name its cold directory.
-pub(super) fn unknown() -> io::Error {
+pub(super) fn missing_path_error() -> io::Error {
     io::Error::other(format!(
         "the file {FILE} is missing from the data directory; --cold-dir tells the server where its old journal files are"
     ))
 }
 
 /// Returns the cold directory that the server of this data directory has used last.
-pub(super) fn recorded(disk: &impl Disk) -> Option<PathBuf> {
+pub(super) fn recorded_path(disk: &impl Disk) -> Option<PathBuf> {
     let file = disk.open(FILE).ok()?;
     let mut bytes = vec![0; file.len().ok()?.min(MAX_PATH_BYTES) as usize];
     file.read_at(&mut bytes, 0).ok()?;
@@ -91,8 +91,8 @@ pub(in crate::journal) fn read_events(
     {
         // A recovery also reads directories whose identity file is lost.
         let owner = read_identity(disk).ok().map(|(identity, _)| identity);
-        let read = recorded(disk)
-            .ok_or_else(unknown)
+        let read = recorded_path(disk)
+            .ok_or_else(missing_path_error)
             .and_then(|dir| read_with_timeout(dir, owner, file, skip, length));
         return read.map_err(|cause| io::Error::other(Unavailable { file: file.file_name(), cause }));
     }
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn an_unavailable_file_is_known_as_such_at_another_server() {
-        let own = io::Error::other(Unavailable { file: "journal-0".into(), cause: unknown() });
+        let own = io::Error::other(Unavailable { file: "journal-0".into(), cause: missing_path_error() });
         assert!(is_unavailable(&own) && is_unavailable(&reported_error(own.to_string())));
         assert!(!is_unavailable(&reported_error("journal-0: damaged".into())));
     }

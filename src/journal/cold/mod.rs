@@ -64,7 +64,7 @@ pub(crate) fn attach<D: Disk + Clone>(
     reader: &mut JournalReader<D>,
 ) -> io::Result<Option<ColdWorkers<D>>> {
     let Some(volume) = volume else {
-        return if keeper.has_moved_files() { Err(location::unknown()) } else { Ok(None) };
+        return if keeper.has_moved_files() { Err(location::missing_path_error()) } else { Ok(None) };
     };
     let (files, queued_files) = bounded(1);
     let (reads, queued_reads) = bounded(MAX_QUEUED_READS);
@@ -120,7 +120,7 @@ impl<F> ColdForwarder<F> {
         failure: ReadFailure,
     ) -> Option<Arc<JournalView<F>>> {
         let ReadFailure::Event(position) = failure else { return None };
-        if view.cold_file(disk, position).is_none() || self.volume.hangs() {
+        if view.cold_file(disk, position).is_none() || self.volume.reads_hang() {
             return None;
         }
         let cold = Some(self.volume.clone());

@@ -76,7 +76,7 @@ impl Mover {
     /// Passes a peer's request for a chunk of a cold file to a worker. Returns whether the worker
     /// will answer it.
     pub(in crate::journal) fn serve(&self, file: FileSpan, peer: NodeId, wanted: RequestedChunk) -> bool {
-        !self.volume.hangs() && self.reads.try_send(ColdJob::Serve { file, peer, wanted }).is_ok()
+        !self.volume.reads_hang() && self.reads.try_send(ColdJob::Serve { file, peer, wanted }).is_ok()
     }
 
     /// Whether the gap that ends at `end` may be fetched. The data directory is too small for the
@@ -149,17 +149,17 @@ impl Mover {
                 }
             }
             ColdJobResult::CopyFailed => self.copy_due = now + RETRY_BACKOFF,
-            ColdJobResult::Loaded(span, bytes) => files.loaded(span, bytes),
+            ColdJobResult::Loaded(span, bytes) => files.record_load(span, bytes),
             ColdJobResult::LoadFailed(span) => {
                 self.load_due = now + RETRY_BACKOFF;
-                files.load_failed(span.start.position);
+                files.record_load_failure(span.start.position);
             }
             ColdJobResult::Compared { batch, loads } => {
                 for load in loads {
                     match load {
                         // Each round of the census meets this file again, so a backoff would never
                         // end.
-                        ColdJobResult::LoadFailed(span) => files.load_failed(span.start.position),
+                        ColdJobResult::LoadFailed(span) => files.record_load_failure(span.start.position),
                         load => self.handle_outcome(now, load, files)?,
                     }
                 }

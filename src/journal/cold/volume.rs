@@ -83,8 +83,8 @@ impl Volume {
         options: Option<ColdOptions>,
         is_private: bool,
     ) -> Option<Volume> {
-        let options =
-            options.or_else(|| Some(ColdOptions { dir: location::recorded(hot)?, after: Duration::MAX }))?;
+        let options = options
+            .or_else(|| Some(ColdOptions { dir: location::recorded_path(hot)?, after: Duration::MAX }))?;
         let dir = options.dir.clone();
         let warned = std::sync::Once::new();
         let open = move |writes: bool| {
@@ -143,7 +143,7 @@ impl Volume {
     }
 
     pub(crate) fn problem(&self) -> Option<VolumeProblem> {
-        if self.hangs() {
+        if self.reads_hang() {
             return Some(VolumeProblem::Unreadable("it does not answer".into()));
         }
         let stuck = self.is_overdue(VolumeAccess::Write).then(|| "it does not answer".to_string());
@@ -160,7 +160,7 @@ impl Volume {
     }
 
     /// Whether reads hang. A slow write says nothing about them.
-    pub(super) fn hangs(&self) -> bool {
+    pub(super) fn reads_hang(&self) -> bool {
         self.is_overdue(VolumeAccess::Read)
     }
 
@@ -194,7 +194,7 @@ impl Volume {
     /// Checks that the directory belongs to this server, claims it on first use, and records its
     /// path in the data directory `hot`. Returns whether all of that succeeded.
     pub(in crate::journal) fn probe(&self, hot: &impl Disk, has_moved_files: bool) -> bool {
-        let is_recorded = location::recorded(hot).is_some_and(|path| path == self.path());
+        let is_recorded = location::recorded_path(hot).is_some_and(|path| path == self.path());
         // J9: once a directory has been in use, an empty one is a mount point without its volume.
         let may_claim = !is_recorded && !has_moved_files;
         let found = self.timed(VolumeAccess::Read, 0, || {

@@ -178,7 +178,7 @@ impl<D: Disk> Files<D> {
 
     /// Queues the cold file at `position` for another attempt, because the volume could not be
     /// read.
-    pub(in crate::journal) fn load_failed(&mut self, position: u64) {
+    pub(in crate::journal) fn record_load_failure(&mut self, position: u64) {
         if !self.loads.failed.contains(&position) {
             self.loads.failed.push_back(position);
         }
@@ -213,7 +213,7 @@ impl<D: Disk> Files<D> {
 
     /// Accepts the verified events of a cold file. `None` marks the file as damaged, which makes it
     /// a gap.
-    pub(in crate::journal) fn loaded(&mut self, span: FileSpan, bytes: Option<Vec<u8>>) {
+    pub(in crate::journal) fn record_load(&mut self, span: FileSpan, bytes: Option<Vec<u8>>) {
         let position = span.start.position;
         let is_for_index = self.loads.for_index.take_if(|wanted| *wanted == position).is_some();
         let is_current =

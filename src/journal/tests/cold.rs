@@ -398,7 +398,7 @@ fn a_file_that_never_opens_lets_the_others_be_checked() {
     let good = files.sealed()[0];
     let bad = files.sealed()[1];
     files.prepare_for_index(bad);
-    files.load_failed(bad.start.position);
+    files.record_load_failure(bad.start.position);
     files.check(good).and(files.check(bad)).expect("space");
     assert_eq!([files.next_to_load(), files.next_to_load()], [Some((good, good)), Some((bad, bad))]);
 }

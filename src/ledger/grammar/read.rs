@@ -41,7 +41,7 @@ impl<'a> Words<'a> {
         }
         let from = from.map(time).transpose()?.map_or(Stamp::ZERO, Moment::start);
         let to = to.map(time).transpose()?.map_or(Stamp::MAX, Moment::end);
-        Ok(Query::Statement { account, selection: selection.from(from).to(to).count(limit(count)?) })
+        Ok(Query::Statement { account, selection: selection.from(from).to(to).count(parse_count(count)?) })
     }
 
     fn range(&mut self) -> Result<Query, Invalid> {
@@ -59,7 +59,7 @@ impl<'a> Words<'a> {
             Verb::Xrange => Selection::ALL.from(first.start()).to(last.end()),
             _ => Selection::ALL.from(last.start()).to(first.end()).reversed(),
         };
-        let selection = selection.count(limit(count)?);
+        let selection = selection.count(parse_count(count)?);
         Ok(match account {
             Some(account) => Query::Statement { account, selection },
             None => Query::Stream { selection, wait_ms: 0 },
@@ -93,7 +93,7 @@ impl<'a> Words<'a> {
             }
         };
         // As in Redis, 0 means no limit, for `COUNT` and for `BLOCK`.
-        let count = Some(limit(count)?).filter(|count| *count > 0).unwrap_or(usize::MAX);
+        let count = Some(parse_count(count)?).filter(|count| *count > 0).unwrap_or(usize::MAX);
         let block =
             block.map(|ms| whole_number(ms, "BLOCK is a whole number of milliseconds")).transpose()?;
         let block = block
@@ -116,7 +116,7 @@ impl<'a> Words<'a> {
                 "BALANCES takes up to {most} accounts, not {given}; ask for the others AT the stamp of the first reply"
             )));
         }
-        Ok(Query::Balances { accounts, at: moment(at)? })
+        Ok(Query::Balances { accounts, at: parse_at(at)? })
     }
 
     fn lookup(&mut self) -> Result<Query, Invalid> {
@@ -167,12 +167,12 @@ pub(super) fn time(word: &[u8]) -> Result<Moment, Invalid> {
 
 /// Parses the value of `AT` into the last stamp of that time. Returns `None`, the present, for `+`
 /// and for no value.
-pub(super) fn moment(at: Option<&[u8]>) -> Result<Option<Stamp>, Invalid> {
+pub(super) fn parse_at(at: Option<&[u8]>) -> Result<Option<Stamp>, Invalid> {
     Ok(at.filter(|at| *at != b"+").map(time).transpose()?.map(Moment::end))
 }
 
 /// Parses the value of `COUNT`. Without one, there is no limit.
-pub(super) fn limit(count: Option<&[u8]>) -> Result<usize, Invalid> {
+pub(super) fn parse_count(count: Option<&[u8]>) -> Result<usize, Invalid> {
     let count = count.map(|count| whole_number(count, "COUNT is a whole number of entries")).transpose()?;
     Ok(count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX))
 }

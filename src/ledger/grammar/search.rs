@@ -1,6 +1,6 @@
 //! Parses the requests that find accounts, reservations and entries.
 
-use super::read::{limit, moment, time};
+use super::read::{parse_at, parse_count, time};
 use super::{Verb, Words, text, utf8};
 use crate::ledger::read::Read;
 use crate::ledger::{AccountCursor, Filter, HoldCursor, Invalid, Moment, Selection, Stamp, Subject};
@@ -26,21 +26,21 @@ impl<'a> Words<'a> {
         let [prefix, currency, at, count, cursor] =
             self.last_values(["PREFIX", "CURRENCY", "AT", "COUNT", "CURSOR"])?;
         let cursor = AccountCursor::resume(cursor.map(text).as_deref(), filter(prefix, currency, at)?)?;
-        Ok(Subject::Accounts { cursor, count: limit(count)? })
+        Ok(Subject::Accounts { cursor, count: parse_count(count)? })
     }
 
     fn holds(&mut self) -> Result<Subject, Invalid> {
         let [payer, count, cursor] = self.last_values(["ACCOUNT", "COUNT", "CURSOR"])?;
         let payer = payer.map(|payer| self.named(payer)).transpose()?;
         let cursor = HoldCursor::resume(cursor.map(text).as_deref(), payer)?;
-        Ok(Subject::Holds { cursor, count: limit(count)? })
+        Ok(Subject::Holds { cursor, count: parse_count(count)? })
     }
 
     fn find(&mut self) -> Result<Subject, Invalid> {
         let text = utf8(self.next("the reference")?, "reference")?.into();
         let [from, count] = self.last_values(["FROM", "COUNT"])?;
         let from = from.map(time).transpose()?.map_or(Stamp::ZERO, Moment::start);
-        Ok(Subject::Reference { text, selection: Selection::ALL.from(from).count(limit(count)?) })
+        Ok(Subject::Reference { text, selection: Selection::ALL.from(from).count(parse_count(count)?) })
     }
 
     /// Reads the values of `keywords`, and refuses any other word in the rest of the request.
@@ -53,5 +53,5 @@ impl<'a> Words<'a> {
 
 fn filter(prefix: Option<&[u8]>, currency: Option<&[u8]>, at: Option<&[u8]>) -> Result<Filter, Invalid> {
     let prefix = utf8(prefix.unwrap_or_default(), "PREFIX")?.into();
-    Ok(Filter { prefix, currency: currency.map(|currency| text(currency).into()), at: moment(at)? })
+    Ok(Filter { prefix, currency: currency.map(|currency| text(currency).into()), at: parse_at(at)? })
 }

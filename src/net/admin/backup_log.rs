@@ -100,7 +100,7 @@ impl<D: Disk> OpenLog<D> {
         let voter = origin == Origin::Founder;
         let promise = Promise { ballot: promised, decided, votes, loss, incarnation, voter };
         Ok(OpenLog {
-            summary: LogSummary { snapshot, promise, memory: wal.memory().1.to_vec(), damaged },
+            summary: LogSummary { snapshot, promise, memory: wal.witness_memory().1.to_vec(), damaged },
             wal,
         })
     }

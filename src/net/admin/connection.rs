@@ -181,12 +181,12 @@ impl AdminConnection {
         let mut frames = std::mem::take(&mut self.greeting);
         encode(kind, &mut frames, |out| codec::encode(message, out));
         self.stream.write_all(&frames).map_err(|e| self.broken(e))?;
-        let report = self.report(answer_kind)?;
+        let report = self.receive_answer(answer_kind)?;
         self.begun = Instant::now();
         Ok(report)
     }
 
-    fn report<T: DeserializeOwned>(&mut self, expected: u8) -> Result<T, AskError> {
+    fn receive_answer<T: DeserializeOwned>(&mut self, expected: u8) -> Result<T, AskError> {
         use AskError::{Refused, Unreachable};
         let limit = limits::PEER_FRAME_BYTES;
         let peer = format!("{} at {}", self.server, self.address);

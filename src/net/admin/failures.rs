@@ -45,7 +45,7 @@ impl Failures {
             return;
         }
         let Err(failure) = results::of_write(op, outcome, None) else { return };
-        let counter = match failure.reason() {
+        let counter = match failure.refusal_name() {
             Some(reason) => &mut self.aborted[index_of(reason)],
             None => &mut self.unknown,
         };

@@ -61,7 +61,7 @@ impl Conns {
     /// Peers and admin connections are never idle, nor are RESP and HTTP clients that wait for a
     /// reply. Other clients are idle once they have been silent for longer than they wait before a
     /// retry.
-    pub(super) fn has_room(&mut self, audience: Audience, received: &mut Vec<ReceivedItem>) -> bool {
+    pub(super) fn make_room(&mut self, audience: Audience, received: &mut Vec<ReceivedItem>) -> bool {
         let max_connections = if audience == Audience::Peers { PEERS } else { self.limit.max_connections };
         let is_counted = |conn: &Conn| match conn.role {
             ConnectionRole::Dialled(_) => false,
@@ -101,9 +101,11 @@ impl Conns {
         let count = stream.read(&mut arrived).unwrap_or(0);
         let reply = if is_http(&arrived[..count]) == Some(true) {
             let mut exchange = Exchange::default();
-            exchange.close();
-            exchange
-                .refuse(Problem::coded(Code::Busy, "the server has as many connections as it may; try again"))
+            exchange.mark_last();
+            exchange.encode_refusal(Problem::coded(
+                Code::Busy,
+                "the server has as many connections as it may; try again",
+            ))
         } else {
             FULL.to_vec()
         };

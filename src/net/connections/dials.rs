@@ -55,7 +55,7 @@ impl Dial {
     }
 
     /// Records that a message was sent to this peer.
-    pub(super) fn sent(&mut self, now: Time) {
+    pub(super) fn record_sent(&mut self, now: Time) {
         let (_, count) = self.sent_without_reply.get_or_insert((now, 0));
         *count += 1;
     }
@@ -68,7 +68,7 @@ impl Dial {
 
     /// Records that the connection is closed. `was_established` says whether it was ever
     /// established.
-    pub(super) fn lost(&mut self, now: Time, was_established: bool) {
+    pub(super) fn record_closed(&mut self, now: Time, was_established: bool) {
         self.token = None;
         // The connection lasted longer than any backoff.
         if was_established && now.since(self.retry_at) > MAX_REDIAL_BACKOFF {
@@ -88,7 +88,7 @@ impl Conns {
             return dial.token;
         }
         let address = self.context.address(server, &opener)?;
-        dial.reach.begun(now);
+        dial.reach.record_attempt(now);
         let Some(found) = self.resolver.resolve(address) else {
             dial.pending_opener = Some(opener);
             return None;
@@ -112,7 +112,7 @@ impl Conns {
         });
         let failed = |e: &std::io::Error| {
             log::debug!("cannot dial {server} at {address}: {e}");
-            dial.reach.ended(now, false, &e.to_string());
+            dial.reach.record_end(now, false, &e.to_string());
         };
         let (connection, found) = connected.inspect_err(failed).ok()?;
         let token = self.insert(connection, ConnectionRole::Dialled(server), found, Audience::Anybody)?;
@@ -189,7 +189,7 @@ impl Conns {
 
     /// Uses `addresses` for later connections. A connection that works stays open, so a server
     /// remains in its cluster until it has really moved, and also if its new address is a mistake.
-    pub(crate) fn move_to(
+    pub(crate) fn update_addresses(
         &mut self,
         addresses: &BTreeMap<NodeId, Endpoints>,
         received: &mut Vec<ReceivedItem>,

@@ -27,7 +27,7 @@ pub(super) const SMALL_BYTES: usize = 16 * 1024;
 /// The total of the grants to clients that have logged in, or need no login.
 const ADMITTED_BYTES: usize = 112 * 1024 * 1024;
 /// The total of the grants to HTTP requests whose password has not been checked yet.
-const STRANGERS_BYTES: usize = 16 * 1024 * 1024;
+const UNVERIFIED_BYTES: usize = 16 * 1024 * 1024;
 /// While others wait, a connection loses its grant after this time without a complete request.
 const STALLED: Duration = Duration::from_secs(1);
 
@@ -56,7 +56,7 @@ pub(super) enum Allowance {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum BudgetPart {
     Admitted,
-    Strangers,
+    Unverified,
 }
 
 /// Why the rest of a request is not read.
@@ -81,7 +81,7 @@ pub(super) struct InputBudget([Pool; 2]);
 impl Default for InputBudget {
     fn default() -> InputBudget {
         let pool = |free| Pool { free, waiting: Vec::new(), holders: BTreeSet::new() };
-        InputBudget([pool(ADMITTED_BYTES), pool(STRANGERS_BYTES)])
+        InputBudget([pool(ADMITTED_BYTES), pool(UNVERIFIED_BYTES)])
     }
 }
 
@@ -232,7 +232,7 @@ impl Conns {
             && conn.http.authorization().is_none_or(|given| *given != Authorization::Absent);
         let part = match login {
             _ if conn.is_admitted => BudgetPart::Admitted,
-            Ok(Login::Missing) if may_have_password => BudgetPart::Strangers,
+            Ok(Login::Missing) if may_have_password => BudgetPart::Unverified,
             Err(why) if conn.role == ConnectionRole::Http => {
                 return self.end_input(token, |conn| {
                     http::pass_on(conn, token, Err(Problem::forbidden(why)), received)
@@ -252,7 +252,7 @@ impl Conns {
     /// Gives grants to the waiting connections, and reclaims those of stalled connections if
     /// necessary.
     pub(super) fn grant_input(&mut self, received: &mut Vec<ReceivedItem>) {
-        for part in [BudgetPart::Admitted, BudgetPart::Strangers] {
+        for part in [BudgetPart::Admitted, BudgetPart::Unverified] {
             while let Some(&token) = self.input.pool(part).waiting.last() {
                 let is_waiting = |conn: &&mut Conn| matches!(conn.allowance, Allowance::Waiting { .. });
                 let Some(conn) = self.conns.get_mut(&token).filter(is_waiting) else {
@@ -298,7 +298,7 @@ impl Conns {
     /// Refuses the requests that have waited too long for a grant, and removes closed connections
     /// from the queue.
     pub(super) fn expire_waiting_input(&mut self, received: &mut Vec<ReceivedItem>) {
-        for part in [BudgetPart::Admitted, BudgetPart::Strangers] {
+        for part in [BudgetPart::Admitted, BudgetPart::Unverified] {
             for token in std::mem::take(&mut self.input.pool(part).waiting) {
                 let Some(conn) = self.conns.get(&token) else { continue };
                 if conn.is_input_overdue(self.now) {

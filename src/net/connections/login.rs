@@ -211,7 +211,7 @@ impl Conns {
         let conn = self.conns.get_mut(&token).ok_or(LoginError::Closed)?;
         if conn.login.is_none() {
             let is_encrypted = conn.connection.is_encrypted();
-            let certificate = conn.connection.peer();
+            let certificate = conn.connection.peer_certificate();
             conn.login = Some(Login::of(self.security.as_deref(), is_encrypted, certificate)?);
         }
         Ok(conn.login.get_or_insert(Login::Missing))
@@ -242,7 +242,7 @@ impl Conns {
     /// See [`Login::of`].
     pub(crate) fn current_login(&self, token: usize) -> Result<Login, LoginError> {
         let connection = &self.conns.get(&token).ok_or(LoginError::Closed)?.connection;
-        Login::of(self.security.as_deref(), connection.is_encrypted(), connection.peer())
+        Login::of(self.security.as_deref(), connection.is_encrypted(), connection.peer_certificate())
     }
 
     pub(crate) fn is_encrypted(&self, token: usize) -> bool {
@@ -272,7 +272,10 @@ impl Conns {
         let Some(users) = self.security.as_ref().and_then(|security| security.users().ok()) else { return };
         let fault = |conn: &Conn| {
             let login = conn.login.as_ref().filter(|login| **login != Login::Open)?;
-            let revoked = conn.connection.peer().and_then(|presented| check_revoked(presented, &users).err());
+            let revoked = conn
+                .connection
+                .peer_certificate()
+                .and_then(|presented| check_revoked(presented, &users).err());
             revoked.or_else(|| login.is_outdated(&users).then_some(LoginError::Outdated))
         };
         for (token, conn) in &self.conns {

@@ -284,7 +284,7 @@ impl Conns {
     /// Adds an accepted connection. It may stay silent for any time, because libraries connect long
     /// before their first request, and people type slowly. At the connection limit, the connection
     /// that has been idle for longest is closed, or, if none is idle, the new one is refused.
-    pub(crate) fn accepted(
+    pub(crate) fn add_accepted(
         &mut self,
         now: Time,
         stream: TcpStream,
@@ -293,7 +293,7 @@ impl Conns {
         received: &mut Vec<ReceivedItem>,
     ) {
         self.now = now;
-        if !self.has_room(audience, received) {
+        if !self.make_room(audience, received) {
             return self.refuse(stream);
         }
         match Connection::accepted(stream, GREETING, self.security.as_ref()) {
@@ -392,7 +392,7 @@ impl Conns {
         if queued {
             self.dirty.insert(token);
             if let (ConnectionRole::Dialled(server), kind::PEER) = (conn.role, kind) {
-                self.dials.entry(server).or_default().sent(self.now);
+                self.dials.entry(server).or_default().record_sent(self.now);
             }
         } else {
             self.dropped += 1;
@@ -671,8 +671,8 @@ impl Conns {
         match conn.role {
             ConnectionRole::Dialled(server) => {
                 let dial = self.dials.entry(server).or_default();
-                dial.lost(self.now, conn.established);
-                dial.reach.ended(self.now, conn.established, why);
+                dial.record_closed(self.now, conn.established);
+                dial.reach.record_end(self.now, conn.established, why);
                 // An interrupted TLS handshake suggests a server that does not use TLS yet.
                 dial.is_plain = conn.established && conn.connection.is_handshaking();
                 log::debug!("connection to {server} closed: {why}");

@@ -10,7 +10,7 @@ use crate::base::types::{NodeId, Time};
 use crate::net::connections::{Conns, Received, ReceivedItem};
 
 /// A connection has lasted, and so was not refused, once it has been usable for this long.
-const ADMITTED_AFTER: Duration = Duration::from_secs(1);
+const LASTED_AFTER: Duration = Duration::from_secs(1);
 /// A server is considered unreachable after this much time without a lasting connection to it.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 
@@ -38,7 +38,7 @@ pub(super) struct Reachability {
 }
 
 impl Reachability {
-    pub(super) fn begun(&mut self, now: Time) {
+    pub(super) fn record_attempt(&mut self, now: Time) {
         self.since.get_or_insert(now);
         self.current_since.get_or_insert(now);
     }
@@ -47,18 +47,18 @@ impl Reachability {
     pub(super) fn observe(&mut self, now: Time, items: &[ReceivedItem]) {
         for item in items {
             match &item.received {
-                Received::Established(_) => self.usable(now),
-                Received::Reject(why) => self.refused(why),
+                Received::Established(_) => self.record_handshake(now),
+                Received::Reject(why) => self.record_refusal(why),
                 _ => {}
             }
         }
     }
 
-    fn usable(&mut self, now: Time) {
+    fn record_handshake(&mut self, now: Time) {
         self.usable_since = Some(now);
     }
 
-    fn refused(&mut self, why: &str) {
+    fn record_refusal(&mut self, why: &str) {
         // However long the refusal took, the connection does not count as one that has lasted.
         self.usable_since = None;
         self.refusal = Some(why.to_string());
@@ -66,8 +66,8 @@ impl Reachability {
 
     /// Records the end of an attempt. `was_accepted` says whether the TCP connection was
     /// established.
-    pub(super) fn ended(&mut self, now: Time, was_accepted: bool, why: &str) {
-        if self.is_admitted(now) {
+    pub(super) fn record_end(&mut self, now: Time, was_accepted: bool, why: &str) {
+        if self.has_lasted(now) {
             *self = Reachability::default();
         }
         if !was_accepted {
@@ -84,18 +84,18 @@ impl Reachability {
     pub(super) fn abort(mut self, now: Time) -> Option<Reachability> {
         let (DialFailure::Refused(why) | DialFailure::Unreachable(why)) = self.current_failure(now)?;
         let why = why.to_string();
-        self.ended(now, true, &why);
+        self.record_end(now, true, &why);
         Some(self)
     }
 
-    fn is_admitted(&self, now: Time) -> bool {
-        self.usable_since.is_some_and(|since| now.since(since) >= ADMITTED_AFTER)
+    fn has_lasted(&self, now: Time) -> bool {
+        self.usable_since.is_some_and(|since| now.since(since) >= LASTED_AFTER)
     }
 
     fn current_failure(&self, now: Time) -> Option<DialFailure<'_>> {
         let is_long = |from: Option<Time>, to: Time| from.is_some_and(|t| to.since(t) >= UNREACHABLE_AFTER);
         match (&self.refusal, &self.failure) {
-            _ if self.is_admitted(now) => None,
+            _ if self.has_lasted(now) => None,
             (Some(why), _) => Some(DialFailure::Refused(why)),
             _ if self.usable_since.is_some() => None,
             (_, Some((at, why))) if is_long(self.since, *at) => Some(DialFailure::Unreachable(why)),
@@ -122,10 +122,10 @@ mod tests {
 
     fn refused_at(now: Time) -> Reachability {
         let mut attempts = Reachability::default();
-        attempts.begun(ms(0));
-        attempts.usable(ms(0));
-        attempts.refused("no");
-        attempts.ended(now, true, "closed");
+        attempts.record_attempt(ms(0));
+        attempts.record_handshake(ms(0));
+        attempts.record_refusal("no");
+        attempts.record_end(now, true, "closed");
         attempts
     }
 
@@ -133,30 +133,30 @@ mod tests {
     fn a_refusal_stands_until_a_connection_lasts() {
         // The refusal of a slow server is reported, too.
         let mut attempts = refused_at(ms(5000));
-        attempts.usable(ms(5100));
+        attempts.record_handshake(ms(5100));
         assert_eq!(attempts.current_failure(ms(6099)), Some(DialFailure::Refused("no")));
         assert_eq!(attempts.current_failure(ms(6100)), None);
-        attempts.ended(ms(9000), true, "closed");
-        attempts.begun(ms(9010));
+        attempts.record_end(ms(9000), true, "closed");
+        attempts.record_attempt(ms(9010));
         assert_eq!(attempts.current_failure(ms(9010)), None, "the old refusal does not return");
     }
 
     #[test]
     fn a_server_that_is_down_no_longer_refuses() {
         let mut attempts = refused_at(ms(1));
-        attempts.ended(ms(100), false, "nobody listens");
+        attempts.record_end(ms(100), false, "nobody listens");
         assert_eq!(attempts.current_failure(ms(9000)), None, "one failure says little");
-        attempts.begun(ms(1990));
-        attempts.ended(ms(2000), false, "nobody listens");
+        attempts.record_attempt(ms(1990));
+        attempts.record_end(ms(2000), false, "nobody listens");
         assert_eq!(attempts.current_failure(ms(2000)), Some(DialFailure::Unreachable("nobody listens")));
-        attempts.usable(ms(2100));
+        attempts.record_handshake(ms(2100));
         assert_eq!(attempts.current_failure(ms(2100)), None);
     }
 
     #[test]
     fn an_attempt_without_an_answer_is_a_trouble() {
         let mut attempts = Reachability::default();
-        attempts.begun(ms(0));
+        attempts.record_attempt(ms(0));
         assert_eq!(attempts.current_failure(ms(1999)), None);
         assert_eq!(attempts.current_failure(ms(2000)), Some(DialFailure::Unreachable("no answer")));
     }
@@ -166,9 +166,9 @@ mod tests {
         let mut attempts = Reachability::default();
         assert_eq!(attempts.current_failure(ms(9000)), None, "nobody has dialled");
         for at in (0..=2000).step_by(100) {
-            attempts.begun(ms(at));
-            attempts.usable(ms(at));
-            attempts.ended(ms(at + 1), true, "closed");
+            attempts.record_attempt(ms(at));
+            attempts.record_handshake(ms(at));
+            attempts.record_end(ms(at + 1), true, "closed");
         }
         assert_eq!(attempts.current_failure(ms(2050)), Some(DialFailure::Unreachable("closed")));
     }

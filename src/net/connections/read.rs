@@ -85,12 +85,12 @@ pub(super) fn read(
         }
         Ok(ReadStatus::Eof) => match conn.connection.pending().len() {
             0 => Err(ReadError::Closed),
-            cut => {
+            partial_bytes => {
                 refusals::CONNECTIONS.log(format_args!(
-                    "{} closed the connection in the middle of a frame ({cut} bytes)",
+                    "{} closed the connection in the middle of a frame ({partial_bytes} bytes)",
                     conn.name()
                 ));
-                Err(ReadError::Cut(cut))
+                Err(ReadError::Cut(partial_bytes))
             }
         },
         Err(e) => {

@@ -68,7 +68,7 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
 ///
 /// The user is restricted to named accounts.
 pub(crate) fn check_numbered(user: &User) -> Result<(), MissingRight> {
-    require(user.has_numbers(), || MissingRight::Numbered)
+    require(user.may_read_numbered(), || MissingRight::Numbered)
 }
 
 fn check_query(user: &User, query: &Query) -> Result<(), MissingRight> {
@@ -80,9 +80,9 @@ fn check_query(user: &User, query: &Query) -> Result<(), MissingRight> {
         (Query::Search(Subject::HeldTexts(_), _), _) => Err(MissingRight::Role),
         // These searches are not refused, but limited to the user's accounts by `narrow`.
         (Query::Search(subject, _), _) if !matches!(subject, Subject::Books(_)) => {
-            require(user.has_names(), || MissingRight::Bound)
+            require(user.may_read_named(), || MissingRight::Bound)
         }
-        _ => require(user.has_names() && user.names.is_none(), || MissingRight::Bound),
+        _ => require(user.may_read_named() && user.names.is_none(), || MissingRight::Bound),
     }
 }
 
@@ -94,12 +94,13 @@ pub(crate) fn narrow(user: &User, query: &mut Query) {
 }
 
 fn check_read(user: &User, account: &Account) -> Result<(), MissingRight> {
-    require(user.has_name(account), || MissingRight::Name("read", account.clone()))
+    require(user.may_access(account), || MissingRight::Name("read", account.clone()))
 }
 
 fn check_named(user: &User, request: &Request) -> Result<(), MissingRight> {
-    let check_account =
-        |act, account: &Account| require(user.has_name(account), || MissingRight::Name(act, account.clone()));
+    let check_account = |act, account: &Account| {
+        require(user.may_access(account), || MissingRight::Name(act, account.clone()))
+    };
     if let Some(act) = act_of_treasury(request) {
         require(user.has_treasury(), || MissingRight::Treasury(act))?;
     }
@@ -112,7 +113,7 @@ fn check_named(user: &User, request: &Request) -> Result<(), MissingRight> {
             check_account("change", request.account())
         }
         _ if request.blocks_key() => check_account("change", request.account()),
-        _ if user.has_treasury() && user.has_names() => Ok(()),
+        _ if user.has_treasury() && user.may_read_named() => Ok(()),
         // Otherwise anybody could use up the idempotency keys of others, or release their
         // reservations.
         Kind::Transfer | Kind::Hold { .. } | Kind::Post | Kind::Void | Kind::Cancel => {

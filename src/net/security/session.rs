@@ -13,7 +13,7 @@ use super::{SecurityError, refuses_certificate};
 const READ_BYTES: usize = 16 * 1024 + 1024;
 /// The maximum number of bytes that may arrive without yielding any plaintext. Without this limit,
 /// rustls would collect twice as many for one message of a handshake (Q5).
-const MAX_UNDECRYPTED_BYTES: usize = 32 * 1024;
+const MAX_BYTES_WITHOUT_PLAINTEXT: usize = 32 * 1024;
 
 /// Parses the first certificate of `chain`, which must name `expected` if that is given. Returns
 /// `None` if no certificate was presented.
@@ -24,7 +24,7 @@ const MAX_UNDECRYPTED_BYTES: usize = 32 * 1024;
 /// # Errors
 ///
 /// The certificate cannot be parsed, or names somebody else.
-pub(crate) fn subject(
+pub(crate) fn checked_certificate(
     chain: Option<&[CertificateDer<'_>]>,
     expected: Option<&CertificateSubject>,
 ) -> Result<Option<Certificate>, SecurityError> {
@@ -42,7 +42,7 @@ pub(crate) struct TlsSession {
     arrived: Vec<u8>,
     waiting: Range<usize>,
     /// The number of bytes that rustls has consumed since it last yielded plaintext.
-    undecrypted: usize,
+    bytes_since_plaintext: usize,
     /// Whether the last read of the socket took everything.
     is_drained: bool,
     /// Whether the other end has sent `close_notify`, which no further event announces.
@@ -59,7 +59,7 @@ impl TlsSession {
             tls,
             arrived: Vec::new(),
             waiting: 0..0,
-            undecrypted: 0,
+            bytes_since_plaintext: 0,
             is_drained: false,
             has_ended: false,
             expected,
@@ -97,7 +97,7 @@ impl TlsSession {
         loop {
             match self.tls.reader().read(space) {
                 Ok(count) => {
-                    self.undecrypted = 0;
+                    self.bytes_since_plaintext = 0;
                     let has_taken_all = count < space.len() && self.waiting.is_empty() && !self.has_ended;
                     return Ok((count, !(has_taken_all && self.is_drained)));
                 }
@@ -122,12 +122,12 @@ impl TlsSession {
     /// Decrypts a part of the bytes that have arrived. At the end of the stream there are none,
     /// which signals that end to rustls.
     fn decrypt<S: Write>(&mut self, socket: &mut S) -> io::Result<()> {
-        if self.undecrypted > MAX_UNDECRYPTED_BYTES {
+        if self.bytes_since_plaintext > MAX_BYTES_WITHOUT_PLAINTEXT {
             return Err(io::Error::new(ErrorKind::InvalidData, "a message of its TLS handshake is too long"));
         }
         let taken = self.tls.read_tls(&mut &self.arrived[self.waiting.clone()])?;
         self.waiting.start += taken;
-        self.undecrypted += taken;
+        self.bytes_since_plaintext += taken;
         let was_established = self.is_established();
         let processed = self.tls.process_new_packets();
         // Sends parts of the handshake, or an alert that tells the other end what is wrong.
@@ -143,7 +143,8 @@ impl TlsSession {
         };
         self.has_ended = processed.map_err(failed)?.peer_has_closed();
         if !was_established && self.is_established() {
-            self.peer = subject(self.tls.peer_certificates(), self.expected.as_ref()).map_err(refused)?;
+            self.peer =
+                checked_certificate(self.tls.peer_certificates(), self.expected.as_ref()).map_err(refused)?;
         }
         Ok(())
     }

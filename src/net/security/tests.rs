@@ -137,8 +137,11 @@ fn both_ends_prove_their_names_and_exchange_frames_of_any_size() {
             got == [true, true]
         });
         assert_eq!(failed, [None, None]);
-        assert_eq!(pair.ends[0].peer().map(|shown| &shown.subject), Some(&CertificateSubject::Server(S1)));
-        assert_eq!(pair.ends[1].peer().map(|shown| &shown.subject), Some(&me));
+        assert_eq!(
+            pair.ends[0].peer_certificate().map(|shown| &shown.subject),
+            Some(&CertificateSubject::Server(S1))
+        );
+        assert_eq!(pair.ends[1].peer_certificate().map(|shown| &shown.subject), Some(&me));
     }
 }
 
@@ -254,7 +257,10 @@ fn a_good_certificate_stays_in_force_until_another_good_one_comes() {
         spoil(&dir);
         let refused = condition_when(&server, |now| now.refused.iter().any(|why| why.contains(reason)));
         assert!(refused.failed_reloads > 0 && refused.expires == Some(good), "{refused:?}");
-        assert_eq!(Pair::new(&client, &server).run(|ends| ends[1].peer().is_some()), [None, None]);
+        assert_eq!(
+            Pair::new(&client, &server).run(|ends| ends[1].peer_certificate().is_some()),
+            [None, None]
+        );
         std::fs::write(dir.path().join("ca.crt"), authority).expect("a file");
         issue(&dir, s1.clone(), renewed);
         let mended = condition_when(&server, |now| now.refused.is_empty());
@@ -369,7 +375,7 @@ fn long_chains_are_refused_unread() {
         let chain = [own.clone(), authority.repeat(behind)].concat();
         std::fs::write(dir.path().join("alice.crt"), chain).expect("a file");
         let mut pair = Pair::new(&of(&dir, alice.clone()), &of(&dir, CertificateSubject::Server(S1)));
-        let [_, noted] = pair.run(|ends| ends[1].peer().is_some());
+        let [_, noted] = pair.run(|ends| ends[1].peer_certificate().is_some());
         assert_eq!(noted.is_some(), refusal.is_some(), "{noted:?}");
         assert!(noted.unwrap_or_default().contains(refusal.unwrap_or_default()));
     }

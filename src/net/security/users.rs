@@ -41,7 +41,7 @@ pub enum UserError {
     #[error("{0:?} is no role; there are read, transfer and operator")]
     Role(String),
     #[error("{0:?} is no account or range; a list of accounts looks like \"1-1000, 2001\"")]
-    AccountRanges(String),
+    Accounts(String),
     #[error(
         "{0:?} matches no named account, whose name ends with a currency such as /EUR; a list of patterns looks like \"customer:42:*, shop/EUR\""
     )]
@@ -101,7 +101,7 @@ impl FromStr for AccountRanges {
     type Err = UserError;
 
     fn from_str(text: &str) -> Result<AccountRanges, UserError> {
-        let wrong = |part: &str| UserError::AccountRanges(part.into());
+        let wrong = |part: &str| UserError::Accounts(part.into());
         let number = |part: &str| part.trim().parse::<u64>().ok().filter(|number| *number > 0);
         let range = |part: &str| {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -212,17 +212,17 @@ impl User {
     }
 
     /// Whether the user may read numbered accounts.
-    pub(crate) fn has_numbers(&self) -> bool {
+    pub(crate) fn may_read_numbered(&self) -> bool {
         self.accounts.is_some() || !self.is_bound()
     }
 
     /// Whether the user may read at least some named accounts.
-    pub(crate) fn has_names(&self) -> bool {
+    pub(crate) fn may_read_named(&self) -> bool {
         self.names.is_some() || !self.is_bound()
     }
 
     /// Whether the user may read `account`, and do with it what the user's role allows.
-    pub(crate) fn has_name(&self, account: &Account) -> bool {
+    pub(crate) fn may_access(&self, account: &Account) -> bool {
         self.names.as_ref().map_or(!self.is_bound(), |names| names.contain(account))
     }
 
@@ -367,7 +367,7 @@ mod tests {
             assert_eq!(accounts.to_string(), shown);
         }
         for (text, wrong) in [("", ""), ("9-7", "9-7"), ("0", "0"), ("1, all", "all"), ("1-2-3", "1-2-3")] {
-            assert_eq!(text.parse::<AccountRanges>(), Err(UserError::AccountRanges(wrong.into())));
+            assert_eq!(text.parse::<AccountRanges>(), Err(UserError::Accounts(wrong.into())));
         }
     }
 

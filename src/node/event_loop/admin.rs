@@ -88,7 +88,7 @@ impl<D: SharedDisk> Node<D> {
                 Ok(Control::PauseRecovery(is_paused)) => state.shard.pause_recovery(is_paused),
                 Ok(Control::Configured(config)) => self.apply_config(state, now, config, inputs),
                 Ok(Control::Leave) => self.begin_shutdown(now, inputs),
-                Ok(Control::Finish) => self.finish(now),
+                Ok(Control::Finish) => self.stop_after_turn(now),
                 Err(TryRecvError::Empty) => return true,
                 // A closed channel means that the owner of this server is gone.
                 Ok(Control::Stop) | Err(TryRecvError::Disconnected) => return false,
@@ -173,7 +173,7 @@ impl<D: SharedDisk> Node<D> {
                 if !self.is_disconnected {
                     log::info!("{} fails: an operator has disconnected it", self.me);
                     self.is_disconnected = true;
-                    self.record_change(TraceEventKind::Down);
+                    self.trace_connectivity(TraceEventKind::Down);
                     // The core does not run while the server is disconnected. `Recover` sends it
                     // `Input::Resume`.
                     self.conns.close_all(&mut Vec::new());
@@ -192,12 +192,12 @@ impl<D: SharedDisk> Node<D> {
                     self.is_disconnected = false;
                     // An inspection redials the unreachable servers, which may be reachable again.
                     self.inspect_at = now;
-                    self.record_change(TraceEventKind::Up);
+                    self.trace_connectivity(TraceEventKind::Up);
                     inputs.push(Input::Resume);
                 }
                 AdminReport::Done
             }
-            AdminCommand::Absent(peers) => self.note_absent(state, now, peers, inputs),
+            AdminCommand::Absent(peers) => self.handle_absent(state, now, peers, inputs),
             AdminCommand::Balances(_)
             | AdminCommand::Money { .. }
             | AdminCommand::Slot(_)
@@ -258,7 +258,7 @@ impl<D: SharedDisk> Node<D> {
     /// Closes the connections of the `absent` peers, because the messages that they sent before
     /// they went down would make them seem alive. Ends the redial backoff for all other peers, and
     /// tells the core which are absent.
-    fn note_absent(
+    fn handle_absent(
         &mut self,
         state: &mut NodeState<D>,
         now: Time,
@@ -294,8 +294,9 @@ impl<D: SharedDisk> Node<D> {
     pub(super) fn answer_pending_commands(&mut self, state: &mut NodeState<D>) {
         let applied = state.shard.bank().applied();
         // Without disk space, the remaining slots may never be applied.
-        let is_over = |slot: Slot| slot <= applied || !state.shard.replica().has_space();
-        let over: Vec<_> = self.pending.awaited_slots.extract_if(.., |(slot, _)| is_over(*slot)).collect();
+        let is_answerable = |slot: Slot| slot <= applied || !state.shard.replica().has_space();
+        let over: Vec<_> =
+            self.pending.awaited_slots.extract_if(.., |(slot, _)| is_answerable(*slot)).collect();
         for (slot, reply) in over {
             self.report(
                 reply,

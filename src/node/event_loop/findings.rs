@@ -147,7 +147,7 @@ impl<D: SharedDisk> Node<D> {
                         it answers no client until a majority has settled whose is right";
             findings.push(Finding::new(FindingKind::StatesDiffer, text));
         }
-        findings.extend(state.shard.rollback(now).map(|rollback| match rollback {
+        findings.extend(state.shard.detected_rollback(now).map(|rollback| match rollback {
             DetectedRollback::Disk(_) | DetectedRollback::Founding(_) => {
                 Finding::new(FindingKind::DiskFromThePast, rollback.to_string())
             }

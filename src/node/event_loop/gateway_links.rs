@@ -40,7 +40,7 @@ impl GatewayLinks {
         gateway: &mut Gateway,
     ) {
         let mut closed = Vec::new();
-        self.conns.move_to(addresses, &mut closed);
+        self.conns.update_addresses(addresses, &mut closed);
         self.pass_on(now, closed, gateway);
     }
 

@@ -41,14 +41,14 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Makes the server stop after this turn, without waiting for clients or a new leader.
-    pub(super) fn finish(&mut self, now: Time) {
+    pub(super) fn stop_after_turn(&mut self, now: Time) {
         self.shutdown = Some(ShutdownState { deadline: now, transfer_deadline: now, closing: false });
     }
 
     /// Advances a shutdown: once the wait for another leader is over, closes the gateway to new
     /// requests. Returns whether the server may stop now, because it has finished or has run out of
     /// time.
-    pub(super) fn may_stop(
+    pub(super) fn advance_shutdown(
         &mut self,
         state: &NodeState<D>,
         now: Time,

@@ -159,7 +159,7 @@ struct Node<D: SharedDisk> {
     rejections: Refusals,
     handshake: Handshake,
     /// The connections of coordinators whose release does not support splits.
-    older_clients: BTreeSet<usize>,
+    older_coordinators: BTreeSet<usize>,
     retire_at: Time,
     control: Receiver<Control>,
     publisher: StatusPublisher,
@@ -208,7 +208,7 @@ pub(crate) fn run_recorded<D: SharedDisk>(setup: Setup<D>, recorder: Option<Reco
         } else {
             log::error!("{} stops permanently, its disk failed: {e}", node.me);
         }
-        node.publisher.stopped(e);
+        node.publisher.publish_stopped(e);
     }
     result
 }
@@ -268,7 +268,7 @@ impl<D: SharedDisk> Node<D> {
             listeners,
             rejections: Refusals::default(),
             handshake: Handshake::new(me, admin),
-            older_clients: BTreeSet::new(),
+            older_coordinators: BTreeSet::new(),
             retire_at: now + RETIRE_INTERVAL,
             control,
             publisher: StatusPublisher::new(status),
@@ -357,7 +357,7 @@ impl<D: SharedDisk> Node<D> {
             if !self.is_disconnected {
                 self.maintain_log(state, now)?;
             }
-            if self.may_stop(state, now, &mut received) {
+            if self.advance_shutdown(state, now, &mut received) {
                 log::info!("{} stops", self.me);
                 return drive::save_decided(&state.shard, &mut state.wal);
             }
@@ -439,15 +439,15 @@ impl<D: SharedDisk> Node<D> {
         drive::store_witness_memory(&mut state.shard, &mut state.wal)?;
         if self.retire_at <= now {
             self.retire_at = now + RETIRE_INTERVAL;
-            state.wal.retire_audit()?;
+            state.wal.trim_audit_log()?;
         }
         state.wal.prepare_ahead().map(drop)
     }
 
     /// Records in the trace that an operator has disconnected or reconnected this server.
-    fn record_change(&self, what: TraceEventKind) {
+    fn trace_connectivity(&self, what: TraceEventKind) {
         if let Some(tap) = self.tap.as_ref().filter(|tap| tap.is_on()) {
-            tap.changed(tap.recorder().now(), what);
+            tap.record_up_or_down(tap.recorder().now(), what);
         }
     }
 
@@ -512,9 +512,9 @@ impl<D: SharedDisk> Node<D> {
                 let ConnectionRole::Peer(from) = role else { return };
                 self.handshake.record_message(from, now);
                 if let Some(decided) = message.as_paxos().and_then(Message::decided) {
-                    self.publisher.note_decided(decided);
+                    self.publisher.record_decided(decided);
                     if let Some(users) = &mut self.users {
-                        users.note_decided(decided);
+                        users.record_decided(decided);
                     }
                 }
                 inputs.push(Input::Peer { from, message });
@@ -533,7 +533,7 @@ impl<D: SharedDisk> Node<D> {
             }
             Received::Resp(request) => {
                 let visitor = self.conns.visitor(token);
-                self.gateway.request(now, visitor, request, &state.shard);
+                self.gateway.resp_request(now, visitor, request, &state.shard);
             }
             Received::Http(request) => self.gateway.http_request(now, &mut self.conns, token, request),
             Received::Call(_) | Received::NamedCalls(_) if self.is_disconnected => return,
@@ -554,10 +554,10 @@ impl<D: SharedDisk> Node<D> {
         match role {
             ConnectionRole::Admin => _ = self.pending.versions.insert(token, theirs.newest_version),
             ConnectionRole::Client if !Feature::Splits.is_in(theirs.highest_level) => {
-                _ = self.older_clients.insert(token)
+                _ = self.older_coordinators.insert(token)
             }
             ConnectionRole::Peer(server) => {
-                self.note_timeouts(server, token);
+                self.record_timeouts(server, token);
                 inputs.push(Input::Supports { server, level: theirs.highest_level });
             }
             _ => {}
@@ -573,7 +573,7 @@ impl<D: SharedDisk> Node<D> {
     ) {
         // G6: an older coordinator cannot decode the answer *moved*, which a shard gives even
         // before the cut.
-        if state.shard.bank().ledger().added_clusters() > 0 && self.older_clients.contains(&token) {
+        if state.shard.bank().ledger().added_clusters() > 0 && self.older_coordinators.contains(&token) {
             let why = "the bank has grown, and the coordinators of release 0.3.0 and earlier know no splits; \
                        upgrade this program";
             return self.reject(token, why);
@@ -586,7 +586,7 @@ impl<D: SharedDisk> Node<D> {
             return;
         }
         let client = ClientId(token as u64);
-        self.statement_requests.note(client, &request);
+        self.statement_requests.track(client, &request);
         inputs.push(Input::Request { client, request });
     }
 
@@ -621,7 +621,7 @@ impl<D: SharedDisk> Node<D> {
             && self.conns.login(token).is_ok_and(|login| login.may_speak_for(from))
         {
             self.conns.exempt_witness(token, from);
-            self.note_timeouts(from, token);
+            self.record_timeouts(from, token);
             if let Some(wall) = wall {
                 self.clocks.record(now, from, wall);
             }
@@ -650,7 +650,7 @@ impl<D: SharedDisk> Node<D> {
 
     fn handle_closed(&mut self, token: usize, role: ConnectionRole, inputs: &mut Vec<Input>) {
         self.other_timeouts.closed(token);
-        self.older_clients.remove(&token);
+        self.older_coordinators.remove(&token);
         match role {
             ConnectionRole::Resp | ConnectionRole::Http | ConnectionRole::Caller => {
                 self.gateway.disconnected(token)

@@ -65,7 +65,7 @@ impl OtherTimeouts {
 
 impl<D: SharedDisk> Node<D> {
     /// Records the timeouts of a server that has proved its identity on connection `token`.
-    pub(super) fn note_timeouts(&mut self, server: NodeId, token: usize) {
+    pub(super) fn record_timeouts(&mut self, server: NodeId, token: usize) {
         let Some(timeouts) = self.conns.timeouts(token) else { return };
         let before = self.other_timeouts.servers.insert(server, (token, timeouts));
         self.other_timeouts.has_changed |= before.is_none_or(|(_, before)| before != timeouts);
@@ -82,14 +82,14 @@ impl<D: SharedDisk> Node<D> {
     ) {
         if config.addresses != self.conns.context.addresses {
             let mut closed = Vec::new();
-            self.conns.move_to(&config.addresses, &mut closed);
+            self.conns.update_addresses(&config.addresses, &mut closed);
             for item in closed {
                 self.handle_item(state, now, item, inputs);
             }
             self.gateway_links.move_to(now, &config.addresses, &mut self.gateway);
             let mut probing = self.probes.take().map(|probes| probes.conns);
             if let Some(conns) = &mut probing {
-                conns.move_to(&config.addresses, &mut Vec::new());
+                conns.update_addresses(&config.addresses, &mut Vec::new());
             }
             let conns = || probing.map_or_else(|| self.conns.sibling(FIRST_PROBE), Ok);
             self.probes = Probes::of(self.me, &self.conns.context, conns).unwrap_or_else(|e| {

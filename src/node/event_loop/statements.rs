@@ -56,7 +56,7 @@ pub(super) struct StatementRequests {
 }
 
 impl StatementRequests {
-    pub(crate) fn note(&mut self, client: ClientId, request: &ShardRequest) {
+    pub(crate) fn track(&mut self, client: ClientId, request: &ShardRequest) {
         if let ShardRequest::Statement { request, account, count } = request {
             self.waiting.insert((client, *request), (*account, (*count).min(MAX_HISTORY)));
         }

@@ -12,7 +12,7 @@ use crate::node::http::pages::{PageResponse, ServerPages};
 
 /// The paths of the health checks. They need neither encryption nor a login, because load balancers
 /// have no password.
-pub(super) const PROBES: [&str; 2] = ["/livez", "/readyz"];
+pub(super) const HEALTH_CHECK_PATHS: [&str; 2] = ["/livez", "/readyz"];
 
 /// The decision on whether a request may see its page.
 pub(super) enum PageAccess {
@@ -29,11 +29,11 @@ pub(super) fn authenticate(
     connection: &Connection,
     request: &RequestHead,
 ) -> PageAccess {
-    if PROBES.contains(&path_of(request)) {
+    if HEALTH_CHECK_PATHS.contains(&path_of(request)) {
         return PageAccess::Granted(Login::Missing);
     }
     let security = pages.security().map(|security| &**security);
-    match Login::of(security, connection.is_encrypted(), connection.peer()) {
+    match Login::of(security, connection.is_encrypted(), connection.peer_certificate()) {
         Ok(Login::Missing) => {}
         // A2: check the host name only for the console, because only it shows accounts. Health
         // checks and metric scrapers may use any name.

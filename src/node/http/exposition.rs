@@ -356,12 +356,12 @@ impl ServerCollector {
         )?;
         page.counter(
             "client_requests_refused",
-            "Requests of RESP clients that were refused with BUSY because too many were in progress",
+            "Requests of clients that were refused with BUSY because too many were in progress",
             served.refused,
         )?;
         page.labelled(
             "client_error_replies",
-            "Error replies to RESP clients, by their first word",
+            "Error replies to clients, by their first word",
             "word",
             self.status.error_replies.iter().map(|(word, count)| (word, ConstCounter::new(count))),
         )?;
@@ -371,7 +371,7 @@ impl ServerCollector {
             served.repeated,
         )?;
         page.gauge("client_requests_in_flight", "Requests of clients in progress", served.under_way)?;
-        page.gauge("client_connections", "RESP clients that have sent a request", served.connections)
+        page.gauge("client_connections", "Clients that have sent a request", served.connections)
     }
 }
 

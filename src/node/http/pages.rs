@@ -20,7 +20,7 @@ use crate::net::admin::status::{LedgerStatus, ServerRole, Status, awaited_server
 use crate::net::connections::Context;
 use crate::net::connections::login::Login;
 use crate::net::security::Security;
-use crate::node::http::access::PROBES;
+use crate::node::http::access::HEALTH_CHECK_PATHS;
 use crate::node::http::console::{self, Console};
 use crate::node::http::exposition;
 use crate::node::http::readyz::{FAILED, LEADS, LEARNER, REPAIRING};
@@ -142,7 +142,7 @@ impl ServerPages {
             );
         }
         // HAProxy sends its health checks with OPTIONS by default.
-        if !(matches!(method, "GET" | "HEAD") || method == "OPTIONS" && PROBES.contains(&path)) {
+        if !(matches!(method, "GET" | "HEAD") || method == "OPTIONS" && HEALTH_CHECK_PATHS.contains(&path)) {
             return PageResponse::new(405, "these pages can only be read: GET or HEAD");
         }
         let status = self.status.lock().brief();
@@ -194,7 +194,7 @@ pub(super) fn liveness(status: &Status, now: Duration) -> Result<String, Unready
 /// makes it unready. Both variants of the result carry an explanation.
 pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unready> {
     liveness(status, now)?;
-    let led = now < status.led_until;
+    let is_leader_confirmed = now < status.led_until;
     let finding = status.findings.iter().find(|finding| finding.is_unready);
     let (kind, text) = match status.role {
         _ if status.leaving => ("leaving", "it is about to stop"),
@@ -213,8 +213,10 @@ pub(crate) fn readiness(status: &Status, now: Duration) -> Result<String, Unread
         }
         ServerRole::NoQuorum => ("no-quorum", "no majority of its cluster answers"),
         ServerRole::Searching => ("no-leader", "it knows no leader"),
-        ServerRole::Leader if !led => ("unconfirmed", "it leads, but no majority has confirmed that lately"),
-        ServerRole::Follower if !led => {
+        ServerRole::Leader if !is_leader_confirmed => {
+            ("unconfirmed", "it leads, but no majority has confirmed that lately")
+        }
+        ServerRole::Follower if !is_leader_confirmed => {
             ("leader-silent", "its leader has been silent for an election timeout")
         }
         _ if let Some(Finding { kind, text, .. }) = finding => return unready(kind, text),

@@ -44,7 +44,7 @@ pub(super) struct UsersChange<'a> {
     servers: Option<QueriedServers>,
     /// Whether the servers get the change. Otherwise only the file does.
     is_for_servers: bool,
-    reach: ChangeScope,
+    scope: ChangeScope,
     before: Users,
     pub users: Users,
     _lock: SecretsLock,
@@ -103,10 +103,10 @@ impl<'a> UsersChange<'a> {
     /// Takes the lock that excludes other commands on this machine, and loads the current users. If
     /// the bank stores them, the file's pending changes are merged in. If it does not but is ready
     /// to, this change also makes the bank take the users over.
-    pub(super) fn begin(bank: &'a SecuredBank, reach: ChangeScope) -> Result<UsersChange<'a>, CommandError> {
+    pub(super) fn begin(bank: &'a SecuredBank, scope: ChangeScope) -> Result<UsersChange<'a>, CommandError> {
         let _lock = bank.lock()?;
         let file = bank.users();
-        let answers = if reach == ChangeScope::Servers { bank.ask_servers() } else { Ok(None) };
+        let answers = if scope == ChangeScope::Servers { bank.ask_servers() } else { Ok(None) };
         let servers = match answers {
             Err(e) if file.as_ref().is_ok_and(Users::are_stored_in_bank) => {
                 return Err(CommandError::usage(format!("{e}; --offline changes only {FILE}")));
@@ -157,7 +157,7 @@ impl<'a> UsersChange<'a> {
             (users, takes_over)
         };
         let context = bank.config.context.clone();
-        Ok(UsersChange { bank, context, servers, is_for_servers, reach, before: users.clone(), users, _lock })
+        Ok(UsersChange { bank, context, servers, is_for_servers, scope, before: users.clone(), users, _lock })
     }
 
     /// Whether the servers still have the user `name`.
@@ -244,7 +244,7 @@ impl<'a> UsersChange<'a> {
             && before.by_name.iter().all(|(name, user)| after.by_name.get(name) == Some(user));
         let has_logins = self.context.security().is_some_and(|security| security.is_required());
         let is_preparation = only_adds && !before.are_stored_in_bank();
-        self.reach == ChangeScope::Servers
+        self.scope == ChangeScope::Servers
             && has_logins
             && !is_preparation
             && !self.reaches_servers()

@@ -270,7 +270,7 @@ fn certificates(dir: &Path) -> Result<Vec<(Option<CertificateSubject>, i64, Stri
 ///
 /// `which` is neither a file nor a serial number, the bank still needs the certificate, or some
 /// server has not received the change.
-pub fn revoke_certificate(path: &Path, which: &str, reach: ChangeScope) -> Result<String, CommandError> {
+pub fn revoke_certificate(path: &Path, which: &str, scope: ChangeScope) -> Result<String, CommandError> {
     let bank = SecuredBank::open(path)?;
     let here = certificates(&bank.dir)?;
     let (serial, subject) = match certificate::parse_serial(which) {
@@ -293,10 +293,10 @@ pub fn revoke_certificate(path: &Path, which: &str, reach: ChangeScope) -> Resul
                    replace an authority";
         return Err(CommandError::usage(format!("{which} {why}")));
     }
-    let mut change = UsersChange::begin(&bank, reach)?;
-    let present =
+    let mut change = UsersChange::begin(&bank, scope)?;
+    let certified_here =
         if let Some(Some(CertificateSubject::Server(server))) = listed { Some(server) } else { None };
-    if let Some(server) = change.server_with(&serial).or(present) {
+    if let Some(server) = change.server_with(&serial).or(certified_here) {
         return Err(CommandError::usage(format!(
             "{server} still uses this certificate; run `bank cert renew {server}`, give it the new files, and \
              then revoke {serial}"
@@ -400,7 +400,7 @@ pub struct NewUser {
 ///
 /// The name is invalid, the users file or a certificate cannot be read or written, or some server
 /// has not received the change.
-pub fn add_user(path: &Path, new: NewUser, reach: ChangeScope) -> Result<String, CommandError> {
+pub fn add_user(path: &Path, new: NewUser, scope: ChangeScope) -> Result<String, CommandError> {
     let name = new.name.clone();
     let role = new.role;
     check_name(&name).map_err(CommandError::usage)?;
@@ -410,7 +410,7 @@ pub fn add_user(path: &Path, new: NewUser, reach: ChangeScope) -> Result<String,
         true => Some(hash_password(&ask_password(&name)?)),
         false => None,
     };
-    let mut change = UsersChange::begin(&bank, reach)?;
+    let mut change = UsersChange::begin(&bank, scope)?;
     let before = change.users.by_name.get(&name).cloned();
     let generation = before.as_ref().map_or(Some(User::new_generation()), |user| user.generation.clone());
     let user = User {
@@ -449,7 +449,7 @@ fn describe_rights(user: &User) -> String {
             format!("; with the role transfer, it may debit {accounts} again")
         }
         (Some(accounts), _) => format!(", which may debit {accounts}"),
-        (None, _) if user.has_numbers() => String::new(),
+        (None, _) if user.may_read_numbered() => String::new(),
         (None, _) => "; it has no numbered accounts".into(),
     };
     let named = user.names.as_ref().map(|names| format!("; its named accounts are {names}"));
@@ -533,9 +533,9 @@ fn restrict_accounts(
 ///
 /// There is no such user, the files cannot be read or written, or some server has not received the
 /// change.
-pub fn remove_user(path: &Path, name: &str, reach: ChangeScope) -> Result<String, CommandError> {
+pub fn remove_user(path: &Path, name: &str, scope: ChangeScope) -> Result<String, CommandError> {
     let bank = SecuredBank::open(path)?;
-    let mut change = UsersChange::begin(&bank, reach)?;
+    let mut change = UsersChange::begin(&bank, scope)?;
     // An earlier attempt may have removed the user from the file, but not from the servers.
     if change.users.remove(name).is_none() && !change.servers_have_user(name) {
         return Err(CommandError::usage(format!("there is no user {name:?}; `bank user list` shows all")));
@@ -583,13 +583,13 @@ pub fn list_users(path: &Path) -> Result<String, CommandError> {
     for (name, user) in &users.by_name {
         let accounts = match (&user.accounts, user.role) {
             (_, UserRole::Read) => "—".to_string(),
-            (None, _) if user.has_numbers() => "all accounts".into(),
+            (None, _) if user.may_read_numbered() => "all accounts".into(),
             (None, _) => "names only".into(),
             (Some(accounts), _) => accounts.to_string(),
         };
         let names = match &user.names {
             Some(names) => names.to_string(),
-            None => if user.has_names() { "all" } else { "none" }.into(),
+            None => if user.may_read_named() { "all" } else { "none" }.into(),
         };
         let treasury = if user.has_treasury() { "yes" } else { "no" };
         let login = match (user.password.is_some(), bank.has_certificate(name, &users)) {

@@ -21,7 +21,7 @@ fn text(name: &[u8]) -> std::borrow::Cow<'_, str> {
 #[derive(Default)]
 pub(super) struct RecomputedBalances {
     /// The index in `balances` of each account, by name.
-    positions: HashMap<Box<[u8]>, u32>,
+    indices: HashMap<Box<[u8]>, u32>,
     balances: Vec<i128>,
     opened: u64,
 }
@@ -34,9 +34,9 @@ impl RecomputedBalances {
 
     /// Adds the account unless it exists. Returns whether it is new.
     fn open(&mut self, name: &[u8]) -> bool {
-        let is_new = !self.positions.contains_key(name);
+        let is_new = !self.indices.contains_key(name);
         if is_new {
-            self.positions.insert(name.into(), self.balances.len() as u32);
+            self.indices.insert(name.into(), self.balances.len() as u32);
             self.balances.push(0);
         }
         is_new
@@ -48,7 +48,7 @@ impl RecomputedBalances {
     pub(super) fn apply_cut(&mut self, cut: Cut, side: ShardId, map: &BucketMap) {
         let kept = map.buckets_at(cut.nanos.saturating_add(1), side);
         self.opened = 0;
-        for (name, position) in &self.positions {
+        for (name, position) in &self.indices {
             if !is_world(name) {
                 self.opened += u64::from(kept.contains(bucket_of(name)));
             } else if side == cut.child {
@@ -87,7 +87,7 @@ impl RecomputedBalances {
         }
         for (name, line) in event.lines_with_accounts() {
             let change = changes.remove(name).unwrap_or_default();
-            let Some(&position) = self.positions.get(name).filter(|position| **position == line.position)
+            let Some(&position) = self.indices.get(name).filter(|position| **position == line.position)
             else {
                 problem.get_or_insert_with(|| format!("{} has a line, but was not opened there", text(name)));
                 continue;
@@ -117,7 +117,7 @@ impl RecomputedBalances {
     /// Compares the accounts in a server's state, `live`, with the recomputed ones, and describes
     /// each mismatch.
     pub(super) fn compare(&self, live: &[(Account, i128)]) -> Vec<String> {
-        let differs = |(name, live): &(Account, i128)| match self.positions.get(name.as_bytes()) {
+        let differs = |(name, live): &(Account, i128)| match self.indices.get(name.as_bytes()) {
             None => Some(format!("its state has {name}, which the journal never opens")),
             Some(position) => {
                 let computed = self.balances[*position as usize];

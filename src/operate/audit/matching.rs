@@ -167,7 +167,7 @@ impl Matching {
             let has_relatives =
                 issuer.0 > self.map.founders() || self.map.cuts().iter().any(|cut| cut.parent == issuer);
             if !(has_relatives && self.gaps.iter().any(|gap| gap.contains(&location.stamp))) {
-                differences.add(location.differs(format!(
+                differences.add(location.to_difference(format!(
                     "the stamp was issued by {issuer}, which takes no part in the transaction"
                 )));
             }
@@ -179,7 +179,7 @@ impl Matching {
                 let walk = &walks[shard.index()];
                 !known.has_side(shard)
                     && walk.may_get(stamp)
-                    && (!have_voted || walk.may_hold(known.common.identity))
+                    && (!have_voted || walk.may_hold_lock(known.common.identity))
             };
             let mut settling = self.settling.range((stamp, Stamp::ZERO)..=(stamp, Stamp::MAX)).peekable();
             let problem = if let Some(shard) = known.awaited().find(|shard| !may_come(*shard)) {
@@ -201,7 +201,7 @@ impl Matching {
             } else {
                 format!("a recovery has kept only a part of this transaction; {}", settling_advice(stamp))
             };
-            differences.add(known.sides[0].differs(problem));
+            differences.add(known.sides[0].to_difference(problem));
         }
         unmatched
     }

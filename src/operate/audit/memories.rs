@@ -48,7 +48,7 @@ impl Memories {
         for log in logs.iter().filter(|log| log.is_foreign) {
             let problem = "it comes from a different creation or restore of the bank than the other \
                            directories; name the latest directory of its server";
-            differences.add(AuditDifference::new(shard, problem).of(&log.name));
+            differences.add(AuditDifference::new(shard, problem).on_server(&log.name));
         }
         let last_slot = logs.iter().map(|log| log.last_slot).max().unwrap_or_default();
         let marks = self.witnesses.iter().map(|witness| witness.shard(shard).decided);

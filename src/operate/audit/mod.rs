@@ -76,7 +76,7 @@ pub enum AuditSubject {
 pub fn audit(args: &AuditArgs) -> Result<Exit, CommandError> {
     let proofs: Vec<_> = args.since.iter().map(|since| AuditProof::read(since)).collect::<Result<_, _>>()?;
     let proofs = proofs.concat();
-    let sources = AuditSources::around_cuts(|| AuditSources::of(&args.subject))?;
+    let sources = AuditSources::collect_with_retry(|| AuditSources::of(&args.subject))?;
     if let Some(proof) =
         proofs.iter().find(|proof| !(1..=sources.shards.len()).contains(&proof.shard.0.into()))
     {
@@ -163,7 +163,7 @@ fn examine(sources: AuditSources, proofs: &[AuditProof]) -> AuditReport {
         shards,
         in_doubt,
         settlements,
-        key_sample: keys.sample(),
+        key_sample: keys.sampling_ratio(),
         proofs: proofs.len() as u64,
         differences,
     }

@@ -33,7 +33,7 @@ impl AuditProof {
     /// with proofs.
     pub(super) fn read(argument: &str) -> Result<Vec<AuditProof>, CommandError> {
         let path = Path::new(argument);
-        let found = match path.exists() || words(argument).next().is_none() {
+        let found = match path.exists() || proof_words(argument).next().is_none() {
             true => AuditProof::find(&String::from_utf8_lossy(
                 &std::fs::read(path).or_usage(cannot_be("read", path))?,
             )),
@@ -49,7 +49,7 @@ impl AuditProof {
             AuditProof::parse(word)
                 .ok_or_else(|| CommandError::usage(format!("{word} is not a valid hash; {FORM}")))
         };
-        let proofs: Vec<AuditProof> = words(text).map(parse).collect::<Result<_, _>>()?;
+        let proofs: Vec<AuditProof> = proof_words(text).map(parse).collect::<Result<_, _>>()?;
         if proofs.is_empty() {
             Err(CommandError::usage(format!("there is no hash; {FORM}")))
         } else {
@@ -69,7 +69,7 @@ impl AuditProof {
 }
 
 /// Returns the words of `text` that begin like a proof.
-fn words(text: &str) -> impl Iterator<Item = &str> {
+fn proof_words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != ':').filter(|word| {
         let parts = word.strip_prefix(['D', 'd']).and_then(|rest| rest.split_once(':'));
         parts.is_some_and(|(shard, rest)| digits::<u64>(shard).is_some() && !rest.is_empty())

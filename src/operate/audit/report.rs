@@ -24,7 +24,7 @@ pub(super) struct EventLocation {
 
 impl EventLocation {
     /// Returns a difference that is located at this event.
-    pub(super) fn differs(self, problem: impl Display) -> AuditDifference {
+    pub(super) fn to_difference(self, problem: impl Display) -> AuditDifference {
         AuditDifference {
             stamp: Some(self.stamp),
             ..AuditDifference::new(self.shard, problem).at(self.position)
@@ -61,7 +61,7 @@ impl AuditDifference {
         }
     }
 
-    pub(super) fn of(self, server: &str) -> AuditDifference {
+    pub(super) fn on_server(self, server: &str) -> AuditDifference {
         AuditDifference { server: Some(server.into()), ..self }
     }
 

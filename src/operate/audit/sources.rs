@@ -26,7 +26,7 @@ use crate::net::connections::Context;
 use crate::operate::backup::{StoredBackup, find_manifest, journal_dir, journal_disk, read_backup};
 use crate::operate::configuration::{self, advise_start};
 use crate::operate::data_dirs::{read_shard_and_memory, servers};
-use crate::operate::health::poll::{look, settled};
+use crate::operate::health::poll::{look, poll_while_settling};
 use crate::shard::EventChunk;
 use crate::wal::{Disk, FileDisk, read_identity};
 
@@ -164,7 +164,7 @@ impl AuditSources {
 
     /// Calls `take` to collect the sources, and calls it again if a cut appears on one side only.
     /// That happens if a parent's states were read before its cut, and its child's states after it.
-    pub(super) fn around_cuts(
+    pub(super) fn collect_with_retry(
         mut take: impl FnMut() -> Result<AuditSources, CommandError>,
     ) -> Result<AuditSources, CommandError> {
         for _ in 1..ATTEMPTS {
@@ -219,7 +219,7 @@ impl AuditSources {
                 Ok(source) => sources.shards[shard.index()].push(source),
                 Err(e) => sources
                     .differences
-                    .add(AuditDifference::new(shard, format!("not audited: {e}")).of(&name)),
+                    .add(AuditDifference::new(shard, format!("not audited: {e}")).on_server(&name)),
             }
         }
         sources
@@ -227,7 +227,7 @@ impl AuditSources {
 
     fn of_servers(config: &Path) -> Result<AuditSources, CommandError> {
         let context = &configuration::load(config)?.context;
-        let (answers, health) = settled(|| look(context));
+        let (answers, health) = poll_while_settling(|| look(context));
         if answers.values().all(|answer| matches!(answer, Err(AskError::Unreachable(_)))) {
             let advice = advise_start(context, config);
             return Err(CommandError::usage(format!("{advice}, or audit their directories with --dirs")));
@@ -245,7 +245,7 @@ impl AuditSources {
         for (server, finding) in health.findings() {
             if finding.is_about_stale_data() {
                 let difference = AuditDifference::new(context.roster().shard_of(*server), &finding.text);
-                sources.differences.add(difference.of(&server.to_string()));
+                sources.differences.add(difference.on_server(&server.to_string()));
             }
         }
         let counted = sources.shards.len();

@@ -81,7 +81,7 @@ impl KeyChecker {
     }
 
     /// Returns the sampling ratio `n`: one in `n` keys is checked.
-    pub(super) fn sample(&self) -> u64 {
+    pub(super) fn sampling_ratio(&self) -> u64 {
         1 << self.zeros
     }
 

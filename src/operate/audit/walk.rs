@@ -112,7 +112,7 @@ impl JournalWalk {
 
     /// Whether the shard may hold a lock for the request with this
     /// [identity](crate::bank::command::LedgerEntry::identity).
-    pub(super) fn may_hold(&self, request: u128) -> bool {
+    pub(super) fn may_hold_lock(&self, request: u128) -> bool {
         self.claims.iter().any(|claim| claim.hides_votes || claim.votes.contains(&request))
     }
 
@@ -167,7 +167,7 @@ impl JournalWalk {
             self.balances.apply_cut(cut, self.writer, &checks.cuts.map);
         }
         for problem in problems.into_iter().flatten() {
-            checks.differences.add(location.differs(problem));
+            checks.differences.add(location.to_difference(problem));
         }
         self.position = Some(end);
         self.taken += event.bytes.len();
@@ -181,7 +181,7 @@ impl JournalWalk {
         for (claim, copy) in self.claims.iter_mut().zip(&self.copies) {
             if Some(claim.head.position) == self.position {
                 for problem in self.balances.compare(&std::mem::take(&mut claim.balances)) {
-                    differences.add(AuditDifference::new(self.shard, problem).of(&copy.name));
+                    differences.add(AuditDifference::new(self.shard, problem).on_server(&copy.name));
                 }
             }
         }
@@ -192,14 +192,14 @@ impl JournalWalk {
     /// were changed.
     fn read(&mut self, part: JournalPart, differences: &mut Differences) -> Vec<u8> {
         let shard = self.shard;
-        let mut stretch = PartReader::new(&mut self.copies, part);
-        let verified = stretch.verified();
+        let mut reader = PartReader::new(&mut self.copies, part);
+        let verified = reader.verified();
         let is_intact = verified.is_some();
-        let events = verified.unwrap_or_else(|| stretch.assemble(0));
+        let events = verified.unwrap_or_else(|| reader.assemble(0));
         let is_inside = |anchor: &Anchor| anchor.position <= part.end.position;
         let is_reached = |anchor: Anchor| anchor == part.start.follow(&events, anchor.position);
         for (index, claim) in self.claims.iter().enumerate() {
-            let (copy, stored) = stretch.stored(index);
+            let (copy, stored) = reader.stored(index);
             if copy.failure.is_some() {
                 continue;
             }
@@ -209,13 +209,13 @@ impl JournalWalk {
                 false => vec![lost(shard, copy, part, &events)],
             };
             for difference in found {
-                differences.add(difference.of(&copy.name));
+                differences.add(difference.on_server(&copy.name));
             }
             let head = claim.head;
             if is_intact && head.position > part.start.position && is_inside(&head) && !is_reached(head) {
                 let problem =
                     format!("its state has another hash for byte {} than the other servers", head.position);
-                differences.add(AuditDifference::new(shard, problem).of(&copy.name));
+                differences.add(AuditDifference::new(shard, problem).on_server(&copy.name));
             }
         }
         for proof in self.proofs.extract_if(.., |proof| is_inside(proof)).filter(|proof| !is_reached(*proof))
@@ -255,13 +255,15 @@ impl JournalWalk {
         for copy in &self.copies {
             if let Some(failure) = &copy.failure {
                 differences.add(
-                    AuditDifference::new(shard, format!("not audited to its end: {failure}")).of(&copy.name),
+                    AuditDifference::new(shard, format!("not audited to its end: {failure}"))
+                        .on_server(&copy.name),
                 );
             }
             for name in &copy.inventory.rejected {
                 let problem = "the server has set this file aside, because its events do not lead to the hash of the \
                     journal; find out who changed it, and then remove it";
-                differences.add(AuditDifference::new(shard, problem).of(&copy.name).in_file(name.clone()));
+                differences
+                    .add(AuditDifference::new(shard, problem).on_server(&copy.name).in_file(name.clone()));
             }
         }
         differences.locate(shard, &self.copies);
@@ -336,7 +338,7 @@ fn compare(
                 (_, None) => "this event is damaged".into(),
                 (_, Some(_)) => "this event was changed, and its checksum was made to fit".into(),
             };
-            found.push(EventLocation { shard, position, stamp: event.stamp }.differs(problem));
+            found.push(EventLocation { shard, position, stamp: event.stamp }.to_difference(problem));
         }
     }
     // Every correct anchor in a file header is the end of a part.

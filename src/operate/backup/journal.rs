@@ -160,8 +160,8 @@ impl VerifiedJournal {
         for server in self.of_servers.clone() {
             for part in self.parts.clone() {
                 let events = self.events(part)?;
-                let mut stretch = PartReader::new(&mut self.copies, part);
-                let (copy, stored) = stretch.stored(server);
+                let mut reader = PartReader::new(&mut self.copies, part);
+                let (copy, stored) = reader.stored(server);
                 let name = copy.name.clone();
                 let mut stored = stored.to_vec();
                 // The server's event may be longer, and extend beyond the part.
@@ -286,7 +286,7 @@ pub(super) fn fetch(
         };
         let within = part.start.position + 1..=part.end.position;
         if let Some(earlier) = earlier.filter(|earlier| within.contains(&earlier.journal_bytes))
-            && !earlier.has_journal_up_to(part.start.follow(&events, earlier.journal_bytes))
+            && !earlier.journal_ends_at(part.start.follow(&events, earlier.journal_bytes))
         {
             return Err(FetchError::OtherHistory);
         }

@@ -108,7 +108,7 @@ impl BackupHistory {
     }
 
     /// Whether `place` is exactly the end of the journal at `decided_slot`, in position and hash.
-    pub(super) fn has_journal_up_to(&self, place: Anchor) -> bool {
+    pub(super) fn journal_ends_at(&self, place: Anchor) -> bool {
         (self.journal_bytes, &self.journal_hash) == (place.position, &hex(&place.hash))
     }
 }

@@ -133,7 +133,7 @@ fn write_backup(dirs: &[PathBuf], to: &Path, salvage: bool) -> Result<Exit, Comm
     settings.check_clusters(backup.banks.len())?;
     let text = fill(to, |to| {
         write_files(to, &mut backup, made_at, &settings, |shard, head, events| {
-            let journal = find_journal(dirs, &[], shard, head, events).map_err(|lost| {
+            let journal = assemble_journal(dirs, &[], shard, head, events).map_err(|lost| {
                 CommandError::failure(format!(
                     "{shard}: in every directory, {lost}\nno copy was made, because it would lack a part of the history; \
                      name the directories of all servers, or repair the journal with the files of an earlier backup"
@@ -246,7 +246,7 @@ fn describe(manifest: &Manifest, banks: &[Bank]) -> String {
 
 /// Assembles and verifies the journal of `shard` up to `head`, from the servers' directories and
 /// from backups. `events` are the journal's last events, which may be in no file yet.
-pub(crate) fn find_journal(
+pub(crate) fn assemble_journal(
     dirs: &[PathBuf],
     backups: &[GivenBackup],
     shard: ShardId,

@@ -56,7 +56,7 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     settings.users = fetch_users(&servers)?;
     // Check once before locking, so that no lock file is left in the backup of another bank.
     previous_histories(&config, to)?;
-    let mut fetch = NetworkBackup {
+    let mut network_backup = NetworkBackup {
         servers,
         backup_dir: BackupDir::open(to)?,
         histories: previous_histories(&config, to)?,
@@ -64,29 +64,29 @@ pub fn backup_servers(path: &Path, to: &Path, salvage: bool) -> Result<Exit, Com
     if statuses.iter().any(|status| status.ledger.is_some_and(|ledger| ledger.journal.length > 0)) {
         settle(&config);
     }
-    let previous_states = fetch.previous_states()?;
-    let backup = fetch.states(previous_states);
+    let previous_states = network_backup.previous_states()?;
+    let backup = network_backup.fetch_states(previous_states);
     // Do not warn about the servers of a cluster that has not joined (G2).
     let counted = backup.as_ref().map_or(usize::MAX, |backup| backup.banks.len());
     for (_, why) in absent.iter().filter(|(server, _)| context.roster().shard_of(*server).index() < counted) {
         print::note(format_args!("warning: {why}"));
     }
     let mut backup = backup?;
-    fetch.check_history(&backup)?;
+    network_backup.check_history(&backup)?;
     // An incomplete backup never replaces an earlier one.
-    check_complete(&backup, salvage && fetch.histories.is_none(), "start all servers")?;
-    let journal = |shard, head, events: LoggedEvents| fetch.journal(shard, head, &events);
-    let text = write_files(&fetch.backup_dir.partial, &mut backup, made_at, &settings, journal)?;
-    let new_users = fetch.backup_dir.partial.join(users::FILE);
+    check_complete(&backup, salvage && network_backup.histories.is_none(), "start all servers")?;
+    let journal = |shard, head, events: LoggedEvents| network_backup.fetch_journal(shard, head, &events);
+    let text = write_files(&network_backup.backup_dir.partial, &mut backup, made_at, &settings, journal)?;
+    let new_users = network_backup.backup_dir.partial.join(users::FILE);
     if to.join(users::FILE).exists() && !new_users.exists() {
         // An empty file removes the users file of the previous backup.
         create(&new_users, |_| Ok(()))?;
     }
-    fetch.backup_dir.commit()?;
+    network_backup.backup_dir.commit()?;
     if backup.left_out.is_empty() {
-        fetch.announce(begun.elapsed());
+        network_backup.announce(begun.elapsed());
     }
-    Ok(finish(&(text + &fetch.describe()), &backup.left_out))
+    Ok(finish(&(text + &network_backup.describe()), &backup.left_out))
 }
 
 /// A server that cannot be read, and the reason.
@@ -200,7 +200,7 @@ struct NetworkBackup {
 impl NetworkBackup {
     /// Fetches the state of each shard from the servers. `previous` are the states of the previous
     /// backup, from which the logs may continue.
-    fn states(&self, previous: BTreeMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
+    fn fetch_states(&self, previous: BTreeMap<ShardId, Rc<Base>>) -> Result<BackupStates, CommandError> {
         let dir = &self.backup_dir.partial;
         let file = tempfile::tempfile_in(dir).or_failure(cannot_be("written", dir))?;
         let bar = progress::bar(true, u64::MAX, "reading the states and their logs: {decimal_bytes}");
@@ -255,11 +255,13 @@ impl NetworkBackup {
         let histories = self.histories.as_deref().unwrap_or_default();
         if histories.len() > backup.banks.len() && backup.left_out.is_empty() {
             let why = "it has accounts in the backup, but it has not joined the running bank";
-            return Err(self.other_history(ShardId(histories.len() as u16), why));
+            return Err(self.abort_for_other_history(ShardId(histories.len() as u16), why));
         }
         for ((shard, bank), earlier) in with_shards(&backup.banks).zip(histories) {
             if bank.sessions().floor(shard) != earlier.restoration {
-                return Err(self.other_history(shard, "one of the two was restored or recovered since"));
+                return Err(
+                    self.abort_for_other_history(shard, "one of the two was restored or recovered since")
+                );
             }
             if bank.applied().0 < earlier.decided_slot && backup.left_out.is_empty() {
                 let why = format!(
@@ -267,7 +269,7 @@ impl NetworkBackup {
                     earlier.decided_slot,
                     bank.applied()
                 );
-                return Err(self.other_history(shard, &why));
+                return Err(self.abort_for_other_history(shard, &why));
             }
         }
         Ok(())
@@ -275,7 +277,7 @@ impl NetworkBackup {
 
     /// Discards the new files, and returns the error for a bank that does not continue its previous
     /// backup.
-    fn other_history(&self, shard: ShardId, why: &str) -> CommandError {
+    fn abort_for_other_history(&self, shard: ShardId, why: &str) -> CommandError {
         self.backup_dir.discard();
         refuse_to_replace(
             &self.backup_dir.dir,
@@ -285,7 +287,7 @@ impl NetworkBackup {
 
     /// Fetches the files of a journal that the backup directory lacks. `events` are the journal's
     /// last events.
-    fn journal(&self, shard: ShardId, head: Anchor, events: &LoggedEvents) -> Result<(), CommandError> {
+    fn fetch_journal(&self, shard: ShardId, head: Anchor, events: &LoggedEvents) -> Result<(), CommandError> {
         let [old, new] = [&self.backup_dir.dir, &self.backup_dir.partial].map(|dir| journal_dir(dir, shard));
         let earlier = self.histories.as_ref().and_then(|histories| histories.get(shard.index()));
         let mut attempts = 1..JOURNAL_ATTEMPTS;
@@ -313,7 +315,9 @@ impl NetworkBackup {
                     "{shard}: at every server, {lost}\nno copy was made, because it would lack a part of the history; \
                      start all servers, or repair the journal with the files of an earlier backup"
                 ))),
-                Err(FetchError::OtherHistory) => Err(self.other_history(shard, "their journals differ")),
+                Err(FetchError::OtherHistory) => {
+                    Err(self.abort_for_other_history(shard, "their journals differ"))
+                }
                 Err(FetchError::Unwritable(e)) => Err(e).or_failure(cannot_be("written", &new)),
             };
         }

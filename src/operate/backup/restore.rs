@@ -206,7 +206,7 @@ fn verify_server(dir: &Path, expected: ExpectedIdentity, bank: &Bank) -> Result<
 }
 
 /// Returns the error for a file in a server's directory. `what` begins with the file's name.
-fn in_directory(dir: &Path, what: impl Display) -> CommandError {
+fn error_in_directory(dir: &Path, what: impl Display) -> CommandError {
     CommandError::failure(format!("{}/{what}", dir.display()))
 }
 
@@ -218,18 +218,19 @@ fn write_server(
 ) -> Result<(), CommandError> {
     let DirectoryIdentity { topology, server, .. } = identity;
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
-    let mut wal = Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| in_directory(dir, e))?;
+    let mut wal =
+        Wal::format(disk, identity, limits::SEGMENT_BYTES).map_err(|e| error_in_directory(dir, e))?;
     let image = bank.image(limits::PIECE_BYTES);
     let info = image.info();
     let checked = VerifiedImage::new(image, &topology, topology.roster().shard_of(server));
-    wal.begin_snapshot(Box::new(checked), true).map_err(|e| in_directory(dir, e))?;
+    wal.begin_snapshot(Box::new(checked), true).map_err(|e| error_in_directory(dir, e))?;
     while wal.has_work() {
-        wal.prepare_ahead().map_err(|e| in_directory(dir, e))?;
+        wal.prepare_ahead().map_err(|e| error_in_directory(dir, e))?;
     }
     if wal.snapshot() != Some(info)
-        || !wal.store_memory(None, &memory.encode()).map_err(|e| in_directory(dir, e))?
+        || !wal.store_memory(None, &memory.encode()).map_err(|e| error_in_directory(dir, e))?
     {
-        return Err(in_directory(dir, "no space is left for the state; free some and begin again"));
+        return Err(error_in_directory(dir, "no space is left for the state; free some and begin again"));
     }
     Ok(())
 }
@@ -237,10 +238,10 @@ fn write_server(
 /// Loads the state from a directory as its server would at startup, and returns the state's digest.
 fn restored_digest(dir: &Path, expected: ExpectedIdentity) -> Result<u64, CommandError> {
     let disk = FileDisk::open(dir).map_err(CommandError::failure)?;
-    let (mut wal, recovered) = Wal::open(disk, expected).map_err(|e| in_directory(dir, e))?;
+    let (mut wal, recovered) = Wal::open(disk, expected).map_err(|e| error_in_directory(dir, e))?;
     let config = ServerConfig::new(expected.server, expected.topology);
-    let shard =
-        drive::restore(config, Time::default(), 0, &mut wal, recovered).map_err(|e| in_directory(dir, e))?;
+    let shard = drive::restore(config, Time::default(), 0, &mut wal, recovered)
+        .map_err(|e| error_in_directory(dir, e))?;
     Ok(shard.bank().digest())
 }
 

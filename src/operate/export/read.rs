@@ -31,7 +31,7 @@ pub(super) struct ExportPiece {
 pub(super) enum ExportEvent {
     /// The bank has answered, so the output can begin.
     Begun,
-    ExportPiece(ExportPiece),
+    Piece(ExportPiece),
     /// The progress of the scan for balances by value date: the number of entries read, and the
     /// fraction of the scan that is done.
     Scanned(usize, f64),
@@ -101,12 +101,7 @@ impl ExportReader {
                 listed.balance -= later.get(&listed.account).unwrap_or(&0);
             }
             let text = page.iter().map(|listed| self.format.account(listed)).collect();
-            self.send(ExportEvent::ExportPiece(ExportPiece {
-                text,
-                count: page.len(),
-                last: None,
-                share: None,
-            }))?;
+            self.send(ExportEvent::Piece(ExportPiece { text, count: page.len(), last: None, share: None }))?;
         }
         Ok(())
     }
@@ -167,7 +162,7 @@ impl ExportReader {
                 let selected = entries.iter().filter(|entry| range.includes_date_of(entry));
                 let text = selected.map(|entry| self.format.entry(entry)).collect();
                 let share = Some(fraction_done(first, last, known));
-                self.send(ExportEvent::ExportPiece(ExportPiece {
+                self.send(ExportEvent::Piece(ExportPiece {
                     text,
                     count: entries.len(),
                     last: Some(last),

@@ -37,7 +37,7 @@ pub(super) fn write(events: &Receiver<ExportEvent>, header: &str) -> Result<Exit
         };
         let written = match event {
             ExportEvent::Begun => output.begin(header),
-            ExportEvent::ExportPiece(piece) => output.add(&piece),
+            ExportEvent::Piece(piece) => output.add(&piece),
             ExportEvent::Scanned(count, share) => {
                 output.show_progress(Some(share), format!("{} entries read", HumanCount(count as u64)));
                 continue;

@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Calls `look` and returns its result. While the bank [is settling](BankHealth::is_settling), for
 /// example without a leader, it calls `look` again, for up to [`READY_TIMEOUT`]. The result may
 /// therefore still be unhealthy.
-pub(crate) fn settled<T>(mut look: impl FnMut() -> (T, BankHealth)) -> (T, BankHealth) {
+pub(crate) fn poll_while_settling<T>(mut look: impl FnMut() -> (T, BankHealth)) -> (T, BankHealth) {
     let begun = Instant::now();
     loop {
         let (seen, health) = look();

@@ -135,7 +135,7 @@ impl BalanceChecker {
                     interpretation.compare(parser, unit, above, &below, between);
                 }
             }
-            (None, Some((line, _))) => self.unchecked_at_top.add(|| unchecked(line)),
+            (None, Some((line, _))) => self.unchecked_at_top.add(|| unchecked_warning(line)),
             (None, None) => {}
         }
         chain.last = Some(below);
@@ -163,7 +163,8 @@ impl BalanceChecker {
             return Err(ImportMistake::at(line, format!("{what}\nthe balances show {all}; {SKIP_CHECK}")));
         }
         let checked = self.chains.values().filter(|chain| chain.last.is_some());
-        let at_bottom = checked.filter_map(|chain| chain.between).min().map(|(line, _)| unchecked(line));
+        let at_bottom =
+            checked.filter_map(|chain| chain.between).min().map(|(line, _)| unchecked_warning(line));
         let at_top = self.unchecked_at_top.note().filter(|_| may_be_newest_first);
         let warnings = at_top.into_iter().chain(at_bottom.filter(|_| may_be_oldest_first));
         Ok(warnings.reduce(|top, bottom| format!("{top}\n{bottom}")))
@@ -252,7 +253,7 @@ fn unread_figures(parser: &RowParser, row: &CsvRow, unit: AmountUnit) -> Vec<i12
     parser.unread_amounts().iter().map(|index| figure(index).map_or(0, i128::from)).collect()
 }
 
-fn unchecked(line: usize) -> String {
+fn unchecked_warning(line: usize) -> String {
     format!(
         "line {line} is booked, but no balance of the file includes it; if it is pending, leave it out with --skip-rows"
     )

@@ -222,7 +222,7 @@ struct ExportedState {
     /// A hash of the entry for each element of [`ImportPlan::stamps`].
     hashes: Vec<u64>,
     hasher: RandomState,
-    copies: Occurrences,
+    repeated_lines: Occurrences,
 }
 
 impl ExportedState {
@@ -240,7 +240,7 @@ impl ExportedState {
                     ),
                 ));
             }
-            self.copies.add(|| repeats(line, other));
+            self.repeated_lines.add(|| repeats(line, other));
             return Ok(());
         }
         plan.stamps.push((stamp, line));
@@ -274,7 +274,7 @@ impl ExportedState {
 
     fn finish(self, mut plan: ImportPlan) -> io::Result<ImportPlan> {
         plan.expiries = self.reservations.into_values().map(|open| (open.line, open.until)).collect();
-        plan.notes.extend(self.copies.note());
+        plan.notes.extend(self.repeated_lines.note());
         plan.finish(Vec::new())
     }
 }

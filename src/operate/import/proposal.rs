@@ -67,7 +67,7 @@ pub(super) fn advice(source: &InputFile, layout: &CsvLayout) -> Option<String> {
     let sample = samples.filter(HeaderCandidate::may_be_header).min_by_key(|sample| {
         (Reverse(Column::ALL.into_iter().filter_map(|column| sample.find(column)).count()), sample.row.line)
     })?;
-    let shape = sample.shape();
+    let shape = sample.guess_columns();
     let mut flags = sample.flags(&shape);
     let (further_flags, mut lines) = sample.unread_columns(&shape);
     flags.extend(further_flags);
@@ -199,7 +199,7 @@ impl<'a> HeaderCandidate<'a> {
         }
     }
 
-    fn shape(&self) -> GuessedColumns {
+    fn guess_columns(&self) -> GuessedColumns {
         let layout = self.layout;
         let has = |column| self.find(column).is_some();
         let lacks_columns = !self.header.missing(layout).is_empty();
@@ -207,7 +207,9 @@ impl<'a> HeaderCandidate<'a> {
         let is_one_sided = layout.is_one_sided()
             || lacks_columns
                 && !layout.lists_accounts
-                && (!has(Column::Amount) || !has(Column::From) && !has(Column::To) || self.is_signed());
+                && (!has(Column::Amount)
+                    || !has(Column::From) && !has(Column::To)
+                    || self.has_negative_amounts());
         let (accounts, amounts): (&'static [Column], &'static [Column]) = match is_one_sided {
             _ if layout.lists_accounts => (&[Column::Account], &[Column::Limit]),
             true if has_both_columns || !has(Column::Amount) => {
@@ -219,7 +221,7 @@ impl<'a> HeaderCandidate<'a> {
         let marks = self.cells_of(&[Column::Direction]);
         let has_charges = is_one_sided
             && amounts == [Column::Amount]
-            && !self.is_signed()
+            && !self.has_negative_amounts()
             && (1..self.cells_of(amounts).len()).contains(&marks.len())
             && marks.iter().all(|mark| sign_of_direction(mark) == Some(1));
         GuessedColumns { lacks_columns, is_one_sided, accounts, amounts, has_charges }
@@ -241,7 +243,7 @@ impl<'a> HeaderCandidate<'a> {
                 let currency = numbers.iter().find_map(|text| currency_of_symbol(text));
                 flags.push(format!("--currency {}", currency.unwrap_or("<code>")));
             }
-            flags.extend(self.rename(Column::Currency));
+            flags.extend(self.rename_flag(Column::Currency));
         }
         let is_major = |text: &&str| {
             currency_of_symbol(text).is_some()
@@ -318,14 +320,14 @@ impl<'a> HeaderCandidate<'a> {
         (0..self.names.len()).filter(|index| self.names[*index] == name).collect()
     }
 
-    fn is_signed(&self) -> bool {
+    fn has_negative_amounts(&self) -> bool {
         self.cells_of(&[Column::Amount]).into_iter().any(|text| sign_of(text) < 0)
     }
 
     /// Whether neither signs nor separate columns distinguish debits from credits.
     fn needs_direction(&self, shape: &GuessedColumns) -> bool {
         let columns = shape.amounts.iter().filter(|column| self.find(**column).is_some());
-        shape.is_one_sided && columns.count() == 1 && !self.is_signed()
+        shape.is_one_sided && columns.count() == 1 && !self.has_negative_amounts()
     }
 
     /// Returns the flags for the columns of accounts and amounts, and for the columns that go with
@@ -351,7 +353,7 @@ impl<'a> HeaderCandidate<'a> {
                 Some(index) if *column == Column::Amount && shape.has_charges => {
                     flags.push(format!("--column debit={}", shell_word(&self.header.label(index))));
                 }
-                _ => flags.extend(self.rename(*column)),
+                _ => flags.extend(self.rename_flag(*column)),
             }
         }
         if is_one_sided && !layout.is_one_sided() {
@@ -363,7 +365,7 @@ impl<'a> HeaderCandidate<'a> {
                     flags.push(format!("--column {column}=<name>"))
                 }
                 Column::Account => flags.push("--statement-of <account>".into()),
-                Column::Key => flags.push(self.derive_flag()),
+                Column::Key => flags.push(self.derive_keys_flag()),
                 _ => {}
             }
         }
@@ -372,7 +374,7 @@ impl<'a> HeaderCandidate<'a> {
 
     /// Returns the `--column` flag that gives `column` its name in the file, if that flag is
     /// needed.
-    fn rename(&self, column: Column) -> Option<String> {
+    fn rename_flag(&self, column: Column) -> Option<String> {
         let index = self.find(column)?;
         let name = &self.row.cells.get(index)?.text;
         if name.trim().is_empty() {
@@ -387,7 +389,7 @@ impl<'a> HeaderCandidate<'a> {
         is_needed.then(|| format!("--column {column}={}{number}", shell_word(name)))
     }
 
-    fn derive_flag(&self) -> String {
+    fn derive_keys_flag(&self) -> String {
         match self.names.iter().position(|name| TIMES.contains(&name.as_str())) {
             Some(index) if self.find(Column::Date).is_none() => {
                 format!("--derive-keys={}", shell_word(&self.row.cells[index].text))

@@ -34,7 +34,7 @@ impl<'s> RowParser<'s> {
     /// Returns notes for the user on how the file is read.
     pub(super) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        let others = joined(self.header.others().map(|(_, name)| excerpt(name)));
+        let others = joined(self.header.unused_columns().map(|(_, name)| excerpt(name)));
         if !others.is_empty() {
             notes.push(format!("these columns are ignored: {others}"));
         }
@@ -78,13 +78,13 @@ impl<'s> RowParser<'s> {
         if matches!(text, "" | "-") {
             return Ok(None);
         }
-        let unmarked = text.trim_end_matches(char::is_alphabetic);
+        let without_suffix = text.trim_end_matches(char::is_alphabetic);
         let (number, sign) =
-            sign_of_direction(&text[unmarked.len()..]).map_or((text, 1), |sign| (unmarked, sign));
+            sign_of_direction(&text[without_suffix.len()..]).map_or((text, 1), |sign| (without_suffix, sign));
         match self.survey.amounts.parse_signed(number.trim_end(), unit) {
             Ok(balance) if sign < 0 => Ok(Some(-balance.abs())),
             Ok(balance) => Ok(Some(balance)),
-            Err(what) => Err(self.wrong(row, Column::Balance, format!("{what}; {SKIP_CHECK}"))),
+            Err(what) => Err(self.cell_mistake(row, Column::Balance, format!("{what}; {SKIP_CHECK}"))),
         }
     }
 
@@ -93,7 +93,7 @@ impl<'s> RowParser<'s> {
     }
 
     /// Returns the mistake for a cell. `what` continues a sentence about the cell.
-    pub(super) fn wrong(&self, row: &CsvRow, column: Column, what: impl Display) -> ImportMistake {
+    pub(super) fn cell_mistake(&self, row: &CsvRow, column: Column, what: impl Display) -> ImportMistake {
         ImportMistake::at(row.line, format!("the {column} {} {what}", excerpt(self.text(row, column))))
     }
 
@@ -113,7 +113,7 @@ impl<'s> RowParser<'s> {
     fn currency(&self, row: &CsvRow) -> Result<Option<SmolStr>, ImportMistake> {
         match (self.text(row, Column::Currency).trim(), self.layout.currency.as_deref()) {
             ("", given) => Ok(given.map(SmolStr::new)),
-            (cell, Some(given)) if !cell.eq_ignore_ascii_case(given) => Err(self.wrong(
+            (cell, Some(given)) if !cell.eq_ignore_ascii_case(given) => Err(self.cell_mistake(
                 row,
                 Column::Currency,
                 "contradicts --currency; leave out the flag, or add --column currency=",
@@ -131,14 +131,18 @@ impl<'s> RowParser<'s> {
     /// key that differs from the one in an earlier import would move the money again.
     pub(super) fn key<'a>(&self, row: &'a CsvRow) -> Result<&'a str, ImportMistake> {
         let key = self.required(row, Column::Key)?;
-        let is_rounded = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
-        if (is_rounded || is_spreadsheet_value(key)) && !self.header.cell(row, Column::Key).is_marked {
+        let may_be_rounded = !inexact_digits(key).is_empty() && !self.survey.has_exact_long_key;
+        if (may_be_rounded || is_spreadsheet_value(key)) && !self.header.cell(row, Column::Key).is_marked {
             let what = "looks as if a spreadsheet has changed it; load the original with this column as text, \
                         or put an apostrophe before a key that is meant like this";
-            return Err(self.wrong(row, Column::Key, what));
+            return Err(self.cell_mistake(row, Column::Key, what));
         }
         if self.source.first_non_utf8_line.is_some() && !key.is_ascii() {
-            return Err(self.wrong(row, Column::Key, format!("is in an unknown encoding; {SAVE_AS_UTF8}")));
+            return Err(self.cell_mistake(
+                row,
+                Column::Key,
+                format!("is in an unknown encoding; {SAVE_AS_UTF8}"),
+            ));
         }
         Ok(key)
     }
@@ -157,7 +161,7 @@ impl<'s> RowParser<'s> {
                 "may be the start of {text},{}; write it in plain digits, and give all rows as many cells as the header",
                 next.text
             );
-            return Err(self.wrong(row, column, what));
+            return Err(self.cell_mistake(row, column, what));
         }
         Ok(text)
     }
@@ -180,7 +184,7 @@ impl<'s> RowParser<'s> {
 
     fn amount(&self, row: &CsvRow, column: Column, account: &Account) -> Result<Amount, ImportMistake> {
         let amount = self.survey.amounts.parse(self.number(row, column)?, self.unit(row, account)?);
-        amount.map_err(|what| self.wrong(row, column, what))
+        amount.map_err(|what| self.cell_mistake(row, column, what))
     }
 
     pub(super) fn limit(&self, row: &CsvRow, account: &Account) -> Result<Limit, ImportMistake> {
@@ -198,7 +202,7 @@ impl<'s> RowParser<'s> {
             return Ok(None);
         }
         let date = self.survey.dates.parse(self.required(row, Column::Date)?);
-        date.map(Some).map_err(|what| self.wrong(row, Column::Date, what))
+        date.map(Some).map_err(|what| self.cell_mistake(row, Column::Date, what))
     }
 
     pub(super) fn transfer(&self, row: &CsvRow) -> Result<NamedTransfer, ImportMistake> {
@@ -239,15 +243,15 @@ impl<'s> RowParser<'s> {
         let fee = self.signed_or_zero(row, Column::Fee, unit)?;
         if fee < 0 && self.survey.has_positive_fee {
             let what = "may or may not be a refund, since other fees have no minus sign; read a column of net amounts instead";
-            return Err(self.wrong(row, Column::Fee, what));
+            return Err(self.cell_mistake(row, Column::Fee, what));
         }
         let net = gross.checked_sub(fee.abs());
-        net.ok_or_else(|| self.wrong(row, Column::Fee, AmountError::TooLarge))
+        net.ok_or_else(|| self.cell_mistake(row, Column::Fee, AmountError::TooLarge))
     }
 
     fn signed(&self, row: &CsvRow, column: Column, unit: AmountUnit) -> Result<i64, ImportMistake> {
         let amount = self.survey.amounts.parse_signed(self.number(row, column)?, unit);
-        amount.map_err(|what| self.wrong(row, column, what))
+        amount.map_err(|what| self.cell_mistake(row, column, what))
     }
 
     fn signed_or_zero(&self, row: &CsvRow, column: Column, unit: AmountUnit) -> Result<i64, ImportMistake> {
@@ -257,21 +261,21 @@ impl<'s> RowParser<'s> {
     pub(super) fn change_before_fee(&self, row: &CsvRow, unit: AmountUnit) -> Result<i64, ImportMistake> {
         let signed = |column| self.signed(row, column, unit);
         let optional = |column| self.signed_or_zero(row, column, unit);
-        let marked = |column| match sign_of_direction(self.required(row, Column::Direction)?) {
+        let by_direction = |column| match sign_of_direction(self.required(row, Column::Direction)?) {
             Some(..0) => Ok((signed(column)?, 0)),
             Some(_) => Ok((0, signed(column)?)),
-            None => Err(self.wrong(row, Column::Direction, "is unknown; write debit or credit")),
+            None => Err(self.cell_mistake(row, Column::Direction, "is unknown; write debit or credit")),
         };
         // A single column of debits or of credits determines the direction of the rows whose
         // direction cell is empty.
-        let has_mark = !self.text(row, Column::Direction).trim().is_empty();
+        let has_direction = !self.text(row, Column::Direction).trim().is_empty();
         let (debit, credit) = match (self.header.has(Column::Debit), self.header.has(Column::Credit)) {
             (true, true) => (optional(Column::Debit)?, optional(Column::Credit)?),
-            (true, false) if has_mark => marked(Column::Debit)?,
+            (true, false) if has_direction => by_direction(Column::Debit)?,
             (true, false) => return Ok(-signed(Column::Debit)?),
-            (false, true) if has_mark => marked(Column::Credit)?,
+            (false, true) if has_direction => by_direction(Column::Credit)?,
             (false, true) => return signed(Column::Credit),
-            _ if self.header.has(Column::Direction) => marked(Column::Amount)?,
+            _ if self.header.has(Column::Direction) => by_direction(Column::Amount)?,
             _ => return signed(Column::Amount),
         };
         let what = if debit != 0 && credit != 0 {

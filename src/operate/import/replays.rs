@@ -131,9 +131,9 @@ impl<'a> Replays<'a> {
     /// that is found this way is added to `altered`, unless its key is blocked.
     fn find_copy(&mut self, request: &Request) -> Option<Stamp> {
         let key = request.key.as_deref()?;
-        let lines = self.bank.lookup_key(&request.account, key).ok()?;
-        let copy = lines.iter().find(|line| self.has_effect_of(line, request))?;
-        let is_blocked = lines.iter().any(|line| line.kind == EntryKind::Cancel);
+        let entries = self.bank.lookup_key(&request.account, key).ok()?;
+        let copy = entries.iter().find(|entry| self.has_effect_of(entry, request))?;
+        let is_blocked = entries.iter().any(|entry| entry.kind == EntryKind::Cancel);
         if request.kind.pays() && !is_blocked {
             self.altered
                 .add(|| format!("{} has the payment with the key {key:?} in another form", request.account));
@@ -141,24 +141,24 @@ impl<'a> Replays<'a> {
         Some(copy.stamp)
     }
 
-    fn has_effect_of(&self, line: &Entry, request: &Request) -> bool {
+    fn has_effect_of(&self, entry: &Entry, request: &Request) -> bool {
         match request.kind {
             // A statement line has only the transfers of its own account, so fetch the complete
             // entry.
             Kind::Transfer | Kind::Post => {
-                line.kind.moves_money()
+                entry.kind.moves_money()
                     && self
                         .bank
-                        .entry(line.stamp)
+                        .entry(entry.stamp)
                         .ok()
                         .flatten()
                         .is_some_and(|full_entry| full_entry.transfers == *request.transfers)
             }
             // These two are refused if a block of their key or a late `POST` came after them.
-            Kind::Hold { .. } => line.kind == EntryKind::Hold && line.transfers == *request.transfers,
-            Kind::Void => matches!(line.kind, EntryKind::Void | EntryKind::Expire),
+            Kind::Hold { .. } => entry.kind == EntryKind::Hold && entry.transfers == *request.transfers,
+            Kind::Void => matches!(entry.kind, EntryKind::Void | EntryKind::Expire),
             // An export of release 0.4.0 has only the state after a freeze.
-            Kind::Freeze(_) => line.kind == EntryKind::Freeze && line.state == Some(State::Frozen),
+            Kind::Freeze(_) => entry.kind == EntryKind::Freeze && entry.state == Some(State::Frozen),
             _ => false,
         }
     }

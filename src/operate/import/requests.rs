@@ -113,7 +113,7 @@ fn leg_number<'a>(parser: &RowParser, row: &'a CsvRow) -> &'a str {
 struct Remarks {
     /// A note that shows how the first row was read, if flags affect that.
     example: Option<String>,
-    copies: Occurrences,
+    repeated_lines: Occurrences,
     equal_rows: Occurrences,
     no_ops: Occurrences,
     skipped: Occurrences,
@@ -271,7 +271,7 @@ impl PlanBuilder<'_> {
                 let what = format!(
                     "appears where leg {next} is due; keep all rows of a transaction together and in order, or add --column leg="
                 );
-                return Err(parser.wrong(row, Column::Leg, what));
+                return Err(parser.cell_mistake(row, Column::Leg, what));
             }
         };
         transaction.is_numbered = !number.is_empty() && (next == 1 || transaction.is_numbered);
@@ -285,7 +285,7 @@ impl PlanBuilder<'_> {
             let what = format!(
                 "differs from an earlier row of the transaction of line {first_line}; give its rows one {column}"
             );
-            Err(parser.wrong(row, column, what))
+            Err(parser.cell_mistake(row, column, what))
         };
         if request.date.zip(part.date).is_some_and(|(first, other)| first != other) {
             return differs(Column::Date);
@@ -303,13 +303,13 @@ impl PlanBuilder<'_> {
         request.date = request.date.or(part.date);
         match transaction.lines.get(leg - 1) {
             Some(original) if request.transfers[leg - 1] == part.transfers[0] => {
-                self.remarks.copies.add(|| repeats(row.line, *original));
+                self.remarks.repeated_lines.add(|| repeats(row.line, *original));
             }
             Some(original) => {
                 let what = format!(
                     "is another transfer in line {original}; delete one, or give each its own number"
                 );
-                return Err(parser.wrong(row, Column::Leg, what));
+                return Err(parser.cell_mistake(row, Column::Leg, what));
             }
             None => {
                 request.transfers.extend(part.transfers);
@@ -392,7 +392,7 @@ impl PlanBuilder<'_> {
         let mut copies = Vec::new();
         for Reuse { line, earlier, is_copy } in key_uses.reuses() {
             if is_copy {
-                remarks.copies.add(|| repeats(line, earlier));
+                remarks.repeated_lines.add(|| repeats(line, earlier));
                 copies.push(line);
             } else {
                 mistakes.add(ImportMistake::at(line, format!("line {earlier} {conflict}")));
@@ -410,7 +410,7 @@ impl Remarks {
         plan.notes.extend(self.example);
         plan.warnings.extend(self.suspects.warnings());
         plan.warnings.extend(parser.warnings());
-        let occurrences = [self.copies, self.equal_rows, self.no_ops, self.skipped];
+        let occurrences = [self.repeated_lines, self.equal_rows, self.no_ops, self.skipped];
         plan.notes.extend(occurrences.into_iter().filter_map(Occurrences::note));
         for (number, SkippedRows { name, value }) in parser.layout.skipped_rows.iter().enumerate() {
             if !self.found_values.contains(&number) {

@@ -8,7 +8,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 
 use super::mistake::ImportMistake;
-use crate::runner::set_file::text::{Utf16, not_text, utf16_of, windows_1252};
+use crate::runner::set_file::text::{Utf16, other_format_error, utf16_of, windows_1252};
 
 /// The number of leading bytes from which the format of a file is detected.
 const START_BYTES: u64 = 16;
@@ -40,7 +40,7 @@ impl InputFile {
     pub(super) fn copy(mut input: impl Read) -> Result<InputFile, ImportMistake> {
         let mut start = Vec::new();
         input.by_ref().take(START_BYTES).read_to_end(&mut start)?;
-        if let Some(mistake) = not_text(&start) {
+        if let Some(mistake) = other_format_error(&start) {
             return Err(ImportMistake::File(mistake.to_string()));
         }
         if start.windows(2).take(3).any(|pair| pair == [0, 0]) {

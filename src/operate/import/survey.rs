@@ -66,7 +66,7 @@ impl CsvSurvey {
                 Err(ImportMistake::Line(..)) => continue,
                 Ok(false) | Err(_) => break,
             }
-            contradiction = contradiction.or_else(|| contradicting_mark(&row, header, layout));
+            contradiction = contradiction.or_else(|| contradicting_direction(&row, header, layout));
             bar.set_position(row.line as u64);
         }
         survey.unread_amounts = survey.unread.amounts(header);
@@ -104,7 +104,7 @@ impl CsvSurvey {
 
 /// Returns a mistake if the row's only amount is positive, and an ignored cell gives it the
 /// opposite direction to the one in which it would be booked.
-fn contradicting_mark(row: &CsvRow, header: &CsvHeader, layout: &CsvLayout) -> Option<ImportMistake> {
+fn contradicting_direction(row: &CsvRow, header: &CsvHeader, layout: &CsvLayout) -> Option<ImportMistake> {
     if !layout.is_one_sided() || header.has(Column::Direction) || layout.name_of(Column::Direction).is_some()
     {
         return None;

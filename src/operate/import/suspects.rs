@@ -28,7 +28,7 @@ pub(super) struct Suspects {
     /// The credits minus the debits of all one-sided rows so far.
     sum: i128,
     totals: Occurrences,
-    long_cells: Occurrences,
+    multiline_cells: Occurrences,
 }
 
 impl Suspects {
@@ -50,7 +50,7 @@ impl Suspects {
             let what = "a quote that stands alone makes the next rows part of its cell; write the text instead of a ditto mark";
             return Err(ImportMistake::at(row.line, what));
         }
-        self.long_cells.add(|| {
+        self.multiline_cells.add(|| {
             format!("a cell of line {} goes on in the next line; if that is a row, close the quote", row.line)
         });
         Ok(())
@@ -83,6 +83,6 @@ impl Suspects {
     }
 
     pub(super) fn warnings(self) -> impl Iterator<Item = String> {
-        [self.totals, self.long_cells].into_iter().filter_map(Occurrences::note)
+        [self.totals, self.multiline_cells].into_iter().filter_map(Occurrences::note)
     }
 }

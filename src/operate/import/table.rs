@@ -306,7 +306,7 @@ impl CsvHeader {
     }
 
     /// Returns the indexes and names of the columns that have a name and are not used at all.
-    pub(super) fn others(&self) -> impl Iterator<Item = (usize, &str)> {
+    pub(super) fn unused_columns(&self) -> impl Iterator<Item = (usize, &str)> {
         let is_used = |index| {
             self.column_indexes.contains(&Some(index))
                 || self.key_indexes.contains(&index)

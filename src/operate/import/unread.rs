@@ -64,7 +64,7 @@ struct ColumnSummary {
     second: Option<Example>,
     has_non_number: bool,
     /// Whether some cell is not a word for a debit or a credit.
-    has_non_mark: bool,
+    has_non_direction: bool,
     has_decimals: bool,
     non_zero: Option<Example>,
     /// The first cell with each of the [`UNSETTLED`] states.
@@ -82,7 +82,7 @@ impl ColumnSummary {
             Some((_, first)) if self.second.is_none() && first != text => self.second = Some(example()),
             Some(_) => {}
         }
-        self.has_non_mark = self.has_non_mark || sign_of_direction(text).is_none();
+        self.has_non_direction = self.has_non_direction || sign_of_direction(text).is_none();
         self.has_non_number = self.has_non_number || !is_number(text);
         if !self.has_non_number {
             self.has_decimals = self.has_decimals || has_decimals(text);
@@ -194,7 +194,7 @@ impl IgnoredColumns {
                     warn("amounts", example, &remedy_for_amounts(name, &label, layout));
                 }
             } else if let Some(example) = &summary.first
-                && !summary.has_non_mark
+                && !summary.has_non_direction
             {
                 if !is_dismissed(Column::Direction) {
                     warn(

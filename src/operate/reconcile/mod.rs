@@ -149,11 +149,11 @@ impl Reconciliation {
                 0
             };
             shards.align(level);
-            repairs.commit_locks(shards, &mut items);
+            repairs.reopen_and_commit_locks(shards, &mut items);
             changes.end_locks(shards);
             items.extend(aborted_for_lost_votes(&are_complete, shards.banks()));
             shards.finish_in_doubt();
-            repairs.adopt(shards, &mut items)?;
+            repairs.add_lost_sides(shards, &mut items)?;
             changes.apply(shards, &mut items);
             let mut surplus = shards.banks().iter().map(|bank| bank.total() as i128).sum::<i128>() - opened;
             for account in difference_to {

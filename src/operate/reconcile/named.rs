@@ -48,7 +48,7 @@ type Sides = BTreeMap<ShardId, Value>;
 pub(super) struct NamedEvidence {
     map: BucketMap,
     /// The time of the last restore or recovery, from which all shards started.
-    restored: u64,
+    restored_at: u64,
     /// The locks of each [request](LedgerEntry::identity), as (shard, stamp of its vote,
     /// transaction).
     locks: BTreeMap<u128, Vec<(ShardId, Stamp, TxnId)>>,
@@ -87,7 +87,7 @@ impl NamedEvidence {
                 locks.entry(lock.entry().identity()).or_default().push((shard, lock.vote, id));
             }
         }
-        NamedEvidence { map, restored: 0, locks, sides: BTreeMap::new() }
+        NamedEvidence { map, restored_at: 0, locks, sides: BTreeMap::new() }
     }
 
     /// Adds an event from the journal of `shard`. A transaction is dropped from the evidence once
@@ -99,7 +99,7 @@ impl NamedEvidence {
             return;
         }
         if event.details.backup.is_some() {
-            self.restored = self.restored.max(event.stamp.nanos());
+            self.restored_at = self.restored_at.max(event.stamp.nanos());
         }
         let Some(entry) = event.entry.filter(|entry| entry.kind.pays()) else { return };
         // A complete entry within one shard needs no matching. If it has only some of the
@@ -130,7 +130,7 @@ impl NamedEvidence {
             let txn = self.unfinished(banks, stamp, sides);
             // No log reaches back before the last restore, and an earlier recovery has already
             // reported the partial transactions of that time.
-            if stamp.nanos() <= self.restored {
+            if stamp.nanos() <= self.restored_at {
                 items.extend(txn.lacking.iter().map(|shard| RecoveryItem::Unmatched(*shard, txn.describe())));
                 continue;
             }
@@ -202,7 +202,11 @@ impl Repairs {
 
     /// Reopens the accounts that shards have lost and that the missing sides need. Then commits the
     /// locks whose transactions another shard has committed.
-    pub(super) fn commit_locks(&self, shards: &mut StoppedShards<'_>, items: &mut Vec<RecoveryItem>) {
+    pub(super) fn reopen_and_commit_locks(
+        &self,
+        shards: &mut StoppedShards<'_>,
+        items: &mut Vec<RecoveryItem>,
+    ) {
         shards.expect_lost_sides(true);
         // Lost accounts are reopened first, shortly before the stamps of all these transactions.
         let time =
@@ -223,7 +227,7 @@ impl Repairs {
 
     /// Adds the lost sides, reports the accounts that exceed their limits afterwards, and blocks
     /// the keys of partially recovered transactions. It is called once no lock is left.
-    pub(super) fn adopt(
+    pub(super) fn add_lost_sides(
         self,
         shards: &mut StoppedShards<'_>,
         items: &mut Vec<RecoveryItem>,

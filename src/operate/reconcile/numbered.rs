@@ -113,7 +113,7 @@ impl NumberedEvidence {
     /// that commit in that slot are added.
     fn add_prepares(&mut self, banks: &[Bank], shard: ShardId, value: &Value) {
         for block in command::blocks(&value.0).flatten() {
-            let Command::NumberedTransaction { id, transaction, fingerprint } = block else { continue };
+            let Command::Transaction { id, transaction, fingerprint } = block else { continue };
             let txn = FingerprintedId { id, name: fingerprint };
             if have_applied(banks, txn, transaction.participants().filter(|other| *other != shard)) {
                 continue;
@@ -138,7 +138,7 @@ impl NumberedEvidence {
     }
 
     /// Returns the prepare with which `shard` received `transfers`.
-    fn prepare(
+    fn find_prepare(
         &self,
         txn: FingerprintedId,
         shard: ShardId,
@@ -152,7 +152,7 @@ impl NumberedEvidence {
 
     /// Returns the participants that are known to `shard`, which has `transfers`.
     fn participants(&self, txn: FingerprintedId, shard: ShardId, transfers: &[Transfer]) -> Vec<ShardId> {
-        match self.prepare(txn, shard, transfers) {
+        match self.find_prepare(txn, shard, transfers) {
             Some(prepare) => prepare.participants.clone(),
             None => transfers
                 .iter()
@@ -204,7 +204,7 @@ impl NumberedEvidence {
             };
             let transfers: Vec<Transfer> = listed.filter(is_first).map(|(_, one)| one).collect();
             let prepares =
-                || known.iter().filter_map(|(shard, in_shard)| self.prepare(txn, *shard, in_shard));
+                || known.iter().filter_map(|(shard, in_shard)| self.find_prepare(txn, *shard, in_shard));
             let is_lost = sides.values().any(|side| *side == SideState::Lost);
             let has_all_transfers =
                 prepares().next().is_none() || prepares().any(|prepare| prepare.has_all_transfers);

@@ -27,7 +27,7 @@ use crate::operate::backup::journal::Lost;
 use crate::operate::backup::journal::VerifiedJournal;
 use crate::operate::backup::restore::{NewBank, describe_time, seconds_now};
 use crate::operate::backup::settings::OldSettings;
-use crate::operate::backup::{GivenBackup, find_journal, find_manifest, sources, target};
+use crate::operate::backup::{GivenBackup, assemble_journal, find_manifest, sources, target};
 use crate::operate::data_dirs::servers;
 use crate::operate::health::poll::listens;
 use crate::operate::reconcile::{self, Reconciled, Reconciliation, RecoveryItem};
@@ -99,7 +99,7 @@ pub fn recover(args: &RecoverArgs) -> Result<Exit, CommandError> {
         print::note(format_args!("warning: {fault}"));
     }
     let journal = |shard, bank: &Bank, events| {
-        find_journal(&dirs, &backups, shard, bank.ledger().head(), events)
+        assemble_journal(&dirs, &backups, shard, bank.ledger().head(), events)
             .map_err(|lost| NoJournal::of(shard, &lost))
     };
     let difference_to: Vec<_> = args.difference_to.iter().copied().map(AccountId).collect();
@@ -194,8 +194,8 @@ fn plan<D: Disk, F: Fn() -> D>(
     if founders > 1 {
         for shard in &remains[..founders] {
             let id = shard.shard();
-            let first =
-                shard.list(sources, |values, committed| reconciliation.add_slots(id, values, committed));
+            let first = shard
+                .list_commits(sources, |values, committed| reconciliation.add_slots(id, values, committed));
             if first.0 > 1 {
                 short_logs.push((id, first));
             }

@@ -24,7 +24,7 @@ const TIME_TOLERANCE: Duration = Duration::from_secs(1);
 pub(super) fn describe(remains: &Remains, time: u64) -> String {
     let shard = remains.shard();
     let last = remains.last();
-    let servers = remains.source();
+    let source = remains.source();
     if last == Slot::ZERO {
         return format!(
             "{shard}: nothing is left; if it had accounts, its acknowledged transactions since the split are lost; \
@@ -32,14 +32,14 @@ pub(super) fn describe(remains: &Remains, time: u64) -> String {
         );
     }
     if remains.is_complete {
-        return format!("{shard}: complete up to slot {last}, from {servers}");
+        return format!("{shard}: complete up to slot {last}, from {source}");
     }
     let lost = match remains.remembered > last {
         true => format!("{} and any later ones are lost", slots(last.next(), remains.remembered)),
         false => "any later slots are lost".into(),
     };
     let mut text =
-        format!("{shard}: reaches slot {last}, from {servers}; {lost}, with their acknowledged transactions");
+        format!("{shard}: reaches slot {last}, from {source}; {lost}, with their acknowledged transactions");
     if remains.known < last {
         let votes = slots(remains.known.next(), last);
         text += &format!("; for {votes} it has only votes, and clients may have received other outcomes");

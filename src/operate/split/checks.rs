@@ -133,7 +133,7 @@ fn unready_cluster(args: &SplitArgs, context: &Context, statuses: &[Status]) -> 
 
 /// Returns the space that each server of the child must have left after its copy: enough to keep
 /// working, and to write a snapshot of the parent's ledger.
-pub(super) fn reserve(parent: &LedgerStatus) -> u64 {
+pub(super) fn reserve_bytes(parent: &LedgerStatus) -> u64 {
     WORKING_BYTES
         + parent.accounts * ACCOUNT_BYTES
         + parent.keys * KEY_BYTES
@@ -146,7 +146,7 @@ pub(super) fn check_space(
     context: &Context,
     disks: &[(NodeId, DiskSpace)],
     missing: u64,
-    reserve: u64,
+    reserve_bytes: u64,
 ) -> Result<(), CommandError> {
     let volume_of =
         |(server, space): &(NodeId, DiskSpace)| (context.addresses[server].peer.host(), space.volume);
@@ -156,7 +156,7 @@ pub(super) fn check_space(
             .filter(|other| volume_of(other) == volume_of(disk))
             .map(|(server, _)| *server)
             .collect();
-        let needed = (missing * COPY_PERCENT / 100 + reserve) * sharing.len() as u64;
+        let needed = (missing * COPY_PERCENT / 100 + reserve_bytes) * sharing.len() as u64;
         if disk.1.free < needed {
             return Err(CommandError::failure(format!(
                 "the disk of {} has {} free, and needs about {} for the copy and the work after the cut; make \
@@ -189,8 +189,9 @@ mod tests {
     fn servers_on_one_disk_need_room_for_all_of_their_copies() {
         let disks = [(7, 1), (8, 2), (9, 2)]
             .map(|(server, volume)| (NodeId(server), DiskSpace { volume, free: 400 }));
-        for (missing, reserve, fits) in [(80, 0, true), (81, 0, false), (0, 200, true), (1, 199, false)] {
-            match check_space(&context(), &disks, missing, reserve) {
+        for (missing, reserve_bytes, fits) in [(80, 0, true), (81, 0, false), (0, 200, true), (1, 199, false)]
+        {
+            match check_space(&context(), &disks, missing, reserve_bytes) {
                 Ok(()) => assert!(fits),
                 Err(e) => assert!(!fits && e.message.contains("disk of S8 and S9"), "{e}"),
             }

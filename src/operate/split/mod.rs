@@ -65,7 +65,7 @@ pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
     let shards = leaders.await_states(args.timeout)?;
     let is_of_parent = |status: &&Status| context.roster().shard_of(status.server) == args.parent;
     let ledgers = statuses.iter().filter(is_of_parent).filter_map(|status| status.ledger.as_ref());
-    let reserve = ledgers.map(checks::reserve).max().unwrap_or(0);
+    let reserve = ledgers.map(checks::reserve_bytes).max().unwrap_or(0);
     if !matches!(plan(&shards, args.parent, 0)?, NextStep::Finishing | NextStep::Done) {
         let missing = missing_bytes(args, &shards);
         if args.checks_space {
@@ -75,7 +75,7 @@ pub fn split(args: &SplitArgs) -> Result<String, CommandError> {
         // The child gets no numbered accounts, but its servers report their number to clients.
         let accounts = statuses.iter().map(|status| status.accounts).max();
         if let Some(accounts) = accounts.filter(|accounts| *accounts > context.topology.accounts) {
-            grow::add(context, args.child, accounts)?;
+            grow::add_accounts(context, args.child, accounts)?;
         }
     }
     let shards = run(args, context, &mut leaders, reserve)?;
@@ -142,9 +142,9 @@ fn run(
                 }
                 // Check the space again: the first check was an estimate, and neither a count nor a
                 // cut can be undone.
-                let is_final =
+                let is_irreversible =
                     matches!(next, NextStep::Propose(_, SplitStep::Count(_) | SplitStep::Cut { .. }));
-                if is_final && args.checks_space && space_due <= Instant::now() {
+                if is_irreversible && args.checks_space && space_due <= Instant::now() {
                     space_due = Instant::now() + SPACE_INTERVAL;
                     let missing = missing_bytes(args, &shards);
                     checks::check_space(context, &leaders.spaces_of_child(), missing, reserve)?;

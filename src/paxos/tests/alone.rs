@@ -300,7 +300,7 @@ fn a_leader_keeps_one_window_in_flight() {
     let sent = step(&mut s1, now, |r, out| r.message(now, S3, accepted(ballot, 4), out));
     assert_eq!(slots(&sent, S3), [4 + window]);
     // S1 steps down, and no longer proposes anything.
-    step(&mut s1, now, |r, out| r.resume(now, out));
+    step(&mut s1, now, |r, out| r.restart_as_follower(now, out));
     assert!(!s1.can_propose() && s1.confirmed_round() == 0 && !s1.phase1_decided());
 }
 

@@ -71,7 +71,7 @@ fn promise(s1: &mut Replica, from: NodeId, n: u8, first: Option<(u64, &[u8])>) -
 fn a_new_bank_begins_when_every_server_has_promised() {
     let mut s1 = provisional(3);
     assert_eq!(ask(&mut s1, &[(S2, false)]), Ballot::ZERO, "S3 may know of a bank");
-    assert_eq!((s1.awaited(NOW), s1.standing(NOW)), (vec![S2, S3], Standing::NoQuorum));
+    assert_eq!((s1.awaited_founders(NOW), s1.standing(NOW)), (vec![S2, S3], Standing::NoQuorum));
     let ballot = ask(&mut s1, &[(S2, false), (S3, false)]);
     assert_eq!(ballot, Ballot::new(1, S1));
     assert_eq!(promise(&mut s1, S2, 2, None), []);
@@ -81,7 +81,7 @@ fn a_new_bank_begins_when_every_server_has_promised() {
         let accept = Accept { ballot, decided: Slot::ZERO, first: Slot(1), values: vec![founding.clone()] };
         sent.contains(&(to, Message::Accept(accept)))
     };
-    assert!(s1.is_leader() && s1.votes() && proposed(S2) && proposed(S3));
+    assert!(s1.is_leader() && s1.is_voter() && proposed(S2) && proposed(S3));
     // Every founder must know that it founds the bank, so that any majority can continue.
     let now = s1.next_deadline();
     let accept = |s1: &mut Replica, from, n| {
@@ -91,14 +91,14 @@ fn a_new_bank_begins_when_every_server_has_promised() {
     };
     assert_eq!(accept(&mut s1, S2, 2), Slot::ZERO);
     let later = now + Timeouts::default().election();
-    assert_eq!((s1.awaited(later), s1.standing(later)), (vec![S3], Standing::NoQuorum));
+    assert_eq!((s1.awaited_founders(later), s1.standing(later)), (vec![S3], Standing::NoQuorum));
     // The lost proposal is sent again.
     let learner = |n| Message::Learner(Learner { ballot, decided: Slot::ZERO, incarnation: disk(n) });
     let again = step(&mut s1, now, |r, out| r.message(now, S3, learner(3), out));
     assert!(again.iter().any(|(to, m)| *to == S3 && matches!(m, Message::Accept(_))), "{again:?}");
     let mut other = s1.clone();
     assert_eq!(accept(&mut s1, S3, 3), Slot(1));
-    assert_eq!((s1.awaited(later), s1.standing(later)), (vec![], Standing::Leading));
+    assert_eq!((s1.awaited_founders(later), s1.standing(later)), (vec![], Standing::Leading));
     // S3 may have lost its disk meanwhile.
     step(&mut other, now, |r, out| r.message(now, S3, learner(9), out));
     assert_eq!(other.decided(), Slot(1));
@@ -119,7 +119,7 @@ fn a_provisional_disk_votes_when_it_is_named() {
         let sent = step(&mut s1, NOW, |r, out| r.message(NOW, S3, Message::Accept(accept), out));
         let accepted = Accepted { ballot, position: Slot(2), incarnation: disk(1) };
         let expected = votes.then_some((S3, Message::Accepted(accepted)));
-        assert_eq!((sent, s1.votes()), (expected.into_iter().collect(), votes));
+        assert_eq!((sent, s1.is_voter()), (expected.into_iter().collect(), votes));
     }
 }
 
@@ -181,7 +181,7 @@ fn a_server_without_the_founding_entry_replaces_nobody() {
 fn a_server_that_is_alone_founds_its_bank() {
     let mut s1 = provisional(1);
     ask(&mut s1, &[]);
-    assert_eq!((s1.is_leader(), s1.votes(), s1.decided()), (true, true, Slot(1)));
+    assert_eq!((s1.is_leader(), s1.is_voter(), s1.decided()), (true, true, Slot(1)));
 }
 
 /// S2 and S3 were formatted together with the first disk of S1, and have decided nothing. They are
@@ -236,7 +236,7 @@ fn a_new_bank_says_that_it_waits_for_a_learner() {
     for (from, message) in [(S2, asks), (S3, Message::Fetch(Fetch { from: Slot(1) }))] {
         step(&mut s1, NOW, |r, out| r.message(NOW, from, message, out));
     }
-    assert_eq!(s1.awaited(NOW), [S3]);
+    assert_eq!(s1.awaited_founders(NOW), [S3]);
 }
 
 /// Three servers have founded a bank and lost their power before they noted that the entry is
@@ -252,7 +252,7 @@ fn a_founder_votes_after_damage_to_a_later_vote() {
         let known = Slot::ZERO;
         let hidden = Slot::ZERO;
         let loss = Loss { known, votes: votes_left, hidden, gaps: Vec::new() };
-        assert_eq!(provisional(3).with_loss(Some(loss)).votes(), votes);
+        assert_eq!(provisional(3).with_loss(Some(loss)).is_voter(), votes);
     }
 }
 
@@ -276,9 +276,9 @@ fn a_server_that_lost_the_entry_that_names_it_gets_it_from_a_candidate() {
         assert_eq!(answer(Ballot::new(4, S2), Slot(1)), [(S2, Message::Fetch(Fetch { from: Slot(1) }))]);
         let entries = vec![(ballot, Value::from_slice(&[1, 1, 1, 2, 2, 3, 3]))];
         let entries = Message::Entries(Entries { first: Slot(1), entries });
-        assert!(!s1.votes());
+        assert!(!s1.is_voter());
         step(&mut s1, NOW, |r, out| r.message(NOW, S2, entries, out));
-        assert!(s1.votes());
+        assert!(s1.is_voter());
     }
 }
 

@@ -95,7 +95,7 @@ fn a_learner_that_is_let_in_promises_what_the_entry_names() {
     let entry = |round| vec![(Ballot::new(2, S2), Value::from_slice(&[1, round]))];
     let mut out = Output::default();
     s1.message(now, S2, Message::Entries(Entries { first: Slot(4), entries: entry(7) }), &mut out);
-    assert!(s1.votes());
+    assert!(s1.is_voter());
     assert_eq!((s1.promised(), s1.decided()), (Ballot::new(7, S2), Slot(4)));
     assert!(out.records.contains(&Record::Promise(Ballot::new(7, S2))));
     let prepare = Prepare { ballot: Ballot::new(8, S2), decided: Slot(4) };
@@ -278,12 +278,12 @@ fn a_disk_that_was_taken_for_lost_hears_that_it_does_not_count() {
     for (incarnation, decided, votes) in [(NEW, 4, true), (DISK, 3, true), (DISK, 4, false)] {
         let outdated = Message::Outdated(Outdated { incarnation, decided: Slot(decided) });
         step(&mut old, now, |r, out| r.message(now, S2, outdated, out));
-        assert_eq!(old.votes(), votes);
+        assert_eq!(old.is_voter(), votes);
     }
     // The information may be outdated, because the disk was readmitted since.
     let entries = Entries { first: Slot(4), entries: vec![(Ballot::new(1, S2), Value::noop())] };
     step(&mut old, now, |r, out| r.message(now, S2, Message::Entries(entries), out));
-    assert!(old.votes());
+    assert!(old.is_voter());
 }
 
 /// A leader steps down when it decides that another disk replaces its own. Its next message, also
@@ -293,5 +293,5 @@ fn a_leader_whose_disk_is_replaced_leads_no_more() {
     let (mut s1, now) = leader_of(&[&[1, 1], &[0]]);
     let accepted = Accepted { ballot: s1.promised(), position: Slot(5), incarnation: DISK };
     step(&mut s1, now, |r, out| r.message(now, S2, Message::Accepted(accepted), out));
-    assert_eq!((s1.decided(), s1.is_leader(), s1.votes()), (Slot(4), false, false));
+    assert_eq!((s1.decided(), s1.is_leader(), s1.is_voter()), (Slot(4), false, false));
 }

@@ -217,7 +217,7 @@ fn a_leader_decides_nothing_by_its_own_old_log() {
         let promise = Promise { ballot, ..sound(&[4, 5]) };
         step(&mut s1, now, |r, out| r.message(now, from, Message::Promise(promise), out));
     }
-    assert!(s1.is_leader() && s1.decided() == Slot(3) && s1.known() == Slot(5));
+    assert!(s1.is_leader() && s1.decided() == Slot(3) && s1.known_decided() == Slot(5));
     let own = [4, 5].map(|byte| (Ballot::new(1, S2), value(byte))).to_vec();
     step(&mut s1, now, |r, out| r.log_read(now, ReadPurpose::Salvage, Slot(4), own.clone(), out));
     assert_eq!(s1.decided(), Slot(3));

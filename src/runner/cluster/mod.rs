@@ -57,7 +57,7 @@ pub(crate) use processes::Processes;
 const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// How long to wait for a server's answer to any admin command. The slowest ones wait for the
 /// server to catch up, which takes less.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of changing a server's state. It holds the new path of the server's old directory, if
 /// [`ServerChange::Rejoin`] has moved one aside.
@@ -243,7 +243,7 @@ impl ServerThread {
 
     fn ask(&self, command: AdminCommand) -> Result<AdminReport, StateReadError> {
         if command.reads_state() {
-            match self.state.read(command.clone(), CATCH_UP_TIMEOUT) {
+            match self.state.read(command.clone(), ADMIN_TIMEOUT) {
                 // Falls through: the reply channel below closes once the server has published why
                 // it stopped.
                 Err(StateReadError::Stopped) => {}
@@ -253,7 +253,7 @@ impl ServerThread {
         let (reply, report) = bounded(1);
         // A loop that has ended drops the command, and so closes the channel for the report.
         self.send(Control::Admin(command, reply));
-        report.recv_timeout(CATCH_UP_TIMEOUT).map_err(|e| match e {
+        report.recv_timeout(ADMIN_TIMEOUT).map_err(|e| match e {
             RecvTimeoutError::Timeout => StateReadError::TimedOut,
             RecvTimeoutError::Disconnected => StateReadError::Stopped,
         })
@@ -317,13 +317,13 @@ impl ThreadFleet {
         let excluded = excluded.into_keys().collect();
         let clock = Clock::start();
         let recorder = Recorder::default();
-        let mut cluster =
+        let mut fleet =
             ThreadFleet { context, settings, data, servers, excluded, clock, recorder, console: None };
         for (server, log) in logs {
             let listener = listeners.remove(&server).expect("every server has one");
-            cluster.spawn(server, listener, log)?;
+            fleet.spawn(server, listener, log)?;
         }
-        Ok(cluster)
+        Ok(fleet)
     }
 
     fn spawn(&mut self, server: NodeId, listener: TcpListener, log: OpenedWal) -> Result<(), CommandError> {

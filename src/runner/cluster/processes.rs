@@ -30,7 +30,7 @@ impl Processes {
     /// Contacts all servers to find out which are up, and recovers all that are disconnected, for
     /// example by an earlier run. Fails if a server refuses because it belongs to another bank, has
     /// another topology, or forbids admin commands.
-    pub(crate) fn connect(context: &Context) -> Result<Processes, CommandError> {
+    pub(crate) fn connect_and_recover(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
             fleet.change(server, ServerChange::Recover)?;
@@ -38,7 +38,8 @@ impl Processes {
         Ok(fleet)
     }
 
-    /// Contacts all servers without changing their state. Fails like [`Processes::connect`].
+    /// Contacts all servers without changing their state. Fails like
+    /// [`Processes::connect_and_recover`].
     pub(crate) fn attach(context: &Context) -> Result<Processes, CommandError> {
         let mut fleet = Processes::new(context);
         for server in context.roster().servers() {
@@ -89,8 +90,8 @@ impl Fleet for Processes {
 
     fn console(&mut self) -> Result<String, CommandError> {
         let servers = self.context.roster().servers();
-        let mut live = servers.filter(|server| self.states[server] != ServerState::Crashed);
-        let page = live.find_map(|server| self.context.console(server));
+        let mut reachable = servers.filter(|server| self.states[server] != ServerState::Crashed);
+        let page = reachable.find_map(|server| self.context.console(server));
         let none = "no server that is up has an `admin` address in the configuration";
         page.ok_or_else(|| CommandError::failure(none))
     }

@@ -54,7 +54,7 @@ fn a_server_without_peers_tells_how_long_its_slots_take() {
     let data = DataDir::temporary().expect("a directory");
     let mut cluster = ThreadFleet::start(topology, Settings::default(), data).expect("it starts");
     let relay = Relay::start(cluster.context()).expect("a thread");
-    let reply = relay.ask(Op::Open, CATCH_UP_TIMEOUT).expect("an answer");
+    let reply = relay.ask(Op::Open, ADMIN_TIMEOUT).expect("an answer");
     assert!(matches!(reply.outcome, Outcome::Opened(_)), "{:?}", reply.outcome);
     let Ok(AdminReport::Status(status)) = cluster.ask(NodeId(1), AdminCommand::Status) else {
         panic!("no status")

@@ -21,7 +21,7 @@ use crate::two_phase::{
 };
 
 /// The first tag for [`CoordinatorCommand::Op`], far above the tags of rows.
-const FIRST_OP: u64 = 1 << 63;
+const FIRST_OP_TAG: u64 = 1 << 63;
 
 /// People read the logs and traces of batches with up to this many rows, so those batches use a
 /// pipeline mode that avoids needless attempts.
@@ -145,7 +145,7 @@ struct RowBatch {
     pipeline: Option<PipelineId>,
     max_in_flight: usize,
     /// The time at which the thread received the batch.
-    given: Time,
+    received_at: Time,
     /// The number of rows without an answer, whether or not they have been submitted.
     left: usize,
     first_sent: Option<Time>,
@@ -165,7 +165,7 @@ enum RowState {
 
 impl RowBatch {
     /// The number of rows that were submitted and have no answer.
-    fn unanswered(&self) -> usize {
+    fn submitted_unanswered(&self) -> usize {
         self.states.len() + self.left - self.rows.len()
     }
 }
@@ -195,7 +195,7 @@ impl CoordinatorLoop {
             commands,
             reports,
             batch: None,
-            next_op: FIRST_OP,
+            next_op: FIRST_OP_TAG,
             tap,
             reporter,
             dies_after: None,
@@ -243,9 +243,9 @@ impl CoordinatorLoop {
         if !self.execute_commands(now, &mut out) {
             return false;
         }
-        self.turn(now, out);
+        self.submit_and_send(now, out);
         if let Some(batch) = &mut self.batch {
-            let in_flight = batch.unanswered() - self.io.coordinator.waiting_in_pipelines();
+            let in_flight = batch.submitted_unanswered() - self.io.coordinator.waiting_in_pipelines();
             batch.measurements.peak_in_flight = batch.measurements.peak_in_flight.max(in_flight);
             batch.paused_at = self.io.coordinator.has_backing_off(now, in_flight).then_some(now);
         }
@@ -282,7 +282,7 @@ impl CoordinatorLoop {
                         states: Vec::with_capacity(left),
                         pipeline: (!race).then_some(PipelineId { number: 0, mode }),
                         max_in_flight: in_flight,
-                        given: now,
+                        received_at: now,
                         left,
                         first_sent: None,
                         last_done: now,
@@ -319,10 +319,10 @@ impl CoordinatorLoop {
 
     /// Submits all rows that may run, sends the coordinator's requests, and passes on its answers.
     /// It repeats this as long as immediate answers let further rows start.
-    fn turn(&mut self, now: Time, mut out: Output) {
+    fn submit_and_send(&mut self, now: Time, mut out: Output) {
         loop {
             if let Some(batch) = &mut self.batch {
-                while batch.unanswered() < batch.max_in_flight
+                while batch.submitted_unanswered() < batch.max_in_flight
                     && let Some(row) = batch.rows.get(batch.states.len())
                 {
                     let tag = row.tag;
@@ -337,7 +337,7 @@ impl CoordinatorLoop {
                         batch.states.push(RowState::Queued);
                     } else {
                         batch.states.push(RowState::Started);
-                        batch.measurements.held_back.record(now.since(batch.given));
+                        batch.measurements.held_back.record(now.since(batch.received_at));
                     }
                 }
             }
@@ -359,7 +359,7 @@ impl CoordinatorLoop {
     }
 
     fn answer(&mut self, now: Time, OpAnswer { tag, outcome, first_sent, retries }: OpAnswer) {
-        if tag >= FIRST_OP {
+        if tag >= FIRST_OP_TAG {
             self.emit(CoordinatorUpdate::Op(outcome));
             return;
         }
@@ -373,7 +373,7 @@ impl CoordinatorLoop {
             return;
         };
         if std::mem::replace(&mut batch.states[index], RowState::Answered) == RowState::Queued {
-            batch.measurements.held_back.record(first_sent.unwrap_or(now).since(batch.given));
+            batch.measurements.held_back.record(first_sent.unwrap_or(now).since(batch.received_at));
         }
         batch.left -= 1;
         self.reporter.unsent.count(&batch.rows[index].op, &outcome);

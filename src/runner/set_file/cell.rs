@@ -40,11 +40,11 @@ pub(super) enum ParsedCell {
 
 /// Parses the text of one row of a set: transfers, a read, a failure or a recovery.
 pub(super) fn transaction(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
-    numbered(text, topology).map_err(|mistake| named_account(text).unwrap_or(mistake))
+    parse_numbered(text, topology).map_err(|mistake| named_account_error(text).unwrap_or(mistake))
 }
 
 /// Returns the error for a named account, if `text` has a word like `alice/EUR` before `KEY`.
-fn named_account(text: &str) -> Option<RowMistake> {
+fn named_account_error(text: &str) -> Option<RowMistake> {
     let is_currency = |end: &str| end.len() > 1 && end.starts_with(|c: char| c.is_ascii_alphabetic());
     let text = plain(text);
     let words = text.split(|c: char| c.is_whitespace() || "(),;'\"".contains(c));
@@ -55,14 +55,14 @@ fn named_account(text: &str) -> Option<RowMistake> {
 
 /// Parses a transaction of numbered accounts. A named account yields only a generic error, which
 /// [`transaction()`] replaces.
-fn numbered(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
+fn parse_numbered(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
     let cleaned = plain(text);
     let cleaned = cleaned.trim_matches(['\'', '"']);
-    let Some(rest) = coordinator::strip_word(cleaned) else { return ordinary(text, topology) };
+    let Some(rest) = coordinator::strip_word(cleaned) else { return parse_without_cf(text, topology) };
     if !rest.starts_with('(') {
         return Err(coordinator::misplaced(cleaned));
     }
-    match ordinary(rest, topology)? {
+    match parse_without_cf(rest, topology)? {
         ParsedCell::Command(SetCommand::Transfer(one)) | ParsedCell::Grouped(SetCommand::Transfer(one)) => {
             Ok(ParsedCell::CoordinatorFails(vec![one]))
         }
@@ -72,7 +72,7 @@ fn numbered(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
 }
 
 /// Parses a transaction without `CF`.
-fn ordinary(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
+fn parse_without_cf(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
     if let Some(parsed) = keyed::parse(text) {
         return parsed.map(|(transfers, keyed)| ParsedCell::Keyed(transfers, keyed));
     }
@@ -97,7 +97,7 @@ fn ordinary(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
         "R" | "r" => return Ok(ParsedCell::Command(SetCommand::Recover(server(inside, topology.roster())?))),
         _ => return Err(malformed()),
     }
-    let command = separated(inside)?.ok_or_else(malformed)?;
+    let command = parse_separated(inside)?.ok_or_else(malformed)?;
     let is_group = |part: &str| part.len() == 3 && is_digits(part);
     let is_grouped = match inside.split(',').collect::<Vec<_>>()[..] {
         [first, second, third] => first.len() <= 3 && is_digits(first) && is_group(second) && is_group(third),
@@ -107,7 +107,7 @@ fn ordinary(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
 }
 
 /// Like [`command`], for numbers with commas or semicolons between them.
-pub(super) fn separated(inside: &str) -> Result<Option<SetCommand>, RowMistake> {
+pub(super) fn parse_separated(inside: &str) -> Result<Option<SetCommand>, RowMistake> {
     command(&inside.split([',', ';']).map(str::trim).collect::<Vec<_>>())
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn account(text: &str) -> Result<AccountId, RowMistake> {
         _ => None,
     };
     let wrong = || malformed("account", text, format!("an integer from 0 to {}, or A to J", u64::MAX));
-    number.map(AccountId).ok_or_else(|| named_account(text).unwrap_or_else(wrong))
+    number.map(AccountId).ok_or_else(|| named_account_error(text).unwrap_or_else(wrong))
 }
 
 fn amount(text: &str) -> Result<i64, RowMistake> {
@@ -222,7 +222,7 @@ pub(super) fn set_number(text: &str) -> Result<(u64, bool), RowMistake> {
     let is_integer = digits.len() == text.len() || !zeros.is_empty() && zeros.bytes().all(|b| b == b'0');
     let number = if is_integer && is_digits(digits) { digits.parse().ok() } else { None };
     let wrong = || malformed("set number", text, format!("0 to {} in the first column", u64::MAX));
-    Ok((number.ok_or_else(|| named_account(text).unwrap_or_else(wrong))?, digits.len() < text.len()))
+    Ok((number.ok_or_else(|| named_account_error(text).unwrap_or_else(wrong))?, digits.len() < text.len()))
 }
 
 /// Whether a cell holds a transaction or a list, even a malformed one. If so, its row is not a
@@ -238,12 +238,12 @@ pub(super) fn looks_like_data(text: &str) -> bool {
         is_number && (inside.contains([',', ';']) || !is_closed)
     });
     let name = text.split_once('(').map_or("", |(name, _)| name.trim_end());
-    let is_pending =
+    let is_reservation =
         text.contains('(') && keyed::split_verb(text).is_some_and(|(_, rest)| rest.starts_with('('));
     let is_change = matches!(name, "F" | "f" | "R" | "r");
     let words: Vec<&[u8]> = text.split_whitespace().map(str::as_bytes).collect();
     let is_request = text.contains('/') && matches!(grammar::parse(&words), Some(Ok(_)));
-    text.starts_with(['(', '[']) || is_change || is_pending || is_request || are_numbers || holds_transfer
+    text.starts_with(['(', '[']) || is_change || is_reservation || is_request || are_numbers || holds_transfer
 }
 
 /// Whether the first item of a list is a server, ignoring the brackets and punctuation around it.

@@ -22,7 +22,7 @@ pub(crate) fn misplaced(text: &str) -> RowMistake {
 }
 
 /// Refuses transfers that stay within one shard. Unknown accounts are accepted, as in other rows.
-pub(crate) fn check(transfers: &[Transfer], topology: &Topology) -> Result<(), RowMistake> {
+pub(crate) fn check_crosses_shards(transfers: &[Transfer], topology: &Topology) -> Result<(), RowMistake> {
     let shards: Option<BTreeSet<ShardId>> =
         accounts_of(transfers).map(|a| topology.placement().first_home_of(a)).collect();
     let Some(&[shard]) = shards.map(Vec::from_iter).as_deref() else { return Ok(()) };

@@ -71,7 +71,7 @@ fn split_key(text: &str) -> Option<(&str, &str)> {
 
 /// Splits off the key at the beginning of `text`, and returns the key and the rest. A quoted key
 /// may contain any text.
-fn split_quoted(text: &str) -> Result<(&str, &str), &'static str> {
+fn split_off_key(text: &str) -> Result<(&str, &str), &'static str> {
     let Some((open, close)) = QUOTES.iter().find(|(open, _)| text.starts_with(*open)) else {
         let (key, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
         let key = key.trim_end_matches(is_separator);
@@ -117,7 +117,7 @@ fn with_key(
     after_key: &str,
     malformed: impl Fn(&str) -> RowMistake,
 ) -> Result<(Vec<Transfer>, RowKey), RowMistake> {
-    let (key, rest) = split_quoted(after_key).map_err(&malformed)?;
+    let (key, rest) = split_off_key(after_key).map_err(&malformed)?;
     let key: String = key.chars().filter(is_visible).collect();
     if key.is_empty() || key.contains(char::is_control) {
         return Err(malformed("a key without text, or with a control character"));

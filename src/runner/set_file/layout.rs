@@ -30,7 +30,7 @@ pub(super) struct DataRows<'a> {
     /// The header, if there is one. Rows above it are titles.
     header: Option<RawRow<'a>>,
     /// The structure of the rows, known once the first data row has been read.
-    form: Option<RowStructure>,
+    structure: Option<RowStructure>,
 }
 
 struct RowStructure {
@@ -114,7 +114,7 @@ impl<'a> DataRows<'a> {
     pub(crate) fn new(text: &'a str, topology: &'a Topology) -> DataRows<'a> {
         let separator = find_separator(text, topology);
         let rows = RawRows::new(text, separator);
-        DataRows { all_rows: rows.clone(), rows, topology, header: None, form: None }
+        DataRows { all_rows: rows.clone(), rows, topology, header: None, structure: None }
     }
 
     /// Whether only spaces separate the columns.
@@ -133,8 +133,8 @@ impl<'a> DataRows<'a> {
                 continue;
             }
             let others_filled = row.fields.iter().skip(1).any(|field| !field.is_empty());
-            if (row.comment || is_comment(first)) && !(is_formula_error(first) && others_filled) {
-                check_lines(&row)?;
+            if (row.is_comment || is_comment(first)) && !(is_formula_error(first) && others_filled) {
+                check_quotes_closed(&row)?;
                 commented_out = self.start_of_set(&row).map(|number| (row.line, number)).or(commented_out);
                 if !self.is_disabled(&row) {
                     comment.add(&row);
@@ -145,12 +145,12 @@ impl<'a> DataRows<'a> {
                 row.fields.iter().any(|field| looks_like_data(field))
                     || triples::find(&row.fields).is_some() && !self.has_set_numbers()
             };
-            if self.form.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
+            if self.structure.is_some() || looks_like_number(first) || begins_row(first) || has_data() {
                 let line = row.line;
                 let fields = self.arrange(row, warnings)?;
                 return Ok(Some(DataRow { line, fields, commented_out, comment: comment.text }));
             }
-            check_lines(&row)?;
+            check_quotes_closed(&row)?;
             if let Some(title) = self.header.replace(row) {
                 warnings.add(WarningKind::Title, title.line, || {
                     let text = title.fields.iter().find(|field| !field.is_empty()).map_or("", |field| field);
@@ -168,7 +168,7 @@ impl<'a> DataRows<'a> {
         mut row: RawRow<'a>,
         warnings: &mut Warnings,
     ) -> Result<Vec<Cow<'a, str>>, MistakeAtLine> {
-        let form = match &mut self.form {
+        let form = match &mut self.structure {
             Some(form) => form,
             none => {
                 none.insert(RowStructure::new(self.all_rows.clone(), self.header.take(), &row, warnings)?)
@@ -215,7 +215,7 @@ impl Comment {
     /// Adds a line. The fence of a Markdown code block is skipped.
     fn add(&mut self, row: &RawRow<'_>) {
         let line = match row.fields.first() {
-            Some(first) if !row.comment => first,
+            Some(first) if !row.is_comment => first,
             // A spreadsheet appends a separator for each column.
             _ => row.text.trim().trim_end_matches(SEPARATORS),
         };
@@ -240,7 +240,7 @@ fn are_transactions(cell: &str, topology: &Topology) -> bool {
 
 /// Refuses a header or comment with a quoted field that spans lines and contains digits. Its quote
 /// was probably left open, and has swallowed the rows after it.
-fn check_lines(row: &RawRow<'_>) -> Result<(), MistakeAtLine> {
+fn check_quotes_closed(row: &RawRow<'_>) -> Result<(), MistakeAtLine> {
     let holds_rows =
         |field: &&Cow<'_, str>| field.contains('\n') && field.contains(|c: char| c.is_ascii_digit());
     let Some(field) = row.fields.iter().find(holds_rows) else { return Ok(()) };
@@ -260,7 +260,7 @@ fn is_separator_hint(row: &RawRow<'_>) -> bool {
 fn find_separator(text: &str, topology: &Topology) -> char {
     let first = |separators: &[char], fits: &dyn Fn(&RawRow<'_>) -> bool| {
         let found = separators.iter().filter_map(|separator| {
-            let rows = RawRows::new(text, *separator).map_while(Result::ok).filter(|row| !row.comment);
+            let rows = RawRows::new(text, *separator).map_while(Result::ok).filter(|row| !row.is_comment);
             let row = rows.take(ROWS_TO_LOOK_AT).find(|row| row.fields.len() > 1 && fits(row))?;
             Some((row.line, *separator))
         });

@@ -86,7 +86,7 @@ struct SetsBuilder {
     /// The indexes of the sets without a list of live servers.
     without_list: BTreeSet<usize>,
     /// The lines of the `LF` rows, which fail a leader.
-    leaders: BTreeSet<usize>,
+    leader_lines: BTreeSet<usize>,
     /// The servers that are up after the last row.
     live: LiveServers,
     warnings: Warnings,
@@ -113,8 +113,8 @@ impl SetsBuilder {
     fn add_row(&mut self, row: &DataRow<'_>) -> Result<(), RowMistake> {
         let number = self.number(row)?;
         // If the file lists no contact servers, their column may hold a note.
-        let has_list = row.field(3).starts_with(['[', '［']);
-        let notes = self.read_notes(row, if has_list { 4 } else { 3 })?;
+        let has_contact_list = row.field(3).starts_with(['[', '［']);
+        let notes = self.read_notes(row, if has_contact_list { 4 } else { 3 })?;
         if row.field(1).is_empty() {
             return Err(invalid("the row has no transaction", cell::COMMANDS));
         }
@@ -124,12 +124,13 @@ impl SetsBuilder {
             return Err(invalid(what, "one pair of quotes around all transactions of a line"));
         }
         let live = cell::servers(row.field(2), "live servers", &self.topology)?;
-        let contacts = if has_list { row.field(3) } else { "" };
+        let contacts = if has_contact_list { row.field(3) } else { "" };
         let contacts = cell::servers(contacts, "contact servers", &self.topology)?;
         self.check_contacts(contacts.as_deref().unwrap_or_default())?;
-        let open = self.file.sets.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
+        let continues_set =
+            self.file.sets.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
         match number {
-            _ if open => {
+            _ if continues_set => {
                 let live = match live {
                     Some(list) if self.take_late_list(&list) => None,
                     live => live,
@@ -147,7 +148,7 @@ impl SetsBuilder {
                 let live = live.unwrap_or_default();
                 let contacts = contacts.unwrap_or_default();
                 self.live = LiveServers::new(&live);
-                self.live.follow(&rows, &self.leaders);
+                self.live.follow(&rows, &self.leader_lines);
                 self.file.sets.push(Set { number, line: row.line, live, contacts, rows: Vec::new() });
             }
             None => return Err(invalid("a row before the first set", "a set number in the first field")),
@@ -170,7 +171,7 @@ impl SetsBuilder {
         let set = self.file.sets.last_mut().expect("a set is open");
         set.live = list.to_vec();
         self.live = LiveServers::new(list);
-        self.live.follow(&set.rows, &self.leaders);
+        self.live.follow(&set.rows, &self.leader_lines);
         true
     }
 
@@ -183,7 +184,7 @@ impl SetsBuilder {
         list: Option<&[NodeId]>,
     ) -> Result<(), RowMistake> {
         let fits_before = list.is_some_and(|list| self.live.may_be(list));
-        self.live.follow(rows, &self.leaders);
+        self.live.follow(rows, &self.leader_lines);
         let Some(list) = list else { return Ok(()) };
         let set = self.file.sets.last().expect("a set is open");
         let began_with_list = !self.without_list.contains(&(self.file.sets.len() - 1));
@@ -321,12 +322,12 @@ impl SetsBuilder {
                 self.transfers(transfers)
             }
             ParsedCell::CoordinatorFails(transfers) => {
-                coordinator::check(&transfers, &self.topology)?;
+                coordinator::check_crosses_shards(&transfers, &self.topology)?;
                 self.file.coordinator_failures.insert(self.last_line);
                 self.transfers(transfers)
             }
             ParsedCell::LeaderFails => {
-                self.leaders.insert(self.last_line);
+                self.leader_lines.insert(self.last_line);
                 // The leader depends on the other rows of the set, and is filled in at the end.
                 SetCommand::Fail(NodeId(1))
             }
@@ -385,9 +386,9 @@ impl SetsBuilder {
                 set.live = self.topology.roster().servers().collect();
             }
         }
-        if !self.leaders.is_empty() {
+        if !self.leader_lines.is_empty() {
             for set in &mut self.file.sets {
-                self.file.leader_failures.extend(leaders::resolve(set, &self.leaders, &self.topology));
+                self.file.leader_failures.extend(leaders::resolve(set, &self.leader_lines, &self.topology));
             }
         }
         Ok(SetFile { warnings: self.warnings.finish(), ..self.file })

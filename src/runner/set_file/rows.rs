@@ -22,7 +22,7 @@ pub(super) struct RawRow<'a> {
     /// The fields, trimmed and without their quotes.
     pub fields: Vec<Cow<'a, str>>,
     /// Whether the line begins with `#` or `//`, or is the fence of a Markdown code block.
-    pub comment: bool,
+    pub is_comment: bool,
     /// The row as it is written in the file.
     pub text: &'a str,
 }
@@ -68,7 +68,7 @@ impl<'a> RawRows<'a> {
         self.line += self.rest[..length].matches('\n').count();
         let (text, rest) = self.rest.split_at(length);
         self.rest = rest;
-        Ok(RawRow { line, fields, comment, text })
+        Ok(RawRow { line, fields, is_comment: comment, text })
     }
 }
 

@@ -57,7 +57,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 ///
 /// The file is not text. The message says what it is.
 pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, RowMistake> {
-    if let Some(mistake) = not_text(bytes) {
+    if let Some(mistake) = other_format_error(bytes) {
         return Err(mistake);
     }
     let text = match (utf16_of(bytes), std::str::from_utf8(bytes)) {
@@ -87,7 +87,7 @@ fn with_line_feeds(text: Cow<'_, str>) -> Cow<'_, str> {
 }
 
 /// Returns an error if the file begins like another format.
-pub(crate) fn not_text(bytes: &[u8]) -> Option<RowMistake> {
+pub(crate) fn other_format_error(bytes: &[u8]) -> Option<RowMistake> {
     let begins = |start: &[u8]| bytes.get(..start.len()).is_some_and(|b| b.eq_ignore_ascii_case(start));
     NOT_TEXT.iter().find(|(start, ..)| begins(start)).map(|(_, what, accepted)| invalid(what, accepted))
 }

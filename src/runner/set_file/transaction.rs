@@ -1,6 +1,6 @@
 //! Cells with several transfers, which take effect together or not at all.
 
-use super::cell::{excerpt, separated};
+use super::cell::{excerpt, parse_separated};
 use super::{RowMistake, SetCommand, invalid};
 use crate::base::types::Transfer;
 
@@ -29,7 +29,7 @@ fn split(text: &str) -> Option<Vec<&str>> {
 ///
 /// The text is anything else.
 pub fn transfer(text: &str) -> Result<Transfer, RowMistake> {
-    match separated(text.trim().trim_start_matches('(').trim_end_matches(')'))? {
+    match parse_separated(text.trim().trim_start_matches('(').trim_end_matches(')'))? {
         Some(SetCommand::Transfer(transfer)) => Ok(transfer),
         _ => Err(RowMistake::NoTransfer),
     }
@@ -50,7 +50,7 @@ pub(crate) fn parse(text: &str) -> Option<Result<Vec<Transfer>, RowMistake>> {
             format!("at most {most}"),
         )));
     }
-    let transfer = |inside: &&str| match separated(inside)? {
+    let transfer = |inside: &&str| match parse_separated(inside)? {
         Some(SetCommand::Transfer(transfer)) => Ok(transfer),
         _ => {
             let other = excerpt(&format!("({inside})"));

@@ -57,7 +57,7 @@ impl ColumnOrder {
         let words = line.text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
         let named: Vec<usize> =
             words.clone().filter_map(|word| NAMES.iter().position(|names| has_word(word, names))).collect();
-        let is_prose = line.comment && words.count() > NAMES.len();
+        let is_prose = line.is_comment && words.count() > NAMES.len();
         match [0, 1, 2].map(|part| named.iter().position(|named| *named == part)) {
             [Some(from), Some(to), Some(amount)]
                 if named.len() == 3 && !is_prose && ColumnOrder([from, to, amount]) != self =>

@@ -115,7 +115,7 @@ struct RecorderState {
     /// The number of recordings begun so far.
     recordings: AtomicU64,
     /// The number of further events that the current recording accepts.
-    left: AtomicUsize,
+    events_left: AtomicUsize,
     is_truncated: AtomicBool,
     chunks: (Sender<RecordedChunk>, Receiver<RecordedChunk>),
     origin: Instant,
@@ -132,7 +132,7 @@ impl Default for Recorder {
         Recorder(Arc::new(RecorderState {
             recording: AtomicU64::new(0),
             recordings: AtomicU64::new(0),
-            left: AtomicUsize::new(0),
+            events_left: AtomicUsize::new(0),
             is_truncated: AtomicBool::new(false),
             chunks: unbounded(),
             origin: Instant::now(),
@@ -160,7 +160,7 @@ impl Recorder {
     /// Begins a recording of at most `limit` events.
     pub fn begin(&self, limit: usize) {
         self.0.chunks.1.try_iter().for_each(drop);
-        self.0.left.store(limit, Ordering::Relaxed);
+        self.0.events_left.store(limit, Ordering::Relaxed);
         self.0.is_truncated.store(false, Ordering::Relaxed);
         let recording = self.0.recordings.fetch_add(1, Ordering::Relaxed) + 1;
         self.0.recording.store(recording, Ordering::Release);
@@ -186,7 +186,7 @@ impl Recorder {
             return;
         }
         let take = |left: usize| left.checked_sub(count);
-        if self.0.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+        if self.0.events_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             self.0.is_truncated.store(true, Ordering::Relaxed);
             self.0.recording.store(0, Ordering::Release);
             return;
@@ -231,9 +231,7 @@ pub(crate) fn coordinator_sends(
                 for block in command::blocks(&blocks.0).flatten() {
                     let executes = matches!(
                         block,
-                        Command::Transfers { .. }
-                            | Command::Prepare { .. }
-                            | Command::NumberedTransaction { .. }
+                        Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
                     );
                     if executes
                         && let Some(range) = block.range()

@@ -71,7 +71,7 @@ pub(crate) fn entries(value: &[u8]) -> Vec<ReplayedTxn> {
 fn purpose(command: &Command<'_>, i: usize) -> Purpose {
     match command {
         Command::Prepare { .. } => Purpose::Prepare,
-        Command::NumberedTransaction { transaction, .. } if !transaction.is_local() => Purpose::Prepare,
+        Command::Transaction { transaction, .. } if !transaction.is_local() => Purpose::Prepare,
         Command::Ledger(block) if !block.is_local() => Purpose::Prepare,
         Command::Outcome { commits, .. } if command::bit(commits, i) => Purpose::Commit,
         Command::Outcome { .. } => Purpose::Abort,
@@ -110,9 +110,9 @@ pub(crate) fn replay(topology: &Topology, events: &[TraceEvent]) -> Slots {
     let decided = |(shard, slot): (ShardId, Slot)| {
         values.range((shard, slot)..).next().is_some_and(|((later, _), _)| *later == shard)
     };
-    let missing: Vec<_> =
+    let decided_proposals: Vec<_> =
         proposals.iter().filter(|(key, _)| decided(**key)).map(|(key, (_, value))| (*key, *value)).collect();
-    for (key, value) in missing {
+    for (key, value) in decided_proposals {
         values.entry(key).or_insert(value);
     }
     let known = proposals.into_iter().map(|(key, (_, value))| (key, value));
@@ -191,17 +191,17 @@ impl ShardReplay {
                 let mut transfers = transfers(&command, i);
                 let lock = self.bank.locks().get(&id);
                 let has_key = match &command {
-                    Command::NumberedTransaction { transaction, .. } => transaction.key.is_some(),
+                    Command::Transaction { transaction, .. } => transaction.key.is_some(),
                     _ => lock.is_some_and(|lock| lock.key().is_some()),
                 };
                 if transfers.is_empty() {
                     transfers = lock.map_or(Vec::new(), |lock| lock.transfers().to_vec());
                 }
                 let alone = match command {
-                    Command::NumberedTransaction { .. } => block.to_vec(),
+                    Command::Transaction { .. } => block.to_vec(),
                     _ => single_block(&command, i, id),
                 };
-                let alone = [guards_of(&mut guards, id), alone].concat();
+                let alone = [take_guards(&mut guards, id), alone].concat();
                 let effect = self.apply_one(&alone, purpose, &transfers, has_key)?;
                 all.push(ReplayedTxn { id, purpose, effect: Some(effect) });
             }
@@ -240,12 +240,12 @@ impl ShardReplay {
         }
         self.apply_bytes(block)?;
         let mut status = self.effects.results.last()?.unpack()?.first().copied()?;
-        let moves = self.effects.commits > 0;
+        let has_committed = self.effects.commits > 0;
         let mut changes = Vec::new();
         for (account, amount, before) in in_this_shard {
             let after = if has_key {
                 self.bank.balance(account)?
-            } else if moves {
+            } else if has_committed {
                 before.checked_add_signed(amount).unwrap_or(before)
             } else {
                 before
@@ -255,13 +255,13 @@ impl ShardReplay {
         }
         // A shard gives the same answer when it reserves or releases money as when it has done so
         // before. Only a changed balance distinguishes the two.
-        let is_done =
+        let has_moved_reserved_money =
             status == TxnStatus::Keyed(KeyAnswer::Done) && changes.iter().any(|c| c.before != c.after);
-        if is_done {
+        if has_moved_reserved_money {
             status = TxnStatus::Committed;
         }
-        let is_new = moves
-            || is_done
+        let is_new = has_committed
+            || has_moved_reserved_money
             || !self.effects.tally.prepared.is_empty()
             || !self.effects.tally.resolved.is_empty()
             || !self.effects.tally.aborted.is_empty();
@@ -286,7 +286,7 @@ fn transfers(command: &Command<'_>, i: usize) -> Vec<Transfer> {
                 Vec::new()
             }
         }
-        Command::NumberedTransaction { transaction, .. } => transaction.transfers().collect(),
+        Command::Transaction { transaction, .. } => transaction.transfers().collect(),
         other => other.fingerprint(i).and_then(|fingerprint| fingerprint.transfer()).into_iter().collect(),
     }
 }
@@ -320,7 +320,7 @@ fn single_block(command: &Command<'_>, i: usize, id: TxnId) -> Vec<u8> {
 }
 
 /// Removes the guards of transaction `id` from `all`, and encodes them as a separate block.
-fn guards_of(all: &mut Option<GuardBlock<'_>>, id: TxnId) -> Vec<u8> {
+fn take_guards(all: &mut Option<GuardBlock<'_>>, id: TxnId) -> Vec<u8> {
     let mut bytes = Vec::new();
     if let Some(all) = all {
         let guards: Vec<Guard> = all.take(id).iter().map(|guard| Guard::new(0, guard.distance())).collect();

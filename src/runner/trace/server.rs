@@ -41,13 +41,13 @@ impl ServerTap {
 
     /// Notes that the server has restarted from its disk, so that the next turn records its state
     /// again.
-    pub(crate) fn restarted(&mut self) {
+    pub(crate) fn note_restart(&mut self) {
         self.recording = 0;
     }
 
     /// Records that the server is down, or is back: `what` is [`TraceEventKind::Down`] or
     /// [`TraceEventKind::Up`].
-    pub(crate) fn changed(&self, at: Time, what: TraceEventKind) {
+    pub(crate) fn record_up_or_down(&self, at: Time, what: TraceEventKind) {
         self.recorder.add_one(at, Actor::Server(self.me), what);
     }
 

@@ -26,7 +26,7 @@ pub(crate) fn ballot_of(message: &Message) -> Option<Ballot> {
         Message::Accepted(m) => Some(m.ballot),
         Message::HeartbeatReply(m) => Some(m.ballot),
         Message::Refuse(m) => Some(m.promised),
-        other => other.written_in(),
+        other => other.senders_ballot(),
     }
 }
 

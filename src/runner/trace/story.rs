@@ -66,7 +66,7 @@ pub(crate) fn build(
     subjects: &[RowSubject],
     down: &[NodeId],
 ) -> Story {
-    let mut joiner = Joiner {
+    let mut builder = StoryBuilder {
         topology: *topology,
         carriers: Vec::new(),
         slots: HashMap::new(),
@@ -83,13 +83,13 @@ pub(crate) fn build(
         background: Background::new(topology.roster(), down),
     };
     for ((shard, slot), entries) in replay::replay(topology, &record.events) {
-        let at = joiner.carrier(shard, Some(slot), entries);
-        joiner.slots.insert((shard, slot), at);
+        let at = builder.carrier(shard, Some(slot), entries);
+        builder.slots.insert((shard, slot), at);
     }
     for (event, caller) in record.events.iter().zip(callers(&record.events)) {
-        joiner.take(event, caller);
+        builder.take(event, caller);
     }
-    joiner.finish(subjects)
+    builder.finish(subjects)
 }
 
 /// An item that a carrier refers to: a transaction by its id, or a read by its tag.
@@ -103,13 +103,13 @@ enum CarriedItem {
 struct Carrier {
     shard: ShardId,
     slot: Option<Slot>,
-    refers: Vec<(CarriedItem, Purpose, Option<TxnEffect>)>,
+    items: Vec<(CarriedItem, Purpose, Option<TxnEffect>)>,
     parts: Vec<(usize, Role)>,
 }
 
 /// The state for matching events to steps and carriers. A `usize` is an index into `carriers` or
 /// `steps`.
-struct Joiner<'a> {
+struct StoryBuilder<'a> {
     topology: Topology,
     carriers: Vec<Carrier>,
     slots: HashMap<(ShardId, Slot), usize>,
@@ -148,10 +148,10 @@ struct TracedOperation {
     failed_search: Vec<RowStep>,
 }
 
-impl<'a> Joiner<'a> {
+impl<'a> StoryBuilder<'a> {
     fn carrier(&mut self, shard: ShardId, slot: Option<Slot>, entries: Vec<ReplayedTxn>) -> usize {
-        let refers = entries.into_iter().map(|e| (CarriedItem::Txn(e.id), e.purpose, e.effect)).collect();
-        self.carriers.push(Carrier { shard, slot, refers, parts: Vec::new() });
+        let items = entries.into_iter().map(|e| (CarriedItem::Txn(e.id), e.purpose, e.effect)).collect();
+        self.carriers.push(Carrier { shard, slot, items, parts: Vec::new() });
         self.carriers.len() - 1
     }
 
@@ -211,11 +211,11 @@ impl<'a> Joiner<'a> {
             TraceEventKind::Shard(shard::Event::Recovering { id }) => {
                 let Some(shard) = self.shard_of(actor) else { return };
                 let step = self.instant_step(at, actor);
-                let refers = vec![(CarriedItem::Txn(*id), Purpose::Fence, None)];
+                let items = vec![(CarriedItem::Txn(*id), Purpose::Fence, None)];
                 self.carriers.push(Carrier {
                     shard,
                     slot: None,
-                    refers,
+                    items,
                     parts: vec![(step, Role::Recovering)],
                 });
             }
@@ -336,8 +336,8 @@ impl<'a> Joiner<'a> {
             ShardRequest::Submit { blocks, .. } => self.carrier(shard, None, replay::entries(&blocks.0)),
             ShardRequest::Read { .. } | ShardRequest::LocalRead { .. } => {
                 let Some(tag) = self.readers.get(&key).copied() else { return };
-                let refers = vec![(CarriedItem::Tag(tag), Purpose::Read, None)];
-                self.carriers.push(Carrier { shard, slot: None, refers, parts: Vec::new() });
+                let items = vec![(CarriedItem::Tag(tag), Purpose::Read, None)];
+                self.carriers.push(Carrier { shard, slot: None, items, parts: Vec::new() });
                 self.carriers.len() - 1
             }
             ShardRequest::Probe { request, .. } => {
@@ -420,7 +420,7 @@ impl<'a> Joiner<'a> {
         // among its items.
         let mut occurrences: BTreeMap<CarriedItem, Vec<(usize, usize)>> = BTreeMap::new();
         for (at, carrier) in self.carriers.iter().enumerate() {
-            for (i, (key, ..)) in carrier.refers.iter().enumerate() {
+            for (i, (key, ..)) in carrier.items.iter().enumerate() {
                 occurrences.entry(*key).or_default().push((at, i));
             }
         }
@@ -449,8 +449,8 @@ impl<'a> Joiner<'a> {
         for (key, at, i) in keys
             .flat_map(|key| occurrences.get(&key).into_iter().flatten().map(move |(at, i)| (key, *at, *i)))
         {
-            let Carrier { shard, slot, refers, parts } = &self.carriers[at];
-            let (_, purpose, effect) = &refers[i];
+            let Carrier { shard, slot, items, parts } = &self.carriers[at];
+            let (_, purpose, effect) = &items[i];
             let id = if let CarriedItem::Txn(id) = key { Some(id) } else { None };
             let act = Act { shard: *shard, slot: *slot, id, purpose: *purpose, effect: effect.clone() };
             let same =

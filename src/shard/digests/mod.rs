@@ -295,7 +295,7 @@ impl DigestComparison {
     /// Whether a received report about `slot` requires this server to report its digest for
     /// `applied`, its last applied slot. If the server has passed a slot at which other servers
     /// differ, only a report about a later slot can settle their dispute.
-    pub(crate) fn awaits_report(&self, slot: Slot, applied: Slot) -> bool {
+    pub(crate) fn owes_report(&self, slot: Slot, applied: Slot) -> bool {
         let Some(view) = self.views.get(&slot) else { return false };
         let has_own_report = view.reports.contains_key(&self.me);
         !has_own_report && (slot == applied || (slot < applied && view.differs()))
@@ -365,7 +365,7 @@ impl DigestComparison {
             }
         }
         // Differences at earlier slots do not matter once a majority agrees at a later slot.
-        let settled = self.confirmed.map_or(Slot::ZERO, |(slot, _)| slot);
+        let confirmed_slot = self.confirmed.map_or(Slot::ZERO, |(slot, _)| slot);
         for (slot, view) in &mut self.views {
             // The servers of the majority emit the event too, because an outvoted server stops at
             // once.
@@ -373,8 +373,11 @@ impl DigestComparison {
                 view.difference_reported = true;
                 out.events.push(Event::DigestsDiffer { slot: *slot });
             }
-            let conclusion =
-                if *slot <= settled { Conclusion::Open } else { view.conclude(self.me, self.servers.len()) };
+            let conclusion = if *slot <= confirmed_slot {
+                Conclusion::Open
+            } else {
+                view.conclude(self.me, self.servers.len())
+            };
             if !matches!(conclusion, Conclusion::Disputed) {
                 view.disputed_since = None;
             }
@@ -412,14 +415,14 @@ impl DigestComparison {
             self.resend_due = None;
             return;
         };
-        let unsynced_peers: Vec<NodeId> =
+        let peers_with_other_view: Vec<NodeId> =
             peers.into_iter().filter(|peer| view.peer_views.get(peer) != Some(&view.reports)).collect();
         self.resend_due = match self.resend_due {
-            _ if unsynced_peers.is_empty() => None,
+            _ if peers_with_other_view.is_empty() => None,
             Some(due) if due > now => Some(due),
             due => {
                 if due.is_some() {
-                    send_view(*slot, view, unsynced_peers, true, out);
+                    send_view(*slot, view, peers_with_other_view, true, out);
                 }
                 Some(now + self.resend_interval)
             }

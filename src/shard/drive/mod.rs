@@ -76,31 +76,31 @@ pub fn turn(
     loop {
         shard.step(now, Input::TurnEnd, &mut out);
         ports.stepped(shard);
-        let mut round = std::mem::take(&mut out);
-        send_now(&mut round, ports);
-        if let Some(divergence) = round.stop {
+        let mut pass = std::mem::take(&mut out);
+        send_now(&mut pass, ports);
+        if let Some(divergence) = pass.stop {
             // P4: send the last messages to the peers, and write nothing more.
             ports.flush();
             return Err(std::io::Error::other(divergence));
         }
-        if let Some(newer_rules) = round.newer_rules {
+        if let Some(newer_rules) = pass.newer_rules {
             return Err(std::io::Error::other(newer_rules));
         }
-        if let Some(unlisted) = round.unlisted {
+        if let Some(unlisted) = pass.unlisted {
             return Err(std::io::Error::other(unlisted));
         }
-        persist(&round.paxos.records, shard, wal, ports)?;
-        reserve_for_own_messages(now, shard, wal, &round.paxos, &mut out)?;
-        if let Some((image, foreign)) = round.snapshot {
+        persist(&pass.paxos.records, shard, wal, ports)?;
+        reserve_for_own_messages(now, shard, wal, &pass.paxos, &mut out)?;
+        if let Some((image, foreign)) = pass.snapshot {
             // This comes after the sync, because the log must hold the slots after the snapshot.
             wal.begin_snapshot(
                 Box::new(VerifiedImage::new(image, shard.topology(), shard.shard())),
                 foreign,
             )?;
         }
-        let mut stepped = release(now, shard, round.paxos.after, ports, &mut out);
-        stepped |= read_entries(now, shard, wal, round.paxos.reads, &mut out);
-        stepped |= read_pieces(now, shard, wal, round.pieces, &mut out);
+        let mut stepped = release(now, shard, pass.paxos.after, ports, &mut out);
+        stepped |= read_entries(now, shard, wal, pass.paxos.reads, &mut out);
+        stepped |= read_pieces(now, shard, wal, pass.pieces, &mut out);
         if !stepped {
             return Ok(());
         }
@@ -108,29 +108,29 @@ pub fn turn(
 }
 
 /// Sends everything that need not wait for the disk.
-fn send_now(round: &mut Output, ports: &mut impl Ports) {
-    for (to, message) in round.paxos.now.drain(..) {
+fn send_now(pass: &mut Output, ports: &mut impl Ports) {
+    for (to, message) in pass.paxos.now.drain(..) {
         ports.peer(to, &message.into());
     }
-    for (to, message) in round.peers.drain(..) {
+    for (to, message) in pass.peers.drain(..) {
         ports.peer(to, &message);
     }
-    for (to, response) in round.replies.drain(..) {
+    for (to, response) in pass.replies.drain(..) {
         ports.client(to, response);
     }
-    for (to, request) in round.remote.drain(..) {
+    for (to, request) in pass.remote.drain(..) {
         ports.remote(to, request);
     }
-    for (to, testimony) in round.testimonies.drain(..) {
+    for (to, testimony) in pass.testimonies.drain(..) {
         ports.testimony(to, testimony);
     }
-    for to in round.connect.drain(..) {
+    for to in pass.connect.drain(..) {
         ports.connect(to);
     }
-    for event in round.paxos.events.drain(..) {
+    for event in pass.paxos.events.drain(..) {
         ports.paxos_event(event);
     }
-    for event in round.events.drain(..) {
+    for event in pass.events.drain(..) {
         ports.shard_event(event);
     }
 }
@@ -167,12 +167,12 @@ fn reserve_for_own_messages(
     now: Time,
     shard: &mut Shard,
     wal: &mut impl StableLog,
-    round: &paxos::Output,
+    pass: &paxos::Output,
     out: &mut Output,
 ) -> std::io::Result<()> {
-    let own = round.after.iter().filter(|(to, _)| *to == shard.id());
+    let own = pass.after.iter().filter(|(to, _)| *to == shard.id());
     let demand: u64 = own.flat_map(|(_, message)| message.values()).map(record_bytes).sum();
-    if !round.records.is_empty() || demand > 0 {
+    if !pass.records.is_empty() || demand > 0 {
         reserve_space(now, shard, wal, demand, out)?;
     }
     Ok(())
@@ -230,8 +230,8 @@ fn reserve_space(
 /// Makes a restored server a witness for its own cluster, and for the `reach` nearest clusters on
 /// either side (W4). The driver must call [`store_witness_memory`] after each turn.
 pub(crate) fn make_witness<D: Disk>(shard: Shard, random: u64, wal: &Wal<D>, reach: u16) -> Shard {
-    let (incarnation, origin) = wal.current_incarnation();
-    let (reincarnation, bytes) = wal.memory();
+    let (incarnation, origin) = wal.incarnation_at_open();
+    let (reincarnation, bytes) = wal.witness_memory();
     let disk = DiskMark { incarnation, is_founder: origin == Origin::Founder, synced: wal.synced_bytes() };
     shard.with_witness(WitnessStart {
         memory: Memory::decode(reincarnation, bytes),

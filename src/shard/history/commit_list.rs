@@ -64,10 +64,10 @@ pub(crate) struct CommitList {
 impl CommitList {
     /// Creates a list that begins after the slot `listed_to`. The transactions up to that slot are
     /// in the log, or never will be.
-    pub(crate) fn new(noted: Slot, digest_slots: u64) -> CommitList {
+    pub(crate) fn new(listed_to: Slot, digest_slots: u64) -> CommitList {
         let bytes = Vec::new();
         let closed = VecDeque::new();
-        CommitList { digest_slots, from: noted.next(), bytes, closed, batches_with_space: 0 }
+        CommitList { digest_slots, from: listed_to.next(), bytes, closed, batches_with_space: 0 }
     }
 
     /// Adds `bytes`, the encoded transactions of the next slot.

@@ -121,9 +121,7 @@ impl Listing {
 /// Returns the idempotency keys of the transactions that begin in a slot's value.
 fn keys_in(value: &Value) -> impl Iterator<Item = (TxnId, Vec<u8>)> + '_ {
     command::blocks(&value.0).filter_map(|block| match block {
-        Ok(Command::NumberedTransaction { id, transaction, .. }) => {
-            Some((id, transaction.key?.text.to_vec()))
-        }
+        Ok(Command::Transaction { id, transaction, .. }) => Some((id, transaction.key?.text.to_vec())),
         _ => None,
     })
 }
@@ -138,7 +136,7 @@ fn phases_in(slot: Slot, value: &Value, phases: &mut Vec<PhaseEntry>) {
                     add(range.id(seq), Phase::Prepare(vec![transfer]));
                 }
             }
-            Command::NumberedTransaction { id, transaction, .. }
+            Command::Transaction { id, transaction, .. }
                 if !transaction.is_local()
                     && transaction.key.is_none_or(|key| matches!(key.intent, Intent::Pay | Intent::Post)) =>
             {
@@ -201,7 +199,7 @@ pub struct CommitLister {
 
 impl CommitLister {
     pub fn new<D: Disk>(wal: &Wal<D>, to: Slot) -> CommitLister {
-        CommitLister { log_cursor: wal.audit(), to, with_phases: false }
+        CommitLister { log_cursor: wal.decided_reader(), to, with_phases: false }
     }
 
     /// Sets whether the list also contains the log entries of two-phase commits.
@@ -228,7 +226,7 @@ impl CommitLister {
     pub fn advance<D: Disk>(&mut self, wal: &Wal<D>, shard: &Shard) -> Result<(Listing, bool), StorageError> {
         let mut listing = Listing::default();
         let on_disk =
-            if self.log_cursor.covered() < self.to { wal.advance_audit(&mut self.log_cursor)? } else { None };
+            if self.log_cursor.covered() < self.to { wal.read_decided(&mut self.log_cursor)? } else { None };
         let is_last = on_disk.is_none();
         match on_disk {
             Some(entries) => self.extend(&mut listing, entries)?,

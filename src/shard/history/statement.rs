@@ -231,7 +231,7 @@ impl StatementBuilder<'_> {
     fn find_keys(&mut self, values: &[Value], accounts: &mut BTreeSet<AccountId>) {
         for block in values.iter().flat_map(|value| command::blocks(&value.0)).flatten() {
             match block {
-                Command::NumberedTransaction { id, transaction, .. } => {
+                Command::Transaction { id, transaction, .. } => {
                     if transaction.key.is_some() {
                         accounts.extend(transaction.transfers().flat_map(|t| [t.from, t.to]));
                     }

@@ -33,7 +33,7 @@ impl Readmissions {
     ) {
         let leads = replica.is_leader() && replica.promised() == learner.ballot;
         let is_nearly_caught_up = learner.decided.0 + settings.limits.window_slots >= replica.decided().0;
-        let is_excluded = replica.membership().is_outside(from, learner.incarnation);
+        let is_excluded = replica.membership().lacks_rejoin(from, learner.incarnation);
         let is_in_cluster =
             settings.topology.roster().servers_of(settings.shard).any(|server| server == from);
         let was_proposed_recently =

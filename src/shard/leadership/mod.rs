@@ -45,7 +45,7 @@ impl Shard {
     pub(super) fn begin_handover(&mut self, now: Time, to: NodeId) {
         let is_peer = self.settings.roster.peers_of(self.settings.me).any(|peer| peer == to);
         if self.leading.is_some() && is_peer {
-            self.key_clock.log_current_time(now, &self.bank, &self.settings.limits);
+            self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             self.handover =
                 Some(LeadershipHandover { to, until: now + self.settings.timeouts.election() * 2 });
         }
@@ -57,7 +57,7 @@ impl Shard {
         self.handover.is_some()
     }
 
-    pub(super) fn role(&self, now: Time) -> LeaderStatus {
+    pub(super) fn leader_status(&self, now: Time) -> LeaderStatus {
         LeaderStatus {
             leads: self.leading.is_some(),
             is_established: self.is_established_leader(),
@@ -85,7 +85,7 @@ impl Shard {
             && self.replica.successor(now, |_| true).is_some()
         {
             self.slow_leader.begin_step_down(now, &self.settings.timeouts);
-            self.key_clock.log_current_time(now, &self.bank, &self.settings.limits);
+            self.key_clock.request_tick_now(now, &self.bank, &self.settings.limits);
             out.events.push(Event::TooSlow);
         }
     }

@@ -77,13 +77,13 @@ impl KeyClock {
     }
 
     /// Requests an immediate tick with the current time.
-    pub(crate) fn log_current_time(&mut self, now: Time, bank: &Bank, limits: &Limits) {
+    pub(crate) fn request_tick_now(&mut self, now: Time, bank: &Bank, limits: &Limits) {
         self.wanted = self.wanted.max(self.shard_time(now, bank, limits));
     }
 
     /// Prepares the answer to a query for the shard's time. Returns the time that the log must
     /// reach before the query is answered, and requests a tick for it.
-    pub(crate) fn log_recent_time(&mut self, now: Time, bank: &Bank, limits: &Limits) -> ShardTime {
+    pub(crate) fn request_recent_tick(&mut self, now: Time, bank: &Bank, limits: &Limits) -> ShardTime {
         let recent = self
             .shard_time(now, bank, limits)
             .saturating_sub(short_interval(limits).as_millis() as ShardTime);
@@ -100,7 +100,7 @@ impl KeyClock {
     /// Requests a tick that ends the expired reservations that `blocks` would spend. Returns the
     /// latest of their expiry times, for which the blocks have to wait, or `None` if the blocks
     /// spend no expired reservation.
-    pub(crate) fn end_overdue(
+    pub(crate) fn request_tick_for_overdue(
         &mut self,
         now: Time,
         blocks: &Value,

@@ -29,9 +29,7 @@ pub(crate) fn admit_keys(blocks: &mut Value, wanted: usize, capacity: usize) -> 
             seen += 1;
         }
         match (block, attempt) {
-            (Command::NumberedTransaction { id, transaction, fingerprint }, Some(attempt))
-                if seen > capacity =>
-            {
+            (Command::Transaction { id, transaction, fingerprint }, Some(attempt)) if seen > capacity => {
                 let participants: Vec<_> = transaction.participants().collect();
                 let transfers: Vec<_> = transaction.transfers().collect();
                 let key = Some(AttemptKey { until: LOOKUP_ONLY, ..attempt });

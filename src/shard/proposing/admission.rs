@@ -90,12 +90,12 @@ impl<'a> Admission<'a> {
                 }
                 // The lock of a `POST` stores no fingerprint, so a snapshot that is taken while
                 // such a lock exists could not be read.
-                Command::NumberedTransaction { transaction, fingerprint: Some(_), .. }
+                Command::Transaction { transaction, fingerprint: Some(_), .. }
                     if transaction.key.is_some() =>
                 {
                     return malformed("a transaction has an id of its client or a key, but not both");
                 }
-                Command::NumberedTransaction { transaction, .. } => {
+                Command::Transaction { transaction, .. } => {
                     self.check_transaction(&transaction)?;
                     continue;
                 }

@@ -29,7 +29,7 @@ impl Shard {
             return Err(ServerRefusal::Busy);
         }
         let overdue = if size.posts > 0 {
-            self.key_clock.end_overdue(now, &blocks, &self.bank, &self.settings.limits)
+            self.key_clock.request_tick_for_overdue(now, &blocks, &self.bank, &self.settings.limits)
         } else {
             None
         };

@@ -562,7 +562,7 @@ impl Shard {
             ShardRequest::Key { key, ends_reservation, .. } => LeaderQuery::Key { key, ends_reservation },
             ShardRequest::Status { id, .. } => LeaderQuery::Status(id),
             ShardRequest::Clock { .. } => LeaderQuery::Time {
-                logged: self.key_clock.log_recent_time(now, &self.bank, &self.settings.limits),
+                logged: self.key_clock.request_recent_tick(now, &self.bank, &self.settings.limits),
             },
             ShardRequest::Probe { .. } => LeaderQuery::Leading,
             ShardRequest::Submit { .. } | ShardRequest::LocalRead { .. } | ShardRequest::Journal { .. } => {

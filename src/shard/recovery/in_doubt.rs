@@ -29,7 +29,7 @@ pub(crate) struct InDoubtTracker {
 struct PreparedGroup {
     count: u32,
     /// The number of the group's transactions that are still undecided.
-    undecided: u32,
+    undecided_count: u32,
     since: Time,
     /// The time at which to start recovering the transactions.
     deadline: Time,
@@ -43,14 +43,14 @@ impl InDoubtTracker {
 
     /// Adds transactions that are in doubt from `now` on, and whose recovery starts at `deadline`.
     pub(crate) fn add(&mut self, now: Time, range: TxnRange, deadline: Time) {
-        let group = PreparedGroup { count: range.count, undecided: range.count, since: now, deadline };
+        let group = PreparedGroup { count: range.count, undecided_count: range.count, since: now, deadline };
         self.groups.insert(range.id(range.first), group);
         self.deadlines.insert((deadline, range.id(range.first)));
     }
 
     /// Removes decided transactions. Only those that were prepared since `undisturbed` are used to
     /// measure how long a transaction usually takes, because a drain may have delayed the others.
-    pub(crate) fn settle(&mut self, now: Time, range: TxnRange, undisturbed: Time) {
+    pub(crate) fn remove_decided(&mut self, now: Time, range: TxnRange, undisturbed: Time) {
         let end = range.seqs().end;
         let first = range.first;
         let last = end - 1;
@@ -59,8 +59,8 @@ impl InDoubtTracker {
         let mut finished = Vec::new();
         for (first_id, group) in self.groups.range_mut(from..=range.id(last)) {
             let group_end = first_id.seq + u64::from(group.count);
-            group.undecided -= group_end.min(end).saturating_sub(first_id.seq.max(first)) as u32;
-            if group.undecided == 0 {
+            group.undecided_count -= group_end.min(end).saturating_sub(first_id.seq.max(first)) as u32;
+            if group.undecided_count == 0 {
                 finished.push(*first_id);
                 self.deadlines.remove(&(group.deadline, *first_id));
                 if group.since >= undisturbed {
@@ -84,7 +84,7 @@ impl InDoubtTracker {
 
     /// Removes and returns the groups that are due, in order of ids. Some of their transactions may
     /// already be decided.
-    pub(crate) fn due(&mut self, now: Time) -> Vec<TxnRange> {
+    pub(crate) fn take_due(&mut self, now: Time) -> Vec<TxnRange> {
         let mut due = Vec::new();
         while let Some((_, id)) = self.deadlines.first().copied().filter(|(deadline, _)| *deadline <= now) {
             self.deadlines.pop_first();
@@ -128,13 +128,13 @@ mod tests {
                 // Each transaction is settled once.
                 for seq in first..first + u64::from(count) {
                     if model.remove(&seq).is_some() {
-                        in_doubt.settle(Time(0), TxnRange { session, first: seq, count: 1 }, Time(0));
+                        in_doubt.remove_decided(Time(0), TxnRange { session, first: seq, count: 1 }, Time(0));
                     }
                 }
             }
             for now in 0..10 {
                 prop_assert_eq!(in_doubt.next_deadline(), model.values().map(|(deadline, _)| Time(*deadline)).min());
-                let due: Vec<u64> = in_doubt.due(Time(now)).into_iter().flat_map(TxnRange::seqs).collect();
+                let due: Vec<u64> = in_doubt.take_due(Time(now)).into_iter().flat_map(TxnRange::seqs).collect();
                 let expected: Vec<u64> =
                     model.iter().filter(|(_, (deadline, _))| *deadline <= now).map(|(seq, _)| *seq).collect();
                 prop_assert!(expected.iter().all(|seq| due.contains(seq)), "{:?} of {:?}", due, expected);
@@ -153,15 +153,15 @@ mod tests {
             in_doubt.add(Time(0), group, Time(5));
         }
         // This settles only the first transaction of the last group.
-        in_doubt.settle(Time(0), range(3, 2), Time(0));
-        in_doubt.settle(Time(0), range(6, 3), Time(0));
-        assert_eq!(in_doubt.clone().due(Time(5)), [range(1, 4), range(8, 3)]);
-        in_doubt.settle(Time(0), range(9, 2), Time(0));
-        in_doubt.settle(Time(0), range(1, 2), Time(0));
+        in_doubt.remove_decided(Time(0), range(3, 2), Time(0));
+        in_doubt.remove_decided(Time(0), range(6, 3), Time(0));
+        assert_eq!(in_doubt.clone().take_due(Time(5)), [range(1, 4), range(8, 3)]);
+        in_doubt.remove_decided(Time(0), range(9, 2), Time(0));
+        in_doubt.remove_decided(Time(0), range(1, 2), Time(0));
         assert_eq!(in_doubt, InDoubtTracker::default());
         // Outcomes of another session change nothing.
         in_doubt.add(Time(0), range(1, 4), Time(5));
-        in_doubt.settle(
+        in_doubt.remove_decided(
             Time(0),
             TxnRange { session: Session::new(ShardId(1), 2), first: 1, count: 4 },
             Time(0),
@@ -177,10 +177,10 @@ mod tests {
         let range = |first| TxnRange { session, first, count: 1 };
         let mut in_doubt = InDoubtTracker::default();
         in_doubt.add(Time(0), range(1), Time(900));
-        in_doubt.settle(Time(500), range(1), Time(400));
+        in_doubt.remove_decided(Time(500), range(1), Time(400));
         assert_eq!(in_doubt.longest_recent(), Duration::ZERO);
         in_doubt.add(Time(500), range(2), Time(900));
-        in_doubt.settle(Time(520), range(2), Time(400));
+        in_doubt.remove_decided(Time(520), range(2), Time(400));
         assert_eq!(in_doubt.longest_recent(), Duration::from_micros(20));
     }
 }

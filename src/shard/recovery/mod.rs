@@ -40,7 +40,7 @@ impl Shard {
     }
 
     /// Starts the expiry of idle sessions (T7).
-    pub(super) fn retire_sessions(&mut self, now: Time, out: &mut Output) {
+    pub(super) fn expire_idle_sessions(&mut self, now: Time, out: &mut Output) {
         let session_idle = self.settings.shared_timeouts.session_idle;
         let due = self.session_expiry.poll(now, session_idle, &self.bank, &self.replica, &self.requests);
         for (session, live) in due.retire {

@@ -54,14 +54,14 @@ impl RecoveryTimers {
         }
         // This comes second, because one slot may hold both a prepare and its outcome.
         for range in &effects.tally.resolved {
-            self.in_doubt.settle(now, *range, undisturbed);
+            self.in_doubt.remove_decided(now, *range, undisturbed);
         }
     }
 
     /// Removes and returns the expired timers. The caller passes each to
     /// [`RecoveryTimers::on_timeout`].
     pub(crate) fn take_due(&mut self, now: Time) -> Vec<TxnRange> {
-        self.in_doubt.due(now)
+        self.in_doubt.take_due(now)
     }
 
     /// Starts timers for transactions that were prepared together. A single transaction gets a

@@ -195,7 +195,7 @@ impl SnapshotTransfer {
         let Some(n) = transfer.incoming.wanted() else { return };
         transfer.last_activity = now;
         if std::mem::replace(&mut transfer.from, from) != from {
-            out.events.push(Event::SnapshotMoved { from, slot: transfer.incoming.info().slot });
+            out.events.push(Event::SnapshotSourceChanged { from, slot: transfer.incoming.info().slot });
         }
         out.paxos.now.push((from, Message::GetPiece { slot: transfer.incoming.info().slot, n }));
     }
@@ -219,7 +219,7 @@ impl SnapshotTransfer {
             return;
         }
         // Postpone any campaign while this transfer makes progress.
-        replica.catching_up(now);
+        replica.restart_campaign_timeout(now);
         if transfer.incoming.wanted().is_some() {
             return self.request_piece(now, from, out);
         }

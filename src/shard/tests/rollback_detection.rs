@@ -58,9 +58,12 @@ fn a_leader_behind_the_mark_serves_nobody_and_reports_a_rollback_once_confirmed(
     assert_eq!(turn(&mut shard, now, open()).replies, [(ClientId(1), refused)]);
     turn(&mut shard, now, Input::Grow { total: 100 });
     assert_eq!(shard.replica().position(), Slot::ZERO, "W4: new slots would hide the loss");
-    assert_eq!(shard.rollback(now), None, "W4: another leader may have decided these slots");
+    assert_eq!(shard.detected_rollback(now), None, "W4: another leader may have decided these slots");
     confirm(&mut shard, now, 2, 0);
-    assert_eq!(shard.rollback(now), Some(DetectedRollback::Shard { shard: ShardId(1), decided: Slot(3) }));
+    assert_eq!(
+        shard.detected_rollback(now),
+        Some(DetectedRollback::Shard { shard: ShardId(1), decided: Slot(3) })
+    );
 }
 
 #[test]
@@ -78,7 +81,7 @@ fn slots_that_an_election_has_found_count_towards_the_mark() {
     turn(&mut shard, now, mark(3));
     assert_eq!(turn(&mut shard, now, open()).replies, []);
     confirm(&mut shard, now, 1, 4);
-    assert_eq!((shard.rollback(now), shard.replica().decided()), (None, Slot(4)));
+    assert_eq!((shard.detected_rollback(now), shard.replica().decided()), (None, Slot(4)));
 }
 
 #[test]
@@ -113,6 +116,6 @@ fn an_empty_disk_founds_no_shard_that_a_witness_remembers() {
             watched((Shard::new(S1, topology, Timeouts::default(), now, replica, bank), now));
         turn(&mut shard, now, Input::Testimony(Box::new(testimony(S2, decided))));
         turn(&mut shard, now, Input::Timer { random: 1 });
-        assert_eq!((shard.replica().is_leader(), shard.rollback(now).is_none()), (founds, founds));
+        assert_eq!((shard.replica().is_leader(), shard.detected_rollback(now).is_none()), (founds, founds));
     }
 }

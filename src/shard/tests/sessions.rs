@@ -179,7 +179,7 @@ fn a_child_gets_no_list_of_live_sessions() {
     decide(&mut shard, start, 3);
     assert!(!shard.bank().sessions().issues_more());
     for n in 1..=10 {
-        shard.retire_sessions(start + idle_timeout_divided_by(8) * n, &mut Output::default());
+        shard.expire_idle_sessions(start + idle_timeout_divided_by(8) * n, &mut Output::default());
     }
     assert!(format!("{:?}", shard.recoverer).contains("expired_around: Some"));
 }

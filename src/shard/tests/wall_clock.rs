@@ -75,7 +75,7 @@ fn a_request_waits_for_recent_readings_of_a_majority() {
     let later = now + Duration::from_secs(2);
     shard.services.wall_clocks.end_turn(
         later,
-        shard.role(later),
+        shard.leader_status(later),
         &shard.bank,
         &shard.settings,
         &mut shard.requests,

@@ -196,7 +196,7 @@ impl Witness {
 
     /// The last decided slot of this server's shard that any witness remembers, regardless of the
     /// [`Founding`].
-    pub(crate) fn remembered(&self) -> Slot {
+    pub(crate) fn last_remembered_slot(&self) -> Slot {
         self.others.values().map(|other| other.our_shard_mark.decided).fold(self.mark().decided, Slot::max)
     }
 
@@ -250,7 +250,7 @@ impl Witness {
 
     /// Records the digest after the first slot, which this server has just applied, as the
     /// [`Founding`] of its log.
-    pub(crate) fn founded(&mut self, digest: u64) {
+    pub(crate) fn record_founding(&mut self, digest: u64) {
         self.memory.founding = Some(Founding(digest));
         self.update_is_foreign();
     }

@@ -189,7 +189,7 @@ impl RollbackDetector {
     pub(crate) fn condition(&self, replica: &Replica) -> RollbackCondition {
         let Some(witness) = &self.witness else { return RollbackCondition::Sound };
         let is_proved = |(ballot, round)| ballot == replica.promised() && is_confirmed(replica, round);
-        if witness.is_foreign() || (witness.mark().decided > Slot::ZERO && !replica.votes()) {
+        if witness.is_foreign() || (witness.mark().decided > Slot::ZERO && !replica.is_voter()) {
             RollbackCondition::Unfit
         } else if self.suspicion.is_some_and(is_proved) {
             RollbackCondition::LeadsBehind
@@ -226,11 +226,11 @@ impl RollbackDetector {
             && !matches!(replica.standing(now), Standing::Following(_))
             && witness.peers_in(now, RollbackCondition::Unfit).count() >= spare;
         if is_lost || condition == RollbackCondition::LeadsBehind {
-            Some(DetectedRollback::Shard { shard: settings.shard, decided: witness.remembered() })
+            Some(DetectedRollback::Shard { shard: settings.shard, decided: witness.last_remembered_slot() })
         } else if witness.is_foreign() {
             Some(DetectedRollback::Founding(settings.me))
         } else {
-            (witness.reincarnation().is_some() && !replica.votes())
+            (witness.reincarnation().is_some() && !replica.is_voter())
                 .then_some(DetectedRollback::Disk(settings.me))
         }
     }

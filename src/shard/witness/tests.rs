@@ -204,12 +204,12 @@ fn an_added_cluster_is_remembered_once_it_has_joined() {
 fn a_cluster_that_has_not_joined_cannot_stop_a_restored_bank() {
     let mut old = start(S1, 10, disk(1, 500), Memory::default());
     let mut left_over = start(S2, 20, disk(2, 0), Memory::default());
-    old.founded(1);
+    old.record_founding(1);
     meet(&mut old, &mut left_over);
     left_over.on_testimony(Time(0), &say(&mut old, Some(9)));
     for counted in [1, 2] {
         let mut restored = start(S1, 11, disk(3, 0), Memory::default());
-        restored.founded(2);
+        restored.record_founding(2);
         restored.set_joined_clusters(counted);
         meet(&mut restored, &mut left_over);
         assert_eq!(restored.is_foreign(), counted == 2);
@@ -221,10 +221,10 @@ fn a_child_is_suspended_while_its_founders_run_another_bank() {
     let begun = WitnessStart { memory: Memory::default(), disk: disk(2, 0), process: 20, reach: 1 };
     let mut child =
         Witness::new(S2, Topology { clusters: 1, ..PAIR }, PAIR.roster(), &Timeouts::default(), begun);
-    child.founded(7);
+    child.record_founding(7);
     for founding in [1, 2, 1] {
         let mut parent = start(S1, 10, disk(1, 500), Memory::default());
-        parent.founded(founding);
+        parent.record_founding(founding);
         meet(&mut parent, &mut child);
         child.on_testimony(Time(0), &say(&mut parent, Some(9)));
         assert_eq!(child.is_foreign(), founding == 2);

@@ -74,9 +74,9 @@ impl Acceptances {
     /// promises and acknowledged positions stay, because messages that carry them may still be in
     /// flight.
     pub fn forget(&mut self, server: NodeId, above: Slot) {
-        for (_, holds) in self.disks.iter_mut().filter(|((of, _), _)| *of == server) {
-            holds.votes.split_off(&above.next());
-            holds.led = None;
+        for (_, acceptor) in self.disks.iter_mut().filter(|((of, _), _)| *of == server) {
+            acceptor.votes.split_off(&above.next());
+            acceptor.led = None;
         }
     }
 
@@ -95,7 +95,7 @@ impl Acceptances {
 
     /// Whether a disk was seen to accept a slot in any ballot, or to know it as decided.
     pub(crate) fn has_accepted(&self, disk: ServerDisk, slot: Slot) -> bool {
-        let positions = self.disks.get(&disk).map(|holds| &holds.positions);
+        let positions = self.disks.get(&disk).map(|acceptor| &acceptor.positions);
         positions.is_some_and(|positions| positions.values().any(|position| *position >= slot))
     }
 
@@ -112,7 +112,7 @@ impl Acceptances {
     /// voted to admit another disk for it.
     pub(crate) fn may_vote(&self, server: &Shard) -> bool {
         let disk = (server.id(), server.replica().membership().mine());
-        server.replica().votes()
+        server.replica().is_voter()
             && self.is_valid_for(disk, Slot(u64::MAX))
             && !self.may_be_replaced(disk, server.replica().decided())
     }
@@ -120,7 +120,7 @@ impl Acceptances {
     /// Whether some vote for a slot after `decided` would admit another disk of `server`. This
     /// includes the votes on replaced disks, which keep their votes for older slots.
     fn may_be_replaced(&self, (server, disk): ServerDisk, decided: Slot) -> bool {
-        let votes = self.disks.values().flat_map(|holds| holds.votes.range(decided.next()..));
+        let votes = self.disks.values().flat_map(|acceptor| acceptor.votes.range(decided.next()..));
         let mut rejoins = votes.flat_map(|(_, (_, value))| command::rejoined(value));
         rejoins.any(|(of, known)| of == server && known.incarnation != disk)
     }
@@ -134,9 +134,9 @@ impl Acceptances {
         let position = replica.position();
         let decided = replica.decided();
         let disk = (me, replica.membership().mine());
-        let holds = self.disks.entry(disk).or_default();
+        let acceptor = self.disks.entry(disk).or_default();
         let mut fresh = Vec::new();
-        let before = std::mem::take(&mut holds.votes);
+        let before = std::mem::take(&mut acceptor.votes);
         // Skips the votes that damage has destroyed (W2). The simulator identifies those when the
         // server starts.
         for (slot, (ballot, value)) in
@@ -154,13 +154,13 @@ impl Acceptances {
             if before.get(&slot).is_none_or(|(known, _)| known != ballot) {
                 fresh.push(slot);
             }
-            holds.votes.insert(slot, (*ballot, value.clone()));
+            acceptor.votes.insert(slot, (*ballot, value.clone()));
             slot = slot.next();
         }
-        holds.promised = promised.max(holds.promised);
-        let known = holds.positions.entry(promised).or_default();
+        acceptor.promised = promised.max(acceptor.promised);
+        let known = acceptor.positions.entry(promised).or_default();
         *known = position.max(*known);
-        let led = std::mem::replace(&mut holds.led, replica.is_leader().then_some((promised, decided)));
+        let led = std::mem::replace(&mut acceptor.led, replica.is_leader().then_some((promised, decided)));
         let shard = self.roster.shard_of(me);
         let majority = self.roster.majority();
         for slot in fresh {
@@ -194,7 +194,7 @@ impl Acceptances {
         let me = disk.0;
         let (ballot, value) = &self.disks[&disk].votes[&slot];
         let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
-        let all = members.filter_map(|(_, holds)| holds.votes.get(&slot));
+        let all = members.filter_map(|(_, acceptor)| acceptor.votes.get(&slot));
         let same: Vec<&Value> = all.filter(|(other, _)| other == ballot).map(|(_, value)| value).collect();
         assert!(
             same.iter().all(|other| *other == value),
@@ -214,8 +214,8 @@ impl Acceptances {
 
     /// Records an acknowledgement that `server` has sent. The acknowledged votes must be durable;
     /// otherwise P1 is violated, which other checks detect.
-    pub(crate) fn acknowledged(&mut self, server: NodeId, message: &Message) {
-        let (Some((ballot, position)), Some(disk)) = (acknowledgement(message), message.vouched_by()) else {
+    pub(crate) fn record_acknowledgement(&mut self, server: NodeId, message: &Message) {
+        let (Some((ballot, position)), Some(disk)) = (acknowledgement(message), message.voting_disk()) else {
             return;
         };
         let known = self.disks.entry((server, disk)).or_default().positions.entry(ballot).or_default();
@@ -226,7 +226,7 @@ impl Acceptances {
     fn count(&self, shard: ShardId, predicate: impl Fn(ServerDisk, &AcceptorState) -> bool) -> usize {
         let is_so = |server: &NodeId| {
             let mut disks = self.disks.range((*server, Incarnation(0))..=(*server, Incarnation(u128::MAX)));
-            disks.any(|(disk, holds)| predicate(*disk, holds))
+            disks.any(|(disk, acceptor)| predicate(*disk, acceptor))
         };
         self.roster.servers_of(shard).filter(is_so).count()
     }
@@ -246,9 +246,11 @@ impl Acceptances {
             chosen.map(|(ballot, _)| ballot)
         );
         let members = self.disks.iter().filter(|((s, _), _)| self.roster.shard_of(*s) == shard);
-        let ballots = members.flat_map(|(_, holds)| holds.positions.keys().copied());
+        let ballots = members.flat_map(|(_, acceptor)| acceptor.positions.keys().copied());
         let accepted = |ballot| {
-            self.count(shard, |disk, holds| holds.has_accepted(ballot, slot) && self.is_valid_for(disk, slot))
+            self.count(shard, |disk, acceptor| {
+                acceptor.has_accepted(ballot, slot) && self.is_valid_for(disk, slot)
+            })
         };
         let most = ballots.map(accepted).max().unwrap_or(0);
         assert!(

@@ -90,7 +90,7 @@ impl World {
             let excused = server.was_sent_snapshot || server.was_damaged;
             let hole = listing.gaps.iter().find(|(from, _)| !retired(from.0) && !excused);
             assert_eq!(hole, None, "B3: {} does not know what committed there", server.id);
-            self.coverage.see_if(!listing.gaps.is_empty(), Seen::ListedInPart);
+            self.coverage.see_if(!listing.gaps.is_empty(), Seen::HistoryIncomplete);
             let written = shard.unwritten_commits().next().is_none_or(|run| run.from.0 > 1);
             self.coverage.see_if(written && !expected.is_empty(), Seen::HistoryWritten);
         }

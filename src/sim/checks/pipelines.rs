@@ -53,7 +53,7 @@ impl World {
             }
         }
         for _ in 0..compared {
-            self.coverage.see(Seen::Sequential);
+            self.coverage.see(Seen::ComparedWithModel);
         }
     }
 }

@@ -121,7 +121,7 @@ impl SessionHistory {
         );
     }
 
-    pub(crate) fn took_effect(&self, shard: ShardId, id: TxnId) {
+    pub(crate) fn check_effect(&self, shard: ShardId, id: TxnId) {
         assert!(
             !self.is_expired(shard, id.session),
             "T7: {id} took effect in {shard} after its session expired"

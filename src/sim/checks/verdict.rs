@@ -119,7 +119,7 @@ fn joint_operation(
 type Requests<'a> = (Call, Vec<(u32, &'a SubmittedOp)>);
 
 /// Returns a write to named accounts as its client saw it.
-fn write(submitted: &SubmittedOp) -> Option<Write> {
+fn named_write(submitted: &SubmittedOp) -> Option<Write> {
     let Op::Ledger { request, .. } = &submitted.op else { return None };
     let reply = match submitted.outcomes.last() {
         None | Some(Outcome::Unknown) => None,
@@ -137,7 +137,7 @@ fn write(submitted: &SubmittedOp) -> Option<Write> {
 }
 
 /// Returns a read of a named account, if the answer says something about the account.
-fn read(submitted: &SubmittedOp) -> Option<AnsweredRead> {
+fn named_read(submitted: &SubmittedOp) -> Option<AnsweredRead> {
     let Op::Account(account) = &submitted.op else { return None };
     let info = match submitted.outcomes.last()? {
         Outcome::Account(info) => Some((**info).clone()),
@@ -170,7 +170,7 @@ impl World {
     }
 
     /// The request of named accounts that was submitted with this memo.
-    pub(crate) fn submitted(&self, memo: &str) -> Option<Request> {
+    pub(crate) fn request_with_memo(&self, memo: &str) -> Option<Request> {
         self.all_submissions().find_map(|(_, submitted)| match &submitted.op {
             Op::Ledger { request, .. } if request.memo == memo => Some((**request).clone()),
             _ => None,
@@ -182,8 +182,8 @@ impl World {
     pub(crate) fn ledger_transcript(&self) -> Transcript {
         Transcript {
             map: self.checker.map().clone(),
-            writes: self.all_submissions().filter_map(|(_, submitted)| write(submitted)).collect(),
-            reads: self.all_submissions().filter_map(|(_, submitted)| read(submitted)).collect(),
+            writes: self.all_submissions().filter_map(|(_, submitted)| named_write(submitted)).collect(),
+            reads: self.all_submissions().filter_map(|(_, submitted)| named_read(submitted)).collect(),
             queries: self.all_submissions().filter_map(|(_, submitted)| answered_query(submitted)).collect(),
             events: self.checker.events.clone(),
             accounts: self.checker.named_accounts(),

@@ -69,8 +69,10 @@ fn compare(original: &mut BankWithGateways<'_>, copy: &mut BankWithGateways<'_>,
     let world = &original.run.world;
     let memos: BTreeSet<&str> =
         world.checker.events.iter().map(|event| event.request.memo.as_str()).collect();
-    let requests =
-        memos.into_iter().filter_map(|memo| world.submitted(memo)).filter(|request| request.key.is_some());
+    let requests = memos
+        .into_iter()
+        .filter_map(|memo| world.request_with_memo(memo))
+        .filter(|request| request.key.is_some());
     // Only an import has the right to mark a request as replayed.
     let requests: Vec<Request> = requests.map(|request| Request { is_replayed: false, ..request }).collect();
     let stamps: BTreeSet<_> = journal.iter().filter_map(Entry::reverses).collect();
@@ -95,7 +97,7 @@ fn compare(original: &mut BankWithGateways<'_>, copy: &mut BankWithGateways<'_>,
         let [expected, found] = [&expected, &found].map(|answers| answers.accounts.get(index));
         assert!(found == expected, "L9: the copy has {found:?}, and the original {expected:?}");
     }
-    copy.run.world.coverage.see(Seen::CopyAnswered);
+    copy.run.world.coverage.see(Seen::ImportedBankAgreed);
 }
 
 /// Retries `requests`. Also reverses again the already reversed payments, whose memos are in

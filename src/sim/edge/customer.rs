@@ -83,7 +83,7 @@ pub(super) struct Customer {
     number: u64,
     protocol: CustomerProtocol,
     rng: SplitMix64,
-    draw: StepGenerator,
+    generator: StepGenerator,
     /// The requests that open accounts and have not succeeded yet.
     unopened: Vec<CustomerStep>,
     burst: Option<Burst>,
@@ -100,13 +100,13 @@ impl Customer {
             6 => CustomerProtocol::Library(Calls::UntilRefused),
             _ => CustomerProtocol::Library(Calls::InOrder),
         };
-        let mut draw = StepGenerator::new(number, rng.next_u64());
-        let unopened = draw.openings();
+        let mut generator = StepGenerator::new(number, rng.next_u64());
+        let unopened = generator.openings();
         Customer {
             number,
             protocol,
             rng: SplitMix64::new(rng.next_u64()),
-            draw,
+            generator,
             unopened,
             burst: None,
             history: Vec::new(),
@@ -173,7 +173,11 @@ impl Customer {
             matches!(self.protocol, CustomerProtocol::Resp | CustomerProtocol::Library(Calls::OneByOne));
         let may_read = has_numbered || self.protocol == CustomerProtocol::Http;
         let step = |_| {
-            if has_numbered && self.rng.one_in(4) { self.draw.numbered() } else { self.draw.named(may_read) }
+            if has_numbered && self.rng.one_in(4) {
+                self.generator.numbered()
+            } else {
+                self.generator.named(may_read)
+            }
         };
         (0..size).map(step).collect()
     }
@@ -193,7 +197,7 @@ impl Customer {
             if let (CustomerStep::Write(request), CustomerAnswer::Outcome(Outcome::Stamped(stamp))) =
                 (&step, &answer)
             {
-                self.draw.stamped(*stamp, request);
+                self.generator.stamped(*stamp, request);
                 self.unopened.retain(
                     |other| !matches!(other, CustomerStep::Write(open) if open.account == request.account),
                 );
@@ -259,7 +263,7 @@ impl Customer {
             world.checker.events.iter().map(|event| (event.request.memo.clone(), event.stamp)).collect();
         self.normalize_answers(&effects);
         let mut predictor = Predictor::default();
-        for account in &self.draw.numbered {
+        for account in &self.generator.numbered {
             predictor.add_numbered(*account, world.options.topology.initial_balance);
         }
         for Answered { step, answer, interval } in self.history {
@@ -267,13 +271,13 @@ impl Customer {
                 CustomerAnswer::Outcome(outcome) => vec![outcome],
                 CustomerAnswer::Late(stamp) => vec![Outcome::Unknown, Outcome::Stamped(stamp)],
                 CustomerAnswer::Numbers(numbers) => {
-                    let CustomerStep::Read(probe) = step else { unreachable!("only a probe gets numbers") };
-                    if let Some(expected) = probe.expected(&predictor, &self.draw.accounts) {
+                    let CustomerStep::Read(read) = step else { unreachable!("only a probe gets numbers") };
+                    if let Some(expected) = read.expected(&predictor, &self.generator.accounts) {
                         assert!(
                             numbers == expected,
-                            "O1: {probe:?} gives {numbers:?}, but the model gives {expected:?}"
+                            "O1: {read:?} gives {numbers:?}, but the model gives {expected:?}"
                         );
-                        world.coverage.see_if(!matches!(probe, ReadStep::Balance(_)), Seen::PredictedPast);
+                        world.coverage.see_if(!matches!(read, ReadStep::Balance(_)), Seen::PredictedPast);
                     }
                     continue;
                 }

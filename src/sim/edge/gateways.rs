@@ -170,7 +170,7 @@ impl Host {
             self.gateway.receive(now, input);
         }
         for (token, message) in requests {
-            self.read(now, wires, token, message, &running.shard);
+            self.pass_to_gateway(now, wires, token, message, &running.shard);
         }
         let mut outgoing = GatewayOutput::default();
         for token in self.gateway.turn(now, wires, &mut outgoing, &running.shard) {
@@ -188,12 +188,19 @@ impl Host {
     }
 
     /// Decodes a message as the event loop of a server does, and passes it to the gateway.
-    fn read(&mut self, now: Time, wires: &mut Wires, token: usize, message: ToGateway, shard: &Shard) {
+    fn pass_to_gateway(
+        &mut self,
+        now: Time,
+        wires: &mut Wires,
+        token: usize,
+        message: ToGateway,
+        shard: &Shard,
+    ) {
         match message {
             ToGateway::Resp(bytes) => {
                 let mut rest = &bytes[..];
                 while let Some((words, size)) = resp::decode(rest).expect("clients keep to the protocol") {
-                    self.gateway.request(now, wires.visitor(token), Ok(resp::parse(&words)), shard);
+                    self.gateway.resp_request(now, wires.visitor(token), Ok(resp::parse(&words)), shard);
                     rest = &rest[size..];
                 }
             }

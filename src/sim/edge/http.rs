@@ -10,8 +10,8 @@ use crate::two_phase::Outcome;
 
 pub(super) fn send(wires: &mut Wires, connection: usize, step: &CustomerStep) {
     let request = match step {
-        CustomerStep::Write(request) => write(request),
-        CustomerStep::Read(probe) => format!("GET /v1{} HTTP/1.1\r\nHost: localhost\r\n\r\n", target(probe)),
+        CustomerStep::Write(request) => format_write(request),
+        CustomerStep::Read(read) => format!("GET /v1{} HTTP/1.1\r\nHost: localhost\r\n\r\n", target(read)),
         CustomerStep::Numbered(_) => unreachable!("the API has only named accounts"),
     };
     wires.send(connection, ToGateway::Http(request.into()));
@@ -32,7 +32,7 @@ fn transfer(NamedTransfer { from, to, amount }: &NamedTransfer) -> Value {
     json!({"from": from, "to": to, "amount": amount.to_string()})
 }
 
-fn write(request: &Request) -> String {
+fn format_write(request: &Request) -> String {
     let account = format!("/accounts/{}", request.account);
     let key = request.key.as_deref().unwrap_or_default();
     let (path, mut body) = match request.kind {
@@ -70,8 +70,8 @@ fn write(request: &Request) -> String {
     )
 }
 
-fn target(probe: &ReadStep) -> String {
-    match probe {
+fn target(read: &ReadStep) -> String {
+    match read {
         ReadStep::Balance(account) => format!("/accounts/{account}"),
         ReadStep::Balances(accounts) => {
             accounts.iter().fold("/balances?".into(), |target, account| format!("{target}&account={account}"))
@@ -91,7 +91,7 @@ fn interpret(step: &CustomerStep, response: &str) -> CustomerAnswer {
         (_, Some(_)) if body["outcome"] == "unknown" && body["status"] == 504 => CustomerAnswer::UNKNOWN,
         (_, Some("UNKNOWN")) => CustomerAnswer::NOT_DONE,
         (_, Some(code)) => CustomerAnswer::error(step, code, body["detail"].as_str().unwrap_or_default()),
-        (CustomerStep::Read(probe), None) => CustomerAnswer::Numbers(numbers(probe, &body)),
+        (CustomerStep::Read(read), None) => CustomerAnswer::Numbers(numbers(read, &body)),
         (_, None) => {
             let stamp = body["stamp"].as_str().and_then(|stamp| stamp.parse().ok());
             CustomerAnswer::Outcome(Outcome::Stamped(stamp.expect("a stamp")))
@@ -99,12 +99,12 @@ fn interpret(step: &CustomerStep, response: &str) -> CustomerAnswer {
     }
 }
 
-fn numbers(probe: &ReadStep, body: &Value) -> Vec<i128> {
+fn numbers(read: &ReadStep, body: &Value) -> Vec<i128> {
     let number =
         |text: &Value| -> i128 { text.as_str().and_then(|text| text.parse().ok()).expect("an amount") };
     let amounts = |field: &str| body[field].as_object().expect("an object").values().map(number);
     let rows = || body["data"].as_array().expect("a list");
-    match probe {
+    match read {
         ReadStep::Balance(_) => vec![number(&body["balance"])],
         ReadStep::Balances(_) => amounts("balances").collect(),
         ReadStep::Holds(_) => vec![rows().len() as i128],

@@ -68,7 +68,7 @@ fn run_one(bank: &Bank, step: &CustomerStep) -> CustomerAnswer {
             result.map_or_else(of_error, |()| CustomerAnswer::Outcome(Outcome::Committed))
         }
         CustomerStep::Numbered(op) => unreachable!("no customer draws {op:?}"),
-        CustomerStep::Read(probe) => numbers(bank, probe).map_or_else(of_read_error, CustomerAnswer::Numbers),
+        CustomerStep::Read(read) => numbers(bank, read).map_or_else(of_read_error, CustomerAnswer::Numbers),
     }
 }
 
@@ -103,8 +103,8 @@ fn of_read_error(error: Error) -> CustomerAnswer {
     }
 }
 
-fn numbers(bank: &Bank, probe: &ReadStep) -> Result<Vec<i128>, Error> {
-    Ok(match probe {
+fn numbers(bank: &Bank, read: &ReadStep) -> Result<Vec<i128>, Error> {
+    Ok(match read {
         ReadStep::Balance(account) => vec![bank.account(account)?.balance],
         ReadStep::Balances(accounts) => bank.balances(accounts, None)?.balances,
         ReadStep::Statement(account) => {

@@ -199,7 +199,7 @@ impl<T> Program<T> {
         self.wakes_at = now;
     }
 
-    fn take(&mut self, now: Time, message: ToClient) {
+    fn handle_message(&mut self, now: Time, message: ToClient) {
         match message {
             ToClient::Answer(CallAnswer { tag, result }) => match (self.sent.remove(&tag), result) {
                 (Some(pending), CallResult::Done(outcome, trouble)) => {
@@ -245,7 +245,7 @@ impl<T> GatewayClient for Program<T> {
     fn poll(&mut self, world: &mut World, wires: &mut Wires) {
         let now = world.now;
         while let Some(message) = self.connection.and_then(|token| wires.take_reply(token)) {
-            self.take(now, message);
+            self.handle_message(now, message);
         }
         if self.thread.is_some() && self.wakes_at <= now {
             *self.now.lock() = now;

@@ -111,7 +111,7 @@ fn interpret(step: &CustomerStep, reply: &Reply) -> CustomerAnswer {
         (CustomerStep::Numbered(Op::Keyed { .. }), ok) if *ok == Reply::OK => {
             CustomerAnswer::Outcome(Outcome::Committed)
         }
-        (CustomerStep::Read(probe), reply) => CustomerAnswer::Numbers(numbers(probe, reply)),
+        (CustomerStep::Read(read), reply) => CustomerAnswer::Numbers(numbers(read, reply)),
         _ => panic!("T3: {reply} is no answer to {step:?}"),
     }
 }
@@ -130,8 +130,8 @@ fn values(pairs: &Reply) -> impl Iterator<Item = &Reply> {
     items(pairs).iter().skip(1).step_by(2)
 }
 
-fn numbers(probe: &ReadStep, reply: &Reply) -> Vec<i128> {
-    match probe {
+fn numbers(read: &ReadStep, reply: &Reply) -> Vec<i128> {
+    match read {
         ReadStep::Balance(_) => vec![number(reply)],
         ReadStep::Balances(_) => values(&items(reply)[1]).map(number).collect(),
         // The balance is the last field of a statement's line.

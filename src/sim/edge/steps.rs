@@ -115,7 +115,7 @@ impl StepGenerator {
     /// Draws a write of named accounts or, if `may_read`, sometimes a read.
     pub(super) fn named(&mut self, may_read: bool) -> CustomerStep {
         if may_read && self.rng.one_in(4) {
-            return CustomerStep::Read(self.probe());
+            return CustomerStep::Read(self.read_step());
         }
         let request = self.request();
         self.earlier.push(CustomerStep::Write(request.clone()));
@@ -177,7 +177,7 @@ impl StepGenerator {
         }
     }
 
-    fn probe(&mut self) -> ReadStep {
+    fn read_step(&mut self) -> ReadStep {
         match self.rng.below(6) {
             0 => ReadStep::Balance(self.account()),
             1 => ReadStep::Balances(self.accounts.clone()),

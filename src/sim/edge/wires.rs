@@ -140,8 +140,10 @@ impl Wires {
         let mut arrived = Vec::new();
         for (token, wire) in self.wires.iter_mut().filter(|(_, wire)| wire.gateway == gateway) {
             while let Some((_, message)) = wire.requests.pop_front_if(|(at, _)| *at <= self.now) {
-                self.coverage
-                    .see_if(wire.is_broken && !matches!(message, ToGateway::Closed), Seen::RequestLate);
+                self.coverage.see_if(
+                    wire.is_broken && !matches!(message, ToGateway::Closed),
+                    Seen::RequestReadAfterBreak,
+                );
                 arrived.push((*token, message));
             }
         }

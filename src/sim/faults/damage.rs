@@ -52,7 +52,7 @@ const LOG: &[FileDamage] = &[
 /// point may be older than the log (W1).
 const AFTER_POWER: &[FileDamage] = &[FileDamage::Cut, FileDamage::Gone];
 /// Damage to a file other than a log segment.
-pub(crate) const ANY: &[FileDamage] =
+pub(crate) const OTHER_FILE: &[FileDamage] =
     &[FileDamage::Bit, FileDamage::Noise, FileDamage::Sector, FileDamage::Cut, FileDamage::Gone];
 
 impl FileDamage {
@@ -62,7 +62,7 @@ impl FileDamage {
             FileDamage::Bit => Seen::FoundBit,
             FileDamage::Noise => Seen::FoundNoise,
             FileDamage::Sector => Seen::FoundSector,
-            FileDamage::Cut => Seen::FoundCut,
+            FileDamage::Cut => Seen::FoundTruncated,
             FileDamage::Gone => Seen::FoundGone,
             FileDamage::LostWrite => Seen::FoundLostWrite,
             FileDamage::LostOverwrite => Seen::FoundLostOverwrite,
@@ -102,7 +102,7 @@ impl World {
             (true, ..) => RUNNING,
             (_, true, _) => AFTER_POWER,
             (.., true) => LOG,
-            _ => ANY,
+            _ => OTHER_FILE,
         };
         let harm = pick(&mut self.rng, harms);
         let Some(offset) = inflict(&mut self.rng, &disk, &name, harm) else { return };
@@ -157,8 +157,11 @@ impl World {
     pub(crate) fn damage_wanted_value(&mut self) {
         let topology = self.options.topology;
         let decided = |id: &NodeId| Some(self.servers[id].running.as_ref()?.shard.replica().decided());
-        let wanted =
-            self.servers.values().filter(|server| server.is_up() && !server.is_gone()).find_map(|server| {
+        let wanted = self
+            .servers
+            .values()
+            .filter(|server| server.is_up() && !server.is_unreliable())
+            .find_map(|server| {
                 let members: Vec<NodeId> = topology.roster().cluster_of(server.id).collect();
                 let slot = members.iter().filter_map(decided).min()?.next();
                 let having =

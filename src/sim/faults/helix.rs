@@ -22,7 +22,7 @@ impl World {
         let members: Vec<NodeId> = self.options.roster().servers_of(shard).collect();
         let is_healthy = |id: &NodeId| {
             let server = &self.servers[id];
-            server.is_up() && !server.is_gone() && !server.disk.inner.is_bounded()
+            server.is_up() && !server.is_unreliable() && !server.disk.inner.is_bounded()
         };
         if members.len() < 3 || !members.iter().all(is_healthy) {
             return;
@@ -36,7 +36,7 @@ impl World {
             self.stop(*id, StopCause::ProcessDies);
             self.damage_strand(*id, strand, members.len() as u64);
         }
-        let mut lost = 0;
+        let mut repairing = 0;
         for id in &members {
             // A fault armed earlier may strike once more during the start.
             while !self.start(*id) {
@@ -45,9 +45,9 @@ impl World {
                     "W2: {id} does not start although every value is intact somewhere"
                 );
             }
-            lost += usize::from(self.servers[id].is_repairing);
+            repairing += usize::from(self.servers[id].is_repairing);
         }
-        self.coverage.see_if(lost >= self.options.roster().majority(), Seen::Helix);
+        self.coverage.see_if(repairing >= self.options.roster().majority(), Seen::AllLogsDamaged);
     }
 
     /// Damages some records whose slot modulo `strands` is `strand`. It damages the value, or
@@ -60,14 +60,19 @@ impl World {
         let found = survey(&disk, |seen| {
             // A lost record may have replaced the votes before it, unless the log shows that their
             // slots were decided.
-            let settled = top <= decided;
+            let all_decided = top <= decided;
             decided = seen.decided.unwrap_or_default().max(decided);
             top = seen.slot.max(decided).max(top);
             if matches!(seen.kind, "accept" | "learn")
                 && !seen.payload.is_empty()
                 && seen.slot.0 % strands == strand
             {
-                spots.push((settled.then_some(top), seen.segment, seen.offset as usize, seen.payload.len()));
+                spots.push((
+                    all_decided.then_some(top),
+                    seen.segment,
+                    seen.offset as usize,
+                    seen.payload.len(),
+                ));
             }
         });
         if found.is_err() || spots.is_empty() {

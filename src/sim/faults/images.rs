@@ -44,7 +44,7 @@ impl World {
     pub(crate) fn take_image(&mut self, id: NodeId) {
         let server = &self.servers[&id];
         let Some(witness) = self.witness(id).filter(|witness| !witness.requires_suspension()) else { return };
-        if server.is_gone() {
+        if server.is_unreliable() {
             return;
         }
         let Some(running) = &server.running else { return };
@@ -95,7 +95,7 @@ impl World {
     /// Returns whether a server may take its next turn. If it has a stale disk that it has not
     /// recognised yet, this may instead restart it or wipe its disk, to stay within the fault
     /// model, and then returns false.
-    pub(crate) fn awaits_witness(&mut self, id: NodeId) -> bool {
+    pub(crate) fn permit_turn(&mut self, id: NodeId) -> bool {
         let (Some(UndetectedRollback { witness, disk_replacements, seen }), Some(own)) =
             (self.servers[&id].rollback, self.witness(id))
         else {
@@ -105,7 +105,7 @@ impl World {
             return true;
         }
         if self.servers[&witness].disk_replacements != disk_replacements || !own.disk().is_behind(&[seen]) {
-            self.give_up_rollback(id);
+            self.wipe_undetected_rollback(id);
         } else if own.rounds_left() == 1 {
             self.stop(id, StopCause::ProcessDies);
             self.start(id);
@@ -117,7 +117,7 @@ impl World {
 
     /// Wipes the server's disk if it is stale and has not been recognised as such yet. The server
     /// then refuses to start, and counts as lost.
-    pub(crate) fn give_up_rollback(&mut self, id: NodeId) {
+    pub(crate) fn wipe_undetected_rollback(&mut self, id: NodeId) {
         if self.servers[&id].rollback.is_some() {
             if self.servers[&id].running.is_some() {
                 self.stop(id, StopCause::ProcessDies);
@@ -132,7 +132,7 @@ impl World {
         assert!(self.servers[&id].rollback.is_some(), "W4: {witness} makes {id} give up an intact disk");
         let topology = self.options.topology;
         let is_remote = !topology.roster().same_cluster(id, witness);
-        self.coverage.see_if(is_remote, Seen::ExposedFromAfar);
+        self.coverage.see_if(is_remote, Seen::ExposedByOtherCluster);
     }
 
     /// Checks that a server refuses to take part with a stale disk, and that it raises no false
@@ -142,12 +142,15 @@ impl World {
         let Some(shard) = server.running.as_ref().map(|running| &running.shard) else { return };
         let Some(witness) = shard.witness() else { return };
         assert!(!witness.is_foreign(), "W4: {id} takes its log for that of another founding");
-        assert!(shard.condition() != RollbackCondition::LeadsBehind, "W4: {id} considers its shard stale");
+        assert!(
+            shard.rollback_condition() != RollbackCondition::LeadsBehind,
+            "W4: {id} considers its shard stale"
+        );
         let Some(UndetectedRollback { seen, .. }) = server.rollback else { return };
         if witness.stored().reincarnation().is_some_and(|stored| stored != seen.incarnation) {
             server.rollback = None;
             server.rejoining = true;
-            self.coverage.see(Seen::RolledBack);
+            self.coverage.see(Seen::RollbackDetected);
         } else {
             assert!(
                 witness.requires_suspension(),

@@ -153,7 +153,7 @@ impl World {
         let length = disk.contents(name).map_or(0, |content| content.len() as u64);
         let end = start + length.saturating_sub(JOURNAL_HEADER_BYTES);
         let journal = self.checker.journal(roster.shard_of(id));
-        let peers = roster.peers_of(id).map(|peer| &self.servers[&peer]).filter(|peer| !peer.is_gone());
+        let peers = roster.peers_of(id).map(|peer| &self.servers[&peer]).filter(|peer| !peer.is_unreliable());
         let elsewhere = peers.flat_map(|peer| durable_parts(&peer.disk.inner, journal)).collect();
         if first_gap(elsewhere, *start..end).is_some() {
             return;
@@ -169,7 +169,7 @@ impl World {
     }
 
     fn damage_file(&mut self, id: NodeId, name: &str) -> Option<FileDamage> {
-        let harm = damage::pick(&mut self.rng, damage::ANY);
+        let harm = damage::pick(&mut self.rng, damage::OTHER_FILE);
         let at = damage::inflict(&mut self.rng, &self.servers[&id].disk.inner, name, harm)?;
         self.server(id).journal_faults.has_occurred = true;
         self.note(|| format!("{harm:?} in {name} of {id} at {at}"));
@@ -193,7 +193,7 @@ impl World {
                 for (_, harm) in damaged.extract_if(.., |(position, _)| (*start..*end).contains(position)) {
                     self.coverage.see(match harm {
                         FileDamage::Sector => Seen::RepairedSector,
-                        FileDamage::Cut => Seen::RepairedCut,
+                        FileDamage::Cut => Seen::RepairedTruncated,
                         FileDamage::Gone => Seen::RepairedGone,
                         _ => Seen::RepairedBytes,
                     });
@@ -274,7 +274,7 @@ impl World {
     }
 
     /// The number of files in the journal of a server.
-    pub(crate) fn journal_files(&self, id: NodeId) -> u64 {
+    pub(crate) fn journal_file_count(&self, id: NodeId) -> u64 {
         names(&self.servers[&id].disk.inner).iter().filter_map(|name| journal_position(name)).count() as u64
     }
 

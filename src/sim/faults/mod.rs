@@ -139,7 +139,7 @@ impl Simulation {
         if wipe || damage {
             let id = self.any_server();
             let server = &self.world.servers[&id];
-            if !server.is_gone() && self.world.can_spare(id) {
+            if !server.is_unreliable() && self.world.can_spare(id) {
                 if !wipe {
                     let kinds: &[&str] =
                         if self.world.rng.one_in(4) { &["mark"] } else { &[".seg", ".snap"] };
@@ -167,7 +167,7 @@ impl Simulation {
         let server = &self.world.servers[&id];
         if server.image.is_none() {
             self.world.take_image(id);
-        } else if !server.is_gone()
+        } else if !server.is_unreliable()
             && self.world.can_spare(id)
             && self.world.is_founded(self.world.options.roster().shard_of(id))
         {

@@ -40,26 +40,26 @@ impl World {
             a.abs_diff(b) == 1 || size > 3 && a.abs_diff(b) == size - 1
         };
         let shape = [
-            Seen::CutHalves,
-            Seen::CutIsolated,
-            Seen::CutBridge,
-            Seen::CutRing,
-            Seen::CutOneWay,
-            Seen::CutLink,
+            Seen::PartitionHalves,
+            Seen::PartitionIsolated,
+            Seen::PartitionBridge,
+            Seen::PartitionRing,
+            Seen::PartitionOneWay,
+            Seen::LinkDown,
         ][self.rng.below(6) as usize];
         self.note(|| format!("partition: {}", shape.text()));
         self.hash.add(&("partition", self.now, shape as u32));
         for (i, a) in endpoints.iter().enumerate() {
             for (j, b) in endpoints.iter().enumerate() {
                 let cut = match shape {
-                    Seen::CutHalves => sides[i] != sides[j],
-                    Seen::CutIsolated => (i == isolated) != (j == isolated),
-                    Seen::CutBridge => sides[i] != sides[j] && i != isolated && j != isolated,
-                    Seen::CutRing => match (ring_position(a), ring_position(b)) {
+                    Seen::PartitionHalves => sides[i] != sides[j],
+                    Seen::PartitionIsolated => (i == isolated) != (j == isolated),
+                    Seen::PartitionBridge => sides[i] != sides[j] && i != isolated && j != isolated,
+                    Seen::PartitionRing => match (ring_position(a), ring_position(b)) {
                         (Some((s, x)), Some((t, y))) => s == t && !are_neighbours(x, y),
                         _ => false,
                     },
-                    Seen::CutOneWay => i == isolated && sides[j],
+                    Seen::PartitionOneWay => i == isolated && sides[j],
                     _ => (i, j) == (isolated, other) || (j, i) == (isolated, other),
                 };
                 if cut && i != j && !spared(a) && !spared(b) {
@@ -91,7 +91,7 @@ impl World {
     pub(crate) fn silence(&mut self, id: NodeId) {
         self.note(|| format!("the others of its cluster no longer hear {id}"));
         for [(from, to), _] in self.links(id) {
-            self.network.cut_as(from, to, Seen::CutSilent);
+            self.network.cut_as(from, to, Seen::ServerSilenced);
         }
     }
 

@@ -140,16 +140,16 @@ impl World {
                     (false, false) => crash_rng.below(3),
                 };
                 let (kept, situation) = match (fate, log) {
-                    (0, _) => (Kept::Lost, Seen::PowerLost),
-                    (1, _) => (Kept::Whole, Seen::PowerSpared),
+                    (0, _) => (Kept::Lost, Seen::UnsyncedWriteLost),
+                    (1, _) => (Kept::Whole, Seen::UnsyncedWriteKept),
                     (_, Some(len)) if lines || tears => {
                         // Either the writes up to some point are kept, or a random subset.
                         let point = crash_rng.below((len as u64 / 64 + 1).min(64));
                         let in_order = crash_rng.one_in(4) != tears;
                         let mask = if in_order { (1 << point) - 1 } else { crash_rng.next_u64() };
-                        (Kept::Lines(mask), Seen::PowerToreLines)
+                        (Kept::Lines(mask), Seen::UnsyncedLinesTorn)
                     }
-                    _ => (Kept::Sectors(crash_rng.next_u64()), Seen::PowerTore),
+                    _ => (Kept::Sectors(crash_rng.next_u64()), Seen::UnsyncedWriteTorn),
                 };
                 coverage.see_if(matches!(unsynced, Unsynced::Write { .. }), situation);
                 let has_events =
@@ -178,7 +178,7 @@ impl World {
             let at = Time(self.now.0 + 1 + self.rng.below(20_000));
             // An unplugged cable transmits no reset, so a timeout of the operating system closes
             // the connection.
-            if self.connections.falls_silent(owner, id, connection) {
+            if self.connections.mark_silent(owner, id, connection) {
                 self.schedule(at, WorldEvent::ConnectTimeout { owner, server: id, connection });
             }
         }
@@ -220,12 +220,12 @@ impl World {
             damaged = !recovered.damaged.iter().all(is_snapshot);
             reported_damage = !recovered.damaged.is_empty();
             let coverage = &mut self.coverage;
-            coverage.see_if(recovered.torn.is_some(), Seen::TornTailCut);
+            coverage.see_if(recovered.torn.is_some(), Seen::TornTailRemoved);
             coverage.see_if(recovered.snapshot.is_some(), Seen::StartedFromSnapshot);
             coverage.see_if(recovered.damaged.iter().any(is_snapshot), Seen::SnapshotDamaged);
-            coverage.see_if(damaged, Seen::LogDamaged);
+            coverage.see_if(damaged, Seen::StartedFromDamagedLog);
             coverage.see_if(recovered.loss.is_some(), Seen::VotesLost);
-            coverage.see_if(!recovered.votes.is_empty(), Seen::Restarted);
+            coverage.see_if(!recovered.votes.is_empty(), Seen::RestartedWithUndecidedVotes);
             let misread_up_to = if misreads { recovered.decided } else { Slot::ZERO };
             let mut log = FaultyLog::for_start(&mut wal, misread_up_to);
             let journal_held = journal::contiguous_end(&server.disk).map_err(io("the journal", "read it"))?;
@@ -249,19 +249,19 @@ impl World {
                 true
             }
             (Err(StorageError::NotFormatted), Some(DiskFault::Wiped)) => {
-                self.coverage.see(Seen::DiskWiped);
+                self.coverage.see(Seen::RefusedWipedDisk);
                 self.mark_lost(id, "its disk was wiped");
                 false
             }
-            (Err(e), Some(DiskFault::Damaged(harm))) if refuses(&e) => {
-                self.coverage.see(Seen::DiskDamaged);
+            (Err(e), Some(DiskFault::Damaged(harm))) if reports_damage(&e) => {
+                self.coverage.see(Seen::RefusedDamagedDisk);
                 self.coverage.see(harm.situation());
                 self.mark_lost(id, &e.to_string());
                 false
             }
             (Err(StorageError::Io { source, .. }), _) => {
                 self.note(|| format!("{id} does not start: {source}"));
-                self.coverage.see(Seen::DiedInRecovery);
+                self.coverage.see(Seen::DiedStarting);
                 self.crash(id);
                 false
             }
@@ -318,7 +318,7 @@ impl World {
             // after the power failure.
             self.coverage.see_if(server.power_lost, Seen::FoundAfterPower);
         }
-        if damaged && let Some(slot) = vouched(&server.disk) {
+        if damaged && let Some(slot) = lowest_vouch_slot(&server.disk) {
             server.sent_promises.excuse_lost_votes(running.shard.replica().promised(), slot);
             self.checker.acceptances.forget(id, slot);
         }
@@ -333,10 +333,10 @@ impl World {
         server.misreading.started(misled);
         self.coverage.see_if(misled, Seen::StartedWithWrongState);
         let copy = running.shard.bank().ledger().copy_status();
-        self.coverage.see_if(copy.is_some_and(|copy| copy.next > 0), Seen::CopyRestarted);
+        self.coverage.see_if(copy.is_some_and(|copy| copy.next > 0), Seen::RestartedDuringCopy);
         server.running = Some(running);
         if let Some(tap) = &mut server.tap {
-            tap.restarted();
+            tap.note_restart();
         }
         server.record(self.now, TraceEventKind::Up);
         self.exchange_levels(id);
@@ -356,7 +356,7 @@ impl World {
     pub(crate) fn can_spare(&self, id: NodeId) -> bool {
         let topology = self.options.topology;
         let members = topology.roster().cluster_of(id);
-        let gone = members.filter(|m| self.servers[m].is_gone() || self.lacks_founding(*m)).count();
+        let gone = members.filter(|m| self.servers[m].is_unreliable() || self.lacks_founding(*m)).count();
         gone < topology.roster().spare()
     }
 
@@ -462,11 +462,12 @@ impl World {
     pub(crate) fn restart_with_memory_fault(&mut self, id: NodeId) {
         let topology = self.options.topology;
         let members = topology.roster().cluster_of(id);
-        let wrong =
-            |m: &NodeId| self.servers[m].misreading.has_occurred() || self.servers[m].is_gone() || *m == id;
+        let wrong = |m: &NodeId| {
+            self.servers[m].misreading.has_occurred() || self.servers[m].is_unreliable() || *m == id
+        };
         let leads = self.servers[&id].leads();
         if members.filter(wrong).count() >= topology.roster().majority()
-            || self.servers[&id].is_gone()
+            || self.servers[&id].is_unreliable()
             || leads
         {
             return;
@@ -516,7 +517,7 @@ impl World {
     pub fn recover(&mut self, id: NodeId) {
         if self.servers[&id].is_unplugged {
             self.note(|| format!("{id} recovers"));
-            self.coverage.see(Seen::CutOffAndBack);
+            self.coverage.see(Seen::PluggedBackIn);
             self.server(id).is_unplugged = false;
             self.servers[&id].record(self.now, TraceEventKind::Up);
             self.wake(Endpoint::Server(id), self.now);
@@ -604,7 +605,7 @@ fn io(file: &'static str, doing: &'static str) -> impl Fn(std::io::Error) -> Sto
 
 /// Returns the lowest slot above which a `vouch` record in the log resolves doubts about lost votes
 /// (W2).
-fn vouched(disk: &SimDisk) -> Option<Slot> {
+fn lowest_vouch_slot(disk: &SimDisk) -> Option<Slot> {
     let mut lowest: Option<Slot> = None;
     let seen = survey(disk, |seen| {
         if seen.kind == "vouch" {
@@ -616,7 +617,7 @@ fn vouched(disk: &SimDisk) -> Option<Slot> {
 
 /// Whether the error says that the files differ from what the server wrote. A flipped bit may hit
 /// the version number.
-fn refuses(e: &StorageError) -> bool {
+fn reports_damage(e: &StorageError) -> bool {
     matches!(
         e,
         StorageError::Damaged { .. } | StorageError::WrongVersion { .. } | StorageError::WrongIdentity { .. }

@@ -25,7 +25,7 @@ pub(crate) enum Scenario {
     /// form a majority in which no server knows what was decided.
     NewDisk { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
     /// The victim and `unaware`, which form a majority, are isolated from `others` until `until`.
-    Among { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
+    CutOffWithUnaware { victim: NodeId, unaware: Vec<NodeId>, others: Vec<NodeId>, until: Time },
     /// W3: the victim has sent a promise to a candidate, which has not received it yet, and has
     /// then lost its disk. The scenario waits until the new disk is admitted, at most until the
     /// given time.
@@ -38,9 +38,9 @@ pub(crate) enum Scenario {
     Campaign(OldPromiseRoles, Time),
     /// W2: in a cluster of three, `unaware` receives nothing while the leader and the victim decide
     /// slots. At `until`, the victim loses its votes.
-    Doubt { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
+    LosingVotes { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
     /// `victim` and `unaware`, neither of which knows what was decided, are isolated until `until`.
-    Doubters { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
+    VotesLost { leader: NodeId, victim: NodeId, unaware: NodeId, until: Time },
     /// W3: the victim's disk was assumed to be lost, and was replaced. The new disk waits for the
     /// leader to propose its admission.
     Replaced { leader: NodeId, victim: NodeId, others: Vec<NodeId>, until: Time },
@@ -75,7 +75,7 @@ impl Simulation {
             Scenario::NewDisk { victim, unaware, others, until } if until <= now => {
                 self.replace_disk_among(victim, unaware, others)
             }
-            Scenario::Among { victim, unaware, others, until } if until <= now => {
+            Scenario::CutOffWithUnaware { victim, unaware, others, until } if until <= now => {
                 self.restore_links(&others, &unaware);
                 self.restore_links(&others, &[victim]);
                 None
@@ -86,10 +86,10 @@ impl Simulation {
                 self.end_old_promise(roles);
                 None
             }
-            Scenario::Doubt { leader, victim, unaware, until } if until <= now => {
-                self.begin_doubt(leader, victim, unaware)
+            Scenario::LosingVotes { leader, victim, unaware, until } if until <= now => {
+                self.lose_votes(leader, victim, unaware)
             }
-            Scenario::Doubters { leader, victim, unaware, until } if until <= now => {
+            Scenario::VotesLost { leader, victim, unaware, until } if until <= now => {
                 self.restore_links(&[leader], &[victim, unaware]);
                 None
             }
@@ -124,12 +124,12 @@ impl Simulation {
         self.cut_links(&others, &[victim]);
         self.restore_links(&unaware, &[victim]);
         let until = self.soon(200_000, 1_500_000);
-        Some(Scenario::Among { victim, unaware, others, until })
+        Some(Scenario::CutOffWithUnaware { victim, unaware, others, until })
     }
 
     /// Isolates `late` as soon as the victim's new disk is admitted.
     fn await_admission(&mut self, roles: OldPromiseRoles, until: Time) -> Option<Scenario> {
-        if self.replica(roles.victim).is_some_and(|r| r.votes()) {
+        if self.replica(roles.victim).is_some_and(|r| r.is_voter()) {
             self.cut_links(&[roles.late], &[roles.leader, roles.ally, roles.victim]);
             return Some(Scenario::Decide(roles, self.soon(500_000, 1_000_000)));
         }
@@ -194,7 +194,8 @@ impl Simulation {
         let leader = self.any_leader();
         let topology = self.world.options.topology;
         let mut others: Vec<NodeId> = topology.roster().peers_of(leader).collect();
-        let is_healthy = |id: &NodeId| self.world.servers[id].is_up() && !self.world.servers[id].is_gone();
+        let is_healthy =
+            |id: &NodeId| self.world.servers[id].is_up() && !self.world.servers[id].is_unreliable();
         if others.len() < 2 || !is_healthy(&leader) || !others.iter().all(is_healthy) {
             return;
         }
@@ -223,7 +224,7 @@ impl Simulation {
                 });
                 self.cut_links(&[unaware], &[leader, victim]);
                 let until = self.soon(50_000, 300_000);
-                self.scenario = Some(Scenario::Doubt { leader, victim, unaware, until });
+                self.scenario = Some(Scenario::LosingVotes { leader, victim, unaware, until });
             }
             _ => self.isolate(leader, others),
         }
@@ -291,7 +292,7 @@ impl Simulation {
             self.restore_links(&unaware, &[victim]);
         }
         let until = self.soon(500_000, 1_500_000);
-        self.scenario = Some(Scenario::Among { victim, unaware, others, until });
+        self.scenario = Some(Scenario::CutOffWithUnaware { victim, unaware, others, until });
     }
 
     /// Briefly cuts the leader off from every server but its ally. The candidate requests promises
@@ -329,7 +330,7 @@ impl Simulation {
     /// The victim loses its latest writes. `unaware` campaigns, receives the votes from the old
     /// leader, and dies before it writes its own. The victim receives the new ballot, but not the
     /// values proposed in it.
-    fn begin_doubt(&mut self, leader: NodeId, victim: NodeId, unaware: NodeId) -> Option<Scenario> {
+    fn lose_votes(&mut self, leader: NodeId, victim: NodeId, unaware: NodeId) -> Option<Scenario> {
         self.restore_links(&[unaware], &[leader, victim]);
         self.world.lose_segment(victim);
         if self.world.servers[&victim].running.is_some() {
@@ -350,7 +351,7 @@ impl Simulation {
                 self.cut_links(&[leader], &[unaware]);
                 self.world.start(unaware);
                 let until = self.soon(300_000, 1_500_000);
-                return Some(Scenario::Doubters { leader, victim, unaware, until });
+                return Some(Scenario::VotesLost { leader, victim, unaware, until });
             }
             self.world.disarm(unaware);
         }

@@ -56,7 +56,7 @@ impl Simulation {
             .hold_list
             .as_ref()
             .and_then(|list| list.query)
-            .is_some_and(|ticket| self.world.is_open(ticket));
+            .is_some_and(|ticket| self.world.awaits_answer(ticket));
         if self.plan.splits.is_empty() || is_waiting || !self.chance(self.plan.swarm.queries) {
             return;
         }

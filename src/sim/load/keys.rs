@@ -103,8 +103,8 @@ impl Simulation {
         if transfers.is_empty() {
             return None;
         }
-        let is_pending = self.world.rng.one_in(if transfers.len() == 1 { 2 } else { 4 });
-        let account = match is_pending || self.world.rng.one_in(2) {
+        let is_reservation = self.world.rng.one_in(if transfers.len() == 1 { 2 } else { 4 });
+        let account = match is_reservation || self.world.rng.one_in(2) {
             true => transfers[0].from,
             false => transaction::payer(&transfers),
         };
@@ -112,7 +112,7 @@ impl Simulation {
         let key: KeyText = format!("order-{}", self.keyed.len()).into_bytes().into();
         let transfers: Transfers = transfers.into();
         let clients = BTreeSet::from([client]);
-        let ttl_ms = is_pending.then(|| 100 + self.below(5_000));
+        let ttl_ms = is_reservation.then(|| 100 + self.below(5_000));
         self.keyed.push(KeyedOp {
             account,
             key: key.clone(),

@@ -48,9 +48,9 @@ impl Simulation {
         if self.chance(self.plan.swarm.queries) {
             return self.submit_random_query(client, account);
         }
-        let is_open = self.world.checker.named_account(&account).is_some();
+        let exists = self.world.checker.named_account(&account).is_some();
         let request = match self.below(100) {
-            0..75 if !is_open => Request::open(&account, self.any_limit()),
+            0..75 if !exists => Request::open(&account, self.any_limit()),
             roll @ 0..25 => {
                 self.world.submit(client, Op::Account(if roll < 3 { account.world() } else { account }));
                 return;
@@ -59,7 +59,7 @@ impl Simulation {
                 Some(request) => return self.submit_request(client, request),
                 None => return,
             },
-            42..52 => self.change(&account),
+            42..52 => self.draw_account_change(&account),
             52..60 => match self.end_reservation() {
                 Some(request) => request,
                 None => return,
@@ -125,7 +125,7 @@ impl Simulation {
     pub(crate) fn applied_request(&mut self) -> Option<Request> {
         let index = self.below(self.world.checker.events.len() as u64) as usize;
         let events = &self.world.checker.events;
-        let request = self.world.submitted(&events[index].request.memo)?;
+        let request = self.world.request_with_memo(&events[index].request.memo)?;
         let is_its_post = |other: &Request| {
             (other.kind, &other.account, &other.key) == (Kind::Post, &request.account, &request.key)
         };
@@ -214,18 +214,18 @@ impl Simulation {
         let is_own =
             |request: &Request| self.ledger.requests.iter().any(|own| own.account == request.account);
         let event = payments.filter(|event| is_own(&event.request)).take(1 + back).last()?;
-        let (reversal, _) = reversal_of(event.stamp, &self.world.submitted(&event.request.memo)?)?;
+        let (reversal, _) = reversal_of(event.stamp, &self.world.request_with_memo(&event.request.memo)?)?;
         Some(reversal)
     }
 
     /// Draws a request that changes the limit or the freeze of `account`, opens it again, empties
     /// it, or closes it.
-    fn change(&mut self, account: &Account) -> Request {
+    fn draw_account_change(&mut self, account: &Account) -> Request {
         let info = self.world.checker.named_account(account);
-        let is_frozen = info.as_ref().is_some_and(|info| info.state != State::Open);
+        let is_frozen_or_closed = info.as_ref().is_some_and(|info| info.state != State::Open);
         let balance = info.and_then(|info| u64::try_from(info.balance).ok()).unwrap_or_default();
         let request = match self.below(20) {
-            0..14 if is_frozen => Request::unfreeze(account),
+            0..14 if is_frozen_or_closed => Request::unfreeze(account),
             0..6 => Request::freeze(account, Direction::ALL[self.below(3) as usize]),
             6..15 => Request::limit(account, self.any_limit()),
             15 => return Request::open(account, self.any_limit()),
@@ -248,7 +248,7 @@ impl Simulation {
 
     /// Sometimes adds transfers to `request`, in which accounts pass money on or exchange it.
     /// Sometimes also marks the request as forced.
-    fn extend(&mut self, mut request: Request) -> Request {
+    fn extend_request(&mut self, mut request: Request) -> Request {
         while request.transfers.len() < 4 && self.world.rng.one_in(4) {
             let last = request.transfers[request.transfers.len() - 1].to.clone();
             let payer =
@@ -263,7 +263,7 @@ impl Simulation {
         let NamedTransfer { from, to, amount } = self.transfer_of(account);
         let key = self.new_key();
         if !self.world.rng.one_in(5) {
-            return self.extend(Request::transfer(&key, &from, &to, amount));
+            return self.extend_request(Request::transfer(&key, &from, &to, amount));
         }
         let ttl = Duration::from_secs([1, 1, 2, 3600][self.below(4) as usize]);
         let hold = Request::hold(&key, &from, &to, amount, ttl);
@@ -283,6 +283,6 @@ impl Simulation {
             _ => *held,
         };
         let transfer = NamedTransfer { amount: Amount(amount), ..hold.transfers[0].clone() };
-        Some(self.extend(Request::single(Kind::Post, transfer).key(key)))
+        Some(self.extend_request(Request::single(Kind::Post, transfer).key(key)))
     }
 }

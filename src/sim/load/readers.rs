@@ -62,20 +62,20 @@ impl World {
         }
         let is_before_cut =
             query.at().zip(self.checker.map().cuts().last()).is_some_and(|(at, cut)| at.nanos() < cut.nanos);
-        self.coverage.see_if(is_before_cut && answer.is_ok(), Seen::ReadBeforeCut);
+        self.coverage.see_if(is_before_cut && answer.is_ok(), Seen::ReadMomentBeforeCut);
         self.coverage.see(match (query, answer) {
             (_, Ok(Reading::Page(page))) if page.entries.is_empty() => return,
             (Query::Statement { .. }, Ok(_)) => Seen::StatementRead,
             (Query::Lookup { .. }, Ok(_)) => Seen::KeyLookedUp,
             (Query::Stream { .. }, Ok(_)) => Seen::StreamRead,
-            (Query::Search(..), Ok(_)) => Seen::Searched,
+            (Query::Search(..), Ok(_)) => Seen::SearchQueryAnswered,
             (Query::Balances { .. }, Ok(_)) => Seen::BalancesRead,
             (Query::Books, Ok(_)) => Seen::BooksRead,
             (Query::Accounts { .. }, Ok(_)) => Seen::AccountsListed,
-            (_, Err(Unread::Future)) => Seen::UnreadFuture,
-            (_, Err(Unread::NoMajority(_))) => Seen::UnreadNoMajority,
-            (_, Err(Unread::Unsettled(_))) => Seen::UnreadUnsettled,
-            (_, Err(Unread::Incomplete(_))) => Seen::UnreadIncomplete,
+            (_, Err(Unread::Future)) => Seen::QueryRefusedFuture,
+            (_, Err(Unread::NoMajority(_))) => Seen::QueryRefusedNoMajority,
+            (_, Err(Unread::Unsettled(_))) => Seen::QueryRefusedUnsettled,
+            (_, Err(Unread::Incomplete(_))) => Seen::QueryRefusedIncomplete,
             (_, Err(_)) => return,
         });
     }
@@ -100,7 +100,7 @@ impl World {
     }
 
     /// Whether a query is unanswered, and its coordinator is neither dead nor suspended.
-    pub(crate) fn is_open(&self, (client, tag): Ticket) -> bool {
+    pub(crate) fn awaits_answer(&self, (client, tag): Ticket) -> bool {
         self.clients
             .get(&client)
             .is_some_and(|client| !client.paused && !client.submissions[&tag].is_answered())
@@ -186,11 +186,11 @@ impl Simulation {
             return;
         }
         let Some(client) = self.any_client().filter(|id| !self.world.clients[id].paused) else { return };
-        if let Some(ticket) = self.readers.pager.take_if(|ticket| !self.world.is_open(*ticket)) {
+        if let Some(ticket) = self.readers.pager.take_if(|ticket| !self.world.awaits_answer(*ticket)) {
             let next = self.world.reading(ticket).and_then(|(query, reading)| next_page(query, reading));
             self.readers.pager = next.map(|query| self.world.submit_query(client, query));
         }
-        if self.readers.consumer.is_some_and(|ticket| self.world.is_open(ticket)) {
+        if self.readers.consumer.is_some_and(|ticket| self.world.awaits_answer(ticket)) {
             return;
         }
         if let Some(ticket) = self.readers.consumer
@@ -198,7 +198,7 @@ impl Simulation {
             && let Some(last) = page.entries.last()
         {
             self.readers.cursor = Some(last.stamp);
-            self.world.coverage.see_if(ticket.0 != client, Seen::ConsumerMoved);
+            self.world.coverage.see_if(ticket.0 != client, Seen::ConsumerChangedCoordinator);
         }
         let selection = self.unconsumed().count(1 + self.below(20) as usize);
         let query = Query::Stream { selection, wait_ms: self.below(1_000) };
@@ -222,7 +222,7 @@ impl Simulation {
         let servers = complete.iter().flat_map(|shard| roster.servers_of(*shard));
         let servers: Vec<NodeId> = servers.filter(|id| self.world.servers[id].is_up()).collect();
         // The thread that writes a journal scans one file per second for damage.
-        let files = servers.iter().map(|id| self.world.journal_files(*id)).max().unwrap_or_default();
+        let files = servers.iter().map(|id| self.world.journal_file_count(*id)).max().unwrap_or_default();
         let end = Time(self.world.now.0 + QUIESCENCE_LIMIT_US + 2 * files * 1_000_000);
         while let Some(work) = servers.iter().find_map(|id| self.world.unfinished_journal(*id)) {
             assert!(self.world.now < end, "long after healing: {work}");

@@ -257,19 +257,19 @@ impl Simulation {
             self.world.network.cut(Endpoint::Client(client), Endpoint::Server(*server));
         }
         let was_upgraded = Feature::AddedIssuers.is_in(self.world.checker.lowest_level());
-        let is_written = self.open_calmly(client, &map, child, was_upgraded);
+        let is_written = self.open_account_in(client, &map, child, was_upgraded);
         self.world.coverage.see_if(is_written, Seen::WrittenWithoutFounders);
         for server in &founders {
             self.world.network.uncut(Endpoint::Client(client), Endpoint::Server(*server));
         }
         self.await_calm_network();
         self.submit_and_wait(client, Op::Confirm { anew: true });
-        self.open_calmly(client, &map, ShardId(1), true);
+        self.open_account_in(client, &map, ShardId(1), true);
     }
 
     /// Opens a new account in `shard`, and returns whether that has succeeded. If `is_expected`,
     /// panics unless a fault or a limit of the run has prevented it.
-    fn open_calmly(&mut self, client: u32, map: &BucketMap, shard: ShardId, is_expected: bool) -> bool {
+    fn open_account_in(&mut self, client: u32, map: &BucketMap, shard: ShardId, is_expected: bool) -> bool {
         let mut names = (0..).map(|n| format!("late{n}/EUR").parse::<Account>().expect("a valid name"));
         let account = names.find(|name| name.home_in(map) == Some(shard)).expect("the shard has buckets");
         let crashes = self.world.coverage.count(Seen::Crashed);
@@ -283,12 +283,12 @@ impl Simulation {
         let is_excused = matches!(outcome, Some(Outcome::Aborted(Reason::NoSession | Reason::StorageFull)))
             || self.world.coverage.count(Seen::Crashed) > crashes
             || !self.world.has_every_part(shard);
-        let is_open = matches!(outcome, Some(Outcome::Stamped(_)));
+        let has_succeeded = matches!(outcome, Some(Outcome::Stamped(_)));
         assert!(
-            is_open || is_excused || !is_expected,
+            has_succeeded || is_excused || !is_expected,
             "G11: {shard} is healthy, and a write gets {outcome:?}"
         );
-        is_open
+        has_succeeded
     }
 
     fn work_calmly(&mut self) {

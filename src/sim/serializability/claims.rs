@@ -60,7 +60,7 @@ impl TranscriptClaims {
             Call::Read(_) => return check_refused(operation, Reason::UnknownAccount),
         };
         // The reasons are in order of precedence.
-        match transfers.iter().filter_map(|transfer| refusal(transfer, known)).min() {
+        match transfers.iter().filter_map(|transfer| defect(transfer, known)).min() {
             _ if matches!(replied, Some((_, Reply::Balance(_)))) => Err(WrongReply::BalanceForTransfer),
             Some(reason) => check_refused(operation, reason),
             None => self.add_transfers(index, operation, changes(transfers)),
@@ -158,7 +158,7 @@ fn changes(transfers: &[Transfer]) -> Vec<(u64, i128)> {
 /// Returns the defect that makes a transfer invalid in every state; the first check that fails
 /// decides. The rules are written out here rather than taken from the bank, because the bank is the
 /// code under test.
-fn refusal(transfer: &Transfer, known: impl Fn(AccountId) -> bool) -> Option<Reason> {
+fn defect(transfer: &Transfer, known: impl Fn(AccountId) -> bool) -> Option<Reason> {
     if transfer.amount <= 0 {
         Some(Reason::InvalidAmount)
     } else if transfer.from == transfer.to {

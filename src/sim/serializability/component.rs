@@ -330,7 +330,7 @@ impl<'a> OrderSearch<'a> {
         let mut restarts = 1;
         let mut next_restart = RESTART;
         loop {
-            match self.solver.settle() {
+            match self.solver.propagate_and_learn() {
                 Err(Contradiction) => return SearchResult::Impossible,
                 Ok(_) if self.solver.conflicts >= next_restart => {
                     restarts += 1;
@@ -377,7 +377,7 @@ impl<'a> OrderSearch<'a> {
             let as_it_stands = self.solver.order.position(a) < self.solver.order.position(b);
             self.solver.decide(if as_it_stands { lit } else { !lit });
             decided = true;
-            match self.solver.settle() {
+            match self.solver.propagate_and_learn() {
                 Ok(false) => {}
                 // The solver has learnt a clause from a conflict, which `run` takes into account.
                 _ => return,
@@ -397,29 +397,29 @@ fn real_time(nodes: &[OperationNode]) -> TopologicalOrder {
         let i = replies.partition_point(|r| *r < invoked);
         i.checked_sub(1).map(|i| replies[i])
     };
-    let mut cuts: Vec<u64> = nodes.iter().filter_map(|n| last_before(n.invoked)).collect();
-    cuts.sort_unstable();
-    cuts.dedup();
+    let mut times: Vec<u64> = nodes.iter().filter_map(|n| last_before(n.invoked)).collect();
+    times.sort_unstable();
+    times.dedup();
     let count = nodes.len() as u32;
-    let mut sequence: Vec<u32> = (0..count + cuts.len() as u32).collect();
+    let mut sequence: Vec<u32> = (0..count + times.len() as u32).collect();
     sequence.sort_unstable_by_key(|n| match nodes.get(*n as usize) {
         Some(node) => (node.guess(), false, *n),
-        None => (cuts[(*n - count) as usize], true, *n),
+        None => (times[(*n - count) as usize], true, *n),
     });
     let mut order = TopologicalOrder::new(sequence);
     let mut fix = |a: u32, b: u32| order.add(a, b, FIXED, &mut 0).expect("time does not run backwards");
-    for i in 1..cuts.len() as u32 {
+    for i in 1..times.len() as u32 {
         fix(count + i - 1, count + i);
     }
     for (number, node) in nodes.iter().enumerate() {
         if let Some(replied) = node.replied {
-            let cut = cuts.partition_point(|c| *c < replied);
-            if cut < cuts.len() {
-                fix(number as u32, count + cut as u32);
+            let time = times.partition_point(|c| *c < replied);
+            if time < times.len() {
+                fix(number as u32, count + time as u32);
             }
         }
-        if let Some(cut) = last_before(node.invoked) {
-            fix(count + cuts.partition_point(|c| *c < cut) as u32, number as u32);
+        if let Some(time) = last_before(node.invoked) {
+            fix(count + times.partition_point(|c| *c < time) as u32, number as u32);
         }
     }
     order

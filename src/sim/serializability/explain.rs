@@ -11,8 +11,8 @@ use crate::sim::serializability::{Call, Failure, Operation, Reply, Undecided, Vi
 
 /// The number of steps for each attempt to leave a claim out, and for all attempts together. A
 /// claim stays in if the steps do not suffice.
-const ATTEMPT: u64 = 10_000_000;
-const ATTEMPTS: u64 = 400_000_000;
+const STEPS_PER_ATTEMPT: u64 = 10_000_000;
+const TOTAL_STEPS: u64 = 400_000_000;
 /// The maximum number of transfers or balances that a message lists. It only counts the rest.
 const MAX_LISTED: usize = 12;
 
@@ -43,7 +43,7 @@ pub(crate) fn undecided(operations: &[Operation], part: &Component) -> Undecided
 
 /// Reduces a part that has no order to a few contradicting claims, and returns them as a violation.
 pub(crate) fn violation(operations: &[Operation], part: &Component) -> Failure {
-    let mut effort = ATTEMPTS;
+    let mut effort = TOTAL_STEPS;
     let part = blamed(part.clone(), &mut effort);
     let part = narrow(shortest_prefix(&part, &mut effort), &mut effort);
     let claims: Vec<&OperationNode> = part.nodes.iter().filter(|n| n.has_claims()).collect();
@@ -147,7 +147,7 @@ fn describe(operations: &[Operation], index: usize) -> String {
 
 /// Whether the search proves that `part` has no order. False also if it runs out of steps.
 fn is_impossible(part: &Component, effort: &mut u64) -> bool {
-    *effort > 0 && part.solve(effort, ATTEMPT) == SearchResult::Impossible
+    *effort > 0 && part.solve(effort, STEPS_PER_ATTEMPT) == SearchResult::Impossible
 }
 
 /// Returns the part as it was known at `time`: operations invoked later are removed, and transfers

@@ -198,7 +198,7 @@ impl Solver {
 
     /// Propagates until nothing more follows, learning from every conflict on the way. Returns
     /// whether there was a conflict.
-    pub(crate) fn settle(&mut self) -> Result<bool, Contradiction> {
+    pub(crate) fn propagate_and_learn(&mut self) -> Result<bool, Contradiction> {
         let before = self.conflicts;
         if self.contradictory {
             return Err(Contradiction);
@@ -272,7 +272,7 @@ impl Solver {
         loop {
             while self.done < self.trail.len() {
                 let lit = self.trail[self.done];
-                if let Some(conflict) = self.take(lit) {
+                if let Some(conflict) = self.propagate_literal(lit) {
                     return Some(conflict);
                 }
             }
@@ -296,7 +296,7 @@ impl Solver {
 
     /// Counts a literal in all sums, adds its edge to the order, and examines the clauses that
     /// watch its negation.
-    fn take(&mut self, lit: Lit) -> Option<Vec<Lit>> {
+    fn propagate_literal(&mut self, lit: Lit) -> Option<Vec<Lit>> {
         self.done += 1;
         self.work += 1;
         let var = lit.var();

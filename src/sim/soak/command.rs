@@ -67,7 +67,7 @@ fn run_and_print(seed: u64, log: bool, recorder: Option<&Recorder>) -> bool {
     let quiescence = summary.quiescence_us as f64 / 1e6;
     let times = format!("{time:.1} s of virtual time, quiescent {quiescence:.1} s after healing");
     say(format_args!("{submitted} requests, {committed} committed, {times}\ntrace {hash:016x}"));
-    say(summary.coverage.seen().trim_end());
+    say(summary.coverage.describe_met().trim_end());
     if !summary.is_search_complete {
         say("the transcript of its clients was too hard to check");
     }

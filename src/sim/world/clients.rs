@@ -188,7 +188,7 @@ impl World {
             recorder.add_one(self.now, trace::Actor::Coordinator(id), trace::TraceEventKind::Down);
         }
         if let Some(client) = self.clients.remove(&id) {
-            self.coverage.see_if(client.coordinator.session().is_none(), Seen::DiedUnopened);
+            self.coverage.see_if(client.coordinator.session().is_none(), Seen::DiedWithoutSession);
             for submission in client.submissions.values().filter(|a| !a.is_answered()) {
                 let Some(transfer) = submission.unique_fingerprint() else { continue };
                 let step = self.checker.death_situation(id, transfer);
@@ -221,7 +221,7 @@ impl World {
             let open = client.submissions.values().filter(|a| !a.is_answered());
             let mut transfers = open.filter_map(SubmittedOp::unique_fingerprint);
             let overtaken = transfers.any(|t| self.checker.is_over(id, t));
-            self.coverage.see_if(!paused && overtaken, Seen::Zombie);
+            self.coverage.see_if(!paused && overtaken, Seen::ResumedTooLate);
             self.note(|| format!("K{id} {}", if paused { "is suspended" } else { "resumes" }));
             self.wake(Endpoint::Client(id), self.now);
         }
@@ -326,7 +326,7 @@ impl World {
         if let Some(recorder) = &self.recorder {
             recorder.add(trace::coordinator_sends(now, place, &client.coordinator, &out.send));
         }
-        let deadline = client.coordinator.next_deadline().map(|at| clock.global(at, now));
+        let deadline = client.coordinator.next_deadline().map(|at| clock.true_time_of(at, now));
         if deadline.is_none_or(|at| at > now) {
             client.spinning = 0;
         }
@@ -337,14 +337,14 @@ impl World {
         let me = Endpoint::Client(id);
         for event in out.events {
             let opened = matches!(event, two_phase::CoordinatorEvent::SessionOpened(_));
-            self.coverage.see_if(successor && opened, Seen::NewSession);
+            self.coverage.see_if(successor && opened, Seen::ReplacementOpenedSession);
             self.coverage.see_if(event == two_phase::CoordinatorEvent::SessionRenewed, Seen::SessionRenewed);
             match event {
                 two_phase::CoordinatorEvent::SessionLost { expired: false, .. } => {
-                    self.coverage.see(Seen::ClosedToldLive)
+                    self.coverage.see(Seen::LiveClientToldClosed)
                 }
                 two_phase::CoordinatorEvent::SessionLost { expired: true, .. } => {
-                    self.coverage.see(Seen::ExpiredToldLive)
+                    self.coverage.see(Seen::LiveClientToldExpired)
                 }
                 two_phase::CoordinatorEvent::Forgotten { .. } => self.coverage.see(Seen::Forgotten),
                 two_phase::CoordinatorEvent::PutOff { .. } => self.coverage.see(Seen::PutOff),
@@ -360,7 +360,7 @@ impl World {
             self.connect(me, to);
         }
         for two_phase::OpAnswer { tag, outcome, .. } in out.answers {
-            self.answered(id, tag, outcome);
+            self.record_answer(id, tag, outcome);
         }
         if let Some(at) = deadline {
             self.wake(me, at);
@@ -387,7 +387,7 @@ impl World {
                 *bytes += blocks.len();
                 self.checker.sent(id, blocks);
             }
-            if let Some(connection) = self.connections.open(me, to) {
+            if let Some(connection) = self.connections.get_open(me, to) {
                 self.remember_probe(connection, &request);
                 self.send(self.now, me, Endpoint::Server(to), Packet::Request(connection, request));
             }
@@ -404,7 +404,7 @@ impl World {
         );
     }
 
-    fn answered(&mut self, id: u32, tag: u64, outcome: Outcome) {
+    fn record_answer(&mut self, id: u32, tag: u64, outcome: Outcome) {
         let Some(client) = self.clients.get_mut(&id) else { return };
         let submission = client.submissions.get_mut(&tag).expect("T3: answers name what was asked");
         assert!(
@@ -432,7 +432,7 @@ impl World {
         if outcome == Outcome::Aborted(Reason::UnknownAccount) && !matches!(op, Op::Account(_)) {
             let is_true = !submission.had_accounts;
             assert!(is_true, "B5: K{id} was told that an account of {op:?} does not exist");
-            self.coverage.see(Seen::NotYetThere);
+            self.coverage.see(Seen::AccountNotYetAdded);
         }
         if let Outcome::Aborted(reason) = outcome {
             self.see_reason(&op, reason);

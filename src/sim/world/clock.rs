@@ -35,7 +35,7 @@ impl SimClock {
 
     /// Returns the first true time at which the clock shows `local`, or `now` if that time has
     /// passed.
-    pub(crate) fn global(&self, local: Time, now: Time) -> Time {
+    pub(crate) fn true_time_of(&self, local: Time, now: Time) -> Time {
         let Some(ahead) = local.0.checked_sub(self.local(now).0).filter(|ahead| *ahead > 0) else {
             return now;
         };
@@ -72,14 +72,14 @@ mod tests {
     fn deadlines_come_when_the_clock_shows_them() {
         let mut clock = SimClock::new(Time(5_000));
         assert_eq!(clock.local(Time(700)), Time(5_700));
-        assert_eq!(clock.global(Time(6_000), Time(700)), Time(1_000));
+        assert_eq!(clock.true_time_of(Time(6_000), Time(700)), Time(1_000));
         clock.run_at(Time(1_000), 500_000);
         assert_eq!(clock.local(Time(3_000)), Time(7_000));
-        assert_eq!(clock.global(Time(8_000), Time(3_000)), Time(5_000));
+        assert_eq!(clock.true_time_of(Time(8_000), Time(3_000)), Time(5_000));
         clock.jump(Time(3_000), -6_500);
         assert_eq!(clock.local(Time(3_000)), Time(500));
-        assert_eq!(clock.global(Time(100), Time(3_000)), Time(3_000));
+        assert_eq!(clock.true_time_of(Time(100), Time(3_000)), Time(3_000));
         clock.jump(Time(3_000), i64::MAX);
-        assert!(clock.global(Time(u64::MAX), Time(3_000)) > Time(3_000));
+        assert!(clock.true_time_of(Time(u64::MAX), Time(3_000)) > Time(3_000));
     }
 }

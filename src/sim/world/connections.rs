@@ -37,7 +37,7 @@ impl Connections {
 
     /// Records that the server has accepted the connection `id`. Returns whether its owner still
     /// has that connection.
-    pub(crate) fn accepted(&mut self, owner: Endpoint, server: NodeId, id: ClientId) -> bool {
+    pub(crate) fn mark_accepted(&mut self, owner: Endpoint, server: NodeId, id: ClientId) -> bool {
         self.set_open(owner, server, id, true)
     }
 
@@ -47,13 +47,13 @@ impl Connections {
     }
 
     /// Returns the connection from `owner` to `server`, if it is open.
-    pub(crate) fn open(&self, owner: Endpoint, server: NodeId) -> Option<ClientId> {
+    pub(crate) fn get_open(&self, owner: Endpoint, server: NodeId) -> Option<ClientId> {
         self.all.get(&(owner, server)).filter(|known| known.is_open).map(|known| known.id)
     }
 
     /// Records that a server has stopped answering on the connection `id`. Returns whether that
     /// connection exists.
-    pub(crate) fn falls_silent(&mut self, owner: Endpoint, server: NodeId, id: ClientId) -> bool {
+    pub(crate) fn mark_silent(&mut self, owner: Endpoint, server: NodeId, id: ClientId) -> bool {
         self.set_open(owner, server, id, false)
     }
 

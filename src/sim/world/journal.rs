@@ -69,7 +69,7 @@ impl World {
         self.check_durable(id, progress);
         self.coverage.see_if(tended.is_err(), Seen::KeeperFailed);
         self.coverage.see_if(has_gap && !self.servers[&id].journal_faults.has_occurred, Seen::JournalGap);
-        self.coverage.see_if(is_behind, Seen::LedWithoutJournal);
+        self.coverage.see_if(is_behind, Seen::LedWithIncompleteJournal);
         self.wake_threads(id);
         tended
     }
@@ -124,7 +124,7 @@ impl World {
         // A keeper without events has nothing to do, and its reports would only cause turns.
         let has_events = running.shard.bank().ledger().head().position > 0;
         let due = if has_events { threads.keeper.next_deadline(clock.local(now)) } else { None };
-        if let Some(due) = due.map(|due| clock.global(due, now).max(threads.stalled_until))
+        if let Some(due) = due.map(|due| clock.true_time_of(due, now).max(threads.stalled_until))
             && threads.keeper_due.is_none_or(|(earlier, _)| due < earlier)
         {
             let at = lagging(due);

@@ -228,7 +228,7 @@ impl World {
             WorldEvent::Keeper(id) => self.keeper_turn(id),
             WorldEvent::Reader(id) => self.reader_turn(id),
             WorldEvent::ConnectTimeout { owner, server, connection } => {
-                let is_open = self.connections.open(owner, server).is_some();
+                let is_open = self.connections.get_open(owner, server).is_some();
                 if self.connections.has(owner, server, connection) && !is_open {
                     self.disconnected(owner, server);
                 }
@@ -340,12 +340,12 @@ impl World {
                 }
             }
             (Packet::Opened(connection), _, Endpoint::Server(server)) => {
-                if self.connections.accepted(to, server, connection) {
+                if self.connections.mark_accepted(to, server, connection) {
                     self.pass_to_coordinator(to, two_phase::Input::Connected(server));
                 }
             }
             (Packet::Response(connection, response), _, Endpoint::Server(server)) => {
-                if self.connections.open(to, server) == Some(connection) {
+                if self.connections.get_open(to, server) == Some(connection) {
                     self.pass_to_coordinator(to, two_phase::Input::Response { from: server, response });
                 }
             }
@@ -419,7 +419,7 @@ impl World {
 
     /// Delivers again a random frame that the network has kept, if there is one.
     pub(crate) fn redeliver(&mut self) {
-        if let Some((from, to, packet)) = self.network.kept_frame(&mut self.rng, self.now) {
+        if let Some((from, to, packet)) = self.network.take_kept_frame(&mut self.rng, self.now) {
             self.note(|| format!("an old frame from {from} to {to} is delivered again"));
             self.schedule(self.now, WorldEvent::Arrive { from, to, packet: Box::new(packet) });
         }
@@ -444,7 +444,7 @@ impl World {
             let Some(RunningServer { shard, .. }) = &server.running else { continue };
             // `rejoining` alone proves nothing: in an idle cluster, a vote for another disk that
             // will never be decided keeps it set.
-            if server.rejoining && !shard.replica().votes() {
+            if server.rejoining && !shard.replica().is_voter() {
                 return Some(format!("W3: {} is not readmitted", server.id));
             }
             if server.busy_until.0 > self.now.0 + 500_000 {

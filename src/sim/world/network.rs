@@ -77,8 +77,8 @@ impl Packet {
                 Some(message),
                 "P2: the codec changed a message"
             );
-            let half = codec::decode::<T>(&bytes[..bytes.len() - 1]);
-            assert!(half.is_err(), "P2: a truncated message was decoded as {half:?}");
+            let truncated = codec::decode::<T>(&bytes[..bytes.len() - 1]);
+            assert!(truncated.is_err(), "P2: a truncated message was decoded as {truncated:?}");
         }
         match self {
             Packet::Peer(message) => check(message),
@@ -185,7 +185,7 @@ impl SimNetwork {
     }
 
     pub fn cut(&mut self, from: Endpoint, to: Endpoint) {
-        self.cut_as(from, to, Seen::CutLink);
+        self.cut_as(from, to, Seen::LinkDown);
     }
 
     pub(crate) fn cut_as(&mut self, from: Endpoint, to: Endpoint, shape: Seen) {
@@ -239,7 +239,7 @@ impl SimNetwork {
 
     /// Removes a random packet from those kept for later, and returns it as (from, to, packet), in
     /// the form in which it is delivered.
-    pub(crate) fn kept_frame(
+    pub(crate) fn take_kept_frame(
         &mut self,
         rng: &mut SplitMix64,
         now: Time,
@@ -300,7 +300,7 @@ impl SimNetwork {
         let slow = self.slow.get(&from).max(self.slow.get(&to)).copied().unwrap_or(0);
         self.coverage.see_if(slow > 0, Seen::SlowNetwork);
         let lag = self.lag.get(&(from, to)).copied().unwrap_or(0);
-        self.coverage.see_if(lag > 0, Seen::SlowWayBack);
+        self.coverage.see_if(lag > 0, Seen::DelayedInQueue);
         let twice = matches!(packet, Packet::Peer(_)) && chance(rng, weather.duplication);
         self.coverage.see_if(twice, Seen::FrameTwice);
         let mut arrivals = Vec::new();

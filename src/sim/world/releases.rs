@@ -157,7 +157,7 @@ impl World {
             }
         }
         assert!(
-            Feature::Replays.is_in(level) || !needs_replays(packet),
+            Feature::Replays.is_in(level) || !needs_more_than_level_6(packet),
             "P4: {id} knows only level {level}, and gets {packet:?}"
         );
         if level >= LEVEL_OF_0_4 {
@@ -165,13 +165,13 @@ impl World {
         }
         assert!(!needs_level_6(packet), "P4: {id} knows only level {level}, and gets {packet:?}");
         if level == LEVEL_OF_0_3 {
-            return self.coverage.see(Seen::LedgerRelease);
+            return self.coverage.see(Seen::MessageToLevel5);
         }
         let is_new = |value: &Value| {
             command::blocks(&value.0).flatten().any(|block| match block {
                 Command::Ledger(_) | Command::Outcome { stamps: [_, ..], .. } => true,
                 Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => true,
-                Command::NumberedTransaction { transaction, .. } => {
+                Command::Transaction { transaction, .. } => {
                     transaction.key.is_some_and(|key| key.intent == Intent::Cancel)
                 }
                 _ => false,
@@ -188,11 +188,11 @@ impl World {
             _ => false,
         };
         assert!(!is_too_new, "P4: {id} knows only level {level}, and gets {packet:?}");
-        self.coverage.see_if(level == LEVEL_OF_0_2, Seen::ExtendedRelease);
+        self.coverage.see_if(level == LEVEL_OF_0_2, Seen::MessageToLevel4);
     }
 }
 
-fn needs_replays(packet: &Packet) -> bool {
+fn needs_more_than_level_6(packet: &Packet) -> bool {
     let is_replay =
         |block| matches!(block, Command::Ledger(block) if block.entries().any(|entry| entry.is_replayed));
     match packet {

@@ -193,13 +193,13 @@ impl SimServer {
     /// Records an event of this server, if a recorder is attached.
     pub fn record(&self, now: Time, what: TraceEventKind) {
         if let Some(tap) = &self.tap {
-            tap.changed(now, what);
+            tap.record_up_or_down(now, what);
         }
     }
 
     /// Whether a majority cannot rely on this server: it is lost, may turn out to be lost, or waits
     /// for readmission or repair.
-    pub(crate) fn is_gone(&self) -> bool {
+    pub(crate) fn is_unreliable(&self) -> bool {
         self.lost
             || self.disk_fault.is_some()
             || self.rejoining

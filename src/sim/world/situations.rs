@@ -5,7 +5,7 @@ use std::io;
 
 use crate::base::types::{NodeId, SnapshotInfo};
 use crate::paxos::leadership_transfer::{STEP_DOWN_FOR_SHUTDOWN, STEP_DOWN_FOR_SLOWNESS};
-use crate::paxos::membership::{LOST_DISK_PROMISED, LOST_DISK_VOUCHED};
+use crate::paxos::membership::{LOST_DISK_PROMISED, LOST_DISK_VOTED};
 use crate::paxos::replica::{STEP_DOWN_FOR_FORGOTTEN_VOTES, STEP_DOWN_FOR_NO_QUORUM, STEP_DOWN_FOR_SPACE};
 use crate::paxos::{self, Message};
 use crate::shard::{NamedMessage, PeerMessage, STEP_DOWN_FOR_INDEX};
@@ -71,12 +71,12 @@ impl World {
         coverage.see_if(server.disk_slowness > 1 && outbox.syncs > 0, Seen::SlowDisk);
         coverage.see_if(!server.clock.has_true_rate(), Seen::ClockSkewed);
         match server.jumped.take() {
-            Some(true) => coverage.see(Seen::ClockJumped),
-            Some(false) => coverage.see(Seen::ClockStrobed),
+            Some(true) => coverage.see(Seen::ClockJumpedForward),
+            Some(false) => coverage.see(Seen::ClockJumpedBack),
             None => {}
         }
         coverage.see_if(after.snapshot != before.log.snapshot, Seen::SnapshotTaken);
-        coverage.see_if(after.oldest != before.log.oldest, Seen::SegmentRetired);
+        coverage.see_if(after.oldest != before.log.oldest, Seen::SegmentDeleted);
         coverage.see_if(reads > before.reads, Seen::ReadFromDisk);
         let deposed = |s: &Sent| matches!(s, Sent::Paxos(paxos::Event::LostLeadership { .. }));
         let was_deposed = outbox.outgoing.iter().any(|outgoing| deposed(&outgoing.sent));
@@ -102,18 +102,18 @@ impl World {
         let Some(running) = &self.servers[&to].running else { return };
         let replica = running.shard.replica();
         let requests_vote = matches!(message, Message::PreVote(_) | Message::Prepare(_) | Message::Accept(_));
-        self.coverage.see_if(requests_vote && !replica.votes(), Seen::LearnerAsked);
+        self.coverage.see_if(requests_vote && !replica.is_voter(), Seen::LearnerAsked);
         let Message::Refuse(refuse) = message else { return };
         self.coverage.see(Seen::StaleBallot);
         let campaigns = replica.promised() == refuse.ballot && !replica.is_leader();
-        self.coverage.see_if(campaigns && refuse.promised > refuse.ballot, Seen::PreparedAgain);
+        self.coverage.see_if(campaigns && refuse.promised > refuse.ballot, Seen::CampaignOutbid);
     }
 
     /// Counts the refusals for lack of space among a server's answers to clients.
     pub(crate) fn see_refusal(&mut self, id: NodeId, response: &ShardResponse) {
         if matches!(response, ShardResponse::Refused { why: ServerRefusal::StorageFull, .. }) {
-            self.coverage.see(Seen::NewWorkRefused);
-            self.coverage.see_if(self.is_crowded_by_events(id), Seen::EventsCrowded);
+            self.coverage.see(Seen::RefusedForSpace);
+            self.coverage.see_if(self.is_crowded_by_events(id), Seen::RefusedForUnwrittenEvents);
             self.server(id).was_out_of_space = true;
         }
     }
@@ -136,26 +136,34 @@ impl World {
         }
         let situation = match event {
             paxos::Event::PreVoteRefused { .. } => Seen::PreVoteRefused,
-            paxos::Event::Leading { decided, phase1_end, .. } if phase1_end > decided => Seen::OldTail,
-            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_NO_QUORUM => Seen::CheckQuorum,
-            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SPACE => Seen::HandedOver,
-            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SHUTDOWN => Seen::Resigned,
-            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SLOWNESS => Seen::TooSlow,
+            paxos::Event::Leading { decided, phase1_end, .. } if phase1_end > decided => {
+                Seen::OldValuesProposedAgain
+            }
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_NO_QUORUM => {
+                Seen::SteppedDownWithoutQuorum
+            }
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SPACE => Seen::ResignedForSpace,
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SHUTDOWN => {
+                Seen::ResignedForShutdown
+            }
+            paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_SLOWNESS => {
+                Seen::ResignedForSlowness
+            }
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_INDEX => {
                 self.check_successor(id);
-                Seen::LeftForJournal
+                Seen::ResignedForJournal
             }
-            paxos::Event::Succeeds { .. } => Seen::Succeeded,
+            paxos::Event::CampaignsAsSuccessor { .. } => Seen::CampaignedAsSuccessor,
             paxos::Event::LostLeadership { why, .. } if *why == STEP_DOWN_FOR_FORGOTTEN_VOTES => {
                 Seen::RenewedBallot
             }
             paxos::Event::Founding { .. } => Seen::Founded,
             paxos::Event::Rewritten { .. } => Seen::Rewritten,
-            paxos::Event::NoSpace { what: "a proposal" } => Seen::NotAccepted,
+            paxos::Event::NoSpace { what: "a proposal" } => Seen::NoSpaceToAccept,
             paxos::Event::CaughtUp { .. } => Seen::CaughtUp,
             paxos::Event::Salvaged { .. } => Seen::Salvaged,
             paxos::Event::Resending { .. } => Seen::Resent,
-            paxos::Event::Ignored { what, .. } if *what == LOST_DISK_VOUCHED => Seen::OldDiskUnheard,
+            paxos::Event::Ignored { what, .. } if *what == LOST_DISK_VOTED => Seen::OldDiskIgnored,
             paxos::Event::Ignored { what, .. } if *what == LOST_DISK_PROMISED => Seen::OldPromiseLate,
             _ => return,
         };
@@ -172,12 +180,12 @@ impl World {
             shard::Event::Recovery(event) => {
                 let (txn, situation) = match event {
                     two_phase::CoordinatorEvent::Recovered { id, commit: true } => {
-                        (id, Seen::RecoveryCommits)
+                        (id, Seen::RecovererCommitted)
                     }
                     two_phase::CoordinatorEvent::Recovered { id, commit: false } => {
-                        (id, Seen::RecoveryAborts)
+                        (id, Seen::RecovererAborted)
                     }
-                    two_phase::CoordinatorEvent::RecoveryDropped { id } => (id, Seen::RecoveryDropped),
+                    two_phase::CoordinatorEvent::RecoveryDropped { id } => (id, Seen::RecovererFoundFinished),
                     _ => return,
                 };
                 self.coverage.see(situation);
@@ -188,13 +196,13 @@ impl World {
             shard::Event::RulesProposed(rules) => {
                 let mut peers = self.options.roster().peers_of(id);
                 let is_early = peers.any(|peer| self.servers[&peer].highest_level < rules.level);
-                self.coverage.see_if(is_early, Seen::RulesAtMajority);
+                self.coverage.see_if(is_early, Seen::RulesDespiteAbsentServer);
             }
             shard::Event::Journal(notice) => self.see_notice(id, notice),
             shard::Event::ReadWaits { .. } => self.coverage.see(Seen::ReadWaited),
             shard::Event::Draining { .. } => self.coverage.see(Seen::Draining),
             shard::Event::SnapshotBegun { .. } => self.server(id).was_sent_snapshot = true,
-            shard::Event::SnapshotMoved { .. } => self.coverage.see(Seen::SnapshotMoved),
+            shard::Event::SnapshotSourceChanged { .. } => self.coverage.see(Seen::SnapshotSourceChanged),
             shard::Event::SnapshotInstalled { .. } => {
                 self.coverage.see(Seen::SnapshotInstalled);
                 self.server(id).has_just_installed = true;
@@ -205,7 +213,7 @@ impl World {
             shard::Event::LogDamaged { slot, why } => {
                 let disk_damaged = self.servers[&id].disk_fault.is_some() || self.servers[&id].was_damaged;
                 assert!(disk_damaged, "W2: {id} cannot read slot {slot} although its disk is intact: {why}");
-                self.coverage.see(Seen::FoundRunning);
+                self.coverage.see(Seen::FoundWhileRunning);
             }
             shard::Event::DigestConfirmed { .. } => self.coverage.see(Seen::DigestConfirmed),
             shard::Event::DigestsDiffer { .. } => self.coverage.see(Seen::DigestsDiffer),

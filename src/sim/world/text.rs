@@ -35,7 +35,7 @@ fn block(command: Command<'_>) -> String {
         Command::Mark { session, mark } => format!("mark {session}:{mark}"),
         Command::Transfers { range, records, .. } => format!("transfer {}", list(range, records)),
         Command::Prepare { range, records, .. } => format!("prepare {}", list(range, records)),
-        Command::NumberedTransaction { id, transaction, .. } => {
+        Command::Transaction { id, transaction, .. } => {
             let all: Vec<String> = transaction.transfers().map(|transfer| transfer.to_string()).collect();
             let key = transaction.key.map_or(String::new(), |key| {
                 format!(" {:?} key {} until {}", key.intent, String::from_utf8_lossy(key.text), key.until)
@@ -105,7 +105,7 @@ pub(crate) fn message(message: &Message) -> String {
         Message::Prepare(m) => format!("Prepare {} decided={}", m.ballot, m.decided),
         Message::Promise(m) => {
             let mut text = format!("Promise {} decided={}", m.ballot, m.decided);
-            for (slot, ballot, v) in m.cast() {
+            for (slot, ballot, v) in m.remembered_votes() {
                 text += &format!(" vote {slot} in {ballot} [{}]", value(v));
             }
             if let Some(loss) = &m.loss {
@@ -134,7 +134,7 @@ pub(crate) fn message(message: &Message) -> String {
         Message::Outdated(m) => format!("Outdated disk {:x} decided={}", m.incarnation.0, m.decided),
         Message::Resign { ballot } => format!("Resign {ballot}"),
         Message::Fetch(m) => format!("Fetch from {}", m.from),
-        Message::Snapshot(cut) => format!("Snapshot(slot {}, {} pieces)", cut.slot, cut.pieces()),
+        Message::Snapshot(info) => format!("Snapshot(slot {}, {} pieces)", info.slot, info.pieces()),
         Message::GetPiece { slot, n } => format!("GetPiece({slot}, {n})"),
         Message::Piece { slot, n, bytes } => format!("Piece({slot}, {n}, {bytes:?})"),
         Message::Entries(m) => format!(

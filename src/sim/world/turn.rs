@@ -30,7 +30,7 @@ impl SimServer {
             inputs.push(Input::Timer { random });
         } else if inputs.is_empty() && !running.shard.has_backlog() && !has_work {
             self.spinning = 0;
-            return ControlFlow::Break(self.clock.global(running.shard.next_deadline(), now));
+            return ControlFlow::Break(self.clock.true_time_of(running.shard.next_deadline(), now));
         }
         if has_work {
             self.spinning = 0;
@@ -42,7 +42,7 @@ impl SimServer {
     /// this time never moves forward.
     fn next_turn(&mut self, now: Time, sync_us: u64) -> Time {
         let Some(running) = &self.running else { return now };
-        let mut wake = self.clock.global(running.shard.next_deadline(), now);
+        let mut wake = self.clock.true_time_of(running.shard.next_deadline(), now);
         if running.shard.has_backlog() || running.journal.has_work() {
             wake = now;
         } else if running.wal.has_work() {
@@ -64,7 +64,7 @@ impl World {
         let random = self.rng.next_u64();
         let (low, high) = self.options.sync_us;
         let sync_us = low + self.rng.below(high - low + 1);
-        if !self.servers[&id].is_up() || !self.awaits_witness(id) {
+        if !self.servers[&id].is_up() || !self.permit_turn(id) {
             return;
         }
         let server = self.servers.get_mut(&id).expect("a server of this topology");
@@ -119,7 +119,7 @@ impl World {
         } else if loses_write {
             self.lose_write(id);
         } else if dies {
-            self.coverage.see(Seen::DiedBeforeRelease);
+            self.coverage.see(Seen::DiedBeforeResponding);
             self.crash(id);
         } else {
             self.wake(Endpoint::Server(id), wake);
@@ -163,9 +163,9 @@ impl World {
         running.wal.prepare_ahead()?;
         let oldest = running.wal.oldest_segment();
         if by_age {
-            running.wal.retire_audit()?;
+            running.wal.trim_audit_log()?;
         }
-        self.coverage.see_if(running.wal.oldest_segment() > oldest, Seen::RetiredByAge);
+        self.coverage.see_if(running.wal.oldest_segment() > oldest, Seen::SegmentDeletedByAge);
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl World {
         }
         if server.is_repairing && !running.shard.replica().is_repairing() {
             server.is_repairing = false;
-            self.coverage.see(Seen::Healed);
+            self.coverage.see(Seen::LogRepaired);
         }
     }
 
@@ -228,7 +228,7 @@ impl World {
                 let decided = server.running.as_ref().map_or(Slot::ZERO, |r| r.shard.replica().decided());
                 if let PeerMessage::Paxos(message) = &message {
                     server.sent_promises.record(id, decided, message);
-                    self.checker.acceptances.acknowledged(id, message);
+                    self.checker.acceptances.record_acknowledgement(id, message);
                 }
                 self.send(at, me, Endpoint::Server(to), Packet::Peer(message));
             }
@@ -247,7 +247,7 @@ impl World {
             }
             Sent::Remote(to, request) => {
                 self.note(|| format!("{id} → {to}  {}", text::request(&request)));
-                if let Some(connection) = self.connections.open(me, to) {
+                if let Some(connection) = self.connections.get_open(me, to) {
                     self.remember_probe(connection, &request);
                     self.send(at, me, Endpoint::Server(to), Packet::Request(connection, request));
                 } else {

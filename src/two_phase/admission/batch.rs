@@ -155,11 +155,11 @@ impl Batches {
                 position
             }
             None => {
-                let is_earlier = |(others, queue): &(Participants, TaggedQueue<AnyTxn>)| {
+                let must_follow = |(others, queue): &(Participants, TaggedQueue<AnyTxn>)| {
                     queue.items[0].buckets().is_none()
                         && others.iter().any(|shard| participants.contains(shard))
                 };
-                let last = self.others.iter().rposition(is_earlier);
+                let last = self.others.iter().rposition(must_follow);
                 last.filter(|last| self.others[*last].0 == *participants).unwrap_or(end)
             }
         };

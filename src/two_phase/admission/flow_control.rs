@@ -32,16 +32,16 @@ pub(crate) fn held_groups(
     timeouts: &Timeouts,
     limits: &Limits,
 ) -> BTreeSet<u64> {
-    let executed = || groups.iter().filter(|(_, group)| !group.fencing && group.commits.is_none());
+    let undecided_groups = || groups.iter().filter(|(_, group)| !group.fencing && group.commits.is_none());
     let mut held = BTreeSet::new();
-    if executed().map(|(_, group)| group.block_bytes()).sum::<usize>() <= limits.unvoted_bytes {
+    if undecided_groups().map(|(_, group)| group.block_bytes()).sum::<usize>() <= limits.unvoted_bytes {
         return held;
     }
     // A group that is not sent to a shard until its predecessors have voted (a shut *gate*) must
     // leave that shard's capacity to those predecessors (O3).
     let is_asked = |group: &TxnGroup, shard: &ShardId| group.shut_gate() != Some(*shard);
     let mut loads = SmallVec::<[ShardLoad; 8]>::from_elem(ShardLoad::default(), links.len());
-    for (_, group) in executed().filter(|(_, group)| group.first_sent.is_some()) {
+    for (_, group) in undecided_groups().filter(|(_, group)| group.first_sent.is_some()) {
         let silent = group
             .participants
             .iter()
@@ -51,7 +51,7 @@ pub(crate) fn held_groups(
             loads[shard.index()].unvoted_bytes += group.block_bytes();
         }
     }
-    for (id, group) in executed().filter(|(_, group)| group.first_sent.is_none()) {
+    for (id, group) in undecided_groups().filter(|(_, group)| group.first_sent.is_none()) {
         let shards =
             || group.participants.iter().filter(|shard| is_asked(group, shard)).map(|shard| shard.index());
         let is_full = |load: ShardLoad| load.is_reserved || load.unvoted_bytes >= limits.unvoted_bytes;

@@ -182,8 +182,8 @@ pub(crate) fn await_level(
     if let (Some(link), ValidOp::Read(read), None) = (lost, &unsent.work, &unsent.check) {
         return Err(NotAdmitted::Answer(read.without_majority(link.shard)));
     }
-    if lost.is_some() || is_overdue && unsent.routed_txn().is_some() {
-        return Err(NotAdmitted::Answer(unsent.work.unsent(Reason::NoQuorum)));
+    if lost.is_some() || is_overdue && unsent.txn_on_known_accounts().is_some() {
+        return Err(NotAdmitted::Answer(unsent.work.outcome_if_unsent(Reason::NoQuorum)));
     }
     for shard in below().map(|link| link.shard).collect::<Vec<_>>() {
         // Each operation that needs this level requires a report from after its arrival, so probe
@@ -228,7 +228,7 @@ pub(crate) fn ask_for_level(
         return links.search(now, shard.index());
     }
     link.level.next_probe_at = now + timeouts.heartbeat();
-    out.send.push((leader, ShardRequest::Probe { request: links.request_number(), campaign: false }));
+    out.send.push((leader, ShardRequest::Probe { request: links.take_request_number(), campaign: false }));
 }
 
 /// Returns the time of the next probe for the levels that an operation waits for.

@@ -136,11 +136,12 @@ impl Coordinator {
         let mut still_waiting = Vec::new();
         // Set once a transaction waits only for a probe of the shards' level. Later transactions of
         // named accounts must not overtake it.
-        let mut keeps_order = false;
+        let mut holds_later_txns = false;
         // An operation whose accounts turn out to exist is queued again, and continues in this
         // turn.
         while let Some(mut unsent) = self.admission.pop() {
-            unsent.is_held = keeps_order && unsent.routed_txn().is_some_and(|txn| txn.buckets().is_some());
+            unsent.is_held =
+                holds_later_txns && unsent.txn_on_known_accounts().is_some_and(|txn| txn.buckets().is_some());
             let result = match unsent.check {
                 Some(check) if check.is_answered() => {
                     check.ensure_fresh(now, &unsent, &self.links, &self.limits)
@@ -154,13 +155,13 @@ impl Coordinator {
             match result {
                 Ok(()) => self.dispatch(now, unsent, out),
                 Err(NotAdmitted::NotYet) => {
-                    keeps_order |=
+                    holds_later_txns |=
                         level_gate::awaits_preferred_feature(now, &unsent, &self.links, &self.timeouts);
                     still_waiting.push(unsent);
                 }
                 Err(NotAdmitted::Refused(why)) => match unsent.work {
                     ValidOp::Txn(txn) => self.refuse(now, unsent.tag, txn, why, out),
-                    work => out.answer(unsent.tag, work.unsent(why)),
+                    work => out.answer(unsent.tag, work.outcome_if_unsent(why)),
                 },
                 Err(NotAdmitted::OlderRules) => self.refuse_for_older_rules(now, unsent, out),
                 Err(NotAdmitted::Answer(outcome)) => out.answer(unsent.tag, outcome),

@@ -27,8 +27,8 @@ impl ValidOp {
     }
 
     /// The outcome to report if the operation cannot be sent (T8).
-    pub(crate) fn unsent(&self, why: Reason) -> Outcome {
-        self.txn().map_or(Outcome::Aborted(why), |txn| txn.unsent(why))
+    pub(crate) fn outcome_if_unsent(&self, why: Reason) -> Outcome {
+        self.txn().map_or(Outcome::Aborted(why), |txn| txn.outcome_if_unsent(why))
     }
 }
 
@@ -55,12 +55,12 @@ impl Unsent {
     }
 
     /// The transaction, once its accounts are known to exist.
-    pub(crate) fn routed_txn(&self) -> Option<&AnyTxn> {
+    pub(crate) fn txn_on_known_accounts(&self) -> Option<&AnyTxn> {
         self.work.txn().filter(|_| self.check.is_none())
     }
 
     pub(crate) fn needs_session(&self) -> bool {
-        self.routed_txn().is_some_and(|txn| txn.client_id().is_none())
+        self.txn_on_known_accounts().is_some_and(|txn| txn.client_id().is_none())
     }
 }
 
@@ -227,9 +227,9 @@ impl AdmissionQueue {
         let due = |unsent: &Unsent| {
             let next_request = match level_gate::links_below_level(unsent, links).next() {
                 Some(_) => level_gate::next_level_request(unsent, links),
-                None => unsent.routed_txn()?.next_request_at(links),
+                None => unsent.txn_on_known_accounts()?.next_request_at(links),
             }?;
-            let give_up = unsent.routed_txn().map(|_| unsent.since + timeouts.read());
+            let give_up = unsent.txn_on_known_accounts().map(|_| unsent.since + timeouts.read());
             Some(give_up.map_or(next_request, |give_up| next_request.min(give_up)))
         };
         self.queue

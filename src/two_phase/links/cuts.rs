@@ -25,7 +25,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Probes the participants of `group` that have voted *moved*. If a probe is lost, the next attempt
 /// causes another probe.
-pub(crate) fn probe_moved(now: Time, group: &TxnGroup, links: &mut ShardLinks, out: &mut Output) {
+pub(crate) fn probe_after_moved_votes(now: Time, group: &TxnGroup, links: &mut ShardLinks, out: &mut Output) {
     for (shard, votes) in group.participants.iter().zip(&group.votes) {
         if votes.as_ref().is_some_and(|votes| votes.contains(&TxnStatus::Keyed(KeyAnswer::Moved))) {
             probe_leader(now, *shard, PROBE_INTERVAL, links, out);
@@ -34,7 +34,7 @@ pub(crate) fn probe_moved(now: Time, group: &TxnGroup, links: &mut ShardLinks, o
 }
 
 /// Probes a shard without disk space, if there is a cluster into which it may have split.
-pub(crate) fn probe_full(now: Time, shard: ShardId, links: &mut ShardLinks, out: &mut Output) {
+pub(crate) fn probe_full_shard(now: Time, shard: ShardId, links: &mut ShardLinks, out: &mut Output) {
     if may_lack_cuts(links) {
         probe_leader(now, shard, PROBE_INTERVAL, links, out);
     }
@@ -53,7 +53,7 @@ pub(crate) fn may_have_unknown_child(now: Time, links: &ShardLinks, timeouts: &T
 }
 
 /// Probes the known leaders of the added clusters that are not known to own buckets.
-pub(crate) fn probe_added(now: Time, links: &mut ShardLinks, timeouts: &Timeouts, out: &mut Output) {
+pub(crate) fn probe_added_clusters(now: Time, links: &mut ShardLinks, timeouts: &Timeouts, out: &mut Output) {
     for shard in links.shards() {
         let link = &links[shard.index()];
         if link.is_owner || link.leader().is_none() {
@@ -80,6 +80,7 @@ fn probe_leader(now: Time, shard: ShardId, interval: Duration, links: &mut Shard
         && link.next_cut_probe <= now
     {
         link.next_cut_probe = now + interval;
-        out.send.push((leader, ShardRequest::Probe { request: links.request_number(), campaign: false }));
+        out.send
+            .push((leader, ShardRequest::Probe { request: links.take_request_number(), campaign: false }));
     }
 }

@@ -333,7 +333,7 @@ impl ShardLink {
 
     /// Returns the lowest sequence number of `session` that an unfinished group needs at this
     /// shard, and the id of that group. The sequence number is the session's low-water mark (T7).
-    pub(crate) fn oldest(&self, session: Session) -> Option<(u64, u64)> {
+    pub(crate) fn oldest_needed(&self, session: Session) -> Option<(u64, u64)> {
         let mut groups = self.unfinished.range((session, 0)..=(session, u64::MAX));
         let own = groups.next().map(|((_, first), group)| (*first, *group))?;
         let mut guarded = self.guarded.range((session, 0, 0)..(session, own.0, 0));
@@ -388,7 +388,7 @@ impl ShardLink {
 
     /// Returns the numbers of all requests in flight to `server`, or, if it is `None`, of the
     /// requests that have timed out.
-    pub(crate) fn lost(&self, now: Time, server: Option<NodeId>) -> Vec<u64> {
+    pub(crate) fn lost_requests(&self, now: Time, server: Option<NodeId>) -> Vec<u64> {
         let if_timed_out = |(request, s): (&u64, &SentRequest)| (s.deadline <= now).then_some(*request);
         match server {
             Some(server) => {
@@ -424,14 +424,14 @@ impl ShardLink {
     }
 
     /// Records that the connection to `server` was opened or closed.
-    pub(crate) fn connected(&mut self, server: NodeId, connected: bool) {
+    pub(crate) fn set_connected(&mut self, server: NodeId, connected: bool) {
         if !connected {
             self.late.retain(|_, sent| sent.to != server);
             self.clock.forget(|_, _| true);
             // A failed attempt to connect is not a loss.
             self.lost_connections += u64::from(self.servers.is_connected(server));
         }
-        self.servers.connected(server, connected);
+        self.servers.set_connected(server, connected);
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {

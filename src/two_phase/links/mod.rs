@@ -179,7 +179,7 @@ impl ShardLinks {
     }
 
     /// Allocates the number for a request.
-    pub(super) fn request_number(&mut self) -> u64 {
+    pub(super) fn take_request_number(&mut self) -> u64 {
         self.next_request += 1;
         self.next_request - 1
     }

@@ -93,7 +93,7 @@ impl ShardServers {
         self.servers.get(&server).is_some_and(|server| server.connected)
     }
 
-    pub(crate) fn connected(&mut self, server: NodeId, connected: bool) {
+    pub(crate) fn set_connected(&mut self, server: NodeId, connected: bool) {
         if let Some(s) = self.servers.get_mut(&server) {
             *s = ProbedServer { connected, ..ProbedServer::default() };
             if connected {
@@ -137,7 +137,7 @@ impl ShardServers {
 
     /// Returns the servers to probe now, and whether each is connected, and records the connected
     /// ones as probed. The list is empty until the next probe is due.
-    pub(crate) fn probes(&mut self, now: Time, timeouts: &Timeouts) -> Vec<(NodeId, bool)> {
+    pub(crate) fn take_due_probes(&mut self, now: Time, timeouts: &Timeouts) -> Vec<(NodeId, bool)> {
         if self.leader().is_some() || self.probe_due > now {
             return Vec::new();
         }
@@ -188,7 +188,7 @@ impl ShardServers {
     }
 
     /// Whether the current search has to end as *no quorum* (T8). This is false once it has ended.
-    pub(crate) fn lacks_quorum(&self, now: Time, timeouts: &Timeouts) -> bool {
+    pub(crate) fn has_search_failed(&self, now: Time, timeouts: &Timeouts) -> bool {
         if self.reach == ShardReach::Searching && self.is_majority_absent() {
             return true;
         }

@@ -86,8 +86,10 @@ impl HeldTexts {
                 && !link.level.has(Feature::HeldTexts)
             {
                 // The level may have risen since the leader reported it.
-                out.send
-                    .push((leader, ShardRequest::Probe { request: links.request_number(), campaign: false }));
+                out.send.push((
+                    leader,
+                    ShardRequest::Probe { request: links.take_request_number(), campaign: false },
+                ));
             } else if links.add_read(now, tag, shard, ReadKind::Books { cost: Some(QueryCost::Page) }) {
                 queried.insert(shard, keys);
             }

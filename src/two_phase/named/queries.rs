@@ -68,7 +68,7 @@ impl Queries {
         let map = links.map().clone();
         let shards = shards_of_query(&query, links);
         let round = match *query {
-            _ if has_one_account(&query) && links[shards[0].index()].has_spare_weight() => {
+            _ if is_statement_or_lookup(&query) && links[shards[0].index()].has_spare_weight() => {
                 QueryRound::Read { query: query.clone(), at: None }
             }
             Query::Stream { selection, wait_ms: wait_ms @ 1.. } => {
@@ -153,7 +153,7 @@ impl Queries {
                 let shards = pending.shards.clone();
                 self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
             }
-            QueryRound::Time(_) if has_one_account(&pending.query) => {
+            QueryRound::Time(_) if is_statement_or_lookup(&pending.query) => {
                 let round = QueryRound::Read { query: pending.query.clone(), at: None };
                 let shards = pending.shards.clone();
                 self.begin_round(now, tag, PendingQuery { round, ..pending }, &shards, links)
@@ -237,7 +237,7 @@ fn restrict(query: &Query, mut page: Page) -> Reading {
     Reading::Page(page)
 }
 
-fn has_one_account(query: &Query) -> bool {
+fn is_statement_or_lookup(query: &Query) -> bool {
     matches!(query, Query::Statement { .. } | Query::Lookup { .. })
 }
 

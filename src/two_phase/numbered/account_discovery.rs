@@ -117,7 +117,11 @@ impl KnownAccounts {
 
     /// The outcome of an operation if the shard of its unknown account cannot be reached.
     fn outcome_if_unreachable(&self, work: &ValidOp) -> Outcome {
-        if self.is_fixed { Outcome::Aborted(Reason::UnknownAccount) } else { work.unsent(Reason::NoQuorum) }
+        if self.is_fixed {
+            Outcome::Aborted(Reason::UnknownAccount)
+        } else {
+            work.outcome_if_unsent(Reason::NoQuorum)
+        }
     }
 
     /// Returns `Ok` once the shard of `check` can be asked whether the account exists.

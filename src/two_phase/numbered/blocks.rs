@@ -62,8 +62,8 @@ impl TxnBlock for NumberedTxns {
     }
 
     fn refusal(&self, i: usize, decision: TxnDecision, _: Votes<'_>) -> Option<Outcome> {
-        let only_known = self.0[i].key()?.encoded().until == LOOKUP_ONLY;
-        (decision == TxnDecision::Keyed(KeyAnswer::Late) && only_known).then_some(Outcome::KeysFull)
+        let is_lookup_only = self.0[i].key()?.encoded().until == LOOKUP_ONLY;
+        (decision == TxnDecision::Keyed(KeyAnswer::Late) && is_lookup_only).then_some(Outcome::KeysFull)
     }
 
     /// A leader without capacity for another key makes the attempt fail as `Late`, so that answer

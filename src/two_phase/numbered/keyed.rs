@@ -242,7 +242,7 @@ pub(crate) fn await_clock(
     if let Some(leader) = link.leader()
         && is_due
     {
-        let request = links.request_number();
+        let request = links.take_request_number();
         links[home].clock.note_request(now, request, timeouts.heartbeat());
         out.send.push((leader, ShardRequest::Clock { request }));
     }

@@ -229,7 +229,7 @@ impl TxnGroup {
             return None;
         }
         let time_of = |i: usize| {
-            if commits[i] { self.votes_on(i).commit_time() } else { self.votes_on(i).first_time() }
+            if commits[i] { self.votes_on(i).commit_time() } else { self.votes_on(i).original_time() }
         };
         (0..commits.len()).filter_map(time_of).filter_map(VoteNote::nanos).max()
     }

@@ -129,14 +129,14 @@ impl Pipelines {
     /// Ends a reserved operation.
     pub(super) fn release(&mut self, position: PipelinePosition) {
         self.reserved -= 1;
-        self.end(position);
+        self.mark_answered(position);
     }
 
     /// Records that an operation is answered or released. Its successors continue once its own
     /// predecessors have ended, too.
-    fn end(&mut self, position: PipelinePosition) {
+    fn mark_answered(&mut self, position: PipelinePosition) {
         let pipeline = pipeline_at(&mut self.all, position);
-        pipeline.end(position.number, &mut self.agenda);
+        pipeline.mark_answered(position.number, &mut self.agenda);
         if pipeline.is_empty() {
             self.all.remove(&position.pipeline);
             self.are_locks_exclusive &= !self.all.is_empty();
@@ -153,7 +153,7 @@ impl Pipelines {
         for OpAnswer { tag, outcome, .. } in answers {
             let Some(position) = self.positions.remove(tag) else { continue };
             pipeline_at(&mut self.all, position).check_outcome(position.number, outcome, &mut self.agenda);
-            self.end(position);
+            self.mark_answered(position);
         }
     }
 
@@ -237,8 +237,8 @@ impl Pipelines {
     pub(super) fn give_up(&mut self, given_up: &BTreeSet<u64>, out: &mut Output) {
         for (tag, held) in self.all.values_mut().flat_map(|pipeline| pipeline.take_overdue(given_up)) {
             let outcome = match held {
-                HeldOp::Txn(txn) => txn.unsent(Reason::NoQuorum),
-                HeldOp::Op(op) => op.unsent(),
+                HeldOp::Txn(txn) => txn.outcome_if_unsent(Reason::NoQuorum),
+                HeldOp::Op(op) => op.outcome_if_unsent(),
             };
             out.answer(tag, outcome);
         }

@@ -320,7 +320,7 @@ impl Pipeline {
     }
 
     /// Records that an operation is answered. It ends when all of its predecessors have ended.
-    pub(super) fn end(&mut self, number: u64, agenda: &mut Agenda) {
+    pub(super) fn mark_answered(&mut self, number: u64, agenda: &mut Agenda) {
         if self[number].is_guarded {
             self.budget = MAX_BUDGET.min(self.budget + 2);
             self.end_guarded(number, agenda);

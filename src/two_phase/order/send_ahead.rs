@@ -137,7 +137,7 @@ impl Planner<'_> {
         if !qualifies {
             return None;
         }
-        let (first_batch, gate) = self.follow(txn, pipeline.awaited(position.number), is_local_only)?;
+        let (first_batch, gate) = self.place_after(txn, pipeline.awaited(position.number), is_local_only)?;
         if !txn.may_send_ahead(now, gate.is_some(), self.context.links, self.context.limits) {
             return None;
         }
@@ -175,7 +175,7 @@ impl Planner<'_> {
     ///
     /// A transaction shares the gate of its predecessors. All votes that a gate waits for have
     /// therefore been requested, and no lock is held for more than one additional round trip (O3).
-    fn follow(
+    fn place_after(
         &self,
         txn: &AnyTxn,
         predecessors: impl Iterator<Item = OpState>,
@@ -193,10 +193,10 @@ impl Planner<'_> {
                     (&participants[..], gate.map(|(shard, _)| shard))
                 }
                 OpState::Sent { group, .. } => {
-                    let is_open = |group: &&TxnGroup| {
+                    let awaits_votes = |group: &&TxnGroup| {
                         group.range.session == self.session && !group.fencing && !group.all_voted()
                     };
-                    let group = self.context.groups.get(&group).map(Box::as_ref).filter(is_open)?;
+                    let group = self.context.groups.get(&group).map(Box::as_ref).filter(awaits_votes)?;
                     (&group.participants[..], group.shut_gate())
                 }
                 _ => return None,

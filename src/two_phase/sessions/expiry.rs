@@ -63,7 +63,7 @@ impl Retirement {
     }
 
     /// Whether any shard has closed the session and has none of its transactions in doubt.
-    pub(crate) fn is_begun(&self) -> bool {
+    pub(crate) fn has_clean_shard(&self) -> bool {
         !self.clean.is_empty()
     }
 

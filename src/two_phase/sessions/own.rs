@@ -97,7 +97,7 @@ impl OwnSession {
             return;
         }
         let (wrapped, first) = links.split_at(self.ask_first);
-        let usable = first.iter().chain(wrapped).filter(|link| is_issuer(link, links));
+        let usable = first.iter().chain(wrapped).filter(|link| can_issue_session(link, links));
         // A full shard can still open a session, in the reserved space of its log.
         let best = usable
             .min_by_key(|link| (links.is_added(link.shard), link.full_until > now, link.leader().is_none()));
@@ -180,7 +180,7 @@ impl OwnSession {
     /// Probes whether the shards accept the sessions of added shards, if the coordinator depends on
     /// such a session or soon may. The shards may have been upgraded since they reported their
     /// levels.
-    pub(crate) fn ask_for_issuers(
+    pub(crate) fn probe_for_added_issuers(
         &self,
         now: Time,
         links: &mut ShardLinks,
@@ -219,15 +219,15 @@ impl OwnSession {
     /// wait.
     pub(crate) fn next_deadline(&self, links: &ShardLinks, timeout: Duration) -> Option<Time> {
         let can_ask =
-            self.state == OwnSessionState::Missing && links.iter().any(|link| is_issuer(link, links));
+            self.state == OwnSessionState::Missing && links.iter().any(|link| can_issue_session(link, links));
         let ask = can_ask.then_some(self.ask_after);
         ask.into_iter().chain(self.no_capacity_since.map(|since| since + timeout)).min()
     }
 
     /// The low-water mark of `session` at the shard of link `index`: every transaction below it in
     /// which this shard takes part is finished (T7).
-    pub(crate) fn mark(&self, index: usize, session: Session, links: &ShardLinks) -> u64 {
-        links[index].oldest(session).map_or(self.next_seq(), |(first, _)| first)
+    pub(crate) fn low_water_mark(&self, index: usize, session: Session, links: &ShardLinks) -> u64 {
+        links[index].oldest_needed(session).map_or(self.next_seq(), |(first, _)| first)
     }
 
     /// The number of further sequence numbers that all `participants` accept (B3).
@@ -238,7 +238,7 @@ impl OwnSession {
         links: &ShardLinks,
         limits: &Limits,
     ) -> usize {
-        let end = |p: &ShardId| self.mark(p.index(), session, links) + limits.session_window;
+        let end = |p: &ShardId| self.low_water_mark(p.index(), session, links) + limits.session_window;
         let end = participants.iter().map(end).min().unwrap_or(0);
         end.saturating_sub(self.next_seq()) as usize
     }
@@ -258,7 +258,7 @@ impl OwnSession {
         let next_seq = self.next_seq();
         let has_stalled = |shard: &ShardId| links[shard.index()].has_stalled(now, timeouts);
         links.iter().any(|link| {
-            let (first, group_id) = link.oldest(session).unwrap_or((next_seq, 0));
+            let (first, group_id) = link.oldest_needed(session).unwrap_or((next_seq, 0));
             first + limits.session_window <= next_seq
                 && groups.get(&group_id).is_some_and(|g| {
                     g.lacks_quorum(links)
@@ -269,6 +269,6 @@ impl OwnSession {
 }
 
 /// Whether a shard is worth asking for a session.
-fn is_issuer(link: &ShardLink, links: &ShardLinks) -> bool {
+fn can_issue_session(link: &ShardLink, links: &ShardLinks) -> bool {
     link.is_owner && link.servers.reach != ShardReach::NoQuorum && links.accepts(link.shard, link.shard)
 }

@@ -40,7 +40,7 @@ fn clock(out: &Output, now: u64, is_full: bool) -> Input {
 fn until(out: &Output) -> u64 {
     let (_, blocks) = frame(&out.send, S1);
     let mut keys = command::blocks(&blocks.0).filter_map(|block| match block {
-        Ok(Command::NumberedTransaction { transaction, .. }) => transaction.key.map(|key| key.until),
+        Ok(Command::Transaction { transaction, .. }) => transaction.key.map(|key| key.until),
         _ => None,
     });
     keys.next().expect("a transaction with a key")
@@ -313,7 +313,7 @@ fn a_shard_gets_transactions_in_the_order_of_their_submission() {
     let out = client().turn([together(1, 4), together(2, 1), together(3, 4)]);
     let (_, blocks) = frame(&out.send, S2);
     let are_local = command::blocks(&blocks.0).filter_map(|block| match block {
-        Ok(Command::NumberedTransaction { transaction, .. }) => Some(transaction.is_local()),
+        Ok(Command::Transaction { transaction, .. }) => Some(transaction.is_local()),
         _ => None,
     });
     assert_eq!(are_local.collect::<Vec<_>>(), [true, false, true]);

@@ -180,7 +180,7 @@ fn kinds(sent: &[(NodeId, ShardRequest)], to: NodeId) -> Vec<&'static str> {
         Command::Guards(_) => "guards",
         Command::Transfers { .. } => "transfers",
         Command::Prepare { .. } => "prepare",
-        Command::NumberedTransaction { .. } => "transaction",
+        Command::Transaction { .. } => "transaction",
         Command::Outcome { .. } => "outcome",
         Command::Fence { .. } => "fence",
         Command::Close { .. } => "close",

@@ -345,7 +345,7 @@ fn the_ttl_of_a_reservation_begins_when_it_leaves_its_pipeline() {
 fn deadline_in(request: &ShardRequest) -> Option<u64> {
     let ShardRequest::Submit { blocks, .. } = request else { return None };
     command::blocks(&blocks.0).flatten().find_map(|block| match block {
-        Command::NumberedTransaction { transaction, .. } => match transaction.key?.intent {
+        Command::Transaction { transaction, .. } => match transaction.key?.intent {
             Intent::Hold(Deadline(end)) => Some(end),
             _ => None,
         },

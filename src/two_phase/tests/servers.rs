@@ -10,9 +10,9 @@ fn a_refused_connection_is_not_tried_again_at_once() {
     let timeouts = Timeouts::default();
     let now = Time(1_000_000);
     let mut link = ShardLink::new(ShardId(1), [NodeId(1)].into_iter(), now);
-    assert_eq!(link.servers.probes(now, &timeouts), [(NodeId(1), false)]);
-    link.connected(NodeId(1), false);
-    assert_eq!(link.servers.probes(now, &timeouts), []);
+    assert_eq!(link.servers.take_due_probes(now, &timeouts), [(NodeId(1), false)]);
+    link.set_connected(NodeId(1), false);
+    assert_eq!(link.servers.take_due_probes(now, &timeouts), []);
     assert!(link.next_deadline(false).is_some_and(|at| at > now));
 }
 
@@ -22,7 +22,7 @@ const S3: NodeId = NodeId(3);
 fn three() -> ShardLink {
     let mut link = ShardLink::new(ShardId(1), [S1, S2, S3].into_iter(), START);
     for s in &[S1, S2, S3] {
-        link.connected(*s, true);
+        link.set_connected(*s, true);
     }
     link.search(START, 10);
     link
@@ -62,28 +62,28 @@ fn a_leader_is_believed_if_it_was_asked_lately_and_is_the_newest() {
 fn servers_are_asked_again_when_they_have_answered_or_seem_to_have_missed_it() {
     let timeouts = Timeouts::default();
     let mut link = three();
-    link.connected(S3, false);
-    assert_eq!(link.servers.probes(START, &timeouts), [(S1, true), (S2, true), (S3, false)]);
+    link.set_connected(S3, false);
+    assert_eq!(link.servers.take_due_probes(START, &timeouts), [(S1, true), (S2, true), (S3, false)]);
     assert_eq!(link.next_deadline(false), Some(START + timeouts.heartbeat() / 4));
     link.servers.probe_refused(after(5), S1, &ServerRefusal::NotLeader(None));
-    assert_eq!(link.servers.probes(after(12), &timeouts), []);
-    assert_eq!(link.servers.probes(after(13), &timeouts), [(S1, true), (S3, false)]);
-    assert_eq!(link.servers.probes(after(99), &timeouts), [(S3, false)]);
-    assert_eq!(link.servers.probes(after(112), &timeouts), [(S2, true), (S3, false)]);
+    assert_eq!(link.servers.take_due_probes(after(12), &timeouts), []);
+    assert_eq!(link.servers.take_due_probes(after(13), &timeouts), [(S1, true), (S3, false)]);
+    assert_eq!(link.servers.take_due_probes(after(99), &timeouts), [(S3, false)]);
+    assert_eq!(link.servers.take_due_probes(after(112), &timeouts), [(S2, true), (S3, false)]);
     // An answer with the same timestamp counts as an answer to this probe.
     link.servers.probe_refused(after(112), S2, &ServerRefusal::NotLeader(None));
-    assert_eq!(link.servers.probes(after(125), &timeouts), [(S1, true), (S2, true), (S3, false)]);
+    assert_eq!(link.servers.take_due_probes(after(125), &timeouts), [(S1, true), (S2, true), (S3, false)]);
     // A new connection is used at once.
-    link.connected(S3, true);
-    assert_eq!(link.servers.probes(after(126), &timeouts), [(S3, true)]);
+    link.set_connected(S3, true);
+    assert_eq!(link.servers.take_due_probes(after(126), &timeouts), [(S3, true)]);
     // Without a majority, probes are less frequent.
     link.servers.reach = ShardReach::NoQuorum;
     link.servers.probe_refused(after(126), S1, &ServerRefusal::NoQuorum);
-    assert_eq!(link.servers.probes(after(139), &timeouts), [(S1, true)]);
+    assert_eq!(link.servers.take_due_probes(after(139), &timeouts), [(S1, true)]);
     assert_eq!(link.next_deadline(false), Some(after(139) + timeouts.heartbeat() * 2));
     assert_eq!(link.next_deadline(true), None, "nobody waits for it");
     assert!(leads(&mut link, 10, S1, 1));
-    assert_eq!(link.servers.probes(after(999), &timeouts), [], "a leader is known");
+    assert_eq!(link.servers.take_due_probes(after(999), &timeouts), [], "a leader is known");
     assert_eq!(link.next_deadline(false), None);
 }
 
@@ -102,9 +102,9 @@ fn the_preferred_server_campaigns_at_once_and_the_others_when_that_did_not_help(
 #[test]
 fn a_search_ends_when_no_server_has_anything_to_hope_for() {
     let timeouts = Timeouts::default();
-    let lacks = |link: &ShardLink, millis| link.servers.lacks_quorum(after(millis), &timeouts);
+    let lacks = |link: &ShardLink, millis| link.servers.has_search_failed(after(millis), &timeouts);
     let mut link = three();
-    link.connected(S1, false);
+    link.set_connected(S1, false);
     assert!(!lacks(&link, 600), "two were not heard yet, which takes longer");
     link.servers.probe_refused(after(590), S2, &ServerRefusal::NoQuorum);
     assert!(!lacks(&link, 600));
@@ -144,12 +144,12 @@ fn a_search_ends_at_once_if_it_is_lookup_consistent_that_a_majority_is_down() {
         let mut link = three();
         link.servers.note_absent(absent);
         for server in unconnected {
-            link.connected(*server, false);
+            link.set_connected(*server, false);
         }
         for server in refusing {
             link.servers.probe_refused(START, *server, &ServerRefusal::NoQuorum);
         }
-        link.servers.lacks_quorum(START, &Timeouts::default())
+        link.servers.has_search_failed(START, &Timeouts::default())
     };
     assert!(lacks(&[S2, S3], &[S2, S3], &[S1]));
     assert!(!lacks(&[S2, S3], &[S2, S3], &[]), "S1 may be a leader that awaits its confirmation");
@@ -179,9 +179,12 @@ fn a_link_wakes_for_whatever_comes_first() {
     assert_eq!(due(&link), Some(after(50)));
     link.backoff_until = after(55);
     assert_eq!(due(&link), Some(after(55)), "outcomes wait for a busy server, too");
-    assert_eq!(link.lost(after(70), None), [10]);
-    assert_eq!(link.lost(after(95), None), [10, 11, 12]);
-    assert_eq!((link.lost(START, Some(S1)), link.lost(START, Some(S2))), (vec![10, 11, 12], vec![]));
+    assert_eq!(link.lost_requests(after(70), None), [10]);
+    assert_eq!(link.lost_requests(after(95), None), [10, 11, 12]);
+    assert_eq!(
+        (link.lost_requests(START, Some(S1)), link.lost_requests(START, Some(S2))),
+        (vec![10, 11, 12], vec![])
+    );
 }
 
 /// T8: a gateway has nothing to ask of S2 after its vote, and the connection closes. A second later

@@ -284,7 +284,7 @@ fn no_mark_passes_what_is_left_to_a_recovery() {
     assert_eq!(kinds(&out.send, S2), ["outcome"]);
     assert!(out.send.iter().all(|(to, _)| *to == S2));
     world.turn([done(&out.send, S2, vec![one(TxnStatus::Done)])]);
-    assert!(world.coordinator.links.iter().all(|link| link.oldest(session(1, 1)).is_some()));
+    assert!(world.coordinator.links.iter().all(|link| link.oldest_needed(session(1, 1)).is_some()));
 }
 
 /// One shard has closed the session just before a transfer arrives, and the other one votes on it

@@ -76,7 +76,7 @@ pub fn kind(block: &Command<'_>) -> &'static str {
         Command::Outcome { stamps: [_, ..], .. } => "outcome with stamps",
         Command::Outcome { .. } => by_id("outcome", "outcome with ids"),
         Command::Fence { .. } => by_id("fence", "fence with ids"),
-        Command::NumberedTransaction { transaction, .. } => {
+        Command::Transaction { transaction, .. } => {
             match (transaction.key.map(|key| key.intent), transaction.is_local()) {
                 (None, true) => by_id("transaction", "transaction with an id"),
                 (None, false) => by_id("transaction across shards", "transaction across shards with an id"),

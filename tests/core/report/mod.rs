@@ -88,7 +88,7 @@ fn results() -> Vec<RowReport> {
 fn performance(results: &[RowReport]) -> Performance {
     let mut performance = Performance::default();
     for row in results {
-        performance.count(row);
+        performance.count_row(row);
     }
     // The coordinator records the latencies as it gets the replies.
     for latency in results.iter().filter_map(|row| row.latency) {
@@ -517,7 +517,7 @@ fn pauses_between_attempts_count_as_no_latency() {
         row(1, SetCommand::Transfer(transfer(1, 2, 3)), RowOutcome::Aborted(Reason::LockContention), 75_000);
     let aborted = RowReport { retries: Retries { count: 6, paused_us: 74_100 }, ..aborted };
     let mut report = SetReport { results: vec![aborted], ..empty_report() };
-    report.performance.count(&report.results[0]);
+    report.performance.count_row(&report.results[0]);
     assert_eq!(report.performance.intra.latency.summary().max, 900);
     let text = plain(&tables::results(&report, RowLimit::All));
     assert!(["900 µs", "7 attempts; pauses", "+74.1 ms"].iter().all(|part| text.contains(part)), "{text}");

@@ -31,7 +31,7 @@ fn committed(latencies: &[u64]) -> Performance {
     let mut run = Performance::default();
     for (n, latency) in latencies.iter().enumerate() {
         let transfer = transfer(1, if n % 2 == 0 { 2 } else { 1001 }, 1);
-        run.count(&row(n, SetCommand::Transfer(transfer), RowOutcome::Committed, *latency));
+        run.count_row(&row(n, SetCommand::Transfer(transfer), RowOutcome::Committed, *latency));
     }
     run.span = us(latencies.iter().sum());
     run

@@ -154,11 +154,11 @@ fn what_was_written_comes_back_from_many_segments() {
     for slot in 1..=100 {
         wal.append(&accept(slot, 3, slot as u8, slot as usize * 3));
         wal.set_decided(Slot(slot - 1));
-        assert!(wal.pending());
+        assert!(wal.has_pending());
         let stats = wal.commit().expect("commit");
         assert_eq!(stats.group, slot + 1);
         most_syncs = most_syncs.max(stats.syncs);
-        assert!(!wal.pending());
+        assert!(!wal.has_pending());
         if slot % 7 == 0 {
             drop(wal);
             disk.kill();
@@ -523,7 +523,7 @@ fn a_full_disk_is_not_the_end() {
         }
     };
     assert_eq!(e.kind(), std::io::ErrorKind::StorageFull);
-    assert!(wal.pending());
+    assert!(wal.has_pending());
     assert_eq!(wal.read(Slot(1), LIMIT).expect("reads go on").len() as u64, slot - 1);
     disk.set_capacity(None);
     assert_eq!(wal.commit().expect("space is back").group, slot);

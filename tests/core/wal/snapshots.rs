@@ -370,12 +370,12 @@ fn log_that_has_become_too_old_goes() {
     age(&all[0], 31);
     age(&all[1], 29);
     age(&all[2], 31);
-    wal.retire_audit().expect("a sound disk");
+    wal.trim_audit_log().expect("a sound disk");
     assert_eq!(names(), all[1..], "the log stays in one piece");
     for name in &all[1..] {
         age(name, 400);
     }
-    wal.retire_audit().expect("a sound disk");
+    wal.trim_audit_log().expect("a sound disk");
     assert_eq!(names()[0], format!("wal-{:08}.seg", wal.oldest_segment()));
     assert!(names().len() < all.len() - 1);
     assert_eq!(wal.read(Slot(17), 0).expect("read").len(), 1, "what the older snapshot needs stays");

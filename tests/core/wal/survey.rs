@@ -213,16 +213,16 @@ fn an_audit_gives_back_what_was_noted_and_says_what_is_missing() {
         };
         entries.into_iter().map(run).collect()
     };
-    let mut audit = wal.audit();
-    let entries = wal.advance_audit(&mut audit).expect("sound").expect("something");
+    let mut audit = wal.decided_reader();
+    let entries = wal.read_decided(&mut audit).expect("sound").expect("something");
     let first = (1, vec![value(1, 5), value(9, 5)], b"ab".to_vec());
     assert_eq!(said(entries), [first, (3, vec![value(3, 5)], b"cd".to_vec())]);
-    assert_eq!((wal.advance_audit(&mut audit).expect("sound"), audit.covered()), (None, Slot(3)));
+    assert_eq!((wal.read_decided(&mut audit).expect("sound"), audit.covered()), (None, Slot(3)));
     // The list continues where it stopped.
     commit(&mut wal, &[history(4, 4, 0, b"e"), accept(5, 2, 5, 900), accept(6, 2, 6, 900)]);
     commit(&mut wal, &[accept(7, 2, 7, 5), history(6, 7, 0, b"f")]);
     let mut entries = Vec::new();
-    while let Some(more) = wal.advance_audit(&mut audit).expect("sound") {
+    while let Some(more) = wal.read_decided(&mut audit).expect("sound") {
         entries.extend(more);
     }
     let gap = AuditEntry::Gap { from: Slot(5), to: Slot(5) };
@@ -272,9 +272,9 @@ fn an_audit_goes_on_behind_damage() {
     drop(wal);
     let entries = |disk: &MemDisk| {
         let (wal, recovered) = open(disk.copy());
-        let mut audit = wal.audit();
+        let mut audit = wal.decided_reader();
         let mut entries = Vec::new();
-        while let Some(more) = wal.advance_audit(&mut audit).expect("it goes on") {
+        while let Some(more) = wal.read_decided(&mut audit).expect("it goes on") {
             entries.extend(more);
         }
         (entries, recovered.damaged.is_empty())

@@ -200,7 +200,9 @@ fn a_revoked_certificate_ends_and_its_user_stays() {
 
     let accounts = ["1000000000000000000"; 5_000].join(",");
     add_user(&all.0, "wide", "transfer", &accounts, None).with_code(0);
-    assert!(add_user(&all.0, "wider", "transfer", &accounts, None).with_code(2).err.contains("has room for"));
+    assert!(
+        add_user(&all.0, "wider", "transfer", &accounts, None).with_code(2).err.contains("and the limit is")
+    );
     assert!(!all.file("certificates", "wider.crt").exists());
 }
 

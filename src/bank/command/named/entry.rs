@@ -281,7 +281,7 @@ impl<'a> LedgerEntry<'a> {
 
     /// Whether the request is exempt from limits and freezes.
     #[inline]
-    pub(crate) fn passes_restrictions(&self) -> bool {
+    pub(crate) fn ignores_restrictions(&self) -> bool {
         self.is_forced || self.is_replayed
     }
 

@@ -136,7 +136,7 @@ pub struct Language {
 
 impl Language {
     fn offers(&self, spec: &Spec) -> bool {
-        match spec.works {
+        match spec.availability {
             Availability::Everywhere => true,
             Availability::Sets => self.has_sets,
             Availability::Threads(_) => self.has_threads,
@@ -177,8 +177,8 @@ impl Language {
 
     /// Returns the command called `name`, or the reason why this prompt does not offer it.
     fn offered(&self, name: &str) -> Result<&'static Spec, PromptError> {
-        let spec = find(name).ok_or_else(|| self.unknown(name))?;
-        match spec.works {
+        let spec = find(name).ok_or_else(|| self.unknown_command(name))?;
+        match spec.availability {
             _ if self.offers(spec) => Ok(spec),
             Availability::Threads(advice) => Err(PromptError::NeedsThreads { name: spec.name, advice }),
             _ => Err(PromptError::NeedsSets(spec.name)),
@@ -230,7 +230,7 @@ impl Language {
                     Some(transfers) => transfers?,
                     None => vec![arguments::transfer(argument)?],
                 };
-                coordinator::check(&transfers, topology)?;
+                coordinator::check_crosses_shards(&transfers, topology)?;
                 Ok(PromptCommand::FailCoordinator(transfers))
             }
             Takes::Pending(_) => match keyed::parse(line) {
@@ -254,7 +254,7 @@ impl Language {
 
     /// Returns the error for an unknown command. It suggests the commands that begin with `name`,
     /// or else one with a similar spelling.
-    fn unknown(&self, name: &str) -> PromptError {
+    fn unknown_command(&self, name: &str) -> PromptError {
         let lower = name.to_lowercase();
         let begun = self.commands().map(|spec| spec.name).filter(|known| starts_with(known, name));
         let mut meant: Vec<&str> = begun.collect();

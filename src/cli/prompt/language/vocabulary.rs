@@ -64,7 +64,7 @@ pub(crate) struct Spec {
     pub name: &'static str,
     pub aliases: &'static [&'static str],
     pub takes: Takes,
-    pub works: Availability,
+    pub availability: Availability,
     /// A few words for the list of all commands.
     pub brief: &'static str,
     /// The description in `help COMMAND`.
@@ -73,7 +73,7 @@ pub(crate) struct Spec {
 }
 
 const fn spec(name: &'static str, takes: Takes, brief: &'static str, about: &'static str) -> Spec {
-    Spec { name, aliases: &[], takes, works: Availability::Everywhere, brief, about, examples: &[] }
+    Spec { name, aliases: &[], takes, availability: Availability::Everywhere, brief, about, examples: &[] }
 }
 
 impl Spec {
@@ -83,7 +83,7 @@ impl Spec {
     }
 
     const fn only(mut self, works: Availability) -> Spec {
-        self.works = works;
+        self.availability = works;
         self
     }
 

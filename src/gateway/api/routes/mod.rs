@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::base::types::MAX_KEY_BYTES;
 use crate::gateway::api::decoder::HttpMessage;
-use crate::gateway::api::exchange::ResponseView;
+use crate::gateway::api::exchange::ExchangeState;
 use crate::gateway::api::fields::{FieldSource, RequestFields, parse_query, percent_decode};
 use crate::gateway::api::head::RequestHead;
 use crate::gateway::api::problem::Problem;
@@ -60,11 +60,11 @@ pub(super) enum RequestPlan {
     Describe,
     Write(Arc<Request>),
     Account(Account),
-    Read(Box<Read>, ResponseView),
+    Read(Box<Read>, ExchangeState),
 }
 
 impl RequestPlan {
-    fn query(query: Query, view: ResponseView) -> RequestPlan {
+    fn query(query: Query, view: ExchangeState) -> RequestPlan {
         RequestPlan::Read(Read::unlimited(query, None).into(), view)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Planned, RequestPlan, RouteInput};
 use crate::base::hash::crc32c::crc32c;
 use crate::gateway::api::events::EventStream;
-use crate::gateway::api::exchange::ResponseView;
+use crate::gateway::api::exchange::ExchangeState;
 use crate::gateway::api::fields::RequestFields;
 use crate::gateway::api::list::{Cursor, DEFAULT_LIMIT, EntryPage, MAX_LIMIT};
 use crate::gateway::api::problem::Problem;
@@ -18,7 +18,7 @@ pub(super) fn statement(input: &RouteInput<'_>) -> Planned {
     let page = entry_page(&input.fields, input.owner()?.as_str())?;
     Ok(RequestPlan::query(
         Query::Statement { account: input.owner()?, selection: page.selection() },
-        ResponseView::Page(page),
+        ExchangeState::Page(page),
     ))
 }
 
@@ -27,7 +27,7 @@ pub(super) fn lookup(input: &RouteInput<'_>) -> Planned {
     let page = EntryPage::new(Cursor(Selection::ALL, 0), MAX_LIMIT);
     Ok(RequestPlan::query(
         Query::Lookup { account: input.owner()?, key: input.key()? },
-        ResponseView::Page(page),
+        ExchangeState::Page(page),
     ))
 }
 
@@ -35,12 +35,12 @@ pub(super) fn lookup(input: &RouteInput<'_>) -> Planned {
 pub(super) fn find(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     let text = fields.require("ref", RequestFields::get)?;
     let page = entry_page(fields, &format!("ref={text}"))?;
-    search(Subject::Reference { text, selection: page.selection() }, ResponseView::Page(page))
+    search(Subject::Reference { text, selection: page.selection() }, ExchangeState::Page(page))
 }
 
 pub(super) fn entry(input: &RouteInput<'_>) -> Planned {
     let stamp = input.stamp()?;
-    search(Subject::Entry(stamp), ResponseView::Entry(stamp))
+    search(Subject::Entry(stamp), ExchangeState::Entry(stamp))
 }
 
 pub(super) fn journal(input: &RouteInput<'_>) -> Planned {
@@ -63,7 +63,7 @@ pub(super) fn journal(input: &RouteInput<'_>) -> Planned {
         Query::Stream { selection: page.selection(), wait_ms: 0 },
         wait.map(Duration::from_millis),
     );
-    Ok(RequestPlan::Read(read.into(), ResponseView::Page(page)))
+    Ok(RequestPlan::Read(read.into(), ExchangeState::Page(page)))
 }
 
 fn events(RouteInput { head, route, fields, .. }: &RouteInput<'_>) -> Planned {
@@ -74,7 +74,7 @@ fn events(RouteInput { head, route, fields, .. }: &RouteInput<'_>) -> Planned {
     let last = last.map_err(|why| Problem::malformed(format!("header Last-Event-ID: {why}")))?;
     // A client that reconnects keeps its original URL, so the header takes precedence.
     let stream = EventStream::new(last.map_or(start(fields)?, |last| last.min(Stamp::MAX).next()));
-    Ok(RequestPlan::Read(stream.next_read().into(), ResponseView::Events(stream)))
+    Ok(RequestPlan::Read(stream.next_read().into(), ExchangeState::Events(stream)))
 }
 
 pub(super) fn balances(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
@@ -85,33 +85,33 @@ pub(super) fn balances(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
             format!("give it 1 to {} times, as in account=alice/EUR&account=bob/EUR", Query::MAX_ACCOUNTS);
         return Err(fields.invalid("account", remedy));
     }
-    Ok(RequestPlan::query(query, ResponseView::Plain))
+    Ok(RequestPlan::query(query, ExchangeState::Plain))
 }
 
 /// Reads the totals of each currency.
 pub(super) fn books(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     match filter(fields)? {
-        filter if filter == Filter::default() => Ok(RequestPlan::query(Query::Books, ResponseView::Plain)),
-        filter => search(Subject::Books(filter), ResponseView::Plain),
+        filter if filter == Filter::default() => Ok(RequestPlan::query(Query::Books, ExchangeState::Plain)),
+        filter => search(Subject::Books(filter), ExchangeState::Plain),
     }
 }
 
 pub(super) fn sum(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     fields.require("prefix", RequestFields::text)?;
-    search(Subject::Sum(filter(fields)?), ResponseView::Plain)
+    search(Subject::Sum(filter(fields)?), ExchangeState::Plain)
 }
 
 pub(super) fn accounts(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     let cursor = AccountCursor::resume(fields.text("cursor")?, filter(fields)?)?;
-    search(Subject::Accounts { cursor, count: limit(fields)? }, ResponseView::Plain)
+    search(Subject::Accounts { cursor, count: limit(fields)? }, ExchangeState::Plain)
 }
 
 pub(super) fn holds(RouteInput { fields, .. }: &RouteInput<'_>) -> Planned {
     let cursor = HoldCursor::resume(fields.text("cursor")?, fields.get("account")?)?;
-    search(Subject::Holds { cursor, count: limit(fields)? }, ResponseView::Plain)
+    search(Subject::Holds { cursor, count: limit(fields)? }, ExchangeState::Plain)
 }
 
-fn search(subject: Subject, view: ResponseView) -> Planned {
+fn search(subject: Subject, view: ExchangeState) -> Planned {
     Ok(RequestPlan::Read(Read::search(subject)?.into(), view))
 }
 

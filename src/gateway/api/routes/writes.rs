@@ -2,7 +2,7 @@
 
 use super::{Planned, RequestPlan, RouteInput};
 use crate::base::types::MAX_RESERVATION_SECONDS;
-use crate::gateway::api::exchange::ResponseView;
+use crate::gateway::api::exchange::ExchangeState;
 use crate::gateway::api::fields::RequestFields;
 use crate::gateway::api::problem::Problem;
 use crate::gateway::failure::Code;
@@ -51,7 +51,7 @@ pub(super) fn post(input: &RouteInput<'_>) -> Planned {
     request.transfers.extend(transfers(&input.fields)?);
     request.labels.set_post_key(post_key);
     let posting = Posting { request: complete(input, request)?, amount };
-    Ok(RequestPlan::Read(Read::posting(posting).into(), ResponseView::Plain))
+    Ok(RequestPlan::Read(Read::posting(posting).into(), ExchangeState::Plain))
 }
 
 pub(super) fn reverse(input: &RouteInput<'_>) -> Planned {
@@ -63,7 +63,7 @@ pub(super) fn reverse(input: &RouteInput<'_>) -> Planned {
         date: fields.get("date")?,
         reference: fields.get("ref")?.unwrap_or_default(),
     })?;
-    Ok(RequestPlan::Read(read.into(), ResponseView::Plain))
+    Ok(RequestPlan::Read(read.into(), ExchangeState::Plain))
 }
 
 pub(super) fn open(input: &RouteInput<'_>) -> Planned {

@@ -86,7 +86,7 @@ fn an_event_stream_goes_on_directly_behind_its_last_event() {
     assert_eq!(Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("id: "))), all[1..]);
     assert!(text.ends_with("3\r\n:\n\n\r\n"), "an idle stream gets a comment: {text}");
     assert!(
-        exchange.refuse(Failure::Overloaded(None).into()).ends_with(b"}\n\n\r\n0\r\n\r\n")
+        exchange.encode_refusal(Failure::Overloaded(None).into()).ends_with(b"}\n\n\r\n0\r\n\r\n")
             && exchange.is_last()
     );
 }

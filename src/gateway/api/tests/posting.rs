@@ -35,7 +35,7 @@ fn second_post(first_key: &str, second_key: &str) -> Vec<u8> {
     }
     match step {
         ExchangeStep::Respond(response) => response,
-        ExchangeStep::Refuse(problem) => exchange.refuse(problem),
+        ExchangeStep::Refuse(problem) => exchange.encode_refusal(problem),
         step => panic!("{step:?}"),
     }
 }
@@ -52,7 +52,7 @@ fn a_second_post_conflicts_only_if_both_have_keys_that_differ() {
 fn the_outcome_is_unknown_if_the_first_post_cannot_be_read() {
     let (mut exchange, _) = post("one");
     assert!(matches!(exchange.handle_stamp(stamp(), true), ExchangeStep::ReadAsServer(_)));
-    assert_eq!(status(&exchange.refuse(Failure::ReadUnanswered.into())), "504", "A3");
+    assert_eq!(status(&exchange.encode_refusal(Failure::ReadUnanswered.into())), "504", "A3");
 }
 
 #[test]

@@ -95,10 +95,10 @@ fn every_command_in_each_spelling() {
         ("QUIT", Command::Quit),
         ("ECHO Hi", Command::Echo(b"Hi".to_vec())),
         ("SELECT 0", Command::Select),
-        ("CLIENT ID", Command::ClientSubcommand(ClientSubcommand::Id)),
-        ("CLIENT GETNAME", Command::ClientSubcommand(ClientSubcommand::GetName)),
-        ("CLIENT SETNAME me", Command::ClientSubcommand(ClientSubcommand::SetName("me".into()))),
-        ("CLIENT SETINFO LIB-NAME redis-py", Command::ClientSubcommand(ClientSubcommand::SetInfo)),
+        ("CLIENT ID", Command::Client(ClientSubcommand::Id)),
+        ("CLIENT GETNAME", Command::Client(ClientSubcommand::GetName)),
+        ("CLIENT SETNAME me", Command::Client(ClientSubcommand::SetName("me".into()))),
+        ("CLIENT SETINFO LIB-NAME redis-py", Command::Client(ClientSubcommand::SetInfo)),
         ("CONFIG GET Save *max*", Command::ConfigGet(vec!["save".into(), "*max*".into()])),
         ("RESET", Command::Reset),
         ("MULTI", Command::Multi),
@@ -120,7 +120,7 @@ fn every_command_in_each_spelling() {
         }
     }
     let no_name = [b"CLIENT".to_vec(), b"SETNAME".to_vec(), vec![]];
-    assert_eq!(parse(&no_name), Ok(Command::ClientSubcommand(ClientSubcommand::SetName(String::new()))));
+    assert_eq!(parse(&no_name), Ok(Command::Client(ClientSubcommand::SetName(String::new()))));
 }
 
 fn capitalised(word: &str) -> String {

@@ -13,7 +13,7 @@ fn answers(lines: &str) -> Vec<String> {
         .step(&resp::parse(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>()))
     {
         MultiStep::Single => "-".into(),
-        MultiStep::MultiState { id, key, transfers } => {
+        MultiStep::Transaction { id, key, transfers } => {
             let named = if id.is_some() { "!" } else { "" };
             format!("{}{named}{}", transfers.len(), if key.is_some() { "*" } else { "" })
         }

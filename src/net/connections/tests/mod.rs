@@ -62,7 +62,7 @@ impl End {
         let (stream, remote) = self.listener.accept().expect("the connection");
         stream.set_nonblocking(true).expect("a socket");
         let mut received = Vec::new();
-        self.conns.accepted(now, TcpStream::from_std(stream), remote, Audience::Anybody, &mut received);
+        self.conns.add_accepted(now, TcpStream::from_std(stream), remote, Audience::Anybody, &mut received);
         received.into_iter().map(|item| item.token).collect()
     }
 

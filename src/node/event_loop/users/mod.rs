@@ -92,8 +92,8 @@ impl UserKeeper {
         let mut neighbours: BTreeSet<NodeId> =
             witnesses(shard.topology(), roster, me, WITNESS_REACH).collect();
         let counted = shard.bank().ledger().joined_clusters();
-        let is_new = shard.shard().0 > counted;
-        if is_new {
+        let is_unjoined = shard.shard().0 > counted;
+        if is_unjoined {
             neighbours.extend(roster.servers_of(ShardId(1)));
         }
         // U2: wait only for clusters that have joined the bank. The leader of any other cluster may
@@ -108,7 +108,7 @@ impl UserKeeper {
             held_commands: BTreeMap::new(),
             security,
             neighbours,
-            refusal_message: if is_new { UNKNOWN_CLUSTER } else { UNCONFIRMED },
+            refusal_message: if is_unjoined { UNKNOWN_CLUSTER } else { UNCONFIRMED },
             known: UserRecords::default(),
             users: Arc::default(),
             merged_state: 0,
@@ -132,7 +132,7 @@ impl UserKeeper {
         (self.gate.is_some() || !self.due_notes.is_empty() || is_unstored).then_some(self.tick_at)
     }
 
-    pub(super) fn note_decided(&mut self, decided: Slot) {
+    pub(super) fn record_decided(&mut self, decided: Slot) {
         self.leader_decided = self.leader_decided.max(decided);
     }
 
@@ -145,7 +145,7 @@ impl UserKeeper {
     /// Holds back the command of an operator while requests are held. Otherwise returns the
     /// command.
     pub(super) fn hold(&mut self, now: Time, token: usize, command: AdminCommand) -> Option<AdminCommand> {
-        if !self.holds(now) {
+        if !self.is_holding_commands(now) {
             return Some(command);
         }
         // An operator waits for each answer, so one command per connection is enough.
@@ -155,10 +155,10 @@ impl UserKeeper {
 
     /// Returns the held commands by connection, once requests are no longer held.
     pub(super) fn release(&mut self, now: Time) -> BTreeMap<usize, AdminCommand> {
-        if self.holds(now) { BTreeMap::new() } else { std::mem::take(&mut self.held_commands) }
+        if self.is_holding_commands(now) { BTreeMap::new() } else { std::mem::take(&mut self.held_commands) }
     }
 
-    fn holds(&self, now: Time) -> bool {
+    fn is_holding_commands(&self, now: Time) -> bool {
         self.gate.as_ref().is_some_and(|gate| gate.admission(now) != UserAdmission::Refused)
     }
 
@@ -249,7 +249,7 @@ impl UserKeeper {
         self.file_finding = match checked {
             Ok(()) => {
                 self.merge(&changes, conns);
-                describe_file(&file, &self.users)
+                file_difference_finding(&file, &self.users)
             }
             Err(why) => {
                 let text = format!("it ignores the changes in its {}, because {why}", users::FILE);
@@ -397,7 +397,7 @@ fn leads(shard: &Shard) -> bool {
 }
 
 /// Returns a finding if the file differs from the users that the bank enforces.
-fn describe_file(file: &Users, bank: &Users) -> Option<Finding> {
+fn file_difference_finding(file: &Users, bank: &Users) -> Option<Finding> {
     let difference = file.difference_from(bank);
     let name = users::FILE;
     if difference.ignored.is_empty() {

@@ -245,8 +245,8 @@ impl GathererLoop {
                     self.total_accounts = self.total_accounts.max(accounts);
                     self.visit(search);
                 }
-                Ok(GathererEvent::Answered(server, answers)) => self.answered(server, answers),
-                Ok(GathererEvent::Found(target, found)) => self.found(target, found),
+                Ok(GathererEvent::Answered(server, answers)) => self.handle_poll_result(server, answers),
+                Ok(GathererEvent::Found(target, found)) => self.handle_lookup_result(target, found),
                 Ok(GathererEvent::Configured(config)) if config.addresses != self.context.addresses => {
                     Arc::make_mut(&mut self.context).addresses.clone_from(&config.addresses);
                 }
@@ -329,7 +329,7 @@ impl GathererLoop {
         }
     }
 
-    fn answered(&mut self, server: NodeId, answers: Result<PollAnswers, AskError>) {
+    fn handle_poll_result(&mut self, server: NodeId, answers: Result<PollAnswers, AskError>) {
         let now = Instant::now();
         let answered_at = self.seconds(now);
         // There is no entry if the data was dropped during the poll, because nobody had the page
@@ -370,8 +370,9 @@ impl GathererLoop {
     fn look_up(&mut self, now: Instant) {
         let mut free =
             MAX_RUNNING_LOOKUPS.saturating_sub(self.lookups.values().filter(|l| l.is_running).count());
-        let ready = |known: &KnownServer| matches!(&known.last_poll, Some(Ok(status)) if !status.failed);
-        let others = self.servers.iter().filter(|(server, known)| **server != self.me && ready(known));
+        let is_connected =
+            |known: &KnownServer| matches!(&known.last_poll, Some(Ok(status)) if !status.failed);
+        let others = self.servers.iter().filter(|(server, known)| **server != self.me && is_connected(known));
         let servers: Vec<NodeId> =
             [self.me].into_iter().chain(others.map(|(server, _)| *server).take(2)).collect();
         for (target, lookup) in &mut self.lookups {
@@ -393,7 +394,7 @@ impl GathererLoop {
         }
     }
 
-    fn found(&mut self, target: SearchTarget, found: ConsoleResult) {
+    fn handle_lookup_result(&mut self, target: SearchTarget, found: ConsoleResult) {
         let Some(lookup) = self.lookups.get_mut(&target) else { return };
         lookup.is_running = false;
         let is_costly = target == SearchTarget::Ledger(LedgerLookup::Books) && found.is_ok();

@@ -217,7 +217,7 @@ fn rates(
 
 /// Whether gateways completed transfers in at least half as many steps as leaders decided slots. If
 /// not, a chart of the gateways' latency would omit most of the bank's work.
-pub(super) fn is_mostly_redis(changes: &[CounterChange]) -> bool {
+pub(super) fn is_mostly_through_gateways(changes: &[CounterChange]) -> bool {
     let steps =
         |of: fn(&CounterChange) -> _| changes.iter().filter_map(|change| quantile(&of(change), 0.5)).count();
     2 * steps(|change| change.transfers) >= steps(|change| change.decisions).max(1)
@@ -234,12 +234,12 @@ fn latencies(servers: &KnownServers, steps: &[Seconds]) -> Value {
         sum
     };
     let changes: Vec<CounterChange> = steps.windows(2).map(in_step).collect();
-    let has_clients = is_mostly_redis(&changes);
+    let shows_gateways = is_mostly_through_gateways(&changes);
     let curve = |fraction: f64| -> Vec<Option<f64>> {
-        let of = |change: &CounterChange| if has_clients { change.transfers } else { change.decisions };
+        let of = |change: &CounterChange| if shows_gateways { change.transfers } else { change.decisions };
         changes.iter().map(|change| quantile(&of(change), fraction)).collect()
     };
-    json!({"of": if has_clients { "clients" } else { "decisions" }, "p50_ms": curve(0.5), "p99_ms": curve(0.99)})
+    json!({"of": if shows_gateways { "clients" } else { "decisions" }, "p50_ms": curve(0.5), "p99_ms": curve(0.99)})
 }
 
 /// Summarizes the transactions of the last `seconds`: the commits in the logs, and the failures

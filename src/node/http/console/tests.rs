@@ -364,14 +364,14 @@ fn a_single_redis_transfer_does_not_hide_the_latency_of_other_clients() {
     others.decisions[3] = 200.0;
     let mut redis = others;
     redis.transfers[3] = 1.0;
-    assert!(!overview::is_mostly_redis(&[others, redis, others, others]));
-    assert!(overview::is_mostly_redis(&[
+    assert!(!overview::is_mostly_through_gateways(&[others, redis, others, others]));
+    assert!(overview::is_mostly_through_gateways(&[
         CounterChange::default(),
         redis,
         CounterChange::default(),
         CounterChange::default()
     ]));
-    assert!(!overview::is_mostly_redis(&[CounterChange::default()]));
+    assert!(!overview::is_mostly_through_gateways(&[CounterChange::default()]));
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn a_cut_on_one_side_is_a_difference_only_if_it_lasts() {
     let mut before = Growing::new();
     let after = Growing::with_two_shards();
     let mut takes = [after.with(&[1], &before), after.clone()].into_iter();
-    let second = AuditSources::around_cuts(|| Ok(sources(&takes.next().expect("two attempts"))));
+    let second = AuditSources::collect_with_retry(|| Ok(sources(&takes.next().expect("two attempts"))));
     assert_finds(second.expect("states"), &[], &[]);
     assert_finds(sources(&after.with(&[2], &before)), &[], &["D2: it lacks the split of D1 into D2"]);
     before.wall = after.wall;

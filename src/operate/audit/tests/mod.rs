@@ -379,7 +379,7 @@ fn too_many_keys_are_sampled() {
     let journal = story.events[0].concat();
     let mut repeated = || JournalEvent::all(&journal).filter_map(|event| keys.check(&event)).count();
     assert_eq!(repeated(), 0);
-    assert!((1..=64).contains(&repeated()) && keys.sample() > 1);
+    assert!((1..=64).contains(&repeated()) && keys.sampling_ratio() > 1);
 }
 
 #[test]

@@ -128,7 +128,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
         for disk in &mut self.disks {
             if disk.leads_to(previous) { matching.push(disk) } else { others.push(&*disk) }
         }
-        let has_decided = |disk: &OpenedServerLog<'_, D>| disk.promise.known() >= previous.applied();
+        let has_decided = |disk: &OpenedServerLog<'_, D>| disk.promise.known_decided() >= previous.applied();
         // The state may end with votes, which a disk with a newer snapshot may have overruled.
         let is_chosen = others.is_empty() || matching.iter().any(|disk| has_decided(disk));
         if is_chosen && others.iter().all(|disk| has_newer(disk) && has_decided(disk)) {
@@ -165,7 +165,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     fn follow(&self, base: Rc<Base>, newest: Slot) -> Result<AssembledLog, CommandError> {
         let decided = &self.fetched.values;
         let mut members = base.members.clone();
-        let known = self.known();
+        let known = self.last_decided();
         let mut log = AssembledLog::new(self.shard, base, known);
         loop {
             let next = log.last().next();
@@ -176,15 +176,15 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
                     if next > known {
                         self.check_majority(promises.len())?;
                     }
-                    let (votes, doubtful) = choose(&promises, log.last(), self.quorum());
-                    let vouched = (next.0..doubtful.map_or(u64::MAX, |slot| slot.0)).map(Slot);
+                    let (votes, first_unvouched) = choose(&promises, log.last(), self.quorum());
+                    let vouched = (next.0..first_unvouched.map_or(u64::MAX, |slot| slot.0)).map(Slot);
                     let open = vouched.take_while(|slot| decided.chunk_from(*slot).is_none());
                     let chosen: Vec<Value> =
                         open.map_while(|slot| Some(votes.get(&slot)?.1.clone())).collect();
                     if chosen.is_empty() {
                         log.lost = match next <= known {
                             true => Some(self.describe_lost(next, known, newest)?),
-                            false => (doubtful == Some(next)).then(|| self.describe_doubt(next)),
+                            false => (first_unvouched == Some(next)).then(|| self.describe_unvouched(next)),
                         };
                         return Ok(log);
                     }
@@ -209,8 +209,8 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     }
 
     /// The last slot that any disk knows to be decided.
-    pub(super) fn known(&self) -> Slot {
-        self.disks.iter().map(|disk| disk.promise.known()).max().unwrap_or_default()
+    pub(super) fn last_decided(&self) -> Slot {
+        self.disks.iter().map(|disk| disk.promise.known_decided()).max().unwrap_or_default()
     }
 
     /// The servers' witness records of how far other servers have got (W4).
@@ -237,7 +237,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
         promises
     }
 
-    /// Describes the decided slots from `first` to `known` that no disk has.
+    /// Describes the decided slots from `first` to `last_decided` that no disk has.
     ///
     /// # Errors
     ///
@@ -267,7 +267,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
         ))
     }
 
-    fn describe_doubt(&self, slot: Slot) -> String {
+    fn describe_unvouched(&self, slot: Slot) -> String {
         format!(
             "{}: a copy may lack slot {slot} and later ones, because no majority of the disks can say how it \
              voted there",
@@ -304,7 +304,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
             };
             let mut bank = state.load()?;
             if let Some(what) = difference(self.shard, &mut bank, &self.fetched.values, later)? {
-                return Err(contradict(self.shard, other, name, what));
+                return Err(contradiction_error(self.shard, other, name, what));
             }
             if bank.applied() < later.applied() {
                 lagging.push(JournalEnd {
@@ -315,7 +315,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
             }
         }
         let blank = || Base::new(Bank::new(self.topology, self.shard)).into();
-        Ok(Decided { base: base.map_or_else(blank, |(_, base)| base), lagging: lagging })
+        Ok(Decided { base: base.map_or_else(blank, |(_, base)| base), lagging })
     }
 
     /// Returns the state from which the log of the disk at `index` continues, or `None` if it is
@@ -345,11 +345,11 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
     fn compare_votes(&self) -> Result<(), CommandError> {
         let mut votes = BTreeMap::new();
         for disk in &self.disks {
-            for (slot, ballot, value) in disk.promise.cast() {
+            for (slot, ballot, value) in disk.promise.remembered_votes() {
                 let (name, known) = *votes.entry((slot, ballot)).or_insert((disk.name, value));
                 if known != value {
                     let what = format!("they voted for different values for slot {slot} in ballot {ballot}");
-                    return Err(contradict(self.shard, name, disk.name, what));
+                    return Err(contradiction_error(self.shard, name, disk.name, what));
                 }
             }
         }
@@ -362,7 +362,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
         let FetchedLog { spool, values, .. } = &mut self.fetched;
         for disk in &mut self.disks {
             let mut next = disk.start().next();
-            let known = disk.promise.known();
+            let known = disk.promise.known_decided();
             while next <= known {
                 let (name, mut earlier) = match values.chunk_from(next) {
                     Some((name, chunk)) => (name, chunk.read()?),
@@ -395,7 +395,7 @@ impl<'a, D: Disk> ClusterDisks<'a, D> {
                 if let Some(index) = earlier.iter().zip(&on_disk).position(|(first, value)| first != value) {
                     let what =
                         format!("they have different decided values for slot {}", next.0 + index as u64);
-                    return Err(contradict(self.shard, name, disk.name, what));
+                    return Err(contradiction_error(self.shard, name, disk.name, what));
                 }
                 let first = next;
                 next = if on_disk.is_empty() {
@@ -437,7 +437,7 @@ fn difference(
     Ok((bank.digest() != later.digest).then(|| format!("their states differ at slot {}", later.applied())))
 }
 
-fn contradict(shard: ShardId, one: &str, other: &str, what: impl Display) -> CommandError {
+fn contradiction_error(shard: ShardId, one: &str, other: &str, what: impl Display) -> CommandError {
     CommandError::failure(format!(
         "{shard}: {one} and {other} contradict each other: {what}; one of them was restored from a backup or from \
          an older copy, so use only the directories with which the bank last ran"

@@ -398,7 +398,7 @@ fn consistent(topology: &Topology, logs: &[AssembledLog]) -> Result<Consistent, 
     let states: Result<Vec<_>, CommandError> = logs.iter().map(|log| log.at(topology, log.last())).collect();
     let mut states = states?;
     let unfinished = growth::missing_step(states.iter().map(|(bank, _)| bank));
-    while let Some((index, slot)) = contradiction(logs, &states)? {
+    while let Some((index, slot)) = find_overlong_log(logs, &states)? {
         // Drop the old state first, so that its memory is freed before the new one is built.
         states.remove(index);
         states.insert(index, logs[index].at(topology, Slot(slot.0 - 1))?);
@@ -454,7 +454,7 @@ fn from_different_times(symptom: impl Display) -> CommandError {
 }
 
 /// Finds a log that is too long. Returns its index in `logs`, and the first slot to drop from it.
-fn contradiction(
+fn find_overlong_log(
     logs: &[AssembledLog],
     states: &[ReplayedState],
 ) -> Result<Option<(usize, Slot)>, CommandError> {

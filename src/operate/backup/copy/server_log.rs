@@ -131,7 +131,7 @@ impl<'a, D: Disk> OpenedServerLog<'a, D> {
     pub(super) fn may_vote(&self, members: &BTreeMap<NodeId, Rejoined>) -> bool {
         let is_mine = |known: &Rejoined| known.incarnation == self.promise.incarnation;
         let founds = || {
-            let first = self.promise.cast().filter(|(slot, ..)| *slot == Slot(1));
+            let first = self.promise.remembered_votes().filter(|(slot, ..)| *slot == Slot(1));
             let mut admitted = first.flat_map(|(_, _, value)| command::rejoined(value));
             admitted.any(|(server, known)| server == self.server && is_mine(&known))
         };

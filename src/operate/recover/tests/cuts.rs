@@ -33,7 +33,7 @@ fn try_recover_with(bank: &Growing, failure: Option<bool>) -> Result<(Growing, S
         {
             return Err(NoJournal { error: CommandError::failure("no journal"), is_unavailable });
         }
-        find_journal(&[], &[], shard, bank.ledger().head(), events)
+        assemble_journal(&[], &[], shard, bank.ledger().head(), events)
             .map_err(|lost| NoJournal::of(shard, &lost))
     };
     let mut recovered = plan(&identity, &sources, &mut remains, &journal, &[])?;

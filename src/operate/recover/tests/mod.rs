@@ -219,7 +219,7 @@ impl History {
             disks.iter().map(|disk| DiskSource { name: "S".into(), open: || disk.copy() }).collect();
         let (identity, mut remains, _) = remains::read(&sources, &[])?;
         let journal = |shard, bank: &Bank, events| {
-            find_journal(&[], &[], shard, bank.ledger().head(), events)
+            assemble_journal(&[], &[], shard, bank.ledger().head(), events)
                 .map_err(|lost| NoJournal::of(shard, &lost))
         };
         let difference_to: Vec<_> = difference_to.iter().copied().map(AccountId).collect();

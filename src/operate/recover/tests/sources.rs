@@ -99,7 +99,7 @@ impl History {
         let (identity, mut remains, _) = remains::read(&sources, backups)?;
         let journal = |shard, bank: &Bank, _| {
             let events = vec![self.replay(shard, bank.applied().0 as usize).1];
-            find_journal(&[], &[], shard, bank.ledger().head(), events)
+            assemble_journal(&[], &[], shard, bank.ledger().head(), events)
                 .map_err(|lost| NoJournal::of(shard, &lost))
         };
         plan(&identity, &sources, &mut remains, &journal, &[])

@@ -20,7 +20,7 @@ impl Checker {
         };
         let mut others = joined.shards().filter(|other| *other != shard).peekable();
         if shard == session.shard() && others.peek().is_some() && !others.any(knows) {
-            self.coverage.see(Seen::ForgottenUnheard);
+            self.coverage.see(Seen::UnusedSessionForgotten);
             return self.sessions.forget_unused(session);
         }
         self.coverage.see_if(shard == session.shard(), Seen::SessionExpired);

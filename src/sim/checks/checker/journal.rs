@@ -74,10 +74,10 @@ impl Checker {
                 let is_outdated = block.searched < self.logs[shard.index()].journal.forgotten;
                 let is_uncertain = |finding: &KeyFinding| *finding == KeyFinding::uncertain();
                 let is_hit = |finding: &KeyFinding| finding.as_bytes()[0] != 0;
-                self.coverage.see_if(is_outdated, Seen::SearchOutdated);
+                self.coverage.see_if(is_outdated, Seen::KeySearchOutdated);
                 for finding in block.findings.iter().filter(|finding| is_hit(finding)) {
                     self.coverage.see(if is_uncertain(finding) {
-                        Seen::SearchFailed
+                        Seen::KeySearchFailed
                     } else {
                         Seen::OldKeyFound
                     });

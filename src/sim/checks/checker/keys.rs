@@ -124,7 +124,7 @@ impl Checker {
             let is_new = matches!(key.intent, Intent::Hold(_)) && reservation.is_some();
             self.coverage.see_if(is_new && *answer == KeyAnswer::Done, Seen::Reserved);
             self.coverage.see(match answer {
-                KeyAnswer::Done => Seen::KeyDone,
+                KeyAnswer::Done => Seen::KeyAlreadyDone,
                 KeyAnswer::Taken => Seen::KeyTaken,
                 KeyAnswer::Pending | KeyAnswer::Moved => Seen::KeyPending,
                 KeyAnswer::Late => Seen::KeyLate,

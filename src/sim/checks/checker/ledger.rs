@@ -121,7 +121,8 @@ impl ExpectedLedger {
     ) {
         let is_overtaken = |(account, _)| self.changed.get(&account).is_some_and(|at| *at > vote.stamp);
         coverage.see_if(lines(event).any(is_overtaken), Seen::YesOutlivedFreeze);
-        coverage.see_if(event.stamp.nanos() > self.time && event.stamp != vote.stamp, Seen::TimeRaised);
+        coverage
+            .see_if(event.stamp.nanos() > self.time && event.stamp != vote.stamp, Seen::TimeRaisedByCommit);
         coverage.see_if(event.stamp.nanos() < self.time, Seen::AppliedOutOfOrder);
         coverage.see_if(event.details.is_expiry, Seen::NamedReservationExpired);
         coverage.see_if(
@@ -188,7 +189,8 @@ impl Checker {
         // A slot may have several copies of one block.
         done.sort_unstable();
         done.dedup();
-        let ended = effects.tally.transactions.iter().filter_map(|(id, _)| expected.locks.remove_entry(id));
+        let ended =
+            effects.tally.general_commits.iter().filter_map(|(id, _)| expected.locks.remove_entry(id));
         let ended: Vec<(TxnId, UndecidedYes)> = ended.collect();
         let before: u64 = expected.time;
         done.extend(ended.iter().map(|(id, _)| *id));

@@ -39,18 +39,18 @@ impl TxnHistory {
         let vote = self.votes.get(&shard).copied();
         let requests_vote = matches!(
             command,
-            Command::Transfers { .. } | Command::Prepare { .. } | Command::NumberedTransaction { .. }
+            Command::Transfers { .. } | Command::Prepare { .. } | Command::Transaction { .. }
         );
         let is_fence = matches!(command, Command::Fence { .. });
         let was_fenced = vote == Some(false) && self.fenced.contains(&shard);
         coverage.see_if(status == TxnStatus::Aborted(Reason::IdReused), Seen::IdReused);
-        coverage.see_if(requests_vote && status == TxnStatus::Closed, Seen::ClosedRefused);
-        coverage.see_if(status == TxnStatus::Expired, Seen::AfterExpiry);
+        coverage.see_if(requests_vote && status == TxnStatus::Closed, Seen::RefusedForClosedSession);
+        coverage.see_if(status == TxnStatus::Expired, Seen::MentionedAfterExpiry);
         coverage.see_if(requests_vote && was_fenced, Seen::FenceFirst);
-        coverage.see_if(requests_vote && vote.is_some(), Seen::RetryRecorded);
+        coverage.see_if(requests_vote && vote.is_some(), Seen::RetryAnsweredFromRecord);
         let refuses =
-            matches!(command, Command::NumberedTransaction { .. }) && matches!(status, TxnStatus::Aborted(_));
-        coverage.see_if(refuses && self.votes.values().any(|yes| *yes), Seen::TransactionRefused);
+            matches!(command, Command::Transaction { .. }) && matches!(status, TxnStatus::Aborted(_));
+        coverage.see_if(refuses && self.votes.values().any(|yes| *yes), Seen::RefusedAfterOtherYes);
         coverage.see_if(requests_vote && vote.is_some() && has_client_id, Seen::ClientIdAgain);
         coverage.see_if(is_fence && vote == Some(true), Seen::FenceAfterYes);
         coverage.see_if(status == TxnStatus::Finished, Seen::Finished);
@@ -107,7 +107,7 @@ impl Checker {
                 let known = self.logs[shard.index()].bank.sessions().known().any(|s| s == session);
                 return self
                     .coverage
-                    .see_if(known && statuses == [TxnStatus::Expired], Seen::NotForClientIds);
+                    .see_if(known && statuses == [TxnStatus::Expired], Seen::CoordinatorIdRefused);
             }
             Command::Mark { session, mark } => {
                 let id = TxnId { session, seq: mark };
@@ -139,21 +139,23 @@ impl Checker {
             }
             Command::Transfers { range, .. } => (range, vec![shard], None),
             Command::Prepare { range, participants, .. } => (range, participants.to_vec(), None),
-            Command::NumberedTransaction { id, transaction, .. } => {
+            Command::Transaction { id, transaction, .. } => {
                 (TxnRange::one(id), transaction.participants().collect(), None)
             }
             Command::Ledger(block) => (block.range, block.participants().collect(), None),
             Command::WallTime(_) | Command::Raise(_) | Command::Forget(_) | Command::Users(_) => return,
             Command::Guards(block) => {
-                self.coverage.see_if(block.not_before > 0, Seen::GateOpened);
-                self.coverage
-                    .see_if(block.guards.iter().any(|guard| guard.distance() == 0), Seen::GateRefused);
+                self.coverage.see_if(block.not_before > 0, Seen::WaitedAtGate);
+                self.coverage.see_if(
+                    block.guards.iter().any(|guard| guard.distance() == 0),
+                    Seen::GuardFailedByOtherShard,
+                );
                 return self.coverage.see(Seen::Guarded);
             }
             Command::Fence { range, .. } => (range, Vec::new(), None),
             Command::Outcome { range, commits, .. } => (range, Vec::new(), Some(commits)),
         };
-        if let Command::NumberedTransaction { id, transaction, .. } = &block
+        if let Command::Transaction { id, transaction, .. } = &block
             && let Some(key) = &transaction.key
         {
             self.attempted(shard, *id, key, statuses);

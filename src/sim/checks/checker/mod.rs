@@ -314,7 +314,7 @@ impl Checker {
     /// cluster ever was.
     pub(crate) fn check_stop(&mut self, divergence: &Divergence, misled: bool, peer_was_misled: bool) {
         assert!(misled || peer_was_misled, "P4: nobody's state was wrong: {divergence}");
-        self.coverage.see_if(misled && divergence.outvoted, Seen::Outvoted);
+        self.coverage.see_if(misled && divergence.outvoted, Seen::WrongStateOutvoted);
         self.coverage.see_if(!divergence.outvoted, Seen::StoppedInDispute);
         if !misled {
             assert!(!divergence.outvoted, "P4: its state was right: {divergence}");
@@ -339,13 +339,13 @@ impl Checker {
         let held: BTreeMap<TxnId, Vec<Transfer>> =
             log.bank.locks().iter().map(|(id, lock)| (id, lock.transfers().to_vec())).collect();
         let rules = log.bank.rules();
-        let reserved = log.bank.reservations().table().len();
+        let reservation_count = log.bank.reservations().table().len();
         log.bank.apply(slot, value, &mut effects);
         self.coverage.see_if(log.bank.rules() != rules && !held.is_empty(), Seen::RulesChanged);
         self.coverage.see_if(has_shared_account(&log.bank), Seen::Shared);
         let is_clock = command::blocks(&value.0).all(|block| matches!(block, Ok(Command::Clock { .. })));
-        let ended = is_clock && log.bank.reservations().table().len() < reserved;
-        self.coverage.see_if(ended, Seen::ReservationEnded);
+        let ended = is_clock && log.bank.reservations().table().len() < reservation_count;
+        self.coverage.see_if(ended, Seen::ReservationExpired);
         log.values.push(value.clone());
         let committed = effects.committed(slot, value);
         for done in &committed {
@@ -428,7 +428,7 @@ impl Checker {
     /// Checks a transaction that took effect in a shard. `transfers` are its transfers of numbered
     /// accounts that concern the shard.
     fn took_effect(&mut self, shard: ShardId, id: TxnId, transfers: &[Transfer]) {
-        self.sessions.took_effect(shard, id);
+        self.sessions.check_effect(shard, id);
         let time = self.logs[shard.index()].bank.keys().clock().now;
         self.keys.took_effect(shard, id, time);
         assert!(
@@ -472,7 +472,7 @@ impl Checker {
                     Command::Transfers { range, records, has_client_ids: false }
                     | Command::Prepare { range, records, has_client_ids: false, .. },
                 ) => (range, records.iter().map(Into::into).collect()),
-                Ok(Command::NumberedTransaction { id, transaction, fingerprint: None }) => {
+                Ok(Command::Transaction { id, transaction, fingerprint: None }) => {
                     let one = transaction.transfers().next().expect("a transaction has transfers");
                     if let Some(key) = &transaction.key {
                         self.keys.sent(client, id, key);
@@ -599,7 +599,7 @@ impl Checker {
         match (txn.votes.len(), txn.committed.len() + txn.aborted.len()) {
             _ if !crosses => None,
             (1, _) => Some(Seen::DiedBetweenVotes),
-            (_, 0) => Some(Seen::DiedUndecided),
+            (_, 0) => Some(Seen::DiedBeforeOutcomes),
             (_, 1) => Some(Seen::DiedBetweenOutcomes),
             _ => None,
         }
@@ -667,8 +667,8 @@ impl Checker {
     /// Describes a lock that remains, or money that is in transit, if there is any.
     pub fn unfinished_work(&self) -> Option<String> {
         for log in &self.logs {
-            if let Some((id, hold)) = log.bank.locks().iter().next() {
-                return Some(format!("T5: {id} {:?} is still in doubt", hold.transfers()));
+            if let Some((id, lock)) = log.bank.locks().iter().next() {
+                return Some(format!("T5: {id} {:?} is still in doubt", lock.transfers()));
             }
         }
         (self.in_transit != 0).then(|| format!("B2: {} units are in transit", self.in_transit))
@@ -678,8 +678,8 @@ impl Checker {
 /// Whether several undecided transactions have locked the same numbered account.
 fn has_shared_account(bank: &Bank) -> bool {
     let mut accounts = BTreeSet::new();
-    bank.locks().iter().any(|(_, hold)| {
-        let own: BTreeSet<AccountId> = hold.accounts().filter(|a| bank.balance(*a).is_some()).collect();
+    bank.locks().iter().any(|(_, lock)| {
+        let own: BTreeSet<AccountId> = lock.accounts().filter(|a| bank.balance(*a).is_some()).collect();
         let is_shared = own.iter().any(|account| accounts.contains(account));
         accounts.extend(own);
         is_shared

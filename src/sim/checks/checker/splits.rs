@@ -132,8 +132,10 @@ impl Checker {
             .map(|cut| cut.parent)
             .or(followed)
             .expect("G1: an idle shard has no events");
-        let is_copy =
-            self.journal(parent).get(start as usize..end as usize).is_some_and(|own| events.starts_with(own));
+        let is_copy = self
+            .journal(parent)
+            .get(start as usize..end as usize)
+            .is_some_and(|of_parent| events.starts_with(of_parent));
         assert!(is_copy, "G1: the events of {shard} from {start} to {end} are not those of {parent}");
         let Some((position, original)) = self.logs[parent.index()].lineage.ledgers.range(end..).next() else {
             return;
@@ -167,10 +169,10 @@ impl Checker {
     fn see_split_block(&mut self, shard: ShardId, block: Command<'_>, result: &BlockResult) {
         let situation = match block {
             Command::Ledger(block) => return self.see_routing(shard, &block, result),
-            Command::Copy { .. } if result.has(TxnStatus::Invalid) => Seen::CopyVoid,
+            Command::Copy { .. } if result.has(TxnStatus::Invalid) => Seen::CopyLateOrTwice,
             Command::Close { .. } if result.has(TxnStatus::Busy) => Seen::CloseOverlookedChild,
             Command::Split { step: SplitStep::Cut { .. }, .. } if result.has(TxnStatus::Busy) => {
-                Seen::CutWaited
+                Seen::CutPreventedByLock
             }
             Command::Split { step: SplitStep::Cut { .. }, .. } if result.has(TxnStatus::Invalid) => {
                 Seen::CutRepeated
@@ -185,7 +187,7 @@ impl Checker {
         let is_stale = !ledger.has_range(block.range_code);
         if result.has(TxnStatus::Keyed(KeyAnswer::Moved)) {
             self.coverage.see(match (ledger.has_buckets(), is_stale) {
-                (false, _) => Seen::BlockBeforeCut,
+                (false, _) => Seen::ReachedChildBeforeCut,
                 (true, true) => Seen::Moved,
                 (true, false) => Seen::PausedForCut,
             });

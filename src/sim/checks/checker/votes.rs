@@ -50,7 +50,7 @@ impl SentVotes {
                     let is_voted_on = matches!(
                         block,
                         Command::Prepare { .. }
-                            | Command::NumberedTransaction { .. }
+                            | Command::Transaction { .. }
                             | Command::Ledger(_)
                             | Command::Fence { .. }
                     );

@@ -153,7 +153,7 @@ fn check_recovery(world: &mut World, logs: &[SurvivingLog], old_submissions: u64
     let mut shards: Vec<ReplayedShard> = by_shard().map(|(shard, log)| replay(world, shard, log)).collect();
     let is_overruled =
         by_shard().any(|(shard, log)| !world.checker.values(shard)[log.decided..].starts_with(&log.votes));
-    world.coverage.see_if(is_overruled, Seen::RecoveryOverruled);
+    world.coverage.see_if(is_overruled, Seen::RecoveryKeptLosingVote);
     let recovered = match reconcile(world, logs, &mut shards) {
         Ok(recovered) => recovered,
         Err(Irreconcilable::Overflow(_)) => return,
@@ -171,9 +171,9 @@ fn check_recovery(world: &mut World, logs: &[SurvivingLog], old_submissions: u64
     };
     for item in &recovered.items {
         world.note(|| item.to_string());
-        world.coverage.see_if(matches!(item, RecoveryItem::Completed(..)), Seen::RecoveryCompleted);
+        world.coverage.see_if(matches!(item, RecoveryItem::Completed(..)), Seen::RecoveryAddedSide);
         world.coverage.see_if(matches!(item, RecoveryItem::Undone { .. }), Seen::RecoveryUndid);
-        world.coverage.see_if(matches!(item, RecoveryItem::Opened(_)), Seen::RecoveryOpened);
+        world.coverage.see_if(matches!(item, RecoveryItem::Opened(_)), Seen::RecoveryReopenedAccount);
     }
     let is_lossless = logs.iter().all(|log| log.is_intact);
     assert!(!is_lossless || recovered.items.is_empty(), "R1: nothing is lost, but {:?}", recovered.items);

@@ -118,8 +118,9 @@ pub(super) fn check(
             "R2: at level 6, {shard} keeps only a part of {}",
             event.stamp
         );
-        let new =
-            || (world.submitted(&memo).expect("L5: a client has asked for each transaction"), Vec::new());
+        let new = || {
+            (world.request_with_memo(&memo).expect("L5: a client has asked for each transaction"), Vec::new())
+        };
         paid.entry(event.stamp).or_insert_with(new).1.push(shard);
     }
     check_sides(map, &paid, &items, &banks);

@@ -28,9 +28,10 @@ pub(super) fn check(world: &World, shards: &[ReplayedShard], recovered: &Reconci
         let mut changes = BTreeMap::<AccountId, i128>::new();
         for &Committed { id, transfer, .. } in world.checker.committed_in(shard) {
             let participants = world.checker.participants_of(id, shard);
-            let is_left = participants.iter().any(|shard| applied[shard.index()].contains(&id))
+            let has_survived = participants.iter().any(|shard| applied[shard.index()].contains(&id))
                 || participants.iter().all(|shard| shards[shard.index()].bank.locks().get(&id).is_some());
-            let amount = if is_left && !is_undone(id, &participants) { transfer.amount.into() } else { 0 };
+            let amount =
+                if has_survived && !is_undone(id, &participants) { transfer.amount.into() } else { 0 };
             *changes.entry(transfer.from).or_default() -= amount;
             *changes.entry(transfer.to).or_default() += amount;
         }
@@ -40,17 +41,17 @@ pub(super) fn check(world: &World, shards: &[ReplayedShard], recovered: &Reconci
         }
         for (account, change) in changes {
             let Some(balance) = bank.balance(account) else { continue };
-            let first = if account.0 <= topology.accounts { topology.initial_balance } else { 0 };
+            let initial = if account.0 <= topology.accounts { topology.initial_balance } else { 0 };
             let found = i128::from(balance + bank.reservations().of(account));
             assert_eq!(
                 found,
-                i128::from(first) + change,
+                i128::from(initial) + change,
                 "R3: the money of account {account} after a recovery"
             );
         }
         for block in shards[shard.index()].values.iter().flat_map(|value| command::blocks(&value.0)).flatten()
         {
-            if let Command::NumberedTransaction { id, transaction, .. } = block
+            if let Command::Transaction { id, transaction, .. } = block
                 && let Some(key) = transaction.key
                 && is_undone(id, &transaction.participants().collect::<Vec<_>>())
             {

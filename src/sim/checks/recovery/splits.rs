@@ -31,7 +31,7 @@ pub(super) fn check(world: &mut World, shards: &[ReplayedShard], recovered: &[Ba
             let counts_all = map.owners().all(|owner| owner.0 <= after.joined_clusters());
             assert!(counts_all, "G2: {shard} overlooks a child after a recovery");
             let situation =
-                if before.has_buckets() { Seen::RecoveryCutParent } else { Seen::RecoveryCutChild };
+                if before.has_buckets() { Seen::RecoveryGaveParentCut } else { Seen::RecoveryGaveChildCut };
             world.coverage.see_if(before.map() != after.map(), situation);
         } else {
             assert!(

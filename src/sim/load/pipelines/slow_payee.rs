@@ -28,13 +28,13 @@ impl Simulation {
         let roster = self.world.options.roster();
         let mut shards: Vec<ShardId> = self.world.checker.map().owners().collect();
         shards.sort_by_key(|shard| roster.servers_of(*shard).filter_map(|id| self.world.wall_time(id)).min());
-        let [slowest, .., fastest] = shards[..] else { return };
-        let payer = self.account_in(fastest);
-        let payee = self.account_in(slowest);
+        let [behind, .., ahead] = shards[..] else { return };
+        let payer = self.account_in(ahead);
+        let payee = self.account_in(behind);
         // With its limit, the payee can withdraw before the outcome of the payment arrives.
         let limit = Limit::of(Amount(10));
         self.run_pipeline(client, [Request::open(&payer, limit), Request::open(&payee, limit)]);
-        for id in roster.servers_of(slowest) {
+        for id in roster.servers_of(behind) {
             self.world.stall(id, STALL_US);
         }
         let requests = [

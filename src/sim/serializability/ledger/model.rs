@@ -61,7 +61,7 @@ struct Holder {
     /// All terms since the opening, each with the stamp from which it holds.
     terms: Vec<(Stamp, AccountTerms)>,
     /// The stamp of the last forced or replayed debit, which may exceed the limit.
-    forced: Stamp,
+    last_forced: Stamp,
 }
 
 impl Holder {
@@ -80,7 +80,7 @@ impl Holder {
     fn floor(&self, vote: Stamp) -> i128 {
         let limit = self.terms_since(vote).map(|terms| terms.limit).max().and_then(Limit::amount);
         match limit {
-            Some(Amount(limit)) if self.forced < vote => -i128::from(limit),
+            Some(Amount(limit)) if self.last_forced < vote => -i128::from(limit),
             _ => i64::MIN.into(),
         }
     }
@@ -214,7 +214,7 @@ impl NamedAccountsModel {
                 balance: 0,
                 reserved: 0,
                 terms: vec![(stamp, AccountTerms::open(limit))],
-                forced: Stamp::ZERO,
+                last_forced: Stamp::ZERO,
             };
             ensure!(
                 self.holders.insert(request.account.clone(), new).is_none(),
@@ -271,8 +271,13 @@ impl NamedAccountsModel {
         (shard, account): &AccountPart,
     ) -> Result<&Holder, Broken> {
         let vote = transaction.vote(&self.map, *shard);
-        let is_open = self.holders.get(account).is_some_and(|holder| holder.terms[0].0 < vote);
-        ensure!(is_open, "L3", "{} has its vote at {vote}, before {account} is opened", transaction.request);
+        let was_opened = self.holders.get(account).is_some_and(|holder| holder.terms[0].0 < vote);
+        ensure!(
+            was_opened,
+            "L3",
+            "{} has its vote at {vote}, before {account} is opened",
+            transaction.request
+        );
         Ok(&self.holders[account])
     }
 
@@ -408,7 +413,7 @@ impl NamedAccountsModel {
         ensure!(i64::try_from(balance).is_ok(), "L1", "{request} at {stamp} leaves {account} with {balance}");
         if change.balance < change.reserved {
             if request.is_forced || request.is_replayed {
-                holder.forced = stamp;
+                holder.last_forced = stamp;
             }
             let floor = holder.floor(transaction.vote(&self.map, *shard));
             ensure!(

@@ -59,7 +59,7 @@ impl Remains {
             }
         };
         if differs_when_decided && decided <= self.certain {
-            return Err(self.contradiction(&name, decided));
+            return Err(self.contradiction_error(&name, decided));
         }
         for (head, decided) in [(decided_head, Some(decided)), (bank.ledger().head(), None)] {
             self.journal_ends.push(JournalEnd { source: name.clone(), head, decided });
@@ -93,13 +93,13 @@ impl Remains {
             self.journal_ends.push(JournalEnd { source: self.source(), head, decided: Some(self.certain) });
         }
         let slot = bank.applied();
-        let has_overruled_votes = cluster.known() < slot && slot <= self.last();
+        let has_overruled_votes = cluster.last_decided() < slot && slot <= self.last();
         self.log = match has_overruled_votes {
             true => AssembledLog::of(self.shard(), bank.clone(), slot),
             false => cluster.read_after(bank.clone())?,
         };
         // Slots that follow the backup's undecided votes are no more certain than those votes.
-        self.certain = if decided < slot { decided } else { cluster.known().clamp(slot, self.last()) };
+        self.certain = if decided < slot { decided } else { cluster.last_decided().clamp(slot, self.last()) };
         self.known = self.certain.max(slot);
         self.is_complete = false;
         Ok(())
@@ -122,7 +122,7 @@ impl Remains {
                 continue;
             }
             if let Some(slot) = decided.filter(|slot| *slot <= self.certain) {
-                return Err(self.contradiction(&source, slot));
+                return Err(self.contradiction_error(&source, slot));
             }
             self.differing.insert(source);
         }
@@ -142,7 +142,7 @@ impl Remains {
         Ok(())
     }
 
-    fn contradiction(&self, other: &str, slot: Slot) -> CommandError {
+    fn contradiction_error(&self, other: &str, slot: Slot) -> CommandError {
         CommandError::failure(format!(
             "{}: the decided slots up to {slot} differ between {other} and the longest log of {}, so the shard has run again from an \
              older copy; {REMEDY}",

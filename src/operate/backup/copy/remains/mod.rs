@@ -147,7 +147,7 @@ impl Remains {
     /// Passes the values of slots, with their committed transactions of numbered accounts, to
     /// `take`, as far back as the logs reach. A slot is passed once for each disk that has it.
     /// Returns the first slot from which on no slot is missing.
-    pub(crate) fn list<D: Disk, F: Fn() -> D>(
+    pub(crate) fn list_commits<D: Disk, F: Fn() -> D>(
         &self,
         sources: &[DiskSource<F>],
         mut take: impl FnMut(&[Value], &[WithFingerprint]),
@@ -225,7 +225,7 @@ pub(crate) fn read<D: Disk, F: Fn() -> D>(
         faults.dedup();
         memories.extend(cluster.memories());
         let servers = dirs.iter().map(|(identity, _)| identity.server).collect();
-        let known = cluster.known();
+        let known = cluster.last_decided();
         all.push(Remains {
             certain: known.clamp(log.base.applied(), log.last()),
             log,

@@ -223,7 +223,7 @@ fn a_restored_shard_does_not_mix_with_those_of_the_copied_bank() {
 /// D2 has committed a transfer for which D1 has no vote. If D1 has it in the next pass, it was only
 /// read too early. Otherwise its disk is stale.
 #[test]
-fn a_cut_that_stays_is_a_loss() {
+fn a_truncation_that_stays_is_a_loss() {
     let disk =
         |server, values: &[Value]| disk_from(TWO_ALONE, server, None, &votes(values, values.len() as u64));
     let early = disk(1, &[open()]);
