@@ -271,7 +271,7 @@ fn what_is_no_whole_copy_is_refused_by_name() {
     };
     refused(backup(&kept, &copy), &["copy: already there", "--config"]);
     refused(restore(&copy, &kept), &["bank: already there"]);
-    refused(backup(&kept.join("S1"), &dir.path().join("a")), &["D1: 1 of 3 servers"]);
+    refused(backup(&kept.join("S1"), &dir.path().join("a")), &["D1: 1 of 3 voting servers"]);
     let none = restore(&kept, &dir.path().join("a")).with_code(2);
     assert!(none.err.contains("backup.json: cannot be read"), "{}", none.err);
     let twice = ["backup", &text(&kept), &text(&kept.join("S4")), "--to", &text(&dir.path().join("a"))]
