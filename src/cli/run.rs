@@ -334,17 +334,20 @@ fn run_all(
         }
         let mut report = runner.run_set_of(file, set)?;
         if as_json {
-            report.reshard =
-                file.notes(set).any(|note| note == ReportNote::Reshard).then(|| runner.plan_reshard(&report));
+            report.reshard = file
+                .requested_reports(set)
+                .any(|note| note == ReportNote::Reshard)
+                .then(|| runner.plan_reshard(&report));
             let mut out = print::buffered();
             print::json_line(&mut out, &SetJson(&report))?;
             out.flush()?;
             continue;
         }
-        let has_db = file.notes(set).any(|note| note == ReportNote::Db);
+        let has_db = file.requested_reports(set).any(|note| note == ReportNote::Db);
         print::line(after_set(&report, !has_db))?;
         let is_last = done + 1 == file.sets.len();
-        for note in file.notes(set).filter(|note| !(is_last && *note == ReportNote::Performance)) {
+        for note in file.requested_reports(set).filter(|note| !(is_last && *note == ReportNote::Performance))
+        {
             print::line(tour::requested_report(runner, file, note, &report, figures)?)?;
         }
     }

@@ -165,8 +165,8 @@ impl TxnReadiness for AnyTxn {
     }
 
     #[inline]
-    fn send_ahead(&mut self, now: Time, links: &ShardLinks, limits: &Limits) {
-        any_txn!(self, kind => kind.send_ahead(now, links, limits))
+    fn on_sent_ahead(&mut self, now: Time, links: &ShardLinks, limits: &Limits) {
+        any_txn!(self, kind => kind.on_sent_ahead(now, links, limits))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Second copies of the small files without which the log cannot be used: `identity` and `mark`
-//! (W3).
+//! Second copies of the small files without which the log cannot be used: `identity`, and `mark`,
+//! which is the sync point (W3).
 //!
 //! One file holds both copies: first the block of the identity, then the two slots of the sync
 //! point. The file is named like an unfinished segment, with a number that no segment has. Releases

@@ -16,8 +16,8 @@ pub trait StableLog {
     fn append(&mut self, record: &Record);
     /// See [`Wal::set_decided`].
     fn set_decided(&mut self, slot: Slot);
-    /// Returns `None` if `bytes` fit, and the space that is left if the disk is full. See
-    /// [`Wal::reserve`].
+    /// Returns `None` if the disk is not full, and otherwise the bytes that are certain to fit,
+    /// which may exceed `bytes`. See [`Wal::reserve`].
     ///
     /// # Errors
     ///

@@ -169,7 +169,7 @@ struct AnySettler<'a> {
 
 impl Settle<Lock> for AnySettler<'_> {
     #[inline(always)]
-    fn advance(&mut self, index: usize, locks: &mut LockTable) {
+    fn prefetch_ahead_of(&mut self, index: usize, locks: &mut LockTable) {
         let range = self.range;
         let later = prefetch::batch(index, range.count as usize);
         let id = |index: usize| range.id(range.first + index as u64);

@@ -71,7 +71,7 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
     }
 
     #[inline(always)]
-    fn advance(&mut self, index: usize) {
+    fn prefetch_ahead_of(&mut self, index: usize) {
         if index.is_multiple_of(Ledger::LOOK_AHEAD) {
             self.batch.clear();
             for entry in self.rest.by_ref().take(Ledger::LOOK_AHEAD) {

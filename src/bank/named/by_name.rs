@@ -1,14 +1,14 @@
 //! The index of named accounts by the hashes of their names.
 //!
-//! It takes eight bytes for each account, in a fixed number of sorted buckets, so it is never
-//! rehashed as a whole. Users who choose names that fall into one bucket slow a lookup down by only
+//! It takes eight bytes for each account, in a fixed number of sorted bins, so it is never
+//! rehashed as a whole. Users who choose names that fall into one bin slow a lookup down by only
 //! a few comparisons.
 
 use std::hash::{DefaultHasher, Hasher};
 
 use crate::bank::tables::prefetch::prefetch;
 
-const BUCKETS: usize = 1 << 13;
+const BINS: usize = 1 << 13;
 /// A lookup first searches this many entries on either side of the offset that an even distribution
 /// of hashes predicts.
 const NEAR: usize = 32;
@@ -21,7 +21,7 @@ pub(super) fn hash_name(name: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// The buckets of the index. Each is a sorted list of pairs: the upper half of a name's hash, and
+/// The bins of the index. Each is a sorted list of pairs: the upper half of a name's hash, and
 /// the position of its account.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ByName(Vec<Vec<(u32, u32)>>);
@@ -30,34 +30,33 @@ fn upper_half(hash: u64) -> u32 {
     (hash >> u32::BITS) as u32
 }
 
-fn likely_rank(bucket: &[(u32, u32)], half: u32) -> usize {
-    ((bucket.len() as u64 * u64::from(half)) >> u32::BITS) as usize
+fn likely_rank(bin: &[(u32, u32)], half: u32) -> usize {
+    ((bin.len() as u64 * u64::from(half)) >> u32::BITS) as usize
 }
 
-/// Returns the number of entries in `bucket` whose upper half is less than `half`.
-fn rank(bucket: &[(u32, u32)], half: u32) -> usize {
-    if bucket.len() <= NEAR / 4 {
-        return bucket.iter().filter(|(other, _)| *other < half).count();
+/// Returns the number of entries in `bin` whose upper half is less than `half`.
+fn rank(bin: &[(u32, u32)], half: u32) -> usize {
+    if bin.len() <= NEAR / 4 {
+        return bin.iter().filter(|(other, _)| *other < half).count();
     }
-    let likely = likely_rank(bucket, half);
+    let likely = likely_rank(bin, half);
     let start = likely.saturating_sub(NEAR);
-    let end = bucket.len().min(likely + NEAR);
-    let is_near =
-        (start == 0 || bucket[start].0 < half) && (end == bucket.len() || bucket[end - 1].0 >= half);
-    let (start, end) = if is_near { (start, end) } else { (0, bucket.len()) };
-    start + bucket[start..end].partition_point(|(other, _)| *other < half)
+    let end = bin.len().min(likely + NEAR);
+    let is_near = (start == 0 || bin[start].0 < half) && (end == bin.len() || bin[end - 1].0 >= half);
+    let (start, end) = if is_near { (start, end) } else { (0, bin.len()) };
+    start + bin[start..end].partition_point(|(other, _)| *other < half)
 }
 
 impl ByName {
-    fn bucket(&self, hash: u64) -> &[(u32, u32)] {
-        self.0.get(hash as usize % BUCKETS).map_or(&[], Vec::as_slice)
+    fn bin(&self, hash: u64) -> &[(u32, u32)] {
+        self.0.get(hash as usize % BINS).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the positions of the accounts whose names may have this hash.
     pub(super) fn candidates(&self, hash: u64) -> impl Iterator<Item = u32> + '_ {
-        let bucket = self.bucket(hash);
+        let bin = self.bin(hash);
         let half = upper_half(hash);
-        bucket[rank(bucket, half)..]
+        bin[rank(bin, half)..]
             .iter()
             .take_while(move |(other, _)| *other == half)
             .map(|(_, position)| *position)
@@ -65,21 +64,21 @@ impl ByName {
 
     /// Prefetches the memory that [`ByName::prefetch`] will read.
     #[inline]
-    pub(super) fn prefetch_bucket(&self, hash: u64) {
-        prefetch(self.0.as_ptr().wrapping_add(hash as usize % BUCKETS));
+    pub(super) fn prefetch_bin(&self, hash: u64) {
+        prefetch(self.0.as_ptr().wrapping_add(hash as usize % BINS));
     }
 
     /// Prefetches the memory in which [`ByName::candidates`] will most likely find its result.
     pub(super) fn prefetch(&self, hash: u64) {
-        let bucket = self.bucket(hash);
-        prefetch(bucket.as_ptr().wrapping_add(likely_rank(bucket, upper_half(hash))));
+        let bin = self.bin(hash);
+        prefetch(bin.as_ptr().wrapping_add(likely_rank(bin, upper_half(hash))));
     }
 
     pub(super) fn insert(&mut self, hash: u64, position: u32) {
-        self.0.resize(BUCKETS, Vec::new());
-        let bucket = &mut self.0[hash as usize % BUCKETS];
+        self.0.resize(BINS, Vec::new());
+        let bin = &mut self.0[hash as usize % BINS];
         let half = upper_half(hash);
-        bucket.insert(rank(bucket, half), (half, position));
+        bin.insert(rank(bin, half), (half, position));
     }
 }
 
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_that_crowd_one_end_of_one_bucket_are_found() {
+    fn hashes_that_crowd_one_end_of_one_bin_are_found() {
         let hash = |n: u32| u64::from(if n < 300 { n / 2 } else { u32::MAX - n / 2 }) << u32::BITS;
         let mut index = ByName::default();
         for n in 0..400 {

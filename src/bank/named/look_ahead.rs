@@ -74,7 +74,7 @@ impl Ledger {
                 hashes[n] = (!resolved.is_foreign[n] && self.is_live(name)).then(|| hash_name(name));
             }
             for hash in hashes.iter().flatten() {
-                self.accounts.index().prefetch_bucket(*hash);
+                self.accounts.index().prefetch_bin(*hash);
             }
         }
         for hash in hashes[..entries.len()].as_flattened().iter().flatten() {

@@ -40,7 +40,7 @@ impl<'a> TransfersAhead<'a> {
     /// Makes the transfer at `index` available to `get`. Calls must come with the indices 0, 1, 2
     /// and so on.
     #[inline(always)]
-    pub(super) fn advance(&mut self, accounts: &NumberedAccounts, index: usize) {
+    pub(super) fn prefetch_ahead_of(&mut self, accounts: &NumberedAccounts, index: usize) {
         let later = batch(index, self.records.len());
         if !later.is_empty() {
             self.load(accounts, later);

@@ -57,8 +57,8 @@ impl Block for LocalTransfers<'_> {
     }
 
     #[inline(always)]
-    fn advance(&mut self, index: usize) {
-        self.transfers.advance(self.accounts, index);
+    fn prefetch_ahead_of(&mut self, index: usize) {
+        self.transfers.prefetch_ahead_of(self.accounts, index);
     }
 
     /// Leaders refuse transfers that were sent to the wrong shard, so an account that is not in
@@ -150,8 +150,8 @@ impl Block for Prepares<'_> {
     }
 
     #[inline(always)]
-    fn advance(&mut self, index: usize) {
-        self.transfers.advance(self.accounts, index);
+    fn prefetch_ahead_of(&mut self, index: usize) {
+        self.transfers.prefetch_ahead_of(self.accounts, index);
     }
 
     #[inline(always)]

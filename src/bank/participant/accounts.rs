@@ -32,7 +32,7 @@ pub(crate) trait Block {
 
     /// Is called for each transaction in order before it is processed, so that later transactions
     /// can be decoded and prefetched.
-    fn advance(&mut self, _index: usize) {}
+    fn prefetch_ahead_of(&mut self, _index: usize) {}
 
     /// Checks a new transaction against the accounts and their locks, and returns its plan or a NO
     /// vote. This does not execute it, but may end an overdue reservation under its key.
@@ -74,7 +74,7 @@ pub(crate) trait Block {
 pub(crate) trait Settle<L> {
     /// Is called for each outcome in order before it is applied, so that later locks can be
     /// prefetched.
-    fn advance(&mut self, _index: usize, _locks: &mut LockTable<L>) {}
+    fn prefetch_ahead_of(&mut self, _index: usize, _locks: &mut LockTable<L>) {}
 
     /// Whether this shard's vote allows a commit with `note`.
     fn accepts(&self, _lock: &L, _note: VoteNote) -> bool {

@@ -30,7 +30,7 @@ impl<L: Lock> Participant<L> {
     {
         let range = block.range();
         for (index, seq) in range.seqs().enumerate() {
-            block.advance(index);
+            block.prefetch_ahead_of(index);
             let id = range.id(seq);
             let unrecorded = index - tally.statuses.len();
             if !guards_hold(&mut guards, session, id, unrecorded, success) {

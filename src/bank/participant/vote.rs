@@ -56,7 +56,7 @@ impl<L: Lock> Participant<L> {
             return self.vote_on_batch(block, success, guards.take(), session, tally);
         }
         for (index, seq) in range.seqs().enumerate() {
-            block.advance(index);
+            block.prefetch_ahead_of(index);
             let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
             guards::put_off_if_guard_fails(guards, session, txn);
             let (status, note) = match existing_answer(session, txn, true) {
@@ -161,7 +161,7 @@ impl<L: Lock> Participant<L> {
     ) {
         let mut notes = Vec::new();
         for txn in transactions(range, command) {
-            accounts.advance(txn.index, &mut self.locks);
+            accounts.prefetch_ahead_of(txn.index, &mut self.locks);
             let status = match (existing_answer(session, txn, false), decision(txn.index)) {
                 (Some(TxnStatus::Yes), decision) => {
                     let (status, note) = self.settle(txn, decision, accounts, session, tally);

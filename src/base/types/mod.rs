@@ -74,7 +74,7 @@ pub enum Origin {
     Replacement,
 }
 
-/// A replacement disk with which a server was readmitted to its cluster (W3).
+/// A disk that a log entry admits to its cluster: a replacement, or one that founds the bank (W3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct Rejoined {
     pub incarnation: Incarnation,

@@ -121,8 +121,8 @@ struct PromptSession<'a> {
     /// The index of the next set.
     next_index: usize,
     last: Option<SetReport>,
-    /// The output of the last set that has not been shown yet. `next_index` shows it before it runs
-    /// another set.
+    /// The output of the last set that has not been shown yet. The command `next` shows it before
+    /// it runs another set.
     pager: Pager,
 }
 
@@ -250,7 +250,7 @@ impl PromptSession<'_> {
         }
         let reports = self
             .file
-            .notes(set)
+            .requested_reports(set)
             .map(|note| tour::requested_report(self.runner, self.file, note, &report, self.figures));
         let reports: Result<Vec<String>, _> = reports.collect();
         self.last = Some(report);

@@ -113,8 +113,9 @@ impl Gateway {
     pub(super) fn permission_refusal(&mut self, token: usize, op: &Op) -> Option<Failure> {
         let client = self.clients.get(&token)?;
         let Err(denied) = client.login.check(op) else {
-            let is_unconfirmed = self.security.as_ref().is_some_and(|security| security.is_unconfirmed());
-            return is_unconfirmed.then(own_failures::unconfirmed_users);
+            let is_user_unconfirmed =
+                self.security.as_ref().is_some_and(|security| security.is_user_unconfirmed());
+            return is_user_unconfirmed.then(own_failures::unconfirmed_users);
         };
         let remote = client.remote.map_or(String::new(), |remote| format!(" at {remote}"));
         let who = format!("{}{remote}", client.login.name());

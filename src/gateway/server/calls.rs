@@ -106,7 +106,7 @@ impl Gateway {
                     CallResult::Denied(denied.to_string())
                 }
                 Ok(()) if tag == Call::PING.tag => CallResult::Version(VERSION, self.settings.timeouts),
-                Ok(()) if tag == Call::ROLE.tag && !self.is_stopping && !conns.is_unconfirmed(token) => {
+                Ok(()) if tag == Call::ROLE.tag && !self.is_stopping && !conns.is_user_unconfirmed(token) => {
                     CallResult::Leads(self.leads, self.coordinator.map().cuts().to_vec())
                 }
                 // Programs send these two operations only to confirm that this server serves them.
@@ -115,7 +115,7 @@ impl Gateway {
                 Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {
                     CallResult::Done(Outcome::Settled, None)
                 }
-                Ok(()) if conns.is_unconfirmed(token) => CallResult::Busy,
+                Ok(()) if conns.is_user_unconfirmed(token) => CallResult::Busy,
                 Ok(()) if self.is_stopping || !self.has_room(token, &op) => CallResult::Busy,
                 Ok(()) => {
                     shorten_wait(&mut op);

@@ -27,7 +27,7 @@ pub(crate) trait Sockets {
 
     /// Whether the connection belongs to a user, while this server does not know yet which users
     /// were removed (U2).
-    fn is_unconfirmed(&mut self, token: usize) -> bool;
+    fn is_user_unconfirmed(&mut self, token: usize) -> bool;
 
     /// Refuses an HTTP request for a host name that is not this server's (A2).
     fn check_host(&self, token: usize, host: Option<&str>) -> Result<(), Problem>;
@@ -83,8 +83,8 @@ impl Sockets for Conns {
         Conns::admit(self, token);
     }
 
-    fn is_unconfirmed(&mut self, token: usize) -> bool {
-        Conns::is_unconfirmed(self, token)
+    fn is_user_unconfirmed(&mut self, token: usize) -> bool {
+        Conns::is_user_unconfirmed(self, token)
     }
 
     fn check_host(&self, token: usize, host: Option<&str>) -> Result<(), Problem> {

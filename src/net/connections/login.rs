@@ -251,8 +251,8 @@ impl Conns {
 
     /// Whether the connection belongs to a user who may have been removed without this server
     /// knowing yet (U2).
-    pub(crate) fn is_unconfirmed(&mut self, token: usize) -> bool {
-        self.security.as_ref().is_some_and(|security| security.is_unconfirmed())
+    pub(crate) fn is_user_unconfirmed(&mut self, token: usize) -> bool {
+        self.security.as_ref().is_some_and(|security| security.is_user_unconfirmed())
             && !matches!(self.login(token), Ok(Login::Server(_)))
     }
 

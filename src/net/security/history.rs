@@ -166,8 +166,9 @@ impl Users {
     /// Reverses [`Users::to_records`]. A user that only a later release understands has no rights.
     pub(crate) fn from_records(records: &Records) -> Users {
         let mut users = Users::default();
-        let is_dated = |(added, at): Version| added <= MAX_TIME && (at <= MAX_TIME || at == REMOVED);
-        for (key, Record { version, value }) in records.iter().filter(|(_, record)| is_dated(record.version))
+        let is_in_range = |(added, at): Version| added <= MAX_TIME && (at <= MAX_TIME || at == REMOVED);
+        for (key, Record { version, value }) in
+            records.iter().filter(|(_, record)| is_in_range(record.version))
         {
             if let Some(name) = key.strip_prefix(USER).filter(|name| check_name(name).is_ok()) {
                 if *version != (0, 0) {

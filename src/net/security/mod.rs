@@ -93,7 +93,7 @@ pub struct Security {
     users: Reloaded<Users>,
     /// The users that are stored in the bank. They replace the users of the file.
     users_of_bank: Mutex<Option<Arc<Users>>>,
-    is_unconfirmed: AtomicBool,
+    is_user_unconfirmed: AtomicBool,
     failed_logins: AtomicU64,
 }
 
@@ -126,7 +126,7 @@ impl Security {
             credentials,
             users,
             users_of_bank: Mutex::new(None),
-            is_unconfirmed: AtomicBool::new(false),
+            is_user_unconfirmed: AtomicBool::new(false),
             failed_logins: AtomicU64::new(0),
         }
     }
@@ -177,12 +177,12 @@ impl Security {
     }
 
     /// Whether the current users may include removed ones, so that no user is served (U2).
-    pub(crate) fn is_unconfirmed(&self) -> bool {
-        self.is_unconfirmed.load(Ordering::Relaxed)
+    pub(crate) fn is_user_unconfirmed(&self) -> bool {
+        self.is_user_unconfirmed.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_unconfirmed(&self, is_unconfirmed: bool) {
-        self.is_unconfirmed.store(is_unconfirmed, Ordering::Relaxed);
+    pub(crate) fn set_unconfirmed(&self, is_user_unconfirmed: bool) {
+        self.is_user_unconfirmed.store(is_user_unconfirmed, Ordering::Relaxed);
     }
 
     /// The serial number of the certificate that this program presents.

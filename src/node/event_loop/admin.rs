@@ -126,11 +126,11 @@ impl<D: SharedDisk> Node<D> {
         }
         // U2: the operator may have been removed. `Recover` is exempt, because a disconnected
         // server cannot reach a leader to confirm its users.
-        let is_unconfirmed = !(command.is_open_to_all_users() || command == AdminCommand::Recover)
-            && self.conns.is_unconfirmed(token);
+        let is_user_unconfirmed = !(command.is_open_to_all_users() || command == AdminCommand::Recover)
+            && self.conns.is_user_unconfirmed(token);
         let command = match &mut self.users {
             None => command,
-            Some(_) if !is_unconfirmed => command,
+            Some(_) if !is_user_unconfirmed => command,
             // Holding this command would defeat its purpose, so it is refused.
             Some(_) if matches!(command, AdminCommand::Absent(_)) => {
                 let why = format!("{}: it does not know yet who its operators are", self.me);

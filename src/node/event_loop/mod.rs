@@ -580,7 +580,7 @@ impl<D: SharedDisk> Node<D> {
         }
         // U2: a probe is exempt, because it only asks who leads, and may start the election that
         // this server is waiting for.
-        if self.conns.is_unconfirmed(token) && !matches!(request, ShardRequest::Probe { .. }) {
+        if self.conns.is_user_unconfirmed(token) && !matches!(request, ShardRequest::Probe { .. }) {
             let refusal = ShardResponse::Refused { request: request.number(), why: ServerRefusal::NoQuorum };
             self.conns.send(token, kind::RESPONSE, &refusal);
             return;

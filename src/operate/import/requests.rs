@@ -1,4 +1,6 @@
 //! The second pass over a CSV file, which turns its rows into requests.
+//!
+//! In a file, a *leg* is one row of a transaction, that is, one transfer.
 
 use std::collections::{BTreeSet, HashMap};
 

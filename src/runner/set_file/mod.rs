@@ -213,7 +213,7 @@ impl SetFile {
     }
 
     /// Returns the reports that the file asks for after a set.
-    pub fn notes(&self, set: &Set) -> impl Iterator<Item = ReportNote> {
+    pub fn requested_reports(&self, set: &Set) -> impl Iterator<Item = ReportNote> {
         self.notes.get(&set.line).into_iter().flatten().copied()
     }
 

@@ -64,7 +64,7 @@ impl DrainConditions {
     /// Returns the time limit of a drain: long enough for the transactions in progress, but too
     /// short for other servers to suspect that a transaction or this leader has failed. `too_short`
     /// is the limit of an earlier drain that timed out.
-    fn longest_drain(&self, too_short: Option<Duration>) -> Duration {
+    fn drain_time_limit(&self, too_short: Option<Duration>) -> Duration {
         let most = (self.shared_timeouts.in_doubt / 2).min(self.shared_timeouts.unreachable / 4);
         (self.longest_in_doubt.max(too_short.unwrap_or(MIN_DRAIN_LIMIT)) * 2).min(most)
     }
@@ -262,7 +262,7 @@ impl Drain {
             return;
         }
         let failed = self.awaited.iter().filter_map(|account| self.timed_out.remove(account));
-        self.limit = conditions.longest_drain(failed.max());
+        self.limit = conditions.drain_time_limit(failed.max());
         self.ends = now + self.limit;
         out.events.push(Event::Draining { accounts: self.awaited.len() });
     }

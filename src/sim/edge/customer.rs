@@ -271,7 +271,7 @@ impl Customer {
                 CustomerAnswer::Outcome(outcome) => vec![outcome],
                 CustomerAnswer::Late(stamp) => vec![Outcome::Unknown, Outcome::Stamped(stamp)],
                 CustomerAnswer::Numbers(numbers) => {
-                    let CustomerStep::Read(read) = step else { unreachable!("only a probe gets numbers") };
+                    let CustomerStep::Read(read) = step else { unreachable!("only a read gets numbers") };
                     if let Some(expected) = read.expected(&predictor, &self.generator.accounts) {
                         assert!(
                             numbers == expected,

@@ -179,7 +179,7 @@ impl Sockets for Wires {
 
     fn admit(&mut self, _: usize) {}
 
-    fn is_unconfirmed(&mut self, _: usize) -> bool {
+    fn is_user_unconfirmed(&mut self, _: usize) -> bool {
         false
     }
 

@@ -287,8 +287,8 @@ impl SimNetwork {
             self.coverage.see(Seen::FrameLost);
             return Vec::new();
         }
-        let repeatable = matches!(packet, Packet::Peer(_) | Packet::Testimony(_) | Packet::Request(..));
-        if repeatable && chance(rng, weather.kept_frames) {
+        let may_be_kept = matches!(packet, Packet::Peer(_) | Packet::Testimony(_) | Packet::Request(..));
+        if may_be_kept && chance(rng, weather.kept_frames) {
             if self.kept_frames.len() == KEPT_FRAMES {
                 self.kept_frames.remove(0);
             }

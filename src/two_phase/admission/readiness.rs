@@ -99,5 +99,5 @@ pub(crate) trait TxnReadiness {
     fn may_send_ahead(&self, now: Time, has_gate: bool, links: &ShardLinks, limits: &Limits) -> bool;
 
     /// Called when the transaction is sent before its predecessors are answered.
-    fn send_ahead(&mut self, _now: Time, _links: &ShardLinks, _limits: &Limits) {}
+    fn on_sent_ahead(&mut self, _now: Time, _links: &ShardLinks, _limits: &Limits) {}
 }

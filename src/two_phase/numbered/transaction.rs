@@ -294,7 +294,7 @@ impl TxnReadiness for NumberedTxn {
         !self.has_deadline() || !has_gate && keyed::exact_clock(now, home, limits).is_some()
     }
 
-    fn send_ahead(&mut self, now: Time, links: &ShardLinks, limits: &Limits) {
+    fn on_sent_ahead(&mut self, now: Time, links: &ShardLinks, limits: &Limits) {
         if self.has_deadline() {
             let clock = keyed::exact_clock(now, &links[self.participants[0].index()], limits);
             self.restart_ttl(clock.map(|clock| clock.estimate(now)));

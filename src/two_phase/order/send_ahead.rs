@@ -150,7 +150,7 @@ impl Planner<'_> {
         let index =
             self.find_batch(first_batch, &shape, bytes).or_else(|| self.add_batch(now, shape, out))?;
         let (tag, mut txn) = pipeline.plan(position.number, index);
-        txn.send_ahead(now, self.context.links, self.context.limits);
+        txn.on_sent_ahead(now, self.context.links, self.context.limits);
         let batch = &mut self.batches[index];
         batch.positions.push(position);
         batch.tags.push(tag);

@@ -171,7 +171,7 @@ fn levels_notes_and_other_spellings_of_course_files() {
     assert_eq!((file.warnings[0].more, file.notes), (0, [(2, [ReportNote::Reshard].into())].into()));
     let file = parse_text(&format!("1,(1),{LIVE},,Performance,ｌｏｇ\n,(2),,DB\n")).expect("three notes");
     assert_eq!(
-        Vec::from_iter(file.notes(&file.sets[0])),
+        Vec::from_iter(file.requested_reports(&file.sets[0])),
         [ReportNote::Db, ReportNote::Log, ReportNote::Performance]
     );
     assert_refused(&format!("1,(1),{LIVE},,,print\n"), "1: unexpected field \"print\"", "reshard and view");

@@ -141,6 +141,7 @@ impl LedgerLookup {
             ),
             LedgerLookup::Books => {
                 let Reading::Books(books) = gateway(Query::Books)? else { return Err(mismatched_answer()) };
+                // `held` is the sum of all balances except that of `world`, not reserved money.
                 let rows = books.currencies.iter().map(|(currency, totals)| {
                     json!({"currency": currency, "issued": totals.issued.to_string(), "held": totals.held.to_string()})
                 });
