@@ -67,6 +67,10 @@ use warnings::{WarningKind, Warnings};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, NodeId, ShardId, Transfer};
 
+// Programs for earlier releases import these names.
+#[doc(hidden)]
+pub use self::{SetCommand as Command, SetRow as Row};
+
 /// A parsed file: at least one set, in file order. The default value has no sets.
 ///
 /// A [`SetCommand`] cannot express every row. The maps hold the extras of such rows, keyed by

@@ -19,6 +19,10 @@ use super::{Action, Set, SetCommand, SetFile, SetRow, accounts_of};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 
+// Programs for earlier releases import these names.
+#[doc(hidden)]
+pub use self::{ExpectedOutcome as Outcome, SetFileModel as Model};
+
 /// Expected outcome of a row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExpectedOutcome {
