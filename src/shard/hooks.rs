@@ -29,7 +29,7 @@ pub(super) trait Hooks {
     /// slot `confirmed`.
     fn after_install(&mut self, confirmed: Slot);
 
-    /// Returns the journal position up to which a majority has synced the bank's
+    /// Returns the history position up to which a majority has synced the bank's
     /// [events](crate::bank::Bank::events_end). A snapshot waits until the events that it covers
     /// are synced (J2).
     fn synced_events(&self) -> u64;

@@ -35,7 +35,7 @@ pub(crate) struct QueuedRequest {
     pub size: command::ValueStats,
     /// If set, the request waits until all reservations that expire by this time have ended.
     pub overdue: Option<ShardTime>,
-    /// If the journal has an index, the request waits until this search for its idempotency keys is
+    /// If the history has an index, the request waits until this search for its idempotency keys is
     /// complete.
     pub search: Option<KeySearch>,
 }

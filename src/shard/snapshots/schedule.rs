@@ -89,7 +89,7 @@ impl SnapshotSchedule {
     /// later one (P4). A later digest confirms the earlier state as well. Snapshots are sent to
     /// other servers and replace parts of the log, so they must hold a state that a majority had.
     ///
-    /// A majority must also have `synced` the journal up to the snapshot, because a server that
+    /// A majority must also have `synced` the history up to the snapshot, because a server that
     /// starts from the snapshot cannot recompute earlier events (J2).
     pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<StateImage> {
         self.needs_events(confirmed).filter(|needed| *needed <= synced)?;
