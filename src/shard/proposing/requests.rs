@@ -40,13 +40,13 @@ pub(crate) struct QueuedRequest {
     pub search: Option<KeySearch>,
 }
 
-/// The search of the journal's index for the idempotency keys of one request, which the bank's
+/// The search of the history's index for the idempotency keys of one request, which the bank's
 /// state may have forgotten (J3). The search may take several turns.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct KeySearch {
     /// The number of the request's entries whose keys have been looked up.
     pub done: usize,
-    /// The journal position up to which the index was complete for all of these lookups.
+    /// The history position up to which the index was complete for all of these lookups.
     pub indexed_to: Option<u64>,
     /// The findings, each with the index of its entry in the request.
     pub findings: Vec<(usize, KeyFinding)>,

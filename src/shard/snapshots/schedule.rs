@@ -96,7 +96,7 @@ impl SnapshotSchedule {
         self.waiting.take().map(|(image, _)| image)
     }
 
-    /// Returns the journal position at which the events of the waiting snapshot end, once the
+    /// Returns the history position at which the events of the waiting snapshot end, once the
     /// snapshot is confirmed.
     pub(crate) fn needs_events(&self, confirmed: Slot) -> Option<u64> {
         self.waiting.as_ref().filter(|(image, _)| image.info().slot <= confirmed).map(|(_, end)| *end)
