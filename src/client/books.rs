@@ -34,7 +34,7 @@ impl Bank {
     ///
     /// # Errors
     ///
-    /// The same as for [`Bank::statement`].
+    /// Fails like [`Bank::statement`].
     pub fn lookup_key(&self, account: &Account, key: &str) -> Result<Vec<Entry>, Error> {
         if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
             return Err(Invalid::KeyLength { bytes: key.len() }.into());
@@ -79,7 +79,7 @@ impl Bank {
     ///
     /// # Errors
     ///
-    /// The same as for [`Bank::statement`], and [`Error::Unread`] if `at` is in the future.
+    /// Fails like [`Bank::statement`], and with [`Error::Unread`] if `at` is in the future.
     pub fn balances(&self, accounts: &[Account], at: Option<Stamp>) -> Result<Balances, Error> {
         let query = Query::Balances { accounts: accounts.to_vec(), at };
         if !query.is_valid() {

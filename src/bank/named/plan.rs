@@ -19,7 +19,7 @@ use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, Stat
 
 /// The reason why the shard votes NO on a transaction, which then changes nothing.
 pub(crate) enum PlanRefusal {
-    /// The same request has already taken effect, with this stamp.
+    /// The request is a retry of one that has taken effect with this stamp.
     Duplicate(Stamp),
     /// An undecided transaction has the same key, or the shard cannot determine yet whether the key
     /// is used.

@@ -31,7 +31,7 @@ pub struct LockTable<L> {
     general_len: usize,
     /// The size of all general locks in an image.
     general_bytes: u64,
-    /// The same bytes as `general_bytes`, divided up by [`quota_key`].
+    /// The part of `general_bytes` that belongs to each [`quota_key`].
     quota_bytes: BTreeMap<u64, u64>,
     digest_sum: DigestSum,
 }

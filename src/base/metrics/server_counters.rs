@@ -36,9 +36,9 @@ pub struct Served {
     /// The latencies of transfers within a shard, from reading a request to knowing its reply. A
     /// request whose outcome is unknown is recorded when that reply is sent.
     pub within: Durations,
-    /// The same for transfers across shards.
+    /// The latencies of transfers across shards, measured like `within`.
     pub across: Durations,
-    /// The same for reads.
+    /// The latencies of reads, measured like `within`.
     pub reads: Durations,
     /// Requests that were refused because too many were in progress.
     pub refused: u64,
