@@ -80,10 +80,10 @@ fn bank() -> Vec<u8> {
         let mut server = |name| {
             bank.ask(name, AdminCommand::AwaitApplied(leader.decided)).expect("the server catches up");
             let accounts = own.iter().map(|(account, _)| *account).collect();
-            let Ok(AdminReport::Balances(held)) = bank.ask(name, AdminCommand::Balances(accounts)) else {
+            let Ok(AdminReport::Balances(stored)) = bank.ask(name, AdminCommand::Balances(accounts)) else {
                 panic!("{name} tells no balance")
             };
-            Server { name, balance: held.first().copied().flatten() }
+            Server { name, balance: stored.first().copied().flatten() }
         };
         let mut servers: Vec<Server> = topology.roster().servers_of(shard).map(&mut server).collect();
         servers.sort_by_key(|server| server.name != leader.server);

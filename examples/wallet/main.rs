@@ -84,7 +84,7 @@ fn run(bank: &Bank) -> Result<(), Error> {
 fn send(bank: &Bank, request: &Request) -> Result<Stamp, Error> {
     for _ in 0..3 {
         match bank.execute(request.clone()) {
-            // The library has tried until its timeout, or undecided transactions were in the way.
+            // The library has tried until its timeout, or transactions in doubt were in the way.
             Err(Error::UnknownKey { .. } | Error::Aborted { .. }) => {}
             definite => return definite,
         }

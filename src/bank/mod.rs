@@ -10,7 +10,7 @@
 //! This module upholds these safety rules: **B1** no negative available balance, **B2** conserved
 //! money, **B3** exactly once, **T1** write-once vote registers, **T5** only outcomes from the log
 //! release locks, and the part of **T7** that concerns one shard: no low-water mark passes an
-//! undecided YES vote, no session expires with such a vote, and an expired session is never
+//! in-doubt YES vote, no session expires with such a vote, and an expired session is never
 //! reopened.
 //!
 //! Except for one error type, each folder depends only on those before it: `tables` has the

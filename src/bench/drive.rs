@@ -349,7 +349,7 @@ impl LoadDriver<'_> {
             self.wait(poll, &mut events)?;
             self.serve(self.clock.now(), None);
         }
-        self.run_control_op(poll, &mut events, Op::Settle)?;
+        self.run_control_op(poll, &mut events, Op::AwaitIdle)?;
         Ok(Finished {
             decided: self.run_control_op(poll, &mut events, Op::Confirm { anew: true })?,
             measured: std::mem::take(&mut self.measured),

@@ -120,9 +120,9 @@ fn explain(config: &ClusterConfig, op: &Op, failure: &Failure) -> Option<String>
         Failure::Aborted(Reason::InsufficientBalance) => {
             match submit(config, &Op::Read(transfer.from, Detail::Balance)) {
                 // Money may have arrived meanwhile, and then the balance explains nothing.
-                Ok(SubmitResult { result: Ok(Success::Read(ReadResult::Balance(held))), .. }) => {
-                    (i128::from(held) < i128::from(transfer.amount))
-                        .then(|| describe_shortfall(transfer, held))
+                Ok(SubmitResult { result: Ok(Success::Read(ReadResult::Balance(balance))), .. }) => {
+                    (i128::from(balance) < i128::from(transfer.amount))
+                        .then(|| describe_shortfall(transfer, balance))
                 }
                 _ => None,
             }

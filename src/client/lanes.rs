@@ -128,7 +128,7 @@ impl Lanes {
         let mut asked = lane.last_connect_request.lock();
         if asked.is_none_or(|at| at.elapsed() >= CONNECT_INTERVAL) {
             *asked = Some(Instant::now());
-            relay.submit(vec![(0, Op::Settle)], &unbounded().0);
+            relay.submit(vec![(0, Op::AwaitIdle)], &unbounded().0);
         }
         None
     }

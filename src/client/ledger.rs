@@ -21,7 +21,7 @@ impl Bank {
     /// # Errors
     ///
     /// [`Error::Invalid`] if the request is invalid, [`Error::Declined`] if the state of an account
-    /// or of the key prevents it, and [`Error::Aborted`] if undecided transactions prevent it. In
+    /// or of the key prevents it, and [`Error::Aborted`] if transactions in doubt prevent it. In
     /// these cases this call has done nothing. An earlier call that did not return, or returned
     /// [`Error::UnknownKey`], may take effect at any later time, unless [`Request::cancel`] cancels
     /// its key.

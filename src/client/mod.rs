@@ -300,7 +300,7 @@ impl Bank {
     ///
     /// The same as for [`Bank::balance`], and [`Error::Refused`] if a server runs an older release.
     pub fn history(&self, account: AccountId, count: u32) -> Result<Statement, Error> {
-        match self.fetch(Op::Statement(account, count.min(MAX_HISTORY)), self.deadline())? {
+        match self.fetch(Op::History(account, count.min(MAX_HISTORY)), self.deadline())? {
             ReadResult::Statement(statement) => Ok(statement),
 
             other => unreachable!("a gateway answers a query with {other:?}"),

@@ -87,7 +87,7 @@ impl Bank {
     /// order. The results are the same as if [`Bank::execute`] were called for one request after
     /// the other.
     ///
-    /// The whole call waits while undecided transactions block a request or a shard is down. The
+    /// The whole call waits while transactions in doubt block a request or a shard is down. The
     /// timeout restarts with each result.
     ///
     /// If an answer is lost, the call looks up the idempotency keys of the unanswered requests. If

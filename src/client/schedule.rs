@@ -183,8 +183,8 @@ mod tests {
                 prop_assert_eq!(scheduler.in_flight, flying.len());
                 if flying.len() < bound {
                     for row in (0..pushed).filter(|r| !started.contains(r)) {
-                        let held = (0..row).any(|e| !finished.contains(&e) && conflict(e, row));
-                        prop_assert!(held, "row {} is free but was not handed out", row);
+                        let deferred = (0..row).any(|e| !finished.contains(&e) && conflict(e, row));
+                        prop_assert!(deferred, "row {} is free but was not handed out", row);
                     }
                 }
                 if !flying.is_empty() {

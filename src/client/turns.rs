@@ -66,7 +66,7 @@ impl Bank {
         let mut effects = Vec::new();
         for request in requests {
             let answer = if request.key.is_some() { answers.next() } else { None };
-            let Some(Ok(Reading::Page(Page { entries, is_cut: false, .. }))) = answer else {
+            let Some(Ok(Reading::Page(Page { entries, is_truncated: false, .. }))) = answer else {
                 effects.push(RequestEffect::Unknown);
                 continue;
             };

@@ -124,7 +124,7 @@ pub(crate) fn of_read(op: &Op, outcome: Outcome) -> Result<ReadResult, Failure> 
     match outcome {
         Outcome::Balance(balance) => Ok(ReadResult::Balance(balance)),
         Outcome::FullBalance { balance, reserved } => Ok(ReadResult::FullBalance { balance, reserved }),
-        Outcome::Statement(statement) => Ok(ReadResult::Statement(statement)),
+        Outcome::History(statement) => Ok(ReadResult::Statement(statement)),
         Outcome::Account(info) => Ok(ReadResult::Account(info)),
         Outcome::Read(answer) => {
             answer.map(|reading| ReadResult::Query(reading.into())).map_err(Failure::QueryRefused)

@@ -8,7 +8,7 @@
 //! * All later events have stamps above the *settled time*. It therefore shows how far to look
 //!   ahead.
 //!
-//! A lock that waits for a dead shard holds the settled time back for hours. A reader therefore
+//! A lock that waits for a dead shard stalls the settled time for hours. A reader therefore
 //! looks only a short time ahead, and after that only at the events that the index lists as late.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -331,7 +331,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
             builder.offer(&event, filter.line(&event)).ok_or(ReadFailure::Event(position))?;
             end = if event.shard_time < builder.selection.from.nanos() { 0 } else { position };
         }
-        let is_cut = builder.is_truncated && builder.entries.len() < selection.count;
+        let is_truncated = builder.is_truncated && builder.entries.len() < selection.count;
         let mut entries: Vec<Entry> = builder.entries.into_values().collect();
         for entry in &mut entries {
             self.complete_from_hold(entry, builder.inheriting.contains(&entry.stamp))?;
@@ -356,7 +356,7 @@ impl<'a, D: Disk> OrderedReader<'a, D> {
                 balance += if is_reversed { -change } else { change };
             }
         }
-        Ok(Page { entries, settled, is_cut })
+        Ok(Page { entries, settled, is_truncated })
     }
 }
 

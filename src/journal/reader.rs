@@ -264,7 +264,11 @@ impl<D: Disk + Clone> JournalReader<D> {
             && !task.checks_cursor
             && (selection.count == 0 || selection.from > selection.to.min(task.at))
         {
-            return Some(Ok(Reading::Page(Page { entries: Vec::new(), settled: task.at, is_cut: false })));
+            return Some(Ok(Reading::Page(Page {
+                entries: Vec::new(),
+                settled: task.at,
+                is_truncated: false,
+            })));
         }
         let disk = self.disk.clone();
         let indexed = view.progress.indexed;
@@ -330,7 +334,7 @@ fn read<D: Disk>(
         }
         // This shard does not have the account.
         (Query::Statement { .. } | Query::Lookup { .. }, None) => {
-            Reading::Page(Page { entries: Vec::new(), settled: Stamp::ZERO, is_cut: false })
+            Reading::Page(Page { entries: Vec::new(), settled: Stamp::ZERO, is_truncated: false })
         }
         (Query::Stream { selection, .. }, _) => {
             let mut page = journal.page(EventFilter::All, owned.narrow(*selection), at)?;
@@ -442,7 +446,7 @@ fn held_texts<D: Disk>(
             entries.push(Entry { account: hold.account, key: hold.key, ..texts });
         }
     }
-    Ok(Page { entries, settled: at, is_cut: false })
+    Ok(Page { entries, settled: at, is_truncated: false })
 }
 
 /// Returns the statement lines of `account` that have the idempotency key `key`. `account_position`
@@ -475,5 +479,5 @@ fn look_up<D: Disk>(
         }
         from = position + 1;
     }
-    Ok(Page { entries, settled: at, is_cut: false })
+    Ok(Page { entries, settled: at, is_truncated: false })
 }

@@ -65,7 +65,7 @@ pub struct Page {
     pub settled: Stamp,
     /// Whether the page is truncated, because more entries would not fit. Reaching the selection's
     /// count does not set this.
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
 impl Page {
@@ -82,14 +82,14 @@ impl Page {
             && let Some(mut page) = pages.pop()
         {
             page.entries.truncate(1);
-            return Page { is_cut: false, settled, ..page };
+            return Page { is_truncated: false, settled, ..page };
         }
         for page in &mut pages {
             page.entries.retain(|entry| !is_early(entry));
         }
         let is_before = |one: Stamp, other: Stamp| one != other && (one < other) != selection.is_reversed;
         // A shard whose page was truncated may have more entries after its last one.
-        let ends = pages.iter().filter(|page| page.is_cut).filter_map(|page| page.entries.last());
+        let ends = pages.iter().filter(|page| page.is_truncated).filter_map(|page| page.entries.last());
         let end = ends
             .map(|entry| entry.stamp)
             .reduce(|one, other| if is_before(one, other) { one } else { other });
@@ -113,9 +113,9 @@ impl Page {
             bytes <= Page::MAX_BYTES
         };
         let fitting = entries.iter().take_while(fits).count().max(1);
-        let is_cut = end.is_some() || fitting < entries.len();
+        let is_truncated = end.is_some() || fitting < entries.len();
         entries.truncate(fitting.min(selection.count));
-        Page { is_cut: is_cut && entries.len() < selection.count, entries, settled }
+        Page { is_truncated: is_truncated && entries.len() < selection.count, entries, settled }
     }
 }
 
@@ -261,7 +261,7 @@ impl Query {
 
     /// Returns the query for the entries after `page`, if that was truncated.
     pub fn rest(&self, page: &Page) -> Option<Query> {
-        let last = page.entries.last().filter(|_| page.is_cut)?.stamp;
+        let last = page.entries.last().filter(|_| page.is_truncated)?.stamp;
         let mut rest = self.clone();
         let selection = rest.selection_mut()?;
         selection.count -= page.entries.len();

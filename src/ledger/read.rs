@@ -220,7 +220,7 @@ mod tests {
             let first = selection.from.nanos() as usize + 1;
             let wanted = (first..=journal).take(selection.count);
             let entries = wanted.clone().take(70).map(entry).collect();
-            if !read.advance(&Page { entries, settled: stamp(journal), is_cut: wanted.count() > 70 })? {
+            if !read.advance(&Page { entries, settled: stamp(journal), is_truncated: wanted.count() > 70 })? {
                 return Ok(read.entries);
             }
         }
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_blocked_read_asks_from_the_present_on_until_its_time_is_over() {
-        let empty = |nanos| Page { entries: Vec::new(), settled: stamp(nanos), is_cut: false };
+        let empty = |nanos| Page { entries: Vec::new(), settled: stamp(nanos), is_truncated: false };
         let behind = |nanos, wait_ms| stream(Selection::ALL.after(stamp(nanos)).count(5), wait_ms);
         let mut read = Read::following(None, 5, Duration::from_millis(1500));
         for (waited, next_query, settled, goes_on) in [
@@ -259,13 +259,16 @@ mod tests {
         let mut read = Read::following(Some(stamp(1)), 5, Duration::MAX);
         assert_eq!(read.next_query(Duration::MAX), stream(Selection::ALL.from(stamp(1)).count(5), 0));
         assert!(matches!(read.next_query(Duration::from_secs(1 << 40)), Query::Stream { wait_ms: 1000, .. }));
-        let page =
-            Page { entries: vec![Entry::new(stamp(3), EntryKind::Open)], settled: stamp(9), is_cut: true };
+        let page = Page {
+            entries: vec![Entry::new(stamp(3), EntryKind::Open)],
+            settled: stamp(9),
+            is_truncated: true,
+        };
         assert_eq!(read.advance(&page), Ok(true));
         assert_eq!(
             read.next_query(Duration::ZERO),
             stream(Selection::ALL.after(stamp(3)).to(stamp(9)).count(4), 0)
         );
-        assert_eq!(read.advance(&Page { entries: Vec::new(), is_cut: false, ..page }), Ok(false));
+        assert_eq!(read.advance(&Page { entries: Vec::new(), is_truncated: false, ..page }), Ok(false));
     }
 }

@@ -14,7 +14,7 @@ const TLS_HANDSHAKE: u8 = 22;
 pub(super) enum Channel {
     Plain,
     /// An accepted connection whose first byte will show whether the other end speaks TLS.
-    Undecided(Arc<Security>),
+    AwaitingFirstByte(Arc<Security>),
     Encrypted(Box<TlsSession>),
 }
 
@@ -27,7 +27,7 @@ impl Channel {
         space: &mut [u8],
         distrusts_short_reads: bool,
     ) -> io::Result<(usize, bool)> {
-        if let Channel::Undecided(security) = self {
+        if let Channel::AwaitingFirstByte(security) = self {
             let mut first = [0];
             if socket.peek(&mut first)? == 0 {
                 return Ok((0, false));

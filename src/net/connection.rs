@@ -119,7 +119,8 @@ impl Connection {
         limits: BufferLimits,
         security: Option<&Arc<Security>>,
     ) -> io::Result<Connection> {
-        let channel = security.map_or(Channel::Plain, |security| Channel::Undecided(security.clone()));
+        let channel =
+            security.map_or(Channel::Plain, |security| Channel::AwaitingFirstByte(security.clone()));
         Connection::new(stream, limits, channel, false)
     }
 

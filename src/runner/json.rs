@@ -127,7 +127,7 @@ fn outcome(outcome: RowOutcome) -> Value {
 
 fn modified(accounts: &ServerBalances) -> Value {
     let on_servers = |on: &BTreeMap<NodeId, _>| {
-        Value::from_iter(on.iter().map(|(server, held)| (server.to_string(), *held)))
+        Value::from_iter(on.iter().map(|(server, balance)| (server.to_string(), *balance)))
     };
     accounts.iter().map(|(account, on)| (account.to_string(), on_servers(on))).collect()
 }
@@ -139,7 +139,7 @@ fn performance(performance: &Performance) -> Value {
         "aborted": aborted,
         "throughput_tps": performance.throughput(),
         "latency_us": latencies(&performance.latency),
-        "held_back_us": latencies(&performance.held_back),
+        "held_back_us": latencies(&performance.deferred),
         "peak_in_flight": performance.peak_in_flight,
         "syncs": performance.syncs,
     });

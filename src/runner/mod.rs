@@ -500,8 +500,8 @@ impl Runner {
     /// Returns an account's most recent transfers. The inner error is the reason why the servers
     /// did not provide them.
     pub fn history(&mut self, account: AccountId) -> Result<Result<Statement, String>, CommandError> {
-        Ok(match self.execute_op(Op::Statement(account, MAX_HISTORY))? {
-            Outcome::Statement(statement) => Ok(statement),
+        Ok(match self.execute_op(Op::History(account, MAX_HISTORY))? {
+            Outcome::History(statement) => Ok(statement),
             Outcome::Aborted(reason) => Err(reason.to_string()),
             _ => Err(Failure::Unsupported.to_string()),
         })
@@ -528,7 +528,7 @@ impl Runner {
             self.announce_absent()?;
             self.execute_op(Op::Confirm { anew: true })?;
         }
-        self.execute_op(Op::Settle)?;
+        self.execute_op(Op::AwaitIdle)?;
         for (shard, reach) in self.servers.roster().shards().zip(self.shard_reaches()?) {
             let ShardReach::Leader { decided, .. } = reach else { continue };
             for server in self.topology().roster().servers_of(shard) {

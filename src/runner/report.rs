@@ -126,7 +126,7 @@ pub struct Performance {
     /// The latencies of all rows with a reply, including reads.
     pub latency: Latencies,
     /// The times for which rows waited for earlier rows with the same account.
-    pub held_back: Latencies,
+    pub deferred: Latencies,
     pub peak_in_flight: usize,
     /// The number of syncs on all servers during the set.
     pub syncs: u64,
@@ -400,7 +400,7 @@ impl Performance {
         self.intra.merge(&later.intra);
         self.cross.merge(&later.cross);
         self.latency.merge(&later.latency);
-        self.held_back.merge(&later.held_back);
+        self.deferred.merge(&later.deferred);
         self.peak_in_flight = self.peak_in_flight.max(later.peak_in_flight);
         self.syncs += later.syncs;
         self.span += later.span;

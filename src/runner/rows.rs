@@ -54,6 +54,6 @@ pub(super) fn add_measurements(performance: &mut Performance, measurements: &Bat
     performance.span += measurements.span;
     performance.paused += measurements.paused;
     performance.latency.merge(&measurements.latency);
-    performance.held_back.merge(&measurements.held_back);
+    performance.deferred.merge(&measurements.deferred);
     performance.peak_in_flight = performance.peak_in_flight.max(measurements.peak_in_flight);
 }

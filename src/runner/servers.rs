@@ -258,16 +258,16 @@ impl RunServers {
         let mut table = ServerBalances::new();
         for (shard, accounts) in by_shard {
             for server in self.topology.roster().servers_of(shard) {
-                let held = match self.ask(server, AdminCommand::Balances(accounts.clone()))? {
+                let stored = match self.ask(server, AdminCommand::Balances(accounts.clone()))? {
                     None => vec![None; accounts.len()],
-                    Some(AdminReport::Balances(held)) if held.len() == accounts.len() => held,
+                    Some(AdminReport::Balances(stored)) if stored.len() == accounts.len() => stored,
                     Some(AdminReport::Failed(why)) => {
                         log::warn!("{why}");
                         vec![None; accounts.len()]
                     }
                     Some(other) => return Err(unexpected(server, other)),
                 };
-                for (account, balance) in accounts.iter().zip(held) {
+                for (account, balance) in accounts.iter().zip(stored) {
                     table.entry(*account).or_default().insert(server, balance);
                 }
             }

@@ -299,7 +299,7 @@ impl Simulation {
             let server = self.any_server();
             self.world.hint(client, server);
             let op = match self.below(3) {
-                0 => Op::Settle,
+                0 => Op::AwaitIdle,
                 n => Op::Confirm { anew: n == 1 },
             };
             self.world.submit(client, op);
@@ -594,11 +594,11 @@ impl Simulation {
         self.world.clients[&client].submissions[&tag].outcomes.clone()
     }
 
-    /// Checks that the remaining servers answer a `Settle`, a read in each founding shard, and all
-    /// earlier operations of one client.
+    /// Checks that the remaining servers answer an `AwaitIdle`, a read in each founding shard, and
+    /// all earlier operations of one client.
     fn check_service(&mut self) {
         let Some(client) = self.world.clients.keys().next().copied() else { return };
-        self.world.submit(client, Op::Settle);
+        self.world.submit(client, Op::AwaitIdle);
         let topology = self.world.options.topology;
         for shard in topology.roster().shards() {
             let account = AccountId(*topology.placement().first_accounts(shard).start());

@@ -155,9 +155,9 @@ situations! {
     // A drain: the leader withholds its votes on new transactions (T6).
     Draining "a leader kept votes back because a read waited",
     // Shared locks on a numbered account.
-    Shared "several undecided transactions held one account",
+    Shared "several transactions in doubt held one account",
     RetriedAfterConflict "a transfer was repeated because others in progress had prevented it",
-    RulesChanged "a shard changed its rules while transactions were undecided",
+    RulesChanged "a shard changed its rules while transactions were in doubt",
     Grown "a shard got more accounts",
     AccountNotYetAdded "a client used an account before the bank had it",
     BeyondWindow "a shard refused a sequence number beyond its window",
@@ -169,7 +169,7 @@ situations! {
     SessionExpired "a session expired",
     SpanExpired "an expiry told another shard of a span with several expired sessions",
     UnusedSessionForgotten "an unused session was forgotten by its issuer alone",
-    ExpiryWaits "an expiry was postponed because of an undecided YES",
+    ExpiryWaits "an expiry was postponed because of an in-doubt YES",
     RefusedForClosedSession "a transaction was refused because its session was closed",
     MentionedAfterExpiry "a log referred to a transaction after its session had expired",
     LiveClientToldClosed "a living client was told that its session is closed",

@@ -14,7 +14,7 @@ use crate::two_phase::links::ShardLinks;
 use crate::two_phase::links::link::{ShardLink, TaskKind};
 use crate::two_phase::numbered::account_discovery::KnownAccounts;
 use crate::two_phase::op::Op;
-use crate::two_phase::order::{HeldOp, PipelinePosition, Pipelines};
+use crate::two_phase::order::{DeferredOp, PipelinePosition, Pipelines};
 use crate::two_phase::reads::PendingReads;
 use crate::two_phase::reads::waiters::Waiters;
 use crate::two_phase::recovery::{InDoubtTxn, Recoveries};
@@ -300,10 +300,10 @@ impl Coordinator {
 
     /// Submits the operations in the pipelines whose predecessors are all answered.
     pub(super) fn start_unblocked(&mut self, now: Time, out: &mut Output) {
-        while let Some((tag, held)) = self.pipelines.0.next_unblocked(out) {
-            match held {
-                HeldOp::Op(op) => self.submit(now, tag, op, out),
-                HeldOp::Txn(mut txn) => {
+        while let Some((tag, deferred)) = self.pipelines.0.next_unblocked(out) {
+            match deferred {
+                DeferredOp::Op(op) => self.submit(now, tag, op, out),
+                DeferredOp::Txn(mut txn) => {
                     txn.resume();
                     self.check_accounts_exist(now, tag, ValidOp::Txn(txn), out);
                 }

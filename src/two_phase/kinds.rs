@@ -27,7 +27,7 @@ use crate::two_phase::named::transaction::NamedTxn;
 use crate::two_phase::numbered::blocks::{NumberedTxns, PlainTransfers};
 use crate::two_phase::numbered::transaction::NumberedTxn;
 use crate::two_phase::op::{Found, Op, Outcome};
-use crate::two_phase::order::HeldOp;
+use crate::two_phase::order::DeferredOp;
 use crate::two_phase::reads::{ReadKind, ReadOp};
 use crate::two_phase::transaction::{
     BlockAddress, Participants, RetryIdentity, RetryReason, Transaction, TxnBlock, Votes,
@@ -343,10 +343,10 @@ impl Coordinator {
                 NumberedTxn::transfers(&self.topology, None, transfers).map(AnyTxn::Numbered)
             }
             Op::Ledger { request, user } => Ok(AnyTxn::Named(NamedTxn::new(self.links.map(), request, user))),
-            op => return self.pipelines.0.hold(tag, HeldOp::Op(op)),
+            op => return self.pipelines.0.defer(tag, DeferredOp::Op(op)),
         };
         match txn {
-            Ok(txn) => self.pipelines.0.hold(tag, HeldOp::Txn(txn)),
+            Ok(txn) => self.pipelines.0.defer(tag, DeferredOp::Txn(txn)),
             Err(reason) => out.answer(tag, Outcome::Aborted(reason)),
         }
     }
@@ -427,7 +427,7 @@ impl Coordinator {
             Op::Account(account) => named(NamedRead::Account(account, None)),
             Op::Query(query) => named(NamedRead::Query(query)),
             Op::Read(account, detail) => read(account, ReadKind::Balance(account, detail)),
-            Op::Statement(account, count) => read(account, ReadKind::Statement(account, count)),
+            Op::History(account, count) => read(account, ReadKind::History(account, count)),
             Op::Open => return self.client_sessions.open(now, tag, &mut self.links, out),
             Op::Lookup(id) if id.seq == 0 || !self.may_have_issued(id.session) => {
                 return out.answer(tag, Outcome::Found(Found::NeverSeen));
@@ -435,7 +435,7 @@ impl Coordinator {
             Op::Lookup(id) => return self.reads.begin_lookup(now, tag, id, &mut self.links, out),
             Op::Confirm { anew } => return self.waiters.confirm(now, tag, anew, &mut self.links),
             Op::Sequence { .. } => return out.answer(tag, Outcome::Unsupported),
-            Op::Settle => return self.waiters.settle(tag),
+            Op::AwaitIdle => return self.waiters.await_idle(tag),
         };
         match work {
             Ok(work) => self.check_accounts_exist(now, tag, work, out),

@@ -48,7 +48,7 @@ pub enum Op {
         intent: Intent,
     },
     /// Lists the latest transfers of a numbered account, up to the given count.
-    Statement(AccountId, u32),
+    History(AccountId, u32),
     /// Looks up how a transaction ended.
     Lookup(TxnId),
     /// Asks every shard whether it has a leader. Shards that are known to have no majority are
@@ -58,7 +58,7 @@ pub enum Op {
     },
     /// Waits until all earlier operations are finished in all shards that have a majority,
     /// including the delivery of their outcomes.
-    Settle,
+    AwaitIdle,
     /// A transaction of named accounts that has passed [`ledger::Request::check`].
     Ledger {
         request: Arc<ledger::Request>,
@@ -170,7 +170,7 @@ impl From<Numbered> for Op {
             Numbered::Void { account, key } => Op::on_key(account, key, Intent::Void),
             Numbered::FullBalance(account) => Op::Read(account, Detail::WithReserved),
             Numbered::Balance { account, .. } => Op::Read(account, Detail::Balance),
-            Numbered::History { account, count } => Op::Statement(account, count),
+            Numbered::History { account, count } => Op::History(account, count),
         }
     }
 }
@@ -225,7 +225,7 @@ pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
                 visit(of_name(account), true);
             }
         }
-        Op::Read(account, _) | Op::Statement(account, _) => visit(account.0, true),
+        Op::Read(account, _) | Op::History(account, _) => visit(account.0, true),
         Op::Lookup(id) => visit(of_id(*id), true),
         _ => {
             let pays = op.intent().is_none_or(|intent| !intent.is_local());
@@ -267,8 +267,8 @@ pub enum Outcome {
         balance: u64,
         reserved: u64,
     },
-    /// The answer to [`Op::Statement`].
-    Statement(Statement),
+    /// The answer to [`Op::History`].
+    History(Statement),
     /// The shard that would store the idempotency key has reached its limit of keys. This request
     /// did nothing.
     KeysFull,
@@ -281,7 +281,8 @@ pub enum Outcome {
     Unsupported,
     /// The answer to [`Op::Confirm`], indexed by shard. No entry is `Searching`.
     Confirmed(Vec<ShardReach>),
-    Settled,
+    /// The answer to [`Op::AwaitIdle`].
+    Idle,
     /// A transaction of named accounts has taken effect with this stamp, now or earlier.
     Stamped(Stamp),
     /// A transaction of named accounts did nothing, because of the state of an account or of its

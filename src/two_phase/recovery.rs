@@ -11,7 +11,7 @@
 //! this, because no shard forgets a commit while another shard still has it in doubt.
 //!
 //! A shard that does not answer delays only the transactions whose outcome depends on its vote. Any
-//! answer other than an undecided YES shows the outcome, so the recoverer waits for no further
+//! answer other than an in-doubt YES shows the outcome, so the recoverer waits for no further
 //! answers. The limit on recoveries applies to each shard separately.
 
 use std::collections::BTreeMap;

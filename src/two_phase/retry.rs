@@ -1,6 +1,6 @@
 //! Retries transactions that failed for a temporary reason: their session was closed before they
 //! were executed, other transactions in progress had locked money that they need, a shard was
-//! splitting, or their idempotency key had an undecided attempt or could not be stored yet. A
+//! splitting, or their idempotency key had an in-doubt attempt or could not be stored yet. A
 //! transaction that has passed its dry run is submitted again in the same way.
 //!
 //! The failed attempt is aborted permanently, so a retry is a new transaction under a new id. A
@@ -162,7 +162,7 @@ impl Retrier {
                 continue;
             }
             let reason = group.contents.retry(i, group.votes_on(i));
-            // While an earlier attempt with the same key is undecided, wait as long as a read waits
+            // While an earlier attempt with the same key is in doubt, wait as long as a read waits
             // for a lock (T6). The same applies if there may be capacity for the key once other
             // transactions are decided.
             let waits = group.votes_on(i).key_answer() == Some(KeyAnswer::Pending)

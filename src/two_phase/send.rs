@@ -19,14 +19,14 @@ const OUTCOME_DELAY: Duration = Duration::from_millis(1);
 
 impl Coordinator {
     /// Sends the waiting tasks of one shard to its leader, in as few requests as possible. Groups
-    /// in `held`, which flow control holds back, are not sent.
-    pub(super) fn flush(&mut self, now: Time, index: usize, held: &BTreeSet<u64>, out: &mut Output) {
+    /// in `deferred`, which wait for flow control, are not sent.
+    pub(super) fn flush(&mut self, now: Time, index: usize, deferred: &BTreeSet<u64>, out: &mut Output) {
         if self.links[index].backoff_until > now {
             return;
         }
         self.links[index].backoff_until = Time::default();
         let Some(leader) = self.links[index].leader() else { return };
-        let due = self.due(now, index, held);
+        let due = self.due(now, index, deferred);
         if due.is_empty() {
             return;
         }
@@ -131,14 +131,14 @@ impl Coordinator {
 
     /// Returns the tasks of one shard that may be sent now, outcomes first. If there are only
     /// outcomes, they wait up to [`OUTCOME_DELAY`] for other tasks.
-    fn due(&mut self, now: Time, index: usize, held: &BTreeSet<u64>) -> Vec<(TaskKind, TaskId)> {
+    fn due(&mut self, now: Time, index: usize, deferred: &BTreeSet<u64>) -> Vec<(TaskKind, TaskId)> {
         let link = &self.links[index];
         let mut quota = Quota::default();
         let (outcomes, others): (Vec<_>, Vec<_>) = link
             .ready
             .iter()
             .copied()
-            .filter(|(kind, _)| self.may_send(*kind, link.shard, held) && quota.admits(*kind, link))
+            .filter(|(kind, _)| self.may_send(*kind, link.shard, deferred) && quota.admits(*kind, link))
             .partition(|(kind, _)| matches!(kind, TaskKind::Outcome { .. }));
         let link = &mut self.links[index];
         if outcomes.is_empty() {
@@ -154,9 +154,9 @@ impl Coordinator {
         [outcomes, others].concat()
     }
 
-    fn may_send(&self, kind: TaskKind, shard: ShardId, held: &BTreeSet<u64>) -> bool {
+    fn may_send(&self, kind: TaskKind, shard: ShardId, deferred: &BTreeSet<u64>) -> bool {
         let group = match kind {
-            TaskKind::Execute { group } if held.contains(&group) => return false,
+            TaskKind::Execute { group } if deferred.contains(&group) => return false,
             TaskKind::Execute { group } => &self.groups[&group],
             // A session cannot expire while any shard is unreachable or does not accept it, and
             // closing it would only fill the logs. The check ends once a shard has closed the

@@ -33,9 +33,10 @@ impl Coordinator {
         self.links.watch_outages(|| self.pipelines.0.has_waiting());
         self.begin_operations(now, earlier_answers, out);
         self.links.watch_outages(|| self.pipelines.0.has_waiting());
-        let held = flow_control::held_groups(now, &self.groups, &self.links, &self.timeouts, &self.limits);
+        let deferred =
+            flow_control::deferred_groups(now, &self.groups, &self.links, &self.timeouts, &self.limits);
         for index in 0..self.links.len() {
-            self.flush(now, index, &held, out);
+            self.flush(now, index, &deferred, out);
             self.probe_for_leader(now, index, out);
         }
         self.waiters.answer(&self.links, self.admission.is_quiescent() && self.pipelines.0.is_empty(), out);

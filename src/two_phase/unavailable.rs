@@ -231,8 +231,8 @@ impl Coordinator {
         for (tag, txn) in self.admission.take_overdue(given_up) {
             out.answer(tag, txn.outcome_if_unsent(Reason::NoQuorum));
         }
-        let undecided = self.groups.iter().filter(|(_, group)| !group.fencing && !group.all_voted());
-        let overdue = undecided.filter(|(_, group)| group.tags.iter().any(|tag| given_up.contains(tag)));
+        let voting = self.groups.iter().filter(|(_, group)| !group.fencing && !group.all_voted());
+        let overdue = voting.filter(|(_, group)| group.tags.iter().any(|tag| given_up.contains(tag)));
         for id in overdue.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.evaluate_stalled(now, id, Reason::NoQuorum, out);
         }

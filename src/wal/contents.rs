@@ -24,7 +24,7 @@ const MAX_UNKNOWN_VOTES: u64 = 1 << 22;
 /// Flag in a packed position: the record's header is intact and identifies the vote, but the value
 /// is lost. Offsets are multiples of 8, so the lowest bits are free for flags.
 const VALUE_LOST: u64 = 1;
-/// Flag in a packed position: a lost record may have held a vote for this slot.
+/// Flag in a packed position: a lost record may have stored a vote for this slot.
 const VOTE_UNKNOWN: u64 = 2;
 
 /// The reason why a log cannot be summarized.

@@ -133,7 +133,7 @@ fn decode_slot(bytes: &[u8], incarnation: u128) -> Result<(SlotContent, Option<&
 
 /// The slots of one of the two files.
 struct SyncPointCopy {
-    held: [SlotContent; 2],
+    stored: [SlotContent; 2],
     faults: Vec<FileFault>,
     /// Whether the file exists and has the right length.
     has_right_length: bool,
@@ -152,7 +152,7 @@ fn read_copy<D: Disk>(
     let file = match disk.open(name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             fault(None, "missing".into());
-            return Ok(SyncPointCopy { held: [SlotContent::Lost; 2], faults, has_right_length: false });
+            return Ok(SyncPointCopy { stored: [SlotContent::Lost; 2], faults, has_right_length: false });
         }
         other => other.map_err(io_error(name, "open"))?,
     };
@@ -167,15 +167,15 @@ fn read_copy<D: Disk>(
     for range in unreadable.iter().filter(|range| range.to > from) {
         fault(Some(range.from), format!("cannot read: {}", range.why));
     }
-    let mut held = [SlotContent::Lost; 2];
-    for (held, at) in held.iter_mut().zip([from, from + SLOT_BYTES]) {
+    let mut stored = [SlotContent::Lost; 2];
+    for (stored, at) in stored.iter_mut().zip([from, from + SLOT_BYTES]) {
         let bytes = &image[at as usize..at as usize + size_of::<SyncPointBytes>()];
         let lost = |range: &UnreadableRange| (range.from..range.to).contains(&at);
         if there < at as usize + bytes.len() || unreadable.iter().any(lost) {
             continue;
         }
         let (found, wrong) = decode_slot(bytes, incarnation).map_err(|what| damaged_file(name, at, what))?;
-        *held = found;
+        *stored = found;
         if let Some(what) = wrong {
             fault(Some(at), what.into());
         }
@@ -186,7 +186,7 @@ fn read_copy<D: Disk>(
     if let Some((at, _)) = unused {
         fault(Some(at), "not zero where nothing is ever written".into());
     }
-    Ok(SyncPointCopy { held, faults, has_right_length: len == expected })
+    Ok(SyncPointCopy { stored, faults, has_right_length: len == expected })
 }
 
 /// Result of reading both files.
@@ -195,7 +195,7 @@ pub(super) struct FoundSyncPoint {
     pub sync_point: SyncPoint,
     /// The damage that was found in either file.
     pub faults: Vec<FileFault>,
-    /// Whether one of the two slots is lost in both files. It may have held a newer sync point.
+    /// Whether one of the two slots is lost in both files. It may have stored a newer sync point.
     pub lost: bool,
     /// Whether the file `mark` exists and has the right length.
     has_right_length: bool,
@@ -213,8 +213,8 @@ pub(super) fn read_sync_point<D: Disk>(disk: &D, incarnation: u128) -> Result<Fo
         false => None,
     };
     let all = || [Some(&primary), spare.as_ref()].into_iter().flatten();
-    let lost = |slot: usize| all().all(|copy| copy.held[slot] == SlotContent::Lost);
-    let sync_points = all().flat_map(|copy| copy.held).filter_map(|held| match held {
+    let lost = |slot: usize| all().all(|copy| copy.stored[slot] == SlotContent::Lost);
+    let sync_points = all().flat_map(|copy| copy.stored).filter_map(|stored| match stored {
         SlotContent::SyncPoint(sync_point) => Some(sync_point),
         _ => None,
     });

@@ -316,7 +316,7 @@ fn execute(world: &mut World, name: &str, args: &mut Arguments) -> Result<(), Bo
         }
         "oneway" => world.network.cut(args.place()?, args.place()?),
         "mend" => world.network.mend(),
-        "hold" => world.network.hold(args.place()?, args.place()?),
+        "hold" => world.network.pause_link(args.place()?, args.place()?),
         "release" => match args.word() {
             Ok("heartbeats") => world.release_heartbeats(),
             Ok(other) => return Err(format!("{other}: nothing to release").into()),

@@ -341,7 +341,7 @@ fn large_frames_pass_through_tiny_socket_buffers_in_both_directions() {
     for _ in 0..32 {
         drain(&mut a, &mut Vec::new());
     }
-    assert!(a.buffer_bytes() < 200_000, "{} bytes held after the large frame", a.buffer_bytes());
+    assert!(a.buffer_bytes() < 200_000, "{} bytes buffered after the large frame", a.buffer_bytes());
 }
 
 #[test]
@@ -397,11 +397,11 @@ fn a_full_send_buffer_refuses_whole_frames_and_recovers() {
             break;
         }
     }
-    let held = connection.queued_bytes();
-    assert!((100_000..131_000).contains(&held), "{held}");
+    let buffered = connection.queued_bytes();
+    assert!((100_000..131_000).contains(&buffered), "{buffered}");
     assert!(!connection.queue(2, |_| panic!("written to a full buffer")));
     assert!(!connection.queue_encoded(&[0; 10]));
-    assert_eq!(connection.queued_bytes(), held);
+    assert_eq!(connection.queued_bytes(), buffered);
 
     let frame = encoded(&[(1, payload)]);
     let reader = std::thread::spawn(move || {

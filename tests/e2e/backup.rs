@@ -131,12 +131,12 @@ fn a_copy_of_a_bank_that_was_killed_holds_what_was_committed() {
     let balances = serve(&restored, &topology);
     let model = model_of(&load(&name, &topology), &topology, false);
     let sets = model.as_array().expect("one object for each set");
-    let held = sets.iter().filter_map(|set| set["balances"].as_object()).flatten();
-    let expected: BTreeMap<_, _> = held.collect();
+    let stored = sets.iter().filter_map(|set| set["balances"].as_object()).flatten();
+    let expected: BTreeMap<_, _> = stored.collect();
     assert!(expected.len() >= 6, "{expected:?}");
-    for (account, held) in expected {
+    for (account, stored) in expected {
         let account: u64 = account.parse().expect("a number");
-        assert_eq!(Some(balances[&account]), held.as_u64(), "account {account}");
+        assert_eq!(Some(balances[&account]), stored.as_u64(), "account {account}");
     }
 }
 

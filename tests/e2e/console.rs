@@ -234,9 +234,9 @@ fn interop_people_see_the_bank_and_find_accounts_and_transactions() {
     let balance = bank.run("client", &["balance", "8"]).with_code(0).out;
     assert_eq!(balance, "13\n");
     search(&mut browser, "8", "Account 8 has 13 units.");
-    let servers = "[...document.querySelectorAll('#found li b')].map((held) => held.textContent)";
-    let held = browser.until(&format!("{servers}.length === 3 && {servers}"));
-    assert_eq!(held, json!(["13", "13", "13"]));
+    let servers = "[...document.querySelectorAll('#found li b')].map((displayed) => displayed.textContent)";
+    let displayed = browser.until(&format!("{servers}.length === 3 && {servers}"));
+    assert_eq!(displayed, json!(["13", "13", "13"]));
 
     search(&mut browser, &id, &format!("Transaction {id} is committed."));
     search(&mut browser, "D1-77:1", "Transaction D1-77:1 was never seen");

@@ -102,7 +102,7 @@ fn a_killed_run_is_continued() {
         }
         running.kill();
         let ran = run_small(&check, &kept, &[]).with_code(0);
-        let held = audit(&ran.sets()[0], &SMALL);
+        let stored = audit(&ran.sets()[0], &SMALL);
         // The four transfers are the same each time. From the second time on, account 2 begins with
         // 5 units and account 11 with 0.
         let expected = match kills {
@@ -111,7 +111,7 @@ fn a_killed_run_is_continued() {
             2 => [92, 10, 0, 298],
             _ => [88, 15, 0, 297],
         };
-        assert_eq!([1, 2, 11, 21].map(|a| held[&a]), expected, "after kill {kills}");
+        assert_eq!([1, 2, 11, 21].map(|a| stored[&a]), expected, "after kill {kills}");
     }
 }
 
@@ -180,8 +180,8 @@ fn a_directory_that_does_not_fit_is_refused_and_left_alone() {
     let check = put(dir.path(), "audit.csv", &audit_set(1, &SMALL));
     let ran = run_small(&check, &shown("ours"), &[]).with_code(0);
     assert!(["S5", &name, "damaged"].iter().all(|part| ran.err.contains(part)), "{}", ran.err);
-    let held = audit(&ran.sets()[0], &SMALL);
-    assert_eq!([1, 2, 11, 12].map(|a| held[&a]), [95, 105, 105, 95]);
+    let stored = audit(&ran.sets()[0], &SMALL);
+    assert_eq!([1, 2, 11, 12].map(|a| stored[&a]), [95, 105, 105, 95]);
 }
 
 #[cfg_attr(feature = "full", test)]

@@ -378,7 +378,7 @@ fn a_cluster_that_elects_often_is_reported() {
 }
 
 #[cfg_attr(feature = "full", test)]
-fn bank_up_names_a_server_that_is_cut_off() {
+fn bank_up_names_a_server_that_is_disconnected() {
     let local = Local::started();
     admin::ask(&context_of(&local.config), NodeId(2), &AdminCommand::Fail).expect("S2 answers");
     let said = local.run("up", &[]).with_code(1).err;

@@ -153,8 +153,8 @@ fn nothing_that_arrives_stops_the_bank() {
 
     let check = put(bank.dir.path(), "audit.csv", &audit_set(1, &bank.context.topology));
     let ran = run(&["run", &check, "--config", &bank.path, "--json"]).with_code(0);
-    let held = audit(&ran.sets()[0], &bank.context.topology);
-    assert_eq!([1, 2, 3, 4].map(|a| held[&a]), [98, 102, 98, 102]);
+    let stored = audit(&ran.sets()[0], &bank.context.topology);
+    assert_eq!([1, 2, 3, 4].map(|a| stored[&a]), [98, 102, 98, 102]);
 }
 
 /// Sends no frame at all, or a malformed one.

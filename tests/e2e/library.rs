@@ -350,7 +350,7 @@ fn a_batch_outlives_its_gateways() {
 }
 
 #[cfg_attr(feature = "full", test)]
-fn a_program_leaves_a_server_that_is_cut_off_from_the_others() {
+fn a_program_leaves_a_server_that_is_disconnected_from_the_others() {
     let mut all = Processes::start_clusters(1, |text| text);
     let context = config_file::load(all.path.as_ref()).expect("a sound configuration").context;
     // S1 starts again with wrong addresses of the other servers.

@@ -102,9 +102,9 @@ impl Bank {
         let (poll, waker) = poll_and_waker().expect("an event loop");
         let context = self.context.clone();
         let clock = self.clock;
-        let journal_held = journal::contiguous_end(&server.disk).expect("a disk that works");
-        self.with_sealed_files += u64::from(journal_held > 0);
-        let config = ServerConfig { limits: limits(), journal_held, ..ServerConfig::new(id, TOPOLOGY) };
+        let journal_stored = journal::contiguous_end(&server.disk).expect("a disk that works");
+        self.with_sealed_files += u64::from(journal_stored > 0);
+        let config = ServerConfig { limits: limits(), journal_stored, ..ServerConfig::new(id, TOPOLOGY) };
         let random = u64::from(id.0);
         let shard = drive::restore(config, clock.now(), random, &mut wal, recovered);
         let shard = shard.unwrap_or_else(|e| panic!("W1: {id}: {e}"));

@@ -173,11 +173,11 @@ fn assert_as_model(model: &mut SetFileModel, set: &Set, result: Result<SetReport
 fn assert_balances(model: &SetFileModel, runner: &mut Runner) {
     let table =
         runner.servers.balances((1..=TOPOLOGY.accounts).map(AccountId)).unwrap_or_else(|e| panic!("{e:?}"));
-    for (account, held) in &table {
+    for (account, stored) in &table {
         let shard = TOPOLOGY.placement().first_home_of(*account).expect("it exists");
         let expected: BTreeMap<NodeId, Option<u64>> =
             TOPOLOGY.roster().servers_of(shard).map(|s| (s, Some(model.balance(*account)))).collect();
-        assert_eq!(*held, expected, "account {account}");
+        assert_eq!(*stored, expected, "account {account}");
     }
     assert_eq!(table.len() as u64, TOPOLOGY.accounts);
 }

@@ -236,7 +236,7 @@ fn a_large_race_meets_locks() {
 
 /// A lone transfer waits for nobody, however long the bank takes for its first one.
 #[test]
-fn a_lone_transfer_is_not_held_back() {
+fn a_lone_transfer_is_not_deferred() {
     let dir = temp();
     let file = put(dir.path(), "one.csv", "1,\"(1, 2, 3)\",[S1]\n");
     let ran = run(&["run", &file, "--clusters", "1", "--servers", "1", "--json"]).with_code(0);

@@ -158,7 +158,7 @@ fn a_coordinator_needs_the_rights_of_an_operator() {
     let config = config_of(&all, "shop");
     let program = Relay::start(&config.context).expect("a thread");
     let told = program.ask(Op::Confirm { anew: true }, LIMIT).expect("an answer").outcome;
-    assert_eq!(told, Outcome::Settled);
+    assert_eq!(told, Outcome::Idle);
     // A set file and the prompt need one as well.
     let mut command = bank(&["client", "--config", &all.path]);
     command.env("BANK_USER", "shop");

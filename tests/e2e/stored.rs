@@ -89,9 +89,9 @@ impl Sample {
                 assert_eq!(said == "+OK", outcome.ends_with("committed"), "{id}: {said}");
             }
         }
-        let held: Vec<String> = (1..=self.accounts).map(|a| guest.ask(&format!("BALANCE {a}"))).collect();
+        let stored: Vec<String> = (1..=self.accounts).map(|a| guest.ask(&format!("BALANCE {a}"))).collect();
         let expected: Vec<String> = self.balances.iter().map(|units| format!(":{units}")).collect();
-        assert_eq!(held, expected);
+        assert_eq!(stored, expected);
     }
 }
 

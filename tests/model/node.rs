@@ -187,14 +187,14 @@ impl Node {
             _ => return None,
         };
         let promised = disk.promised >= ballot;
-        let held = (1..=position.0).map(Slot).all(|slot| {
-            let Some((held_in, value)) = disk.value(slot) else { return false };
+        let stored = (1..=position.0).map(Slot).all(|slot| {
+            let Some((stored_in, value)) = disk.value(slot) else { return false };
             // A decided slot may be stored with an older ballot, and so may a vote that a promise
             // reports.
             let decided = slot <= self.shard.replica().decided() && Some(value) == self.decided_value(slot);
-            *held_in == ballot || decided || matches!(message, Message::Promise(_))
+            *stored_in == ballot || decided || matches!(message, Message::Promise(_))
         });
-        (!promised || !held).then(|| format!("{message:?} to {to}, but the disk holds {disk:?}"))
+        (!promised || !stored).then(|| format!("{message:?} to {to}, but the disk holds {disk:?}"))
     }
 
     /// The value of a decided slot.

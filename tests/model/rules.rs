@@ -264,7 +264,7 @@ fn check_transfer(world: &World, state: &mut State) {
     if all_yes && registers.iter().all(|r| *r == Some(TxnStatus::Yes)) {
         world.saw(Seen::YesYes);
         for (seen, follower) in [(Seen::YesBySecond, 1), (Seen::YesByThird, 2)] {
-            if is_held_by_one(world, state, follower) {
+            if is_stored_by_one(world, state, follower) {
                 world.saw(seen);
             }
         }
@@ -272,7 +272,7 @@ fn check_transfer(world: &World, state: &mut State) {
 }
 
 /// Whether, in every cluster, the follower at this place alone holds the latest value.
-fn is_held_by_one(world: &World, state: &State, follower: usize) -> bool {
+fn is_stored_by_one(world: &World, state: &State, follower: usize) -> bool {
     let topology = world.bounds.topology;
     topology.roster().shards().all(|shard| {
         let latest = Slot(state.truth[shard.index()].values.len() as u64);

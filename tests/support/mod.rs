@@ -270,11 +270,11 @@ pub fn as_expected(object: &Value, topology: &Topology) -> Value {
         })
         .collect();
     let mut balances = BTreeMap::new();
-    for (account, held) in object["modified"].as_object().expect("valid under the schema") {
-        let held = held.as_object().expect("valid under the schema");
+    for (account, stored) in object["modified"].as_object().expect("valid under the schema") {
+        let stored = stored.as_object().expect("valid under the schema");
         // A killed process shows null. The remaining servers count only if they form a majority.
         let live: Vec<&Value> =
-            held.iter().filter(|(s, b)| up.contains(*s) && !b.is_null()).map(|(_, b)| b).collect();
+            stored.iter().filter(|(s, b)| up.contains(*s) && !b.is_null()).map(|(_, b)| b).collect();
         if live.len() < topology.roster().majority() {
             continue;
         }
@@ -323,11 +323,11 @@ pub fn model_of(file: &SetFile, topology: &Topology, reset_each_set: bool) -> Va
 /// The balances in the `modified` field of a set, which must be the same on all servers.
 pub fn agreed_balances(object: &Value) -> BTreeMap<u64, u64> {
     let accounts = object["modified"].as_object().expect("valid under the schema");
-    let agreed = |(account, held): (&String, &Value)| {
-        let held: Vec<u64> =
-            held.as_object().into_iter().flatten().map(|(_, b)| b.as_u64().expect("a balance")).collect();
-        assert!(held.iter().all(|b| *b == held[0]), "servers differ on account {account}: {object}");
-        (account.parse().expect("a number"), held[0])
+    let agreed = |(account, stored): (&String, &Value)| {
+        let stored: Vec<u64> =
+            stored.as_object().into_iter().flatten().map(|(_, b)| b.as_u64().expect("a balance")).collect();
+        assert!(stored.iter().all(|b| *b == stored[0]), "servers differ on account {account}: {object}");
+        (account.parse().expect("a number"), stored[0])
     };
     accounts.iter().map(agreed).collect()
 }
@@ -354,12 +354,12 @@ pub fn audit_set(number: usize, topology: &Topology) -> String {
 /// Checks the result of an [`audit_set`]: reads agree with the balances on all servers, and the
 /// total is right.
 pub fn audit(object: &Value, topology: &Topology) -> BTreeMap<u64, u64> {
-    let held = agreed_balances(object);
+    let stored = agreed_balances(object);
     for row in object["results"].as_array().into_iter().flatten().filter(|r| r["kind"] == "balance") {
         let account = row["account"].as_u64().expect("valid under the schema");
-        assert_eq!(row["balance"].as_u64(), Some(held[&account]), "{row}");
+        assert_eq!(row["balance"].as_u64(), Some(stored[&account]), "{row}");
     }
-    assert_eq!(held.len() as u64, topology.accounts);
-    assert_eq!(held.values().sum::<u64>(), topology.accounts * topology.initial_balance, "B2: {held:?}");
-    held
+    assert_eq!(stored.len() as u64, topology.accounts);
+    assert_eq!(stored.values().sum::<u64>(), topology.accounts * topology.initial_balance, "B2: {stored:?}");
+    stored
 }

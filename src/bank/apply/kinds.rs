@@ -54,7 +54,7 @@ pub enum Lock {
     Named(Arc<LedgerLock>),
 }
 
-/// The locks of all undecided YES votes of a shard.
+/// The locks of all in-doubt YES votes of a shard.
 pub type LockTable = participant::LockTable<Lock>;
 
 /// Evaluates an expression for the inner lock, whichever kind it is.
@@ -336,7 +336,7 @@ impl Bank {
         self.ledger().split_status(self.sessions().floor(self.shard))
     }
 
-    /// The number of undecided transactions that lock an account.
+    /// The number of transactions in doubt that lock an account.
     pub(crate) fn locks_on(&self, account: impl Into<AccountRef>) -> u32 {
         match account.into() {
             AccountRef::Numbered(account) => self.accounts.numbered.locks_on(account),

@@ -416,10 +416,10 @@ impl Bank {
     }
 
     /// Adds a lock from an image to the table, after its accounts have accepted it. Fails if `id`
-    /// has a lock already, or if its register is not an undecided YES.
+    /// has a lock already, or if its register is not an in-doubt YES.
     fn restore_lock(&mut self, id: TxnId, lock: Lock) -> Result<(), ImageError> {
         let is_first = self.locks().get(&id).is_none();
-        if !is_first || !self.sessions().is_undecided(id, lock.fingerprint()) {
+        if !is_first || !self.sessions().is_in_doubt(id, lock.fingerprint()) {
             return Err(ImageError::Lock(id));
         }
         self.participant.locks.insert(id, lock);

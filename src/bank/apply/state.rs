@@ -46,13 +46,13 @@ impl Bank {
     }
 
     /// Returns the balance of a numbered account, or `None` if the account is not in this shard.
-    /// Reserved money is subtracted from the balance. Undecided transactions have not changed it
+    /// Reserved money is subtracted from the balance. Transactions in doubt have not changed it
     /// yet.
     pub fn balance(&self, id: AccountId) -> Option<u64> {
         self.accounts.numbered.balance(id, self.locks())
     }
 
-    /// Whether an undecided transaction locks an account.
+    /// Whether a transaction in doubt locks an account.
     pub fn is_locked(&self, account: impl Into<AccountRef>) -> bool {
         self.locks_on(account) > 0
     }
@@ -61,7 +61,7 @@ impl Bank {
         &self.participant.sessions
     }
 
-    /// The locks of all undecided YES votes, by transaction.
+    /// The locks of all in-doubt YES votes, by transaction.
     pub fn locks(&self) -> &LockTable {
         &self.participant.locks
     }

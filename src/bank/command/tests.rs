@@ -99,7 +99,7 @@ fn blocks_survive_the_way_to_bytes_and_back() {
 }
 
 #[test]
-fn what_is_cut_off_is_refused() {
+fn what_is_truncated_is_refused() {
     for sample in samples() {
         for len in 1..sample.len() {
             assert!(check(&sample[..len]).is_err(), "{len} of {} bytes", sample.len());

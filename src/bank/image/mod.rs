@@ -294,8 +294,8 @@ impl ImageVerifier {
 pub struct IncomingImage {
     verifier: ImageVerifier,
     bank: Bank,
-    /// The number of undecided YES votes so far. Each of them needs a lock.
-    undecided: usize,
+    /// The number of in-doubt YES votes so far. Each of them needs a lock.
+    in_doubt: usize,
     /// The first error that was found in the image, if any.
     first_error: Option<ImageError>,
 }
@@ -310,7 +310,7 @@ impl IncomingImage {
         if bytes <= verifier.balance_bytes as u64 || piece_bytes == 0 || !piece_bytes.is_multiple_of(8) {
             return Err(ImageError::Size { bytes, piece_bytes, accounts: verifier.balance_bytes / 8 });
         }
-        Ok(IncomingImage { verifier, bank: Bank::blank(*topology, shard), undecided: 0, first_error: None })
+        Ok(IncomingImage { verifier, bank: Bank::blank(*topology, shard), in_doubt: 0, first_error: None })
     }
 
     pub fn info(&self) -> SnapshotInfo {
@@ -338,7 +338,7 @@ impl IncomingImage {
     fn take(&mut self, piece: &[u8]) -> Result<(), ImageError> {
         for part in self.verifier.decode_piece(piece)? {
             if let ImagePart::Session(_, state) = &part {
-                self.undecided += state.undecided();
+                self.in_doubt += state.in_doubt_count();
             }
             self.bank.restore(part)?;
         }
@@ -352,7 +352,7 @@ impl IncomingImage {
     /// Fails if the bytes do not describe a state of this shard, or if the state's digest differs
     /// from the announced one (P4).
     pub fn finish(self) -> Result<Bank, ImageError> {
-        let IncomingImage { verifier: ImageVerifier { info, left, .. }, mut bank, undecided, first_error } =
+        let IncomingImage { verifier: ImageVerifier { info, left, .. }, mut bank, in_doubt, first_error } =
             self;
         if left > 0 {
             return Err(ImageError::Incomplete(left));
@@ -360,7 +360,7 @@ impl IncomingImage {
         if let Some(error) = first_error {
             return Err(error);
         }
-        if undecided != bank.locks().len() {
+        if in_doubt != bank.locks().len() {
             return Err(ImageError::Impossible("its YES votes do not match its locks"));
         }
         bank.complete(info).map(|()| bank)

@@ -25,7 +25,7 @@ const CHUNK: usize = 128;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct AccountRow {
     pub name: Account,
-    /// The balance includes reserved money. Undecided transactions have not changed it.
+    /// The balance includes reserved money. Transactions in doubt have not changed it.
     pub balance: i128,
     pub limit: Limit,
     pub(super) opening: OpeningLimit,

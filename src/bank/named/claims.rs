@@ -39,7 +39,7 @@ pub(super) struct ClaimTable {
     accounts: DenseMap<u32, ClaimAndVotes>,
 
     votes: AllVotes,
-    /// The hashes of the idempotency keys that undecided transactions hold until their outcome. A
+    /// The hashes of the idempotency keys that transactions in doubt hold until their outcome. A
     /// `POST` of an open reservation marks that reservation instead.
     pub keys: HashSet<u128>,
     /// Set while a recovery adds lost transactions: the earliest vote time that any of them can

@@ -22,7 +22,7 @@ use crate::ledger::{Account, Kind, Limit, Stamp, State};
 const MAX_ENDED: usize = 4096;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// The lock of an undecided YES vote on a transaction of named accounts. It stores its legs (the
+/// The lock of an in-doubt YES vote on a transaction of named accounts. It stores its legs (the
 /// net change of each account), so applying the outcome needs no lookup by name.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct LedgerLock {

@@ -139,7 +139,7 @@ impl Ledger {
         if self.has_buckets() { self.accounts.opened() - self.split_state.dead_rows } else { 0 }
     }
 
-    /// The number of recent keys in the state, including those that undecided transactions hold. A
+    /// The number of recent keys in the state, including those that transactions in doubt hold. A
     /// key whose reservation has ended is counted twice.
     pub fn remembered_keys(&self) -> usize {
         self.keys.len() + self.claims.keys.len()
@@ -176,7 +176,7 @@ impl Ledger {
         self.accounts.find(account.as_bytes())
     }
 
-    /// Returns an account of this shard, or this shard's part of `world`. Undecided transactions
+    /// Returns an account of this shard, or this shard's part of `world`. Transactions in doubt
     /// have not changed it yet.
     pub fn account(&self, account: &Account) -> Option<AccountInfo> {
         self.position(account).map(|position| self.info(position))
@@ -206,7 +206,7 @@ impl Ledger {
         AccountInfo { balance, reserved: self.claims.of(position).reserved, limit, state, opened }
     }
 
-    /// The number of undecided transactions that lock an account.
+    /// The number of transactions in doubt that lock an account.
     pub(super) fn locks_on(&self, position: u32) -> u32 {
         self.claims.of(position).locks
     }

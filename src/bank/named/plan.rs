@@ -21,10 +21,10 @@ use crate::ledger::{Cause, Decline, Direction, Kind, Limit, Mention, Stamp, Stat
 pub(crate) enum PlanRefusal {
     /// The request is a retry of one that has taken effect with this stamp.
     Duplicate(Stamp),
-    /// An undecided transaction has the same key, or the shard cannot determine yet whether the key
+    /// A transaction in doubt has the same key, or the shard cannot determine yet whether the key
     /// is used.
     Pending,
-    /// The locks of undecided transactions prevent it.
+    /// The locks of transactions in doubt prevent it.
     Contended,
     Declined(Decline),
 }
@@ -209,7 +209,7 @@ impl Planning<'_> {
     /// Checks that the request may use its key (L5).
     fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<KeyEffect, PlanRefusal> {
         let Planning { ledger, block, entry, finding, .. } = self;
-        // T3: the client of an undecided transaction may know its outcome already, so no answer is
+        // T3: the client of a transaction in doubt may know its outcome already, so no answer is
         // safe yet.
         if ledger.claims.keys.contains(&key) {
             return Err(PlanRefusal::Pending);

@@ -181,7 +181,7 @@ impl Ledger {
     }
 
     /// Returns a checksum of the rows, the number of open reservations and the journal's hash. The
-    /// journal alone determines these, even while transactions are undecided.
+    /// journal alone determines these, even while transactions are in doubt.
     pub(super) fn checksum(&self) -> u64 {
         bytes_contribution(
             contribution_of(self.rows().contribution(), self.open_reservations() as u64),

@@ -64,12 +64,12 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextS
     if let Some(earlier) = (1..child.0).map(ShardId).find(|shard| buckets(*shard).is_empty()) {
         return Err(SplitError::OutOfOrder(earlier));
     }
-    let is_cut = shards.iter().any(|shard| shard.map.cut_for(child).is_some());
-    if !is_cut && buckets(parent).upper_half().is_empty() {
+    let has_cut = shards.iter().any(|shard| shard.map.cut_for(child).is_some());
+    if !has_cut && buckets(parent).upper_half().is_empty() {
         return Err(SplitError::TooSmall(parent));
     }
     let Some(copy) = child_status.copy else {
-        if is_cut {
+        if has_cut {
             return Err(SplitError::Failed { child, fault: CopyFault::FoundedAgain });
         }
         let SplitStatus { position, checksum, restoration, .. } = shards[parent.index()];
@@ -96,7 +96,7 @@ pub fn next(shards: &[SplitStatus], parent: ShardId, token: u64) -> Result<NextS
     // G2: the parent cuts only after every shard has recorded that the child has joined.
     let unaware = (1..=child.0).map(ShardId).find(|shard| shards[shard.index()].clusters < child.0);
     Ok(match unaware {
-        _ if is_cut => NextStep::Finishing,
+        _ if has_cut => NextStep::Finishing,
         // Once D1 has recorded that, the others follow at once, because sessions cannot expire
         // while the shards disagree on the number of clusters.
         Some(shard) if shards[0].clusters >= child.0 => NextStep::Propose(shard, SplitStep::Count(child.0)),

@@ -1,4 +1,4 @@
-//! Sets of the times of undecided YES votes, in nanoseconds. The earliest vote limits the *settled*
+//! Sets of the times of in-doubt YES votes, in nanoseconds. The earliest vote limits the *settled*
 //! time, up to which no transaction can get a stamp any more (L3).
 
 use std::collections::btree_map::Entry;

@@ -16,7 +16,7 @@ use crate::bank::tables::prefetch::prefetch;
 /// chunks would slow down the snapshot itself, which increments the reference count of every chunk.
 const CHUNK: usize = 128;
 
-/// The available balance of one account, and whether an undecided transaction locks it (T5), packed
+/// The available balance of one account, and whether a transaction in doubt locks it (T5), packed
 /// into one word. Among millions of accounts nearly every access is a cache miss, and code that
 /// reads one of the two values needs the other next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -126,7 +126,7 @@ impl AccountArray {
         before.available()
     }
 
-    /// Sets whether an undecided transaction locks the account.
+    /// Sets whether a transaction in doubt locks the account.
     #[inline]
     pub(crate) fn set_locked(&mut self, index: usize, locked: bool) {
         let account = self.get_mut(index);

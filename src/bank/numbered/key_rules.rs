@@ -29,7 +29,7 @@ const MAX_ENDED: usize = 4096;
 /// The effect of a transaction on its key.
 #[derive(Clone, Copy)]
 pub(in crate::bank) enum KeyChange {
-    /// Takes the key, and stores this undecided entry.
+    /// Takes the key, and stores this in-doubt entry.
     Pay(KeyEntry),
     Reserve(NumberedReservation),
     /// Spends the reservation on the given transfer. The last field is the hash of all transfers if
@@ -66,13 +66,13 @@ impl AttemptContext<'_> {
         self.keyed.intent
     }
 
-    /// From level 4 on, returns `Pending` while an undecided transaction has the attempt's key,
+    /// From level 4 on, returns `Pending` while a transaction in doubt has the attempt's key,
     /// whatever the attempt requests. The client may know the outcome of that transaction already
     /// (T3).
     pub(crate) fn check_decided(&self) -> Result<(), KeyAnswer> {
-        let is_undecided = self.entry.is_some_and(|known| !known.is_done)
+        let is_in_doubt = self.entry.is_some_and(|known| !known.is_done)
             || self.reservation.is_some_and(|reservation| reservation.is_posting);
-        if is_undecided && Feature::DecidedKeys.is_in(self.level) { Err(KeyAnswer::Pending) } else { Ok(()) }
+        if is_in_doubt && Feature::DecidedKeys.is_in(self.level) { Err(KeyAnswer::Pending) } else { Ok(()) }
     }
 
     /// Checks that the key is unused, and returns the entry with which the attempt takes it.
@@ -194,7 +194,7 @@ impl NumberedAccounts {
             KeyChange::Pay(entry) => _ = self.keys.table.insert(entry),
             KeyChange::Post(reservation, _, contents) => {
                 self.reservations.insert(NumberedReservation { is_posting: true, ..reservation });
-                // The lock has only this shard's transfers, so an undecided entry keeps the hash of
+                // The lock has only this shard's transfers, so an in-doubt entry keeps the hash of
                 // all of them.
                 let key = reservation.key;
                 let since = self.keys.clock().now;
@@ -211,21 +211,17 @@ impl NumberedAccounts {
     /// Applies the outcome of the transaction that has locked `key` to the key and its reservation,
     /// if any. `transfer` is the transaction's first transfer.
     pub(in crate::bank) fn settle_key(&mut self, key: u128, transfer: Transfer, commit: bool) {
-        let undecided = self.keys.get(key).copied().filter(|entry| !entry.is_done);
-        if !commit && undecided.is_some() {
+        let in_doubt = self.keys.get(key).copied().filter(|entry| !entry.is_done);
+        if !commit && in_doubt.is_some() {
             self.keys.table.remove(key);
         }
         match (self.reservations.get(key).copied(), commit) {
             (None, true) => {
-                self.commit_key(KeyChange::Pay(undecided.expect("B3: an undecided attempt keeps its key")));
+                self.commit_key(KeyChange::Pay(in_doubt.expect("B3: an in-doubt attempt keeps its key")));
             }
             (None, false) => {}
             (Some(reservation), true) => {
-                self.commit_key(KeyChange::Post(
-                    reservation,
-                    transfer,
-                    undecided.map(|entry| entry.contents),
-                ));
+                self.commit_key(KeyChange::Post(reservation, transfer, in_doubt.map(|entry| entry.contents)));
             }
             (Some(reservation), false) if reservation.until <= self.keys.clock().now => self.release(key),
             (Some(reservation), false) => {

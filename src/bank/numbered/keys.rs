@@ -26,7 +26,7 @@ pub struct KeyEntry {
     /// A hash of the transfers for which the key was used, or a marker for a cancelled key or a
     /// released reservation.
     pub contents: u128,
-    /// Whether the key's use is final. Otherwise its transaction is undecided.
+    /// Whether the key's use is final. Otherwise its transaction is in doubt.
     pub is_done: bool,
     /// The shard's time when this entry was written.
     pub since: ShardTime,

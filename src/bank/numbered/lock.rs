@@ -1,4 +1,4 @@
-//! The lock of an undecided transaction of numbered accounts.
+//! The lock of an in-doubt transaction of numbered accounts.
 
 use std::slice;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl NumberedLeg {
     }
 }
 
-/// The lock of an undecided YES vote: the legs that the outcome applies, and a record with the data
+/// The lock of an in-doubt YES vote: the legs that the outcome applies, and a record with the data
 /// that a recoverer needs. Images and digests use a short record for plain transfers (a single
 /// transfer without an idempotency key), and a general record for all other transactions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -20,7 +20,7 @@ use crate::base::hash::DenseMap;
 
 type ByAccount<T> = DenseMap<usize, T>;
 
-/// The sums over all undecided transactions on one account.
+/// The sums over all transactions in doubt on one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct LockSums {
     locks: u32,

@@ -79,11 +79,11 @@ impl NumberedAccounts {
     ) -> Option<u64> {
         let index = self.balances.index(id)?;
         let debits =
-            if self.rules.has(Feature::DebitsAtVote) { self.undecided(index, locks).debits } else { 0 };
+            if self.rules.has(Feature::DebitsAtVote) { self.lock_sums(index, locks).debits } else { 0 };
         Some(self.balances.get(index).available() + debits)
     }
 
-    /// The number of undecided transactions that lock an account.
+    /// The number of transactions in doubt that lock an account.
     pub(in crate::bank) fn locks_on(&self, account: AccountId) -> u32 {
         let locked = self.balances.index(account).filter(|index| self.balances.get(*index).is_locked());
         locked.map_or(0, |index| self.locked.count(index))
@@ -97,8 +97,8 @@ impl NumberedAccounts {
         available + debits.map(|leg| u128::from(leg.amount())).sum::<u128>() + self.reservations.total()
     }
 
-    /// Returns the sums of all undecided transactions on the account at `index`.
-    fn undecided(&self, index: usize, locks: &impl LocksOfKind<NumberedLock>) -> LockSums {
+    /// Returns the sums of all transactions in doubt on the account at `index`.
+    fn lock_sums(&self, index: usize, locks: &impl LocksOfKind<NumberedLock>) -> LockSums {
         if !self.balances.get(index).is_locked() {
             return LockSums::default();
         }

@@ -210,7 +210,7 @@ impl Settle<NumberedLock> for NumberedSettler<'_> {
         let accounts = &mut *self.accounts;
         let commit = decision != Decision::Abort;
         for &leg in lock.legs() {
-            assert!(accounts.balances.get(leg.index).is_locked(), "T5: an undecided YES locks its accounts");
+            assert!(accounts.balances.get(leg.index).is_locked(), "T5: an in-doubt YES locks its accounts");
             if accounts.locked.remove(leg) {
                 accounts.balances.set_locked(leg.index, false);
             }
@@ -260,11 +260,11 @@ impl NumberedAccounts {
     }
 
     /// Returns the reason for refusing a debit of `amount` that exceeds the available balance:
-    /// `LockContention` if the outcomes of undecided transactions may still provide enough money,
+    /// `LockContention` if the outcomes of transactions in doubt may still provide enough money,
     /// and `InsufficientBalance` otherwise.
     #[cold]
     fn shortage(&self, index: usize, amount: u64, locks: &impl LocksOfKind<NumberedLock>) -> Reason {
-        let LockSums { debits, credits, .. } = self.undecided(index, locks);
+        let LockSums { debits, credits, .. } = self.lock_sums(index, locks);
         let most = u128::from(self.balances.get(index).available()) + u128::from(debits) + credits;
         if u128::from(amount) <= most { Reason::LockContention } else { Reason::InsufficientBalance }
     }

@@ -94,7 +94,7 @@ pub(crate) enum Decision {
     Abort,
 }
 
-/// The lock of an undecided YES vote, as the lock table sees it.
+/// The lock of an in-doubt YES vote, as the lock table sees it.
 pub trait Lock: Clone + Debug + Send + Sync + 'static {
     /// The shards whose votes decide the transaction. A recoverer queries them (T4).
     fn participants(&self) -> &[ShardId];

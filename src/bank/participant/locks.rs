@@ -1,4 +1,4 @@
-//! The lock table: the locks of undecided YES votes (T5), by transaction.
+//! The lock table: the locks of in-doubt YES votes (T5), by transaction.
 //!
 //! A *plain* lock belongs to a single transfer without a key. All other locks are *general*.
 //!
@@ -16,7 +16,7 @@ use crate::bank::tables::seq_map::SeqMap;
 use crate::base::config::limits::LOCK_BYTES;
 use crate::base::types::{Session, TxnId};
 
-/// The locks of all undecided YES votes of a shard.
+/// The locks of all in-doubt YES votes of a shard.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct LockTable<L> {
     /// The plain locks of each session that has at least one. Snapshots share each session's locks

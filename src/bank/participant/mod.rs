@@ -5,7 +5,7 @@
 //!
 //! * Each transaction has a *register* in its session, which holds the vote and can be written only
 //!   once (T1). A retry finds the vote there, and changes nothing (B3).
-//! * Each undecided YES has a *lock*, which only an outcome from the log can release (T5).
+//! * Each in-doubt YES has a *lock*, which only an outcome from the log can release (T5).
 //!
 //! `vote.rs` handles the three requests that a log can hold: a request for a vote, a fence (which
 //! returns the vote, and writes NO if there is none) and an outcome. The participant is independent
@@ -13,7 +13,7 @@
 //! account implements in its own folder.
 //!
 //! A register is forgotten when the low-water mark of its session passes it, or when the session
-//! expires. No mark passes an undecided YES, and no session expires with one (T7).
+//! expires. No mark passes an in-doubt YES, and no session expires with one (T7).
 
 mod accounts;
 mod batch;

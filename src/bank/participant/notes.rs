@@ -18,7 +18,7 @@ use crate::base::types::{Session, ShardId, TxnId};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(into = "NoteFields", from = "NoteFields")]
 pub enum VoteNote {
-    /// The timestamp of the vote while the transaction is undecided, and afterwards the timestamp
+    /// The timestamp of the vote while the transaction is in doubt, and afterwards the timestamp
     /// of the transaction. A retry under an idempotency key has the timestamp of the first request.
     Time { nanos: u64, shard: ShardId },
     /// The cause of a refusal. Its code is never 0.

@@ -252,7 +252,7 @@ impl SessionState {
     }
 
     /// The number of YES votes without an outcome.
-    pub(crate) fn undecided(&self) -> usize {
+    pub(crate) fn in_doubt_count(&self) -> usize {
         self.registers().filter(|(_, register)| *register == Register::Yes).count()
     }
 
@@ -264,7 +264,7 @@ impl SessionState {
         self.ring.len() + fingerprint * self.fingerprints.len() + overflow * self.overflow.len()
     }
 
-    /// Moves the mark up to `mark`, but never past an undecided YES (T7). Calls `forget` for the
+    /// Moves the mark up to `mark`, but never past an in-doubt YES (T7). Calls `forget` for the
     /// registers that are dropped, which may be empty, in ranges of equal registers. A register
     /// with a fingerprint is passed as a range of its own.
     pub(crate) fn advance(
@@ -287,16 +287,16 @@ impl SessionState {
                 forget(seq..seq + count as u64, Register::from_code(code), fingerprint);
                 passed += count;
             }
-            let is_undecided = passed < codes.len();
+            let is_in_doubt = passed < codes.len();
             self.ring.drain(..passed);
             self.mark += passed as u64;
             self.refill();
-            if is_undecided {
+            if is_in_doubt {
                 return;
             }
         }
         while self.mark < mark {
-            // The ring is empty, so the mark may jump up to the first undecided YES beyond the
+            // The ring is empty, so the mark may jump up to the first in-doubt YES beyond the
             // window.
             let next = self.overflow.first_key_value().map(|(seq, code)| (*seq, Register::from_code(*code)));
             match next {
@@ -426,9 +426,9 @@ mod tests {
 
     impl Model {
         fn advance(&mut self, mark: u64) -> Vec<(u64, Register)> {
-            let undecided =
+            let in_doubt =
                 self.registers.iter().find(|(_, r)| **r == Register::Yes).map_or(mark, |(seq, _)| *seq);
-            self.mark = self.mark.max(mark.min(undecided));
+            self.mark = self.mark.max(mark.min(in_doubt));
             let kept = self.registers.split_off(&self.mark);
             std::mem::replace(&mut self.registers, kept).into_iter().collect()
         }
@@ -468,7 +468,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(512))]
 
         /// B3, T7: a register keeps its value until the mark passes it, wherever it is stored, and
-        /// the mark never passes an undecided YES.
+        /// the mark never passes an in-doubt YES.
         #[cfg_attr(feature = "full", test)]
         fn registers_are_kept_up_to_the_mark_and_no_longer(
             steps in prop::collection::vec((distance(), prop::option::weighted(0.7, register())), 1..40)

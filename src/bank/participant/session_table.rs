@@ -253,7 +253,7 @@ impl ActiveSession {
         &self.state
     }
 
-    /// Sets an empty register, or turns an undecided YES into its outcome. Nothing else is ever
+    /// Sets an empty register, or turns an in-doubt YES into its outcome. Nothing else is ever
     /// written (T1).
     #[inline(always)]
     pub(crate) fn record(&mut self, id: TxnId, fingerprint: Option<Fingerprint>, register: Register) {

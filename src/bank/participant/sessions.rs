@@ -190,7 +190,7 @@ impl ShardSessions {
 
     /// Whether this shard has voted YES on the transaction with this id and fingerprint, and has
     /// not applied its outcome.
-    pub(crate) fn is_undecided(&self, id: TxnId, fingerprint: Option<Fingerprint>) -> bool {
+    pub(crate) fn is_in_doubt(&self, id: TxnId, fingerprint: Option<Fingerprint>) -> bool {
         self.status(id) == Some(TxnStatus::Yes) && self.fingerprint(id) == fingerprint
     }
 
@@ -338,9 +338,9 @@ impl ShardSessions {
         if locks.has(session) { TxnStatus::Yes } else { TxnStatus::Done }
     }
 
-    /// Forgets a closed session without undecided transactions, and returns `Done` if the session
+    /// Forgets a closed session without transactions in doubt, and returns `Done` if the session
     /// is gone, by this call or an earlier one. Otherwise nothing changes, and the result is
-    /// `Invalid` if the session is not closed, `Yes` if a transaction is undecided, and `Busy` if
+    /// `Invalid` if the session is not closed, `Yes` if a transaction is in doubt, and `Busy` if
     /// there are too many spans.
     ///
     /// All other sessions in `span` have already expired. Without a span, all older sessions have,

@@ -22,7 +22,7 @@ pub enum TxnStatus {
     /// The transfer aborted inside the shard, or the vote on a transfer across shards is NO. Both
     /// are final.
     Aborted(Reason),
-    /// Like `Aborted`, because undecided transactions lock money that this transaction needs, or
+    /// Like `Aborted`, because transactions in doubt lock money that this transaction needs, or
     /// because one of its guards failed. It may succeed under another id.
     Contended,
     /// An outcome, or a block without transactions such as a low-water mark, took effect, now or
@@ -223,7 +223,7 @@ pub enum KeyAnswer {
     Done = 0x50,
     /// The key was used for other transfers, or for another operation.
     Taken = 0x51,
-    /// An earlier attempt with this key is undecided, or the shard cannot determine yet whether the
+    /// An earlier attempt with this key is in doubt, or the shard cannot determine yet whether the
     /// key is used.
     Pending = 0x52,
     /// The attempt's time limit has passed, so its key may have been forgotten. Also the response

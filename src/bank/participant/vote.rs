@@ -111,7 +111,7 @@ impl<L: Lock> Participant<L> {
         record(session, txn, ParticipantVote { register: Register::Yes, note })
     }
 
-    /// Answers a duplicate request for a vote. An undecided YES is valid only for the transaction
+    /// Answers a duplicate request for a vote. An in-doubt YES is valid only for the transaction
     /// that got it (T2).
     fn stored_vote<B: Block>(
         &self,
@@ -195,7 +195,7 @@ impl<L: Lock> Participant<L> {
         self.notes.set_all(range.session, notes.into_iter());
     }
 
-    /// Applies the outcome of an undecided YES, and releases its lock. A commit whose note the
+    /// Applies the outcome of an in-doubt YES, and releases its lock. A commit whose note the
     /// accounts do not accept is `Invalid`, and the lock stays.
     #[inline(always)]
     fn settle(
@@ -206,7 +206,7 @@ impl<L: Lock> Participant<L> {
         session: &mut ActiveSession,
         tally: &mut SlotTally,
     ) -> (TxnStatus, Option<VoteNote>) {
-        let lock = self.locks.remove(txn.id).expect("T5: an undecided YES has its lock");
+        let lock = self.locks.remove(txn.id).expect("T5: an in-doubt YES has its lock");
         if matches!(decision, Decision::Commit(note) if !accounts.accepts(&lock, note)) {
             self.locks.insert(txn.id, lock);
             return (TxnStatus::Invalid, None);

@@ -154,8 +154,8 @@ impl BucketMap {
     /// has changed, which is also what older releases send.
     #[inline]
     pub fn range_code(&self, shard: ShardId) -> u16 {
-        let is_cut = self.cuts().iter().any(|cut| cut.parent == shard || cut.child == shard);
-        if is_cut { self.buckets(shard).end } else { 0 }
+        let has_cut = self.cuts().iter().any(|cut| cut.parent == shard || cut.child == shard);
+        if has_cut { self.buckets(shard).end } else { 0 }
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) enum Feature {
     AppliesGrowth,
     /// Transactions of several transfers, and the keys and reservations of numbered accounts.
     Transactions,
-    /// No answer depends on an undecided transaction with the same key.
+    /// No answer depends on an in-doubt transaction with the same key.
     DecidedKeys,
     /// A bank can get more numbered accounts (B5).
     Growth,
@@ -109,7 +109,7 @@ impl Feature {
 }
 
 named_enum! {
-    /// How an undecided transaction affects other transactions on its account (T5).
+    /// How a transaction in doubt affects other transactions on its account (T5).
     #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum Locks {
@@ -150,7 +150,7 @@ impl Rules {
         feature.is_in(self.level)
     }
 
-    /// Whether an undecided transaction excludes all others from its accounts.
+    /// Whether a transaction in doubt excludes all others from its accounts.
     pub fn excludes(self) -> bool {
         self.locks == Locks::Exclusive
     }

@@ -17,7 +17,7 @@ pub struct Timeouts {
     /// Time that a cross-shard transaction may stay in doubt before its participants finish it
     /// (T4).
     pub in_doubt_timeout_ms: u64,
-    /// Time that a read waits for an undecided lock or for a confirmed leader (T6).
+    /// Time that a read waits for an in-doubt lock or for a confirmed leader (T6).
     pub read_timeout_ms: u64,
     /// Time without an answer after which a client considers a server unreachable.
     pub unreachable_timeout_ms: u64,

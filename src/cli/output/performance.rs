@@ -329,7 +329,7 @@ fn latencies(columns: &[(&str, &Performance)]) -> String {
         ("all rows", |p| &p.latency),
         ("intra-shard", |p| &p.intra.latency),
         ("cross-shard", |p| &p.cross.latency),
-        ("waiting", |p| &p.held_back),
+        ("waiting", |p| &p.deferred),
         ("pauses", |p| &p.pauses),
     ];
     let has_pauses = columns.iter().any(|(_, performance)| performance.retries > 0);

@@ -344,10 +344,10 @@ impl PromptSession<'_> {
         let servers = &mut self.runner.servers;
         match reason {
             Reason::InsufficientBalance => {
-                held(report, transfer.from).map(|held| describe_shortfall(transfer, held))
+                live_balance(report, transfer.from).map(|balance| describe_shortfall(transfer, balance))
             }
             Reason::NoQuorum => Some(servers.health().outages().join("\n")),
-            Reason::LockContention => Some("an undecided transfer holds a lock; `locks` shows which".into()),
+            Reason::LockContention => Some("a transfer in doubt holds a lock; `locks` shows which".into()),
             Reason::InvalidAmount => Some("the minimum amount is 1".into()),
             Reason::UnknownAccount => Some(format!("the accounts are 1 to {}", servers.count_accounts())),
             _ => None,
@@ -386,18 +386,21 @@ fn describe_changes(changes: &[(NodeId, bool)]) -> String {
     }
 }
 
-/// Explains why an account with the balance `held` cannot pay, such as `account 1 has 5, 5000 are
+/// Explains why an account with this `balance` cannot pay, such as `account 1 has 5, 5000 are
 /// needed`.
-pub(super) fn describe_shortfall(transfer: &Transfer, held: u64) -> String {
+pub(super) fn describe_shortfall(transfer: &Transfer, balance: u64) -> String {
     let verb = if transfer.amount == 1 { "is" } else { "are" };
-    format!("account {} has {held}, {} {verb} needed", transfer.from, transfer.amount)
+    format!("account {} has {balance}, {} {verb} needed", transfer.from, transfer.amount)
 }
 
 /// Returns the balance of an account on a live server at the end of a set.
-fn held(report: &SetReport, account: AccountId) -> Option<u64> {
+fn live_balance(report: &SetReport, account: AccountId) -> Option<u64> {
     let balances = report.modified.get(&account)?;
     let is_live = |server: &NodeId| report.state_of(*server) == ServerState::Live;
-    balances.iter().find(|(server, held)| is_live(server) && held.is_some()).and_then(|(_, held)| *held)
+    balances
+        .iter()
+        .find(|(server, balance)| is_live(server) && balance.is_some())
+        .and_then(|(_, balance)| *balance)
 }
 
 /// Returns the cluster that `LF` means, as in a set file: that of the first account in the last

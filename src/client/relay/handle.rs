@@ -103,7 +103,7 @@ impl Relay {
         if std::mem::take(&mut self.gateway_info.lock().is_outdated) {
             // Any call will do: the relay pings a new gateway first, and the answer carries the
             // timeouts.
-            let _ = self.ask(Op::Settle, max_wait);
+            let _ = self.ask(Op::AwaitIdle, max_wait);
         }
         self.gateway_info.lock().timeouts
     }

@@ -79,7 +79,7 @@ impl Program {
     /// Accepts a connection and answers its ping.
     fn gateway(&self, server: usize) -> Server {
         let mut gateway = self.accept(server);
-        gateway.serve(Op::Settle, Outcome::Settled);
+        gateway.serve(Op::AwaitIdle, Outcome::Idle);
         gateway
     }
 
@@ -87,7 +87,7 @@ impl Program {
     fn lane_gateway(&self, server: usize, leads: bool) -> Server {
         self.submit(&[READ]);
         let mut gateway = self.gateway(server);
-        let role = gateway.expect(Op::Settle);
+        let role = gateway.expect(Op::AwaitIdle);
         gateway.answer(role, CallResult::Leads(leads, Vec::new()));
         gateway.serve(READ, Outcome::Balance(1));
         assert_eq!(self.outcomes(), [Outcome::Balance(1)]);
@@ -185,7 +185,7 @@ fn transactions_at_a_lost_gateway_are_unknown_and_only_reads_are_sent_again() {
 fn a_server_that_leaves_its_ping_unanswered_puts_no_transfer_in_doubt() {
     let program = Program::start();
     program.submit(&[Op::Transfer(PAYMENT)]);
-    program.accept(1).expect(Op::Settle);
+    program.accept(1).expect(Op::AwaitIdle);
     program.gateway(2).serve(Op::Transfer(PAYMENT), Outcome::Committed);
     assert_eq!(program.outcomes(), [Outcome::Committed]);
 }
@@ -202,7 +202,7 @@ fn the_next_gateway_finishes_decided_transactions_before_it_gets_new_ones() {
     drop(first);
     let mut second = program.accept(2);
     program.submit(&[with_client_id(3)]);
-    second.serve(Op::Settle, Outcome::Settled);
+    second.serve(Op::AwaitIdle, Outcome::Idle);
     second.expect(with_client_id(1));
     drop(second);
     // The new transfer would be unknown if the second server had received it.
@@ -229,7 +229,7 @@ fn a_gateway_without_a_majority_is_left_only_for_a_server_that_has_one() {
     third.serve(with_client_id(1), Outcome::Committed);
     assert!(first.call().is_none());
     program.submit(&[with_client_id(1)]);
-    third.serve(Op::Settle, Outcome::Settled);
+    third.serve(Op::AwaitIdle, Outcome::Idle);
     third.expect(with_client_id(1));
 }
 
@@ -340,7 +340,7 @@ fn a_gateway_of_release_0_2_0_gets_no_call_that_it_cannot_decode() {
     let program = Program::start();
     program.submit(std::slice::from_ref(&read));
     let mut new = program.accept(1);
-    let ping = new.expect(Op::Settle);
+    let ping = new.expect(Op::AwaitIdle);
     new.answer(ping, CallResult::Version(codec::VERSION, Timeouts::default()));
     new.expect(read);
 }
@@ -384,7 +384,7 @@ fn a_request_that_may_have_met_the_lock_of_its_own_lane_is_repeated() {
     let mut outcomes = [locked.clone(), locked, Outcome::Stamped(Stamp::ZERO)].into_iter();
     while let Some(call) = gateway.call() {
         let result = match call.op {
-            Op::Settle => CallResult::Version(VERSION, timeouts),
+            Op::AwaitIdle => CallResult::Version(VERSION, timeouts),
             _ => CallResult::Done(outcomes.next().expect("three attempts"), None),
         };
         gateway.answer(call.tag, result);

@@ -101,7 +101,7 @@ impl Gateway {
             self.answer(token, number, reply);
             while let Some(client) = self.clients.get_mut(&token)
                 && client.logging_in.is_none()
-                && let Some(request) = client.held.pop_front()
+                && let Some(request) = client.deferred.pop_front()
             {
                 self.resp_request(now, conns.visitor(token), request, shard);
             }

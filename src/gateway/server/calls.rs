@@ -112,8 +112,8 @@ impl Gateway {
                 // Programs send these two operations only to confirm that this server serves them.
                 // Executing them would search for all leaders, and delay the transfers of other
                 // clients.
-                Ok(()) if matches!(op, Op::Confirm { .. } | Op::Settle) => {
-                    CallResult::Done(Outcome::Settled, None)
+                Ok(()) if matches!(op, Op::Confirm { .. } | Op::AwaitIdle) => {
+                    CallResult::Done(Outcome::Idle, None)
                 }
                 Ok(()) if conns.is_user_unconfirmed(token) => CallResult::Busy,
                 Ok(()) if self.is_stopping || !self.has_room(token, &op) => CallResult::Busy,
@@ -194,7 +194,7 @@ fn is_well_formed(op: &Op) -> bool {
         }
         Op::Ledger { request, .. } => request.check().is_ok(),
         Op::Query(query) => query.is_valid(),
-        Op::Statement(_, count) => *count <= MAX_HISTORY,
+        Op::History(_, count) => *count <= MAX_HISTORY,
         _ => true,
     }
 }
@@ -229,7 +229,7 @@ mod tests {
             keyed(1, 2, Intent::Post),
             keyed(1, 1, hold(0)),
             keyed(1, 1, hold(u64::MAX)),
-            Op::Statement(AccountId(1), MAX_HISTORY + 1),
+            Op::History(AccountId(1), MAX_HISTORY + 1),
         ] {
             assert!(!is_well_formed(&op), "{op:?}");
         }

@@ -41,7 +41,7 @@ pub(super) struct ClientState {
     pub password_login: Option<Login>,
     pub logging_in: Option<LoggingIn>,
     /// Requests that arrived after a login whose password is still being checked.
-    pub held: VecDeque<resp::RespRequest>,
+    pub deferred: VecDeque<resp::RespRequest>,
     /// One entry for each unanswered request, oldest first. A reply uses the protocol version that
     /// was current when its request arrived.
     replies: VecDeque<(Protocol, Option<Reply>)>,

@@ -322,7 +322,7 @@ impl Gateway {
             return;
         }
         if client.logging_in.is_some() {
-            return client.held.push_back(request);
+            return client.deferred.push_back(request);
         }
         let login = client.current_login(self.security.as_deref(), login);
         self.requests += 1;
@@ -485,7 +485,7 @@ impl Gateway {
             self.served.refused += 1;
             return Some(Failure::Overloaded(None));
         }
-        self.submit(now, from, Op::Statement(account, count), ReplyShape::Single)
+        self.submit(now, from, Op::History(account, count), ReplyShape::Single)
     }
 
     /// Whether a connection has undelivered statements while all connections together exceed
@@ -503,7 +503,7 @@ impl Gateway {
     /// Passes an accepted operation to the coordinator, and records it as pending.
     #[inline(always)]
     fn begin(&mut self, now: Time, from: OutcomeRecipient, op: Op, form: ReplyShape) {
-        self.statements += usize::from(matches!(op, Op::Statement(..)));
+        self.statements += usize::from(matches!(op, Op::History(..)));
         let timing = Timing::of(&self.topology, self.coordinator.map(), &op);
         let names_bytes = names_bytes(&op);
         self.names_bytes += names_bytes;
@@ -604,7 +604,7 @@ impl Gateway {
                 if let Some(timing) = timing {
                     timing.durations(&mut self.served).record(now.since(since));
                 }
-                self.statements -= usize::from(matches!(op, Op::Statement(..)));
+                self.statements -= usize::from(matches!(op, Op::History(..)));
                 self.names_bytes -= names_bytes;
                 if let Some(count) = self.queries.counter_for(&op) {
                     *count -= 1;

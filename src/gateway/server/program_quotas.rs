@@ -15,7 +15,7 @@ struct OpCount {
 }
 
 fn is_long(op: &Op) -> bool {
-    matches!(op, Op::Statement(..) | Op::Query(_))
+    matches!(op, Op::History(..) | Op::Query(_))
 }
 
 #[derive(Default)]
@@ -33,7 +33,7 @@ impl Programs {
     /// may have in progress, and `statements` is the number of statement requests of all clients.
     pub(crate) fn may_begin(&self, token: usize, op: &Op, allowance: usize, statements: usize) -> bool {
         let own = self.by_connection.get(&token).copied().unwrap_or_default();
-        let is_within_statement_limit = !matches!(op, Op::Statement(..)) || statements < MAX_STATEMENTS;
+        let is_within_statement_limit = !matches!(op, Op::History(..)) || statements < MAX_STATEMENTS;
         own.total < allowance && is_within_statement_limit && (!is_long(op) || own.long < GUARANTEED_REQUESTS)
     }
 
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn busy_programs_leave_room_for_others() {
         let read = Op::Read(AccountId(1), Detail::Balance);
-        let statement = Op::Statement(AccountId(1), 1000);
+        let statement = Op::History(AccountId(1), 1000);
         let mut programs = Programs::default();
         let mut all = 0;
         let mut statements = 0;

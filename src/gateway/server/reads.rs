@@ -276,7 +276,7 @@ impl Gateway {
                 self.end_read(token, Err(failure));
             }
         } else if let Some(http) = &mut client.http {
-            let is_truncated = matches!(&reading, Reading::Page(page) if page.is_cut);
+            let is_truncated = matches!(&reading, Reading::Page(page) if page.is_truncated);
             let step = match http.exchange.handle_reading(&mut job.read, reading) {
                 Some(ExchangeStep::Stream(piece, _)) if is_leaving => Some(http.exchange.end_stream(piece)),
                 step => step,
@@ -296,7 +296,7 @@ impl Gateway {
                 reads.listing.add(&page.entries);
                 return match read.advance(&page) {
                     Err(why) => self.end_read(token, Err(Failure::new(Code::Err, why))),
-                    Ok(_) if self.exceeds_memory_limit(conns, token, page.is_cut) => {
+                    Ok(_) if self.exceeds_memory_limit(conns, token, page.is_truncated) => {
                         self.served.refused += 1;
                         self.end_read(token, Err(Failure::Overloaded(None)));
                     }

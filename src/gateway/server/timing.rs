@@ -33,10 +33,12 @@ impl Timing {
             Op::Ledger { request, .. } => !spans_shards(map, request),
             // The duration of a blocking read says nothing about the speed of the bank.
             Op::Query(_) if reads::is_blocking(op) => return None,
-            Op::Read(_, _) | Op::Statement(..) | Op::Account(_) | Op::Query(_) => {
+            Op::Read(_, _) | Op::History(..) | Op::Account(_) | Op::Query(_) => {
                 return Some(Timing::Read);
             }
-            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Sequence { .. } | Op::Settle => return None,
+            Op::Open | Op::Lookup(_) | Op::Confirm { .. } | Op::Sequence { .. } | Op::AwaitIdle => {
+                return None;
+            }
         };
         Some(if is_intra_shard { Timing::IntraShard } else { Timing::CrossShard })
     }

@@ -123,8 +123,8 @@ impl Server {
     fn open(me: NodeId, disk: MemDisk, limits: Limits, range: TxnRange, wall: u64) -> Server {
         let expected = ExpectedIdentity { cluster_id: Some(1), topology: TOPOLOGY, server: me };
         let (mut wal, recovered) = Wal::open(disk.clone(), expected).expect("a sound log");
-        let journal_held = super::contiguous_end(&disk).expect("a directory");
-        let config = ServerConfig { limits, journal_held, ..ServerConfig::new(me, TOPOLOGY) };
+        let journal_stored = super::contiguous_end(&disk).expect("a directory");
+        let config = ServerConfig { limits, journal_stored, ..ServerConfig::new(me, TOPOLOGY) };
         let shard = drive::restore(config, Time(0), 1, &mut wal, recovered).expect("a sound log");
         let (journal, keeper, reader) = super::open(&disk, &shard).expect("a directory");
         let (outbox, now, pieces) = Default::default();

@@ -19,11 +19,11 @@ impl Call {
     /// Checks whether a gateway serves this program. A gateway of release 0.2.0 answers *settled*,
     /// and later ones answer with [`CallResult::Version`]. Programs of that release never use this
     /// tag.
-    pub(crate) const PING: Call = Call { tag: u64::MAX, op: Op::Settle };
+    pub(crate) const PING: Call = Call { tag: u64::MAX, op: Op::AwaitIdle };
 
     /// Checks whether the server leads its shard. A server that accepts no payments answers
     /// *settled*. So do servers of earlier releases, whose programs never use this tag.
-    pub(crate) const ROLE: Call = Call { tag: u64::MAX - 1, op: Op::Settle };
+    pub(crate) const ROLE: Call = Call { tag: u64::MAX - 1, op: Op::AwaitIdle };
 }
 
 /// The answer to a [`Call`].

@@ -256,13 +256,13 @@ impl Conns {
             && !matches!(self.login(token), Ok(Login::Server(_)))
     }
 
-    /// Stops reading the requests of clients if `holds` is set, and resumes otherwise. Admin
+    /// Stops reading the requests of clients if `is_paused` is set, and resumes otherwise. Admin
     /// connections, and those that have logged in as servers, are still read.
-    pub(crate) fn hold_users(&mut self, holds: bool) {
-        if holds {
-            self.held.get_or_insert_default();
+    pub(crate) fn pause_users(&mut self, is_paused: bool) {
+        if is_paused {
+            self.paused.get_or_insert_default();
         } else {
-            self.ready.extend(self.held.take().into_iter().flatten());
+            self.ready.extend(self.paused.take().into_iter().flatten());
         }
     }
 

@@ -185,7 +185,7 @@ pub(crate) struct Conns {
     ready: BTreeSet<usize>,
     /// `Some` while the requests of users are not read. It has their connections that may have
     /// unread data.
-    held: Option<BTreeSet<usize>>,
+    paused: Option<BTreeSet<usize>>,
     /// The client that is read first in the next turn.
     first_client: usize,
     /// Connections with data to write.
@@ -225,7 +225,7 @@ impl Conns {
             next_token: first_token,
             dials: BTreeMap::new(),
             ready: BTreeSet::new(),
-            held: None,
+            paused: None,
             first_client: 0,
             now: Time::default(),
             idle_check_at: Time::default(),
@@ -544,11 +544,11 @@ impl Conns {
             }
             return;
         }
-        if let Some(held) = &mut self.held
+        if let Some(paused) = &mut self.paused
             && conn.role.is_client()
             && !matches!(conn.login, Some(Login::Server(_)))
         {
-            held.insert(token);
+            paused.insert(token);
             return;
         }
         // Back-pressure: a client that does not read its replies is not read either, until its

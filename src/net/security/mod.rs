@@ -159,8 +159,8 @@ impl Security {
     ///
     /// See [`Security::users_of_file`].
     pub(crate) fn users(&self) -> Result<Arc<Users>, SecurityError> {
-        let held = self.users_of_bank.lock().clone();
-        held.map_or_else(|| self.users_of_file(), Ok)
+        let stored = self.users_of_bank.lock().clone();
+        stored.map_or_else(|| self.users_of_file(), Ok)
     }
 
     /// # Errors

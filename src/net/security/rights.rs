@@ -42,13 +42,13 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
     let writes = matches!(op, Op::Open) || op.is_transaction();
     require(!writes || user.role >= UserRole::Transfer, || MissingRight::Role)?;
     match op {
-        Op::Confirm { .. } | Op::Settle => Ok(()),
+        Op::Confirm { .. } | Op::AwaitIdle => Ok(()),
         // The gateway checks each transaction of a sequence separately.
         Op::Sequence { .. } => Ok(()),
         Op::Account(account) => check_read(user, account),
         Op::Query(query) => check_query(user, query),
         Op::Ledger { request, .. } => check_named(user, request),
-        Op::Read(_, _) | Op::Statement(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
+        Op::Read(_, _) | Op::History(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
         Op::Keyed { intent: Intent::Void | Intent::Cancel, .. } if user.has_treasury() => {
             check_numbered(user)
         }
@@ -301,7 +301,7 @@ mod tests {
         for op in [
             Op::Read(account, Detail::Balance),
             Op::Read(account, Detail::WithReserved),
-            Op::Statement(account, 1),
+            Op::History(account, 1),
             Op::Lookup(id),
             Op::Open,
             Op::Transfer(transfer),

@@ -84,10 +84,10 @@ impl<'a> From<&'a Op> for FrozenOp<'a> {
             Op::Transaction { id, transfers } => {
                 FrozenOp::Transaction { id: *id, transfers: transfers.clone() }
             }
-            Op::Statement(account, count) => FrozenOp::Statement(*account, *count),
+            Op::History(account, count) => FrozenOp::Statement(*account, *count),
             Op::Lookup(id) => FrozenOp::Lookup(*id),
             Op::Confirm { anew } => FrozenOp::Confirm { anew: *anew },
-            Op::Settle => FrozenOp::Settle,
+            Op::AwaitIdle => FrozenOp::Settle,
             Op::Account(account) => FrozenOp::Account(Cow::Borrowed(account)),
             Op::Query(query) => FrozenOp::Query(query.clone()),
             Op::Sequence { calls, stops_at_refusal } => {
@@ -111,10 +111,10 @@ impl From<FrozenOp<'_>> for Op {
             FrozenOp::Open => Op::Open,
             FrozenOp::WithClientId { id, transfer } => Op::WithClientId { id, transfer },
             FrozenOp::Transaction { id, transfers } => Op::Transaction { id, transfers },
-            FrozenOp::Statement(account, count) => Op::Statement(account, count),
+            FrozenOp::Statement(account, count) => Op::History(account, count),
             FrozenOp::Lookup(id) => Op::Lookup(id),
             FrozenOp::Confirm { anew } => Op::Confirm { anew },
-            FrozenOp::Settle => Op::Settle,
+            FrozenOp::Settle => Op::AwaitIdle,
             FrozenOp::Account(account) => Op::Account(account.into_owned()),
             FrozenOp::Query(query) => Op::Query(query),
             FrozenOp::Sequence { calls, stops_at_refusal } => Op::Sequence { calls, stops_at_refusal },

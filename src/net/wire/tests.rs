@@ -82,6 +82,11 @@ impl Recorded {
             self.printed.replace(", is_of_older_release: false", "").replace(", user: \"\" }", " }");
         // Release 0.3.0 had another name for this variant.
         let printed = printed.replace("op: Named {", "op: WithClientId {");
+        // Both releases had other names for these. Names are not sent.
+        let printed = printed
+            .replace("is_cut:", "is_truncated:")
+            .replace("Done(Settled,", "Done(Idle,")
+            .replace("Done(Statement(", "Done(History(");
         for word in words(&printed) {
             assert!(own.any(|other| other == word), "{word} is missing in\n{text}\nof\n{}", self.printed);
         }

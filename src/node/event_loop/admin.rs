@@ -96,7 +96,7 @@ impl<D: SharedDisk> Node<D> {
         }
     }
 
-    /// Executes the commands that were held until the server knew which users have been removed
+    /// Executes the commands that were deferred until the server knew which users have been removed
     /// (U2). Drops those whose sender is no longer an operator.
     pub(super) fn resume_commands(&mut self, state: &mut NodeState<D>, now: Time, inputs: &mut Vec<Input>) {
         for (token, command) in self.users.as_mut().map(|users| users.release(now)).unwrap_or_default() {
@@ -107,8 +107,8 @@ impl<D: SharedDisk> Node<D> {
     }
 
     /// Executes a command from connection `token` if its user has the permission. While the server
-    /// does not know yet which users were removed, most commands are held or refused instead (U2).
-    /// Logs the sender if [`PendingCommands::should_log`] selects the command.
+    /// does not know yet which users were removed, most commands are deferred or refused instead
+    /// (U2). Logs the sender if [`PendingCommands::should_log`] selects the command.
     pub(super) fn command_over_the_wire(
         &mut self,
         state: &mut NodeState<D>,
@@ -139,7 +139,7 @@ impl<D: SharedDisk> Node<D> {
             Some(users) if let Some(why) = users.refusal(now) => {
                 return self.report(reply, AdminReport::Failed(format!("{}: {why}", self.me)));
             }
-            Some(users) => match users.hold(now, token, command) {
+            Some(users) => match users.defer(now, token, command) {
                 Some(command) => command,
                 None => return,
             },

@@ -274,7 +274,7 @@ impl ServerCollector {
         )?;
         page.gauge(
             "in_doubt_age_seconds",
-            "For how long the oldest transaction in doubt has been undecided, at least",
+            "For how long the oldest transaction in doubt has waited for its outcome, at least",
             self.status.in_doubt_for.as_secs_f64(),
         )?;
         page.gauge(

@@ -484,7 +484,7 @@ fn long_requests_are_refused() {
 
 /// Neither a silent client nor an unfinished request may block others.
 #[test]
-fn a_client_that_sends_nothing_is_cut_off_and_keeps_nobody_waiting() {
+fn a_client_that_sends_nothing_is_disconnected_and_keeps_nobody_waiting() {
     let http = start(leader(), Duration::from_secs(2));
     let silent = connect(http.address());
     let mut begun = connect(http.address());
@@ -497,12 +497,12 @@ fn a_client_that_sends_nothing_is_cut_off_and_keeps_nobody_waiting() {
 #[test]
 fn clients_that_hold_connections_open_keep_nobody_out() {
     let http = start(leader(), LIMIT);
-    let held: Vec<TcpStream> = (0..3 * MAX_CONNECTIONS).map(|_| connect(http.address())).collect();
+    let kept_open: Vec<TcpStream> = (0..3 * MAX_CONNECTIONS).map(|_| connect(http.address())).collect();
     for path in ["/livez", "/metrics", "/status"] {
         assert_eq!(get(http.address(), path).0, 200, "{path}");
     }
     // The oldest connections closed first, long before their timeout.
-    for oldest in held.into_iter().take(2 * MAX_CONNECTIONS) {
+    for oldest in kept_open.into_iter().take(2 * MAX_CONNECTIONS) {
         assert_eq!(rest(oldest), "");
     }
 }
@@ -511,13 +511,13 @@ fn clients_that_hold_connections_open_keep_nobody_out() {
 fn the_port_is_free_once_the_pages_are_dropped() {
     let http = start(leader(), LIMIT);
     let at = http.address();
-    let held = connect(at);
+    let kept_open = connect(at);
     assert_eq!(get(at, "/livez").0, 200);
     let pages = || ServerPages::new(Arc::new(Mutex::new(leader())), context(), Clock::start());
     let taken = serve(at, pages()).err().expect("the port is taken");
     assert!(taken.to_string().contains(&at.to_string()), "{taken}");
     drop(http);
-    assert_eq!(rest(held), "");
+    assert_eq!(rest(kept_open), "");
     let again = serve(at, pages()).expect("the port is free");
     assert_eq!(get(again.address(), "/livez").0, 200);
 }

@@ -81,8 +81,8 @@ impl SecuredBank {
     /// Returns the users that the bank stores, or those of the users file if the bank reports none.
     pub(super) fn current_users(&self) -> Result<Users, CommandError> {
         let servers = self.ask_servers().ok().flatten().unwrap_or_default();
-        let held = Users::from_records(&servers.records);
-        if !held.are_stored_in_bank() {
+        let stored = Users::from_records(&servers.records);
+        if !stored.are_stored_in_bank() {
             let file = self.users()?;
             if file.are_stored_in_bank() && !servers.any_answered() {
                 let why = servers.refusal().unwrap_or("no server answers");
@@ -92,10 +92,10 @@ impl SecuredBank {
             }
             return Ok(file);
         }
-        if self.users().is_ok_and(|file| !file.changes_for(&held).is_empty()) {
+        if self.users().is_ok_and(|file| !file.changes_for(&stored).is_empty()) {
             print::note(format_args!("{FILE} has changes that the bank lacks; `bank user sync` sends them"));
         }
-        Ok(held)
+        Ok(stored)
     }
 }
 
@@ -124,11 +124,11 @@ impl<'a> UsersChange<'a> {
             Ok(servers) => servers,
         };
         let mut records = servers.as_ref().map(|servers| servers.records.clone()).unwrap_or_default();
-        let held = Users::from_records(&records);
-        let (users, is_for_servers) = if held.are_stored_in_bank() {
+        let stored = Users::from_records(&records);
+        let (users, is_for_servers) = if stored.are_stored_in_bank() {
             // The users file is optional on an operator's machine.
-            let file = if bank.dir.join(FILE).exists() { file? } else { held.clone() };
-            records.merge(&file.changes_for(&held));
+            let file = if bank.dir.join(FILE).exists() { file? } else { stored.clone() };
+            records.merge(&file.changes_for(&stored));
             let users = Users::from_records(&records);
             let ignored = file.difference_from(&users).ignored.join(", ");
             if !ignored.is_empty() {

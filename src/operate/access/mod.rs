@@ -221,12 +221,12 @@ pub fn renew_certificates(path: &Path, names: &[String], hosts: &[String]) -> Re
     let file = bank.users()?;
     // Another machine may have replaced a user since this file was written.
     let users = if file.are_stored_in_bank() || !names.is_empty() { bank.current_users()? } else { file };
-    let held = certificates(&bank.dir)?.into_iter().filter_map(|(subject, ..)| subject);
+    let stored = certificates(&bank.dir)?.into_iter().filter_map(|(subject, ..)| subject);
     let is_wanted = |subject: &CertificateSubject| match subject {
         CertificateSubject::Server(_) => true,
         CertificateSubject::User(name) => hosts.is_empty() && users.by_name.contains_key(name),
     };
-    let mut chosen: Vec<CertificateSubject> = held.filter(is_wanted).collect();
+    let mut chosen: Vec<CertificateSubject> = stored.filter(is_wanted).collect();
     if !names.is_empty() {
         // A user who has only a password can get a certificate as well.
         chosen.extend(users.by_name.keys().cloned().map(CertificateSubject::User));

@@ -150,10 +150,10 @@ impl ExportReader {
         }
         while from <= to {
             let query = Query::Stream { selection: Selection::ALL.from(from).to(to), wait_ms };
-            let Page { mut entries, settled, is_cut } =
+            let Page { mut entries, settled, is_truncated } =
                 self.call_with_retries(range, |bank| page(bank, &query))?;
             let reached = match entries.last() {
-                Some(last) if is_cut => last.stamp,
+                Some(last) if is_truncated => last.stamp,
                 _ => settled,
             };
             let stop = self.stop_at_restore(&mut entries, range.from, present)?;

@@ -42,8 +42,8 @@ struct Checkpoint {
     change: i128,
     /// The fee from `--column fee`, which has been subtracted from `change`.
     fee: i128,
-    /// The figures in the [unread columns of amounts](super::survey::Survey::unread_amounts).
-    unread: Vec<i128>,
+    /// The figures in the [ignored columns of amounts](super::survey::Survey::ignored_amounts).
+    ignored: Vec<i128>,
 }
 
 /// The rows of one account that have been read so far.
@@ -126,9 +126,9 @@ impl BalanceChecker {
             chain.between.get_or_insert((row.line, 0)).1 += change;
             return Ok(());
         };
-        let unread = unread_figures(parser, row, unit);
+        let ignored = ignored_figures(parser, row, unit);
         let fee = i128::from(parser.change_before_fee(row, unit)?) - change;
-        let below = Checkpoint { line: row.line, balance: balance.into(), change, fee, unread };
+        let below = Checkpoint { line: row.line, balance: balance.into(), change, fee, ignored };
         match (&chain.last, chain.between.take()) {
             (Some(above), between) => {
                 for interpretation in &mut self.interpretations {
@@ -221,8 +221,8 @@ fn likely_cause(
         ));
     }
     let column_with = |figure: i128| {
-        let index = row.unread.iter().position(|unread| figure != 0 && unread.abs() == figure.abs())?;
-        Some(parser.header.label(parser.unread_amounts()[index]))
+        let index = row.ignored.iter().position(|ignored| figure != 0 && ignored.abs() == figure.abs())?;
+        Some(parser.header.label(parser.ignored_amounts()[index]))
     };
     let gap = moved - booked;
     if gap == row.fee {
@@ -248,9 +248,9 @@ fn likely_cause(
     Some(format!("the column {name:?} has the difference, so try --column fee={}", shell_word(&name)))
 }
 
-fn unread_figures(parser: &RowParser, row: &CsvRow, unit: AmountUnit) -> Vec<i128> {
+fn ignored_figures(parser: &RowParser, row: &CsvRow, unit: AmountUnit) -> Vec<i128> {
     let figure = |index: &usize| parser.figure(&row.cells.get(*index)?.text, unit);
-    parser.unread_amounts().iter().map(|index| figure(index).map_or(0, i128::from)).collect()
+    parser.ignored_amounts().iter().map(|index| figure(index).map_or(0, i128::from)).collect()
 }
 
 fn unchecked_warning(line: usize) -> String {

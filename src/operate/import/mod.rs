@@ -6,7 +6,7 @@
 //! * For CSV, `table` finds the columns that the `layout` asks for, and `survey` determines how
 //!   they spell an `amount` or a `date`. `reading` parses a row, `suspects` flags suspicious rows,
 //!   `requests` joins rows into transactions, and `keys` derives and compares their idempotency
-//!   keys. `balances` checks the rows against running balances, and `unread` warns of ignored
+//!   keys. `balances` checks the rows against running balances, and `ignored` warns of unused
 //!   columns that may matter. After a mistake, `proposal` guesses the flags that the file needs.
 //! * For JSON lines, `journal` turns each entry into the request that created it.
 //!
@@ -21,6 +21,7 @@ mod amount;
 mod balances;
 mod date;
 mod dry_run;
+mod ignored;
 mod journal;
 mod keys;
 mod layout;
@@ -40,7 +41,6 @@ mod suspects;
 mod table;
 #[cfg(test)]
 mod tests;
-mod unread;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -6,11 +6,11 @@ use std::collections::HashSet;
 
 use super::amount::{AmountError, AmountParser, AmountUnit, currency_of_symbol, sign_of};
 use super::date::{DateError, DateOrder, DateParser, is_date};
+use super::ignored::{IgnoredColumns, is_fee_name, is_net_name};
 use super::layout::{Column, CsvLayout};
 use super::source::InputFile;
 use super::survey::sign_of_direction;
 use super::table::{CsvHeader, normalized, shell_word, top_rows};
-use super::unread::{IgnoredColumns, is_fee_name, is_net_name};
 use crate::operate::csv::{CsvRow, SEPARATORS, is_digits};
 
 /// Returns the other names of a column, separated by spaces and best first. They are in lower case,
@@ -69,7 +69,7 @@ pub(super) fn advice(source: &InputFile, layout: &CsvLayout) -> Option<String> {
     })?;
     let shape = sample.guess_columns();
     let mut flags = sample.flags(&shape);
-    let (further_flags, mut lines) = sample.unread_columns(&shape);
+    let (further_flags, mut lines) = sample.ignored_columns(&shape);
     flags.extend(further_flags);
     if flags.is_empty() {
         return None;
@@ -156,14 +156,14 @@ impl<'a> HeaderCandidate<'a> {
             let matches = |name: &str| {
                 pattern.strip_suffix('*').map_or(name == pattern, |start| name.starts_with(start))
             };
-            self.header.unread().find(|index| matches(&self.names[*index]) && self.fits(column, *index))
+            self.header.ignored().find(|index| matches(&self.names[*index]) && self.fits(column, *index))
         })
     }
 
     fn index_of_fees(&self) -> Option<usize> {
         let has_fees =
             |index: &usize| is_fee_name(self.header.name(*index)) && self.fits(Column::Amount, *index);
-        self.header.unread().find(has_fees)
+        self.header.ignored().find(has_fees)
     }
 
     /// Returns the index of the column of amounts after fees, which are the amounts that actually
@@ -171,7 +171,7 @@ impl<'a> HeaderCandidate<'a> {
     fn index_of_net(&self) -> Option<usize> {
         let is_net =
             |index: &usize| is_net_name(self.header.name(*index)) && self.fits(Column::Amount, *index);
-        self.index_of_fees().and(self.header.unread().find(is_net))
+        self.index_of_fees().and(self.header.ignored().find(is_net))
     }
 
     /// Whether the cells at `index` look like those of `column`.
@@ -263,7 +263,7 @@ impl<'a> HeaderCandidate<'a> {
 
     /// Returns the flags for the columns of fees and states that the other flags ignore, and a
     /// warning for each column that may matter and is still ignored.
-    fn unread_columns(&self, shape: &GuessedColumns) -> (Vec<String>, Vec<String>) {
+    fn ignored_columns(&self, shape: &GuessedColumns) -> (Vec<String>, Vec<String>) {
         let mut flags = Vec::new();
         if self.layout.lists_accounts || self.header.is_export() {
             return (flags, Vec::new());
@@ -287,19 +287,19 @@ impl<'a> HeaderCandidate<'a> {
             flags.push(format!("--column fee=<{name}, or nothing if the amounts include the fees>"));
             read.push(index);
         }
-        let unread = |skipped: &[usize]| {
-            let mut unread =
-                IgnoredColumns::new(self.header.unread().filter(|index| !skipped.contains(index)));
+        let ignored = |skipped: &[usize]| {
+            let mut ignored =
+                IgnoredColumns::new(self.header.ignored().filter(|index| !skipped.contains(index)));
             for row in self.below.iter().filter(|row| !self.header.is_skipped(row)) {
-                unread.observe(row);
+                ignored.observe(row);
             }
-            unread
+            ignored
         };
-        for (index, flag) in unread(&read).skip_flags(&self.header) {
+        for (index, flag) in ignored(&read).skip_flags(&self.header) {
             flags.push(flag);
             read.push(index);
         }
-        (flags, unread(&read).warnings(&self.header, self.layout, amount))
+        (flags, ignored(&read).warnings(&self.header, self.layout, amount))
     }
 
     fn decimals_flag(&self, accounts: &[&str]) -> String {

@@ -58,12 +58,12 @@ impl<'s> RowParser<'s> {
 
     /// Returns a warning for each ignored column that may change what the rows mean.
     pub(super) fn warnings(&self) -> Vec<String> {
-        self.survey.unread.warnings(&self.header, self.layout, self.header.index_of(Column::Amount))
+        self.survey.ignored.warnings(&self.header, self.layout, self.header.index_of(Column::Amount))
     }
 
     /// The indexes of the ignored columns that contain amounts.
-    pub(super) fn unread_amounts(&self) -> &[usize] {
-        &self.survey.unread_amounts
+    pub(super) fn ignored_amounts(&self) -> &[usize] {
+        &self.survey.ignored_amounts
     }
 
     /// Parses a cell as minor units. Returns `None` if it is not an amount.

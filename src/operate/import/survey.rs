@@ -2,11 +2,11 @@
 
 use super::amount::{AmountParser, sign_of};
 use super::date::DateParser;
+use super::ignored::IgnoredColumns;
 use super::layout::{Column, CsvLayout};
 use super::mistake::ImportMistake;
 use super::source::InputFile;
 use super::table::{CsvHeader, shell_word};
-use super::unread::IgnoredColumns;
 use crate::base::print::progress::counter;
 use crate::operate::csv::{CsvRow, EXACT_DIGITS, is_digits};
 
@@ -34,9 +34,9 @@ pub(super) struct CsvSurvey {
     pub has_positive_debit: bool,
     pub has_positive_fee: bool,
     pub has_negative_amount: bool,
-    pub unread: IgnoredColumns,
+    pub ignored: IgnoredColumns,
     /// The indexes of the ignored columns that contain amounts.
-    pub unread_amounts: Vec<usize>,
+    pub ignored_amounts: Vec<usize>,
 }
 
 impl CsvSurvey {
@@ -53,7 +53,7 @@ impl CsvSurvey {
         };
         // The bank's own files have no extra columns that matter.
         if !layout.lists_accounts && !header.is_export() {
-            survey.unread = IgnoredColumns::new(header.unread());
+            survey.ignored = IgnoredColumns::new(header.ignored());
         }
         let mut contradiction = None;
         let mut body = header.body(source)?;
@@ -69,7 +69,7 @@ impl CsvSurvey {
             contradiction = contradiction.or_else(|| contradicting_direction(&row, header, layout));
             bar.set_position(row.line as u64);
         }
-        survey.unread_amounts = survey.unread.amounts(header);
+        survey.ignored_amounts = survey.ignored.amounts(header);
         contradiction.map_or(Ok(survey), Err)
     }
 
@@ -87,7 +87,7 @@ impl CsvSurvey {
         let width = row.cells.len();
         self.is_ragged |= width != *self.first_width.get_or_insert(width)
             || !(header.named_width()..=header.width()).contains(&width);
-        self.unread.observe(row);
+        self.ignored.observe(row);
         self.has_exact_long_key |= inexact_digits(text(Column::Key)).contains(|c| c != '0');
         if layout.is_one_sided() {
             let sign = sign_of(text(Column::Amount));
@@ -117,7 +117,7 @@ fn contradicting_direction(row: &CsvRow, header: &CsvHeader, layout: &CsvLayout)
     };
     let contradicts =
         |index: &usize| row.cells.get(*index).and_then(|cell| sign_of_direction(&cell.text)) == Some(-sign);
-    let index = header.unread().find(contradicts)?;
+    let index = header.ignored().find(contradicts)?;
     if sign_of(&header.cell(row, column).text) <= 0 {
         return None;
     }

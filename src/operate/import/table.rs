@@ -294,7 +294,7 @@ impl CsvHeader {
 
     /// Returns the indexes of the columns, with or without a name, that are not read as any
     /// [`Column`].
-    pub(super) fn unread(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn ignored(&self) -> impl Iterator<Item = usize> {
         (0..self.width()).filter(|index| !self.column_indexes.contains(&Some(*index)))
     }
 

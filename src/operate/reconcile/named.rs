@@ -19,7 +19,7 @@ use crate::ledger::{Account, Stamp, bucket_of, is_world};
 /// The time by which the reopening of lost accounts precedes the first lost transaction.
 const OPENING_LEAD_NANOS: u64 = 1_000_000_000;
 
-/// Returns the shards that held the accounts of an entry's transfers at `stamp` (G9). `world` is
+/// Returns the shards that owned the accounts of an entry's transfers at `stamp` (G9). `world` is
 /// left out, because every shard has a part of it.
 fn homes<'a>(
     map: &'a BucketMap,

@@ -443,8 +443,8 @@ pub fn prepare<D: SharedDisk>(
     let keys = keep.keys as usize;
     let key_ms = keep.key_ms();
     let limits = Limits { snapshot_bytes, keys, key_ms, highest_level, locks, ..Limits::default() };
-    let journal_held = journal::contiguous_end(wal.disk()).or_usage(server)?;
-    let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_held };
+    let journal_stored = journal::contiguous_end(wal.disk()).or_usage(server)?;
+    let config = ServerConfig { server, topology: context.topology, timeouts, limits, journal_stored };
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).or_usage(server)?;

@@ -77,7 +77,7 @@ pub enum CoordinatorUpdate {
 pub struct BatchMeasurements {
     pub latency: Latencies,
     /// The times for which rows waited for earlier rows.
-    pub held_back: Latencies,
+    pub deferred: Latencies,
     pub peak_in_flight: usize,
     /// The time from the first request to the last reply, without `paused`.
     pub span: Duration,
@@ -337,7 +337,7 @@ impl CoordinatorLoop {
                         batch.states.push(RowState::Queued);
                     } else {
                         batch.states.push(RowState::Started);
-                        batch.measurements.held_back.record(now.since(batch.received_at));
+                        batch.measurements.deferred.record(now.since(batch.received_at));
                     }
                 }
             }
@@ -373,7 +373,7 @@ impl CoordinatorLoop {
             return;
         };
         if std::mem::replace(&mut batch.states[index], RowState::Answered) == RowState::Queued {
-            batch.measurements.held_back.record(first_sent.unwrap_or(now).since(batch.received_at));
+            batch.measurements.deferred.record(first_sent.unwrap_or(now).since(batch.received_at));
         }
         batch.left -= 1;
         self.reporter.unsent.count(&batch.rows[index].op, &outcome);

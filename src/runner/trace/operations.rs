@@ -61,10 +61,10 @@ fn described(topology: &Topology, op: &Op) -> Option<Value> {
         }
         Op::Open
         | Op::Lookup(_)
-        | Op::Statement(..)
+        | Op::History(..)
         | Op::Confirm { .. }
         | Op::Sequence { .. }
-        | Op::Settle => return None,
+        | Op::AwaitIdle => return None,
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
     };
     let fields = |t: &Transfer| json!({"from": t.from.0, "to": t.to.0, "amount": t.amount});

@@ -331,7 +331,7 @@ fn the_shards_finish_the_transfer_of_a_dead_coordinator_while_a_read_waits() {
     let recorder = record(&mut world);
     // The votes never arrive, so the coordinator sends no outcome.
     for server in TOPOLOGY.roster().servers() {
-        world.hold(sim::Endpoint::Server(server), sim::Endpoint::Client(dying));
+        world.pause_link(sim::Endpoint::Server(server), sim::Endpoint::Client(dying));
     }
     let mut tags = vec![world.submit(dying, transfer(1, 5, 3))];
     world.run_until(world.now + Duration::from_millis(20));

@@ -10,7 +10,7 @@ const RULES = {
   T1: ["One vote per shard", "A shard votes once on each transfer. The vote is an entry of its log and never changes."],
   T2: ["All or nothing", "A transfer is committed if and only if every shard that takes part voted YES. There is no other record of the decision, so none can be lost or disagree."],
   T3: ["An answer at once", "The client hears the outcome as soon as every vote is known. Its next request travels after the outcome, so it never meets its own locks."],
-  T4: ["Anyone may finish", "If a transfer stays undecided, the leader of any shard that takes part collects the votes and finishes it. No coordinator is needed for that."],
+  T4: ["Anyone may finish", "If a transfer stays in doubt, the leader of any shard that takes part collects the votes and finishes it. No coordinator is needed for that."],
   T5: ["Locks end with the outcome", "Only the outcome ends a lock, never a timeout. Otherwise one server could free money that another one still counts on."],
   T6: ["Reads wait for locks", "A read waits for the outcome of every transfer that may have committed before it, so nobody sees half a transfer."],
   T7: ["Forget last", "A shard forgets a transfer only after every shard has carried out its outcome."],
@@ -29,7 +29,7 @@ const REASONS = {
   "no-session": "the bank had no capacity for another client",
   "not-reserved": "nothing is reserved under its key",
   "done-before": "the same was done before under this key",
-  "in-doubt": "an earlier attempt with this key was undecided",
+  "in-doubt": "an earlier attempt with this key was in doubt",
   "too-late": "the attempt came too late",
 };
 
@@ -475,7 +475,7 @@ function explain(tx, item) {
       execute: [`${belongText(row, accountsOf(row).length > 1 ? "the same shard" : "one shard")}, so no vote is necessary. ${to} leads this shard and decides what comes next in its log.`, "B3"],
       commit: ["All votes were YES. Now each shard may move the money that it has locked.", "T5"],
       abort: ["Not every vote was YES. A shard that has locked money releases it.", "T5"],
-      fence: [`The ${noun(row)} has been undecided for too long, so ${from} finishes it. It asks for the votes of the other shards first, and then for that of its own. A shard without a vote votes NO now, so that no late message can turn it into a YES.`, "T4"],
+      fence: [`The ${noun(row)} has been in doubt for too long, so ${from} finishes it. It asks for the votes of the other shards first, and then for that of its own. A shard without a vote votes NO now, so that no late message can turn it into a YES.`, "T4"],
       read: [row.kind === "balance"
         ? `${to} leads the shard that keeps this account, so it knows the newest balance.`
         : `The bank may get more accounts at any time. ${to} leads the shard to which account ${lastOf(row)} would belong, so it knows whether there is one.`, "P5"],
@@ -534,7 +534,7 @@ function appliedText(tx, item) {
       else said.push(act.answer === "committed" ? effectText(tx.row) : `The ${noun(tx.row)} is refused: ${voteReason(tx, act)}.`);
     } else if (act.purpose === "fence") {
       rule = "T4";
-      said.push(`${shard} looks up its vote. The query goes through the log, because a shard without a vote has to record a NO. A leader that takes over asks its own shard last, to be sure that the ${noun(tx.row)} is still undecided.`);
+      said.push(`${shard} looks up its vote. The query goes through the log, because a shard without a vote has to record a NO. A leader that takes over asks its own shard last, to be sure that the ${noun(tx.row)} is still in doubt.`);
     } else if (act.purpose === "commit") {
       rule = "T5";
       said.push(`${shard} does its part and ends the lock.`);

@@ -73,7 +73,13 @@ fn replay(
                 }
                 snapshot_schedule.applied(bank, &value);
                 commit_list.applied(slot, &effects.history);
-                tail.replayed(slot, head, bank.ledger().head(), effects.events.bytes(), config.journal_held);
+                tail.replayed(
+                    slot,
+                    head,
+                    bank.ledger().head(),
+                    effects.events.bytes(),
+                    config.journal_stored,
+                );
                 last = agreed(bank).or(last);
             }
         }
@@ -90,7 +96,7 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// The position up to which the journal is stored in finished files. A restart keeps only the
     /// later events in memory.
-    pub journal_held: u64,
+    pub journal_stored: u64,
 }
 
 impl ServerConfig {
@@ -101,7 +107,7 @@ impl ServerConfig {
             topology,
             timeouts: Timeouts::default(),
             limits: Limits::default(),
-            journal_held: 0,
+            journal_stored: 0,
         }
     }
 }

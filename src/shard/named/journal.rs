@@ -126,12 +126,12 @@ impl JournalTail {
     }
 
     /// Like [`JournalTail::applied`], but during a restart, on a disk that holds the journal up to
-    /// the position `held`.
-    pub(crate) fn replayed(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8], held: u64) {
-        if bytes.is_empty() || start.position >= held {
+    /// the position `stored`.
+    pub(crate) fn replayed(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8], stored: u64) {
+        if bytes.is_empty() || start.position >= stored {
             return self.applied(slot, start, end, bytes);
         }
-        let first = if end.position <= held { end } else { start.follow(bytes, held) };
+        let first = if end.position <= stored { end } else { start.follow(bytes, stored) };
         let bytes = Value::from_slice(&bytes[(first.position - start.position) as usize..]);
         self.chunks = [(slot, EventChunk { start: first, end, bytes })].into();
     }

@@ -324,7 +324,7 @@ impl BatchBuilder {
     }
 
     /// Returns the batch and the value to propose, or `None` if no request was added. With
-    /// `needs_outcomes`, the guards in the value accept no undecided YES (O2).
+    /// `needs_outcomes`, the guards in the value accept no in-doubt YES (O2).
     pub(crate) fn finish(mut self, needs_outcomes: bool) -> Option<(ProposedBatch, Value)> {
         if needs_outcomes {
             command::require_outcomes(&mut self.bytes);

@@ -178,7 +178,7 @@ impl Drain {
     }
 
     /// Whether a transaction in a new slot must wait for the outcome of its predecessor, instead of
-    /// relying on an undecided YES (O2). That holds from the time at which the drain starts over
+    /// relying on an in-doubt YES (O2). That holds from the time at which the drain starts over
     /// until it ends.
     pub(crate) fn needs_outcomes(&self) -> bool {
         self.has_started_over

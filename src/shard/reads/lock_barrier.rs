@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::bank::{AccountRef, Bank, SlotEffects};
 use crate::base::types::{Slot, TxnId};
 
-/// The undecided transactions that locked some accounts after the watch on these accounts began.
+/// The transactions in doubt that locked some accounts after the watch on these accounts began.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct LaterLocks {
     accounts: BTreeMap<AccountRef, Watched>,
@@ -20,11 +20,11 @@ pub(crate) struct LaterLocks {
 struct Watched {
     /// The last slot that was applied when the watch began.
     since: Slot,
-    /// The number of undecided transactions of later slots on this account.
+    /// The number of in-doubt transactions of later slots on this account.
     later: u32,
 }
 
-/// An undecided transaction that was prepared in `slot`.
+/// A transaction in doubt that was prepared in `slot`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct LaterTransaction {
     slot: Slot,
@@ -61,7 +61,7 @@ impl LaterLocks {
         self.accounts.get(&account).is_some_and(|watched| watched.later < bank.locks_on(account))
     }
 
-    /// Returns the watched accounts that the undecided transaction `id` locked after their watch
+    /// Returns the watched accounts that the in-doubt transaction `id` locked after their watch
     /// began.
     pub(crate) fn accounts_of(&self, id: TxnId) -> impl Iterator<Item = AccountRef> + '_ {
         self.transactions.get(&id).into_iter().flat_map(|LaterTransaction { slot, accounts }| {

@@ -493,7 +493,7 @@ impl WaitingReads {
                     let reserved = has_reserved.then(|| bank.reservations().of(account));
                     Some(ShardResponse::Balance { request, balance, reserved })
                 }
-                // T6: the read fails, because otherwise two readers could see two undecided
+                // T6: the read fails, because otherwise two readers could see two in-doubt
                 // transactions in different orders.
                 true if read.deadline <= now => Some(ShardResponse::Balance {
                     request,

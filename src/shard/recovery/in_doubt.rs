@@ -11,7 +11,7 @@ use crate::base::types::{Time, TxnId};
 /// Each group that ends reduces the longest time in doubt by that time divided by this number.
 const DECAY_DIVISOR: u32 = 64;
 
-/// The transactions for which this leader holds an undecided YES vote, in groups with consecutive
+/// The transactions for which this leader holds an in-doubt YES vote, in groups with consecutive
 /// ids. No transaction is in two groups.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct InDoubtTracker {
@@ -28,8 +28,8 @@ pub(crate) struct InDoubtTracker {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct PreparedGroup {
     count: u32,
-    /// The number of the group's transactions that are still undecided.
-    undecided_count: u32,
+    /// The number of the group's transactions that are still in doubt.
+    in_doubt_count: u32,
     since: Time,
     /// The time at which to start recovering the transactions.
     deadline: Time,
@@ -43,7 +43,7 @@ impl InDoubtTracker {
 
     /// Adds transactions that are in doubt from `now` on, and whose recovery starts at `deadline`.
     pub(crate) fn add(&mut self, now: Time, range: TxnRange, deadline: Time) {
-        let group = PreparedGroup { count: range.count, undecided_count: range.count, since: now, deadline };
+        let group = PreparedGroup { count: range.count, in_doubt_count: range.count, since: now, deadline };
         self.groups.insert(range.id(range.first), group);
         self.deadlines.insert((deadline, range.id(range.first)));
     }
@@ -59,8 +59,8 @@ impl InDoubtTracker {
         let mut finished = Vec::new();
         for (first_id, group) in self.groups.range_mut(from..=range.id(last)) {
             let group_end = first_id.seq + u64::from(group.count);
-            group.undecided_count -= group_end.min(end).saturating_sub(first_id.seq.max(first)) as u32;
-            if group.undecided_count == 0 {
+            group.in_doubt_count -= group_end.min(end).saturating_sub(first_id.seq.max(first)) as u32;
+            if group.in_doubt_count == 0 {
                 finished.push(*first_id);
                 self.deadlines.remove(&(group.deadline, *first_id));
                 if group.since >= undisturbed {
@@ -104,10 +104,10 @@ mod tests {
     use crate::base::types::{Session, ShardId};
 
     proptest! {
-        /// Every undecided transaction falls due at its deadline and not before. A group that is
+        /// Every transaction in doubt falls due at its deadline and not before. A group that is
         /// completely decided never does.
         #[test]
-        fn undecided_transactions_fall_due(
+        fn in_doubt_transactions_fall_due(
             sizes in prop::collection::vec((1u32..6, 1u64..9), 1..12),
             settled in prop::collection::vec((1u64..40, 1u32..12), 0..12),
         ) {

@@ -12,7 +12,7 @@ use crate::shard::settings::CoreSettings;
 use crate::shard::{Event, Output};
 use crate::two_phase;
 
-/// A timer for each undecided YES vote of a leader.
+/// A timer for each in-doubt YES vote of a leader.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct RecoveryTimers {
     in_doubt: InDoubtTracker,
@@ -66,7 +66,7 @@ impl RecoveryTimers {
 
     /// Starts timers for transactions that were prepared together. A single transaction gets a
     /// randomized deadline. A group gets one deadline, and its transactions that are still
-    /// undecided then get randomized deadlines of their own.
+    /// in doubt then get randomized deadlines of their own.
     pub(crate) fn watch(&mut self, now: Time, range: TxnRange, settings: &CoreSettings, jitter: &mut Jitter) {
         let timeout = settings.timeouts.in_doubt();
         match range.count {
@@ -83,7 +83,7 @@ impl RecoveryTimers {
         self.in_doubt.add(now, range, from + settings.timeouts.in_doubt().mul_f64(fraction));
     }
 
-    /// Restarts an expired timer. A group is split into one timer for each undecided transaction.
+    /// Restarts an expired timer. A group is split into one timer for each transaction in doubt.
     /// For a single transaction, returns the input that makes the recoverer finish it, unless
     /// recovery is paused.
     pub(crate) fn on_timeout(
@@ -109,7 +109,7 @@ impl RecoveryTimers {
             return None;
         }
         let id = range.id(range.first);
-        let lock = bank.locks().get(&id).expect("T5: only undecided transactions are in doubt");
+        let lock = bank.locks().get(&id).expect("T5: a transaction in doubt has its lock");
         let participants = lock.participants().to_vec();
         let fingerprint = lock.fingerprint();
         out.events.push(Event::Recovering { id });

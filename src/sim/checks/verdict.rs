@@ -44,10 +44,10 @@ fn operation(client: u32, submitted: &SubmittedOp, reservations: &ReservationAcc
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => return None,
         Op::Open
         | Op::Lookup(_)
-        | Op::Statement(..)
+        | Op::History(..)
         | Op::Confirm { .. }
         | Op::Sequence { .. }
-        | Op::Settle => return None,
+        | Op::AwaitIdle => return None,
     };
     let reply = match submitted.outcomes.last() {
         Some(Outcome::Committed) => Some(Reply::Committed),
@@ -232,7 +232,7 @@ impl World {
         let (topology, history) = self.history();
         match serializability::check_within(BUDGET, &topology, &history) {
             Ok(_) => true,
-            Err(Failure::Undecided(_)) => false,
+            Err(Failure::Inconclusive(_)) => false,
             Err(Failure::Violation(violation)) => panic!("H1: not strictly serializable: {violation}"),
         }
     }

@@ -83,9 +83,9 @@ impl World {
         let bounded = !self.servers[&id].was_damaged;
         for _ in 0..1 + self.rng.below(SPOTS) {
             let (top, segment, at, len) = spots[self.rng.below(spots.len() as u64) as usize];
-            // A lost record makes as many votes uncertain as its bytes could have held, starting at
-            // the position that the server had reached, unless all of those slots are known to be
-            // decided.
+            // A lost record makes as many votes uncertain as its bytes could have stored, starting
+            // at the position that the server had reached, unless all of those slots are known to
+            // be decided.
             let votes = (RECORD_HEADER_BYTES + len).div_ceil(RECORD_HEADER_BYTES) as u64 * 2 * SPOTS;
             let hits_header =
                 bounded && top.is_some_and(|top| top.0 + votes <= decided.0) && self.rng.one_in(2);

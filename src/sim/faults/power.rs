@@ -228,8 +228,9 @@ impl World {
             coverage.see_if(!recovered.votes.is_empty(), Seen::RestartedWithUndecidedVotes);
             let misread_up_to = if misreads { recovered.decided } else { Slot::ZERO };
             let mut log = FaultyLog::for_start(&mut wal, misread_up_to);
-            let journal_held = journal::contiguous_end(&server.disk).map_err(io("the journal", "read it"))?;
-            let config = ServerConfig { server: id, topology, timeouts, limits, journal_held };
+            let journal_stored =
+                journal::contiguous_end(&server.disk).map_err(io("the journal", "read it"))?;
+            let config = ServerConfig { server: id, topology, timeouts, limits, journal_stored };
             let mut shard =
                 drive::restore(config, local, random, &mut log, recovered)?.with_roster(roster, local);
             misled = log.misreads();

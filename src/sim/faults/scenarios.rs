@@ -297,7 +297,7 @@ impl Simulation {
 
     /// Briefly cuts the leader off from every server but its ally. The candidate requests promises
     /// in a higher ballot, which the leader does not see. Only the victim promises, and its message
-    /// is held back.
+    /// is delayed.
     fn begin_old_promise(&mut self, roles: OldPromiseRoles) {
         let OldPromiseRoles { leader, ally, victim, late, candidate } = roles;
         self.world.note(|| format!("scenario: {victim} will give {candidate} a promise and lose its disk"));
@@ -310,8 +310,8 @@ impl Simulation {
         }
         let end = Time(self.world.now.0 + election_us / 2);
         if self.run_while(end, |run| !run.has_promised(candidate, candidate)) {
-            self.world.hold(Endpoint::Server(candidate), Endpoint::Server(late));
-            self.world.hold(Endpoint::Server(victim), Endpoint::Server(candidate));
+            self.world.pause_link(Endpoint::Server(candidate), Endpoint::Server(late));
+            self.world.pause_link(Endpoint::Server(victim), Endpoint::Server(candidate));
             self.world.skew(candidate, FROZEN);
             // The promise must have left the server before its disk is lost.
             let leaves = |run: &Simulation| {
@@ -343,7 +343,7 @@ impl Simulation {
         let end = Time(self.world.now.0 + 2 * election_us);
         let running = |run: &Simulation| run.world.servers[&unaware].running.is_some();
         if self.run_while(end, |run| !run.has_promised(unaware, unaware)) {
-            self.world.hold(Endpoint::Server(unaware), Endpoint::Server(victim));
+            self.world.pause_link(Endpoint::Server(unaware), Endpoint::Server(victim));
             self.world.arm(unaware, Harm::Fuse(0));
             if self.run_while(end, running) {
                 self.world.note(|| format!("scenario: {unaware} and {victim} are isolated"));

@@ -127,7 +127,7 @@ impl Component {
     }
 
     /// Replays a total order and returns the nodes whose claims do not hold. `taken` says whether
-    /// an open transfer takes effect. If that is undecided, the transfer takes effect if the payer
+    /// an open transfer takes effect. If that is unassigned, the transfer takes effect if the payer
     /// has the money.
     fn replay(&self, order: &[u32], taken: impl Fn(u32) -> TruthValue) -> Vec<u32> {
         let mut violated = Vec::new();

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use crate::sim::serializability::component::{
     BalanceClaim, Component, EffectIndex, NodeKind, OperationNode, SearchResult,
 };
-use crate::sim::serializability::{Call, Failure, Operation, Reply, Undecided, Violation};
+use crate::sim::serializability::{Call, Failure, Inconclusive, Operation, Reply, Violation};
 
 /// The number of steps for each attempt to leave a claim out, and for all attempts together. A
 /// claim stays in if the steps do not suffice.
@@ -22,7 +22,7 @@ pub(crate) fn alone(operations: &[Operation], index: usize, why: super::claims::
     Failure::Violation(Violation { operations: vec![index], text })
 }
 
-pub(crate) fn undecided(operations: &[Operation], part: &Component) -> Undecided {
+pub(crate) fn inconclusive(operations: &[Operation], part: &Component) -> Inconclusive {
     let mut members: Vec<usize> = part.nodes.iter().map(|n| n.operation as usize).collect();
     members.sort_unstable();
     let from = part.nodes.iter().map(|n| n.invoked).min().unwrap_or(0);
@@ -38,7 +38,7 @@ pub(crate) fn undecided(operations: &[Operation], part: &Component) -> Undecided
         some_of(accounts.iter().map(u64::to_string), MAX_LISTED),
         members.first().map_or(String::new(), |i| describe(operations, *i)),
     );
-    Undecided { operations: members, text }
+    Inconclusive { operations: members, text }
 }
 
 /// Reduces a part that has no order to a few contradicting claims, and returns them as a violation.

@@ -64,10 +64,10 @@
 //! that could notice", where the sender needs no money. Learnt clauses follow from these. A part is
 //! rejected only when they contradict each other without any assumption.
 //!
-//! *Everything else is undecided.* The search is finite but may be long, so it has a budget of
-//! elementary steps. If the budget runs out, the result is [`Failure::Undecided`], which names the
-//! part. Every part gets a small budget first, so that a hard part does not hide an easy violation
-//! elsewhere.
+//! *Everything else is inconclusive.* The search is finite but may be long, so it has a budget of
+//! elementary steps. If the budget runs out, the result is [`Failure::Inconclusive`], which names
+//! the part. Every part gets a small budget first, so that a hard part does not hide an easy
+//! violation elsewhere.
 //!
 //! In practice, 160 concurrent operations on six accounts, a fifth of them reads, take a fraction
 //! of a second, and so do a thousand operations of which dozens stay open. Two kinds of transcripts
@@ -162,7 +162,7 @@ pub struct Violation {
 /// A part of the transcript that was too hard for the budget. It may be right or wrong.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{text}")]
-pub struct Undecided {
+pub struct Inconclusive {
     /// The indices of the part's operations in the transcript.
     pub operations: Vec<usize>,
     text: String,
@@ -174,7 +174,7 @@ pub enum Failure {
     #[error(transparent)]
     Violation(Violation),
     #[error(transparent)]
-    Undecided(Undecided),
+    Inconclusive(Inconclusive),
 }
 
 /// The number of steps that [`check`] may take. In the worst case they last about a minute; a
@@ -214,14 +214,15 @@ pub fn check_within(budget: u64, topology: &Topology, operations: &[Operation]) 
             SearchResult::GaveUp => hard.push(part),
         }
     }
-    let mut undecided = None;
+    let mut inconclusive = None;
     for part in hard {
         match part.solve(&mut left, budget) {
             SearchResult::Explained => {}
             SearchResult::Impossible => return Err(explain::violation(operations, part)),
-            SearchResult::GaveUp => undecided = undecided.or(Some(part)),
+            SearchResult::GaveUp => inconclusive = inconclusive.or(Some(part)),
         }
     }
     report.steps = budget - left;
-    undecided.map_or(Ok(report), |part| Err(Failure::Undecided(explain::undecided(operations, part))))
+    inconclusive
+        .map_or(Ok(report), |part| Err(Failure::Inconclusive(explain::inconclusive(operations, part))))
 }

@@ -2,8 +2,8 @@
 //! concurrent transfer came before the claim.
 //!
 //! `base + Σ delta·[literal]` must lie in `low..=high`. There are two kinds of reasoning: bounds
-//! (how much the undecided terms can still add or subtract), and for exact balances a subset sum
-//! over the undecided terms, which also notices that 2s and 4s do not add up to 7.
+//! (how much the unassigned terms can still add or subtract), and for exact balances a subset sum
+//! over the unassigned terms, which also notices that 2s and 4s do not add up to 7.
 
 use crate::sim::serializability::solver::{Lit, TruthValue};
 
@@ -90,13 +90,13 @@ impl Sum {
         self.high.is_some_and(|high| self.least > high).then_some(ViolatedBound::High)
     }
 
-    /// Whether an undecided term may have to hold, or not to hold, to keep a bound.
+    /// Whether an unassigned term may have to hold, or not to hold, to keep a bound.
     pub(crate) fn is_tight(&self) -> bool {
         self.low.is_some_and(|low| self.most - self.largest < low)
             || self.high.is_some_and(|high| self.least + self.largest > high)
     }
 
-    /// Returns the literal of an undecided term that must hold to keep a bound, with that bound.
+    /// Returns the literal of an unassigned term that must hold to keep a bound, with that bound.
     pub(crate) fn forced(&self, term: Term) -> Option<(Lit, ViolatedBound)> {
         let size = term.delta.abs();
         let up = if term.delta > 0 { term.lit } else { !term.lit };

@@ -25,7 +25,7 @@ use queue::SeedQueue;
 pub const FULL_COVERAGE: u64 = 500;
 /// One transcript, and one more for each this many runs, may be too hard for the search for a
 /// serial order. All other rules are still checked in those runs.
-const RUNS_PER_UNDECIDED: u64 = 500;
+const RUNS_PER_INCONCLUSIVE: u64 = 500;
 
 /// A range of seeds, and the conditions for stopping.
 #[derive(Clone, Debug)]
@@ -130,7 +130,7 @@ impl SoakTotals {
     /// Whether the suite passes: no rule was violated, the search finished for nearly every
     /// transcript, and a full suite has met every situation.
     pub fn is_good(&self) -> bool {
-        let is_mostly_decided = self.unchecked.len() as u64 <= 1 + self.runs / RUNS_PER_UNDECIDED;
+        let is_mostly_decided = self.unchecked.len() as u64 <= 1 + self.runs / RUNS_PER_INCONCLUSIVE;
         let met = self.runs < FULL_COVERAGE || self.coverage.missing().is_empty();
         self.violations.is_empty() && is_mostly_decided && met
     }

@@ -74,19 +74,19 @@ pub(crate) fn fingerprint_of(op: &Op) -> Option<Fingerprint> {
         | Op::Account(_)
         | Op::Query(_)
         | Op::Read(_, _)
-        | Op::Statement(..)
+        | Op::History(..)
         | Op::Open
         | Op::Lookup(_)
         | Op::Confirm { .. }
         | Op::Sequence { .. }
-        | Op::Settle => None,
+        | Op::AwaitIdle => None,
     }
 }
 
 /// Returns the numbered accounts that `op` refers to.
 pub(crate) fn accounts_of(op: &Op) -> Vec<AccountId> {
     match op {
-        Op::Read(account, _) | Op::Statement(account, _) => vec![*account],
+        Op::Read(account, _) | Op::History(account, _) => vec![*account],
         op => op.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to]).collect(),
     }
 }
@@ -248,7 +248,7 @@ impl World {
     pub fn submit(&mut self, id: u32, op: Op) -> u64 {
         let is_ordered = self.has_pipelines
             && id.is_multiple_of(2)
-            && !matches!(op, Op::Query(_) | Op::Settle | Op::Confirm { .. });
+            && !matches!(op, Op::Query(_) | Op::AwaitIdle | Op::Confirm { .. });
         self.submit_in(
             id,
             is_ordered.then_some(PipelineId { number: 0, mode: PipelineMode::Overlapping }),
@@ -549,7 +549,7 @@ fn outcome_text(outcome: &Outcome) -> String {
         Outcome::Unknown => "unknown".into(),
         Outcome::Balance(balance) => format!("balance {balance}"),
         Outcome::Confirmed(_) => "leaders confirmed".into(),
-        Outcome::Settled => "settled".into(),
+        Outcome::Idle => "settled".into(),
         Outcome::Opened(session) => format!("opened {session}"),
         Outcome::Found(found) => found.to_string(),
         other => format!("{other:?}"),

@@ -270,14 +270,14 @@ impl World {
         }
     }
 
-    /// Holds back all packets on a link, including those that are already in flight.
-    pub fn hold(&mut self, from: Endpoint, to: Endpoint) {
-        self.network.hold(from, to);
+    /// Delays all packets on a link, including those that are already in flight.
+    pub fn pause_link(&mut self, from: Endpoint, to: Endpoint) {
+        self.network.pause_link(from, to);
         let under_way = self.events.remove_packets(|a, b, _| (a, b) == (from, to));
         self.network.parked.extend(under_way);
     }
 
-    /// Delivers all packets that were held back, in order, including requests whose sender is gone.
+    /// Delivers all packets that were delayed, in order, including requests whose sender is gone.
     pub fn release(&mut self) {
         for (from, to, packet) in self.network.release() {
             let packet = match packet {
@@ -288,7 +288,7 @@ impl World {
         }
     }
 
-    /// Like `release`, but delivers only the heartbeats and drops all other held packets.
+    /// Like `release`, but delivers only the heartbeats and drops all other delayed packets.
     pub fn release_heartbeats(&mut self) {
         self.network
             .parked

@@ -4,7 +4,7 @@
 //! A link is a directed pair of endpoints. By default it preserves order, like TCP. A seed may
 //! switch on loss, duplication, reordering and stragglers (very slow packets). Requests and
 //! responses are never duplicated, because no TCP connection does that. Copies of some frames
-//! between servers are kept and delivered again much later, and some requests are held back and
+//! between servers are kept and delivered again much later, and some requests are delayed and
 //! delivered only then.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,7 +134,7 @@ pub struct Weather {
     /// overtake it.
     pub straggle: u64,
     /// The probability that a copy of a frame is kept, to be delivered again much later. A request
-    /// is held back instead, because no connection delivers one twice.
+    /// is delayed instead, because no connection delivers one twice.
     pub kept_frames: u64,
     /// Whether messages are encoded and decoded on the way. This is costly, so only some runs do
     /// it.
@@ -164,8 +164,8 @@ pub struct SimNetwork {
     /// Directed links that drop everything, with the shape of the partition to which they belong.
     cut: BTreeMap<(Endpoint, Endpoint), Seen>,
     /// Directed links whose packets wait until they are released.
-    held: BTreeSet<(Endpoint, Endpoint)>,
-    /// The packets that wait on held links, as (from, to, packet).
+    paused: BTreeSet<(Endpoint, Endpoint)>,
+    /// The packets that wait on paused links, as (from, to, packet).
     pub parked: Vec<(Endpoint, Endpoint, Packet)>,
     /// The additional delay of all packets to and from an endpoint, in microseconds.
     slow: BTreeMap<Endpoint, u64>,
@@ -222,13 +222,13 @@ impl SimNetwork {
         *lag = (*lag + by_us).min(2_000_000);
     }
 
-    pub fn hold(&mut self, from: Endpoint, to: Endpoint) {
-        self.held.insert((from, to));
+    pub fn pause_link(&mut self, from: Endpoint, to: Endpoint) {
+        self.paused.insert((from, to));
     }
 
-    /// Stops holding packets back, and returns those that waited, in order.
+    /// Resumes all links, and returns the packets that waited, in order.
     pub fn release(&mut self) -> Vec<(Endpoint, Endpoint, Packet)> {
-        self.held.clear();
+        self.paused.clear();
         std::mem::take(&mut self.parked)
     }
 
@@ -274,7 +274,7 @@ impl SimNetwork {
         if self.drops(from, to) {
             return Vec::new();
         }
-        if self.held.contains(&(from, to)) {
+        if self.paused.contains(&(from, to)) {
             self.parked.push((from, to, packet));
             return Vec::new();
         }

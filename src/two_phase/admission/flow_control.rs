@@ -25,23 +25,23 @@ struct ShardLoad {
 }
 
 /// Returns the ids of the groups that were never sent, and have to wait for capacity.
-pub(crate) fn held_groups(
+pub(crate) fn deferred_groups(
     now: Time,
     groups: &TxnGroups,
     links: &ShardLinks,
     timeouts: &Timeouts,
     limits: &Limits,
 ) -> BTreeSet<u64> {
-    let undecided_groups = || groups.iter().filter(|(_, group)| !group.fencing && group.commits.is_none());
-    let mut held = BTreeSet::new();
-    if undecided_groups().map(|(_, group)| group.block_bytes()).sum::<usize>() <= limits.unvoted_bytes {
-        return held;
+    let voting_groups = || groups.iter().filter(|(_, group)| !group.fencing && group.commits.is_none());
+    let mut deferred = BTreeSet::new();
+    if voting_groups().map(|(_, group)| group.block_bytes()).sum::<usize>() <= limits.unvoted_bytes {
+        return deferred;
     }
     // A group that is not sent to a shard until its predecessors have voted (a shut *gate*) must
     // leave that shard's capacity to those predecessors (O3).
     let is_asked = |group: &TxnGroup, shard: &ShardId| group.shut_gate() != Some(*shard);
     let mut loads = SmallVec::<[ShardLoad; 8]>::from_elem(ShardLoad::default(), links.len());
-    for (_, group) in undecided_groups().filter(|(_, group)| group.first_sent.is_some()) {
+    for (_, group) in voting_groups().filter(|(_, group)| group.first_sent.is_some()) {
         let silent = group
             .participants
             .iter()
@@ -51,7 +51,7 @@ pub(crate) fn held_groups(
             loads[shard.index()].unvoted_bytes += group.block_bytes();
         }
     }
-    for (id, group) in undecided_groups().filter(|(_, group)| group.first_sent.is_none()) {
+    for (id, group) in voting_groups().filter(|(_, group)| group.first_sent.is_none()) {
         let shards =
             || group.participants.iter().filter(|shard| is_asked(group, shard)).map(|shard| shard.index());
         let is_full = |load: ShardLoad| load.is_reserved || load.unvoted_bytes >= limits.unvoted_bytes;
@@ -61,7 +61,7 @@ pub(crate) fn held_groups(
             }
             continue;
         }
-        held.insert(*id);
+        deferred.insert(*id);
         // Q3: other shards do not wait for one that has stalled.
         let is_moving = |index: usize| !links[index].has_stalled(now, timeouts);
         let holds_others = shards().all(is_moving);
@@ -69,5 +69,5 @@ pub(crate) fn held_groups(
             loads[index].is_reserved |= holds_others || !is_moving(index);
         }
     }
-    held
+    deferred
 }

@@ -25,7 +25,7 @@ use crate::two_phase::coordinator::Coordinator;
 use crate::two_phase::io::Output;
 use crate::two_phase::numbered::account_discovery::AccountCheck;
 use crate::two_phase::op::Outcome;
-use crate::two_phase::order::HeldOp;
+use crate::two_phase::order::DeferredOp;
 use crate::two_phase::reads::RefusalCause;
 use crate::two_phase::transaction::Transaction;
 use crate::two_phase::{prepare, reads};
@@ -140,7 +140,7 @@ impl Coordinator {
         // An operation whose accounts turn out to exist is queued again, and continues in this
         // turn.
         while let Some(mut unsent) = self.admission.pop() {
-            unsent.is_held =
+            unsent.is_deferred =
                 holds_later_txns && unsent.txn_on_known_accounts().is_some_and(|txn| txn.buckets().is_some());
             let result = match unsent.check {
                 Some(check) if check.is_answered() => {
@@ -149,7 +149,7 @@ impl Coordinator {
                 Some(check) => {
                     self.accounts.await_shard(now, &unsent, check, &mut self.links, &self.timeouts, out)
                 }
-                None if unsent.is_held => Err(NotAdmitted::NotYet),
+                None if unsent.is_deferred => Err(NotAdmitted::NotYet),
                 None => self.check_ready(now, &mut unsent, out),
             };
             match result {
@@ -228,7 +228,7 @@ impl Coordinator {
                     _ = prepare::begin_with_client_id(unsent.tag, id, txn, &mut self.groups, &mut self.links)
                 }
                 None if self.pipelines.0.is_arriving(unsent.tag) => {
-                    self.pipelines.0.hold(unsent.tag, HeldOp::Txn(txn))
+                    self.pipelines.0.defer(unsent.tag, DeferredOp::Txn(txn))
                 }
                 None => self.admission.push_ready(unsent.tag, txn),
             },

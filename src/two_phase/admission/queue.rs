@@ -45,13 +45,13 @@ pub(crate) struct Unsent {
     pub check: Option<AccountCheck>,
     /// Whether the operation only waits for an earlier transaction in the queue, and so needs no
     /// deadline of its own.
-    pub is_held: bool,
+    pub is_deferred: bool,
 }
 
 impl Unsent {
     /// Creates an operation that begins to wait at `now`.
     pub(crate) fn new(now: Time, tag: u64, work: ValidOp, links: &ShardLinks) -> Unsent {
-        Unsent { tag, work, since: now, first_probe: links.next_request(), check: None, is_held: false }
+        Unsent { tag, work, since: now, first_probe: links.next_request(), check: None, is_deferred: false }
     }
 
     /// The transaction, once its accounts are known to exist.
@@ -234,7 +234,7 @@ impl AdmissionQueue {
         };
         self.queue
             .iter()
-            .filter(|unsent| !unsent.is_held)
+            .filter(|unsent| !unsent.is_deferred)
             .filter_map(due)
             .chain(self.next_backoff_end())
             .min()

@@ -2,7 +2,7 @@
 //! most once however many attempts they need.
 //!
 //! The shard of the paying account stores the key (see [`keys`](crate::bank::numbered::keys)). Each
-//! attempt is a separate transaction. If an earlier attempt is undecided, the next one is refused,
+//! attempt is a separate transaction. If an earlier attempt is in doubt, the next one is refused,
 //! and the coordinator retries after a backoff.
 //!
 //! Each attempt carries a time limit, in the shard's own time, after which the shard refuses it as

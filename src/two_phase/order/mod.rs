@@ -29,7 +29,7 @@ use guards::Gates;
 use pipeline::{OpState, Pipeline};
 
 pub(super) use guards::Guards;
-pub(super) use pipeline::HeldOp;
+pub(super) use pipeline::DeferredOp;
 pub(super) use send_ahead::SendContext;
 
 /// The position of an operation in a pipeline.
@@ -94,7 +94,7 @@ impl Pipelines {
     }
 
     /// Adds an operation. Returns `true` if it may start. Otherwise the caller must either pass it
-    /// to [`Pipelines::hold`] before it is sent, or answer it. `first_probe` is the number of the
+    /// to [`Pipelines::defer`] before it is sent, or answer it. `first_probe` is the number of the
     /// coordinator's next request.
     pub(super) fn push(&mut self, id: PipelineId, tag: u64, op: &Op, first_probe: u64) -> bool {
         let pipeline = self.all.entry(id.number).or_insert_with(|| Pipeline::new(id, self.salt));
@@ -103,7 +103,7 @@ impl Pipelines {
         pipeline[position.number].state == OpState::Started
     }
 
-    /// Whether the operation `tag` has yet to be passed to [`Pipelines::hold`].
+    /// Whether the operation `tag` has yet to be passed to [`Pipelines::defer`].
     pub(super) fn is_arriving(&self, tag: u64) -> bool {
         self.positions
             .get(&tag)
@@ -111,9 +111,9 @@ impl Pipelines {
     }
 
     /// Stores an operation until it may start or be sent ahead.
-    pub(super) fn hold(&mut self, tag: u64, held: HeldOp) {
+    pub(super) fn defer(&mut self, tag: u64, deferred: DeferredOp) {
         let position = self.positions[&tag];
-        pipeline_at(&mut self.all, position).hold(position.number, held, &mut self.agenda);
+        pipeline_at(&mut self.all, position).defer(position.number, deferred, &mut self.agenda);
     }
 
     /// Reserves a position for an operation that the caller runs itself.
@@ -159,13 +159,13 @@ impl Pipelines {
 
     /// Removes and returns the next operation whose predecessors are all answered, with its tag.
     /// Operations of stopped pipelines are answered with `Skipped` instead.
-    pub(super) fn next_unblocked(&mut self, out: &mut Output) -> Option<(u64, HeldOp)> {
+    pub(super) fn next_unblocked(&mut self, out: &mut Output) -> Option<(u64, DeferredOp)> {
         loop {
             let position = self.agenda.unblocked.pop_front()?;
             let Some(pipeline) = self.all.get_mut(&position.pipeline) else { continue };
-            let Some((tag, held)) = pipeline.start(position.number) else { continue };
+            let Some((tag, deferred)) = pipeline.start(position.number) else { continue };
             if !pipeline.is_stopped() {
-                return Some((tag, held));
+                return Some((tag, deferred));
             }
             out.answer(tag, Outcome::Skipped);
         }
@@ -235,10 +235,10 @@ impl Pipelines {
 
     /// Refuses the waiting operations whose tags are in `given_up` (Q2).
     pub(super) fn give_up(&mut self, given_up: &BTreeSet<u64>, out: &mut Output) {
-        for (tag, held) in self.all.values_mut().flat_map(|pipeline| pipeline.take_overdue(given_up)) {
-            let outcome = match held {
-                HeldOp::Txn(txn) => txn.outcome_if_unsent(Reason::NoQuorum),
-                HeldOp::Op(op) => op.outcome_if_unsent(),
+        for (tag, deferred) in self.all.values_mut().flat_map(|pipeline| pipeline.take_overdue(given_up)) {
+            let outcome = match deferred {
+                DeferredOp::Txn(txn) => txn.outcome_if_unsent(Reason::NoQuorum),
+                DeferredOp::Op(op) => op.outcome_if_unsent(),
             };
             out.answer(tag, outcome);
         }

@@ -20,7 +20,7 @@ const MAX_BUDGET: u32 = 8192;
 
 /// An operation that waits in its pipeline.
 #[derive(Clone, Debug)]
-pub(in crate::two_phase) enum HeldOp {
+pub(in crate::two_phase) enum DeferredOp {
     /// A transaction that the coordinator may retry, and therefore send ahead.
     Txn(AnyTxn),
     Op(Op),
@@ -28,9 +28,9 @@ pub(in crate::two_phase) enum HeldOp {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum OpState {
-    /// The operation has predecessors, and has not been passed to [`Pipeline::hold`] yet.
+    /// The operation has predecessors, and has not been passed to [`Pipeline::defer`] yet.
     Arriving,
-    /// The pipeline holds the operation until it may start or be sent ahead.
+    /// The pipeline defers the operation until it may start or be sent ahead.
     Waiting,
     /// The transaction was put off. It waits until no guarded transaction is in progress, because
     /// the locks of its successors could make it fail.
@@ -58,7 +58,7 @@ pub(super) struct PipelineEntry {
     pub awaited: u32,
     predecessors: Numbers,
     successors: Numbers,
-    held: Option<HeldOp>,
+    deferred: Option<DeferredOp>,
     /// The number of the first request after the operation arrived. Probes from this number on are
     /// recent enough for it.
     first_probe: u64,
@@ -73,7 +73,7 @@ pub(super) struct Pipeline {
     entries: VecDeque<PipelineEntry>,
     first: u64,
     uses: LastUses,
-    /// The number of entries whose operation is stored in `held`.
+    /// The number of entries whose operation is stored in `deferred`.
     waiting: usize,
     /// The number of guarded transactions in progress.
     guarded: usize,
@@ -179,7 +179,7 @@ impl Pipeline {
             awaited: predecessors.len() as u32,
             predecessors,
             successors: Numbers::new(),
-            held: None,
+            deferred: None,
             first_probe,
             is_guarded: false,
             is_repeated: false,
@@ -187,23 +187,23 @@ impl Pipeline {
         PipelinePosition { pipeline: self.id.number, number }
     }
 
-    pub(super) fn hold(&mut self, number: u64, held: HeldOp, agenda: &mut Agenda) {
-        self.store(number, held, OpState::Waiting);
+    pub(super) fn defer(&mut self, number: u64, deferred: DeferredOp, agenda: &mut Agenda) {
+        self.store(number, deferred, OpState::Waiting);
         self.wake(number, agenda);
     }
 
-    fn store(&mut self, number: u64, held: HeldOp, state: OpState) {
+    fn store(&mut self, number: u64, deferred: DeferredOp, state: OpState) {
         self.waiting += 1;
         let entry = self.entry(number);
-        entry.held = Some(held);
+        entry.deferred = Some(deferred);
         entry.state = state;
     }
 
-    fn take(&mut self, number: u64, state: OpState) -> (u64, HeldOp) {
+    fn take(&mut self, number: u64, state: OpState) -> (u64, DeferredOp) {
         self.waiting -= 1;
         let entry = self.entry(number);
         entry.state = state;
-        (entry.tag, entry.held.take().expect("O1: an operation starts once"))
+        (entry.tag, entry.deferred.take().expect("O1: an operation starts once"))
     }
 
     fn is_unblocked(&self, number: u64) -> bool {
@@ -224,7 +224,7 @@ impl Pipeline {
     }
 
     /// Removes and returns an operation and its tag, if it does not have to wait any longer.
-    pub(super) fn start(&mut self, number: u64) -> Option<(u64, HeldOp)> {
+    pub(super) fn start(&mut self, number: u64) -> Option<(u64, DeferredOp)> {
         if !self.is_unblocked(number) {
             return None;
         }
@@ -235,7 +235,7 @@ impl Pipeline {
     pub(super) fn reroute(&mut self, number: u64, map: &BucketMap) {
         if !map.cuts().is_empty()
             && self.state(number) == OpState::Waiting
-            && let Some(HeldOp::Txn(txn)) = &mut self.entry(number).held
+            && let Some(DeferredOp::Txn(txn)) = &mut self.entry(number).deferred
         {
             txn.reroute(map);
         }
@@ -248,7 +248,7 @@ impl Pipeline {
         if !may_send || self.state(number) != OpState::Waiting {
             return None;
         }
-        if let Some(HeldOp::Txn(txn)) = &self[number].held { Some(txn) } else { None }
+        if let Some(DeferredOp::Txn(txn)) = &self[number].deferred { Some(txn) } else { None }
     }
 
     /// Removes a [candidate](Pipeline::candidate) to send it ahead in the batch with the index
@@ -257,7 +257,7 @@ impl Pipeline {
         self.budget -= 1;
         self.guarded += 1;
         self.entry(number).is_guarded = true;
-        let (tag, HeldOp::Txn(txn)) = self.take(number, OpState::Planned(batch)) else {
+        let (tag, DeferredOp::Txn(txn)) = self.take(number, OpState::Planned(batch)) else {
             unreachable!("candidates are transactions")
         };
         (tag, txn)
@@ -273,7 +273,7 @@ impl Pipeline {
 
     /// Stores a guarded transaction that was put off at its position again.
     pub(super) fn take_back(&mut self, number: u64, txn: AnyTxn, agenda: &mut Agenda) {
-        self.store(number, HeldOp::Txn(txn), OpState::PutOff);
+        self.store(number, DeferredOp::Txn(txn), OpState::PutOff);
         self.put_off.push(number);
         self.end_guarded(number, agenda);
     }
@@ -293,8 +293,9 @@ impl Pipeline {
     }
 
     /// Removes and returns the waiting operations whose tags are in `given_up`.
-    pub(super) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, HeldOp)> {
-        let is_overdue = |number: &u64| self[*number].held.is_some() && given_up.contains(&self[*number].tag);
+    pub(super) fn take_overdue(&mut self, given_up: &BTreeSet<u64>) -> Vec<(u64, DeferredOp)> {
+        let is_overdue =
+            |number: &u64| self[*number].deferred.is_some() && given_up.contains(&self[*number].tag);
         let overdue: Vec<u64> = self.numbers().filter(is_overdue).collect();
         overdue.into_iter().map(|number| self.take(number, OpState::Started)).collect()
     }

@@ -47,7 +47,7 @@ impl ReadOp {
     /// The features that the read needs, or `None` if every level supports it.
     pub(crate) fn needs(&self) -> Option<Needs> {
         match self {
-            ReadOp::Numbered { read_kind: ReadKind::Statement(..), .. } => {
+            ReadOp::Numbered { read_kind: ReadKind::History(..), .. } => {
                 Some(Needs::only(Feature::Statements))
             }
             ReadOp::Numbered { .. } => None,
@@ -79,8 +79,8 @@ pub(crate) enum ReadKind {
     },
     Status(TxnId),
     /// The latest transfers of an account, up to the given count.
-    Statement(AccountId, u32),
-    /// Waits for the locks on an account, as the first round of a `Statement` with the same
+    History(AccountId, u32),
+    /// Waits for the locks on an account, as the first round of a `History` with the same
     /// arguments.
     Unlocked(AccountId, u32),
     /// Whether the idempotency key of a numbered account is used: see `reads/key_checks.rs`.
@@ -110,7 +110,7 @@ impl ReadKind {
     /// from memory.
     pub(crate) fn weight(self) -> usize {
         match self {
-            ReadKind::Statement(..) => 3,
+            ReadKind::History(..) => 3,
             ReadKind::Books { cost } => cost.is_some().into(),
             _ => 0,
         }
@@ -194,7 +194,7 @@ impl PendingReads {
         out: &mut Output,
     ) {
         match read {
-            ReadOp::Numbered { shard, read_kind: ReadKind::Statement(account, count), .. }
+            ReadOp::Numbered { shard, read_kind: ReadKind::History(account, count), .. }
                 if !links[shard.index()].has_spare_weight() =>
             {
                 begin_numbered(now, tag, shard, ReadKind::Unlocked(account, count), links, out);
@@ -258,7 +258,7 @@ impl PendingReads {
     }
 
     /// Answers the clients of a decided group. The answer to a *restriction*, which freezes an
-    /// account or changes its limit, waits until no earlier YES on the account is undecided (L6).
+    /// account or changes its limit, waits until no earlier YES on the account is in doubt (L6).
     /// That takes a read.
     pub(super) fn answer_group(
         &mut self,
@@ -300,7 +300,7 @@ impl PendingReads {
             ReadKind::Exists { account, local: false } => {
                 ShardRequest::Read { request, account, detail: Detail::Balance }
             }
-            ReadKind::Statement(account, count) => ShardRequest::Statement { request, account, count },
+            ReadKind::History(account, count) => ShardRequest::Statement { request, account, count },
             ReadKind::Unlocked(account, _) => {
                 ShardRequest::Read { request, account, detail: Detail::Balance }
             }
@@ -333,7 +333,7 @@ impl PendingReads {
             ShardResponse::Balance { balance: Ok(_), .. }
                 if let ReadKind::Unlocked(account, count) = read_kind =>
             {
-                links.add_task(shard, TaskKind::Read { tag, question: ReadKind::Statement(account, count) });
+                links.add_task(shard, TaskKind::Read { tag, question: ReadKind::History(account, count) });
             }
             ShardResponse::Key { is_used: true, .. } => self.answer(tag, Outcome::Unknown, out),
             ShardResponse::Key { .. } => self.answer(tag, Outcome::Aborted(Reason::StorageFull), out),
@@ -348,9 +348,7 @@ impl PendingReads {
             ShardResponse::Status { status, name, participants, .. } => {
                 self.on_status(tag, shard, LookupAnswer::new(status, name, participants), links, out);
             }
-            ShardResponse::Statement { statement, .. } => {
-                self.answer(tag, Outcome::Statement(statement), out)
-            }
+            ShardResponse::Statement { statement, .. } => self.answer(tag, Outcome::History(statement), out),
             ShardResponse::Account { .. } | ShardResponse::Books { .. } | ShardResponse::Moved { .. } => {
                 if let Some(outcome) = self.named.on_response(now, read, Some(response), links, out) {
                     self.answer(tag, outcome, out);

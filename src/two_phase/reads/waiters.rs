@@ -1,5 +1,5 @@
 //! Operations that wait until all shards are in some state: [`Op::Confirm`](super::Op::Confirm) and
-//! [`Op::Settle`](super::Op::Settle).
+//! [`Op::AwaitIdle`](super::Op::AwaitIdle).
 
 use crate::base::types::Time;
 use crate::two_phase::io::Output;
@@ -12,7 +12,7 @@ use crate::two_phase::op::Outcome;
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Waiters {
     confirms: Vec<u64>,
-    settles: Vec<u64>,
+    awaiting_idle: Vec<u64>,
 }
 
 impl Waiters {
@@ -27,9 +27,9 @@ impl Waiters {
         self.confirms.push(tag);
     }
 
-    /// Adds an `Op::Settle`, which waits until no shard with a majority has a task left.
-    pub(crate) fn settle(&mut self, tag: u64) {
-        self.settles.push(tag);
+    /// Adds an `Op::AwaitIdle`, which waits until no shard with a majority has a task left.
+    pub(crate) fn await_idle(&mut self, tag: u64) {
+        self.awaiting_idle.push(tag);
     }
 
     pub(crate) fn need_leaders(&self) -> bool {
@@ -37,7 +37,7 @@ impl Waiters {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.confirms.is_empty() && self.settles.is_empty()
+        self.confirms.is_empty() && self.awaiting_idle.is_empty()
     }
 
     /// Answers the operations whose wait is over. `all_sent` means that no operation waits for
@@ -49,10 +49,10 @@ impl Waiters {
                 out.answer(tag, Outcome::Confirmed(reaches.clone()));
             }
         }
-        let settled = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == ShardReach::NoQuorum;
-        if !self.settles.is_empty() && all_sent && links.iter().all(settled) {
-            for tag in self.settles.drain(..) {
-                out.answer(tag, Outcome::Settled);
+        let is_idle = |l: &ShardLink| l.tasks.is_empty() || l.servers.reach == ShardReach::NoQuorum;
+        if !self.awaiting_idle.is_empty() && all_sent && links.iter().all(is_idle) {
+            for tag in self.awaiting_idle.drain(..) {
+                out.answer(tag, Outcome::Idle);
             }
         }
     }

@@ -5,7 +5,7 @@
 //! has no transaction of a closed session in doubt, it never will again. When every shard has
 //! reported this, all transactions of the session have ended, and no coordinator will ask for their
 //! votes. The other shards then forget the session, and its issuer does so last. A retirement that
-//! meets an obstacle is dropped, and the leader tries again later. Recoveries finish undecided
+//! meets an obstacle is dropped, and the leader tries again later. Recoveries finish in-doubt
 //! transactions in the meantime (T4).
 //!
 //! The session's coordinator may only have been paused (see `lost.rs`). If it gets *closed* for a

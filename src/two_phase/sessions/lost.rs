@@ -76,7 +76,7 @@ impl Coordinator {
 }
 
 /// Fences the participants other than the one at `participant_index` again, except those whose
-/// votes have no undecided YES. Only a YES that is given after the answer *expired* shows how the
+/// votes have no in-doubt YES. Only a YES that is given after the answer *expired* shows how the
 /// transaction ended (T7).
 fn ask_others_again(group_id: u64, participant_index: usize, groups: &mut TxnGroups, links: &mut ShardLinks) {
     let Some(group) = groups.get_mut(&group_id) else { return };

@@ -55,11 +55,10 @@ fn what_no_server_could_execute_is_answered_at_once() {
         ask(1, Op::Transfer(bad)),
         ask(2, Op::Read(AccountId(5), Detail::Balance)),
         ask(3, Op::Confirm { anew: false }),
-        ask(4, Op::Settle),
+        ask(4, Op::AwaitIdle),
     ]);
     // The second and the third operation ask servers first, but send nothing else.
-    let [(1, a), (2, b), (3, Outcome::Confirmed(reaches)), (4, Outcome::Settled)] = &outcomes(&out)[..]
-    else {
+    let [(1, a), (2, b), (3, Outcome::Confirmed(reaches)), (4, Outcome::Idle)] = &outcomes(&out)[..] else {
         panic!("{:?}", out.answers)
     };
     assert_eq!(*a, Outcome::Aborted(Reason::InvalidAmount));
@@ -80,7 +79,7 @@ fn a_shard_without_a_majority_is_not_waited_for() {
         submit(3, 1, 2),
         ask(4, Op::Read(AccountId(3), Detail::Balance)),
         ask(5, Op::Confirm { anew: false }),
-        ask(6, Op::Settle),
+        ask(6, Op::AwaitIdle),
     ]);
     let mut answers = outcomes(&out);
     answers.sort_by_key(|(tag, _)| *tag);
@@ -90,7 +89,7 @@ fn a_shard_without_a_majority_is_not_waited_for() {
     assert!(matches!(&answers[3], (5, Outcome::Confirmed(r)) if r[1] == ShardReach::NoQuorum));
     assert_eq!(answers.len(), 4, "transfer 3 is not settled: {answers:?}");
     let out = world.turn([answered(&out.send, S1, TxnStatus::Committed)]);
-    assert_eq!(outcomes(&out), [(3, Outcome::Committed), (6, Outcome::Settled)]);
+    assert_eq!(outcomes(&out), [(3, Outcome::Committed), (6, Outcome::Idle)]);
     // If `anew` is set, the coordinator searches again.
     world.leading.push(S2);
     let mut out = Output::default();
@@ -125,7 +124,7 @@ fn outcomes_go_a_millisecond_after_the_answer() {
     let sent = world.turn([submit(1, 1, 3)]);
     assert_eq!(kinds(&sent.send, S1), ["mark", "prepare"]);
     let votes = [S1, S2].map(|server| answered(&sent.send, server, TxnStatus::Yes));
-    let out = world.turn(votes.into_iter().chain([ask(2, Op::Settle)]));
+    let out = world.turn(votes.into_iter().chain([ask(2, Op::AwaitIdle)]));
     assert_eq!(outcomes(&out), [(1, Outcome::Committed)]);
     assert_eq!(out.send, []);
     assert_eq!(world.coordinator.next_deadline(), Some(world.now + millis(1)));
@@ -136,7 +135,7 @@ fn outcomes_go_a_millisecond_after_the_answer() {
     let last = world.turn([done(&out.send, S1, vec![one(TxnStatus::Done)])]);
     assert_eq!(outcomes(&last), []);
     let last = world.turn([done(&out.send, S2, vec![one(TxnStatus::Done)])]);
-    assert_eq!(outcomes(&last), [(2, Outcome::Settled)]);
+    assert_eq!(outcomes(&last), [(2, Outcome::Idle)]);
     // T7: only now may the marks pass the transfer.
     let out = world.turn([submit(3, 1, 2)]);
     let (_, blocks) = frame(&out.send, S1);

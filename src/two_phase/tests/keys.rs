@@ -68,7 +68,7 @@ fn all_attempts_have_the_limit_of_the_first() {
     let out = world.turn([keyed(7)]);
     let out = world.turn([clock(&out, 5_000, false)]);
     assert_eq!(until(&out), 5_000 + limit);
-    // An earlier attempt is undecided.
+    // An earlier attempt is in doubt.
     let out = world.turn([answer(&out, KeyAnswer::Pending)]);
     assert_eq!(out.answers, []);
     let out = world.later(Duration::from_secs(1), []);

@@ -402,7 +402,7 @@ fn a_fenced_transfer_that_was_refused_is_not_sent_again_as_a_transfer() {
 #[test]
 fn a_fenced_transfer_that_was_beyond_the_window_is_not_sent_again_as_a_transfer() {
     let mut world = World::client();
-    let sent = world.turn([submit(1, 1, 3), Input::Submit { tag: 9, op: Op::Settle }]);
+    let sent = world.turn([submit(1, 1, 3), Input::Submit { tag: 9, op: Op::AwaitIdle }]);
     assert_eq!(kinds(&sent.send, S1), ["mark", "prepare"]);
     let out = world.lose_s2();
     assert!(out.events.iter().any(|event| matches!(event, CoordinatorEvent::Fencing { .. })));

@@ -187,7 +187,7 @@ fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
     let consent = || BlockResult::Noted(vec![(TxnStatus::Contended.code(), Some(VoteNote::NO_OBJECTION))]);
     world.turn([vote(&sent, S1, one(TxnStatus::Contended)), vote(&sent, S2, consent())]);
     let sent = world.later(Duration::from_millis(20), []).send;
-    assert!(is_dry_run(&sent), "L7: undecided credits do not show that the payer can pay");
+    assert!(is_dry_run(&sent), "L7: in-doubt credits do not show that the payer can pay");
     let out = world.turn([S1, S2].map(|server| vote(&sent, server, consent())));
     assert!(out.answers.is_empty() && !is_dry_run(&out.send));
 }

@@ -32,7 +32,7 @@ pub(super) fn look_up(world: &mut World, out: &Output, kinds: &[EntryKind]) -> O
     tell(
         world,
         out,
-        [QueryRoundAnswer::Reading(Reading::Page(Page { entries, settled: first(), is_cut: false }))],
+        [QueryRoundAnswer::Reading(Reading::Page(Page { entries, settled: first(), is_truncated: false }))],
     )
 }
 

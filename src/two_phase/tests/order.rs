@@ -211,7 +211,7 @@ fn a_pipeline_of_numbered_accounts_needs_a_new_report_from_each_shard() {
     let list =
         |id, a, b| Op::Transaction { id, transfers: [transfer(a, b, 1), transfer(b, a, 2)][..].into() };
     let first_shard =
-        [list(None, 1, 2), Op::Statement(AccountId(1), 5), list(Some(txn(1)), 1, 2), list(None, 1, 3)];
+        [list(None, 1, 2), Op::History(AccountId(1), 5), list(Some(txn(1)), 1, 2), list(None, 1, 3)];
     let all = first_shard.into_iter().chain([list(None, 3, 4), list(None, 3, 4)]);
     world.turn((1..).zip(all).map(|(tag, op)| Input::Enqueue { pipeline, tag, op }));
     world.leading.retain(|server| *server != S2);

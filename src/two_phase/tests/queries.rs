@@ -114,7 +114,8 @@ fn the_stream_joins_the_sides_of_a_transaction_and_ends_with_a_page_that_was_cut
             ..Entry::new(Stamp::new(nanos, ShardId(1)), EntryKind::Transfer)
         }
     };
-    let page = |entries, is_cut| Reading::Page(Page { entries, settled: Stamp::last_of(9), is_cut });
+    let page =
+        |entries, is_truncated| Reading::Page(Page { entries, settled: Stamp::last_of(9), is_truncated });
     let mut world = client();
     let out = world.turn([ask(Query::Stream { selection: Selection::ALL, wait_ms: 0 })]);
     let out = tell(&mut world, &out, [time(9), time(9)]);
@@ -151,7 +152,7 @@ fn an_original_is_whole_only_if_its_parts_give_the_hash_of_its_request() {
             ..Entry::new(stamp, EntryKind::Transfer)
         };
         QueryRoundAnswer::Reading(Reading::Partial(
-            Page { entries: vec![entry], settled: stamp, is_cut: false },
+            Page { entries: vec![entry], settled: stamp, is_truncated: false },
             hash,
         ))
     };

@@ -48,7 +48,7 @@ fn one_answer_that_shows_the_outcome_is_enough() {
 }
 
 #[test]
-fn an_undecided_yes_is_not_enough() {
+fn an_in_doubt_yes_is_not_enough() {
     let mut world = recoverer();
     let asked = world.turn([in_doubt(1, &[1, 2, 3])]);
     assert_eq!(world.turn([done(&asked.send, S2, vec![one(TxnStatus::Yes)])]), Output::default());

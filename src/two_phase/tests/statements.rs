@@ -15,7 +15,7 @@ fn asked(out: &Output) -> Vec<u64> {
 #[test]
 fn a_statement_waits_for_new_rules() {
     let mut world = World::client();
-    let out = world.turn([Input::Submit { tag: 1, op: Op::Statement(AccountId(1), 10) }]);
+    let out = world.turn([Input::Submit { tag: 1, op: Op::History(AccountId(1), 10) }]);
     assert_eq!((&out.answers[..], asked(&out).len()), (&[][..], 0));
     let out = world.later(Timeouts::default().election(), []);
     assert_eq!((&out.answers[..], asked(&out).len()), (&[][..], 0));
@@ -26,7 +26,7 @@ fn a_statement_waits_for_new_rules() {
 #[test]
 fn a_statement_is_refused_if_the_rules_stay_old() {
     let mut world = World::client();
-    world.turn([Input::Submit { tag: 1, op: Op::Statement(AccountId(1), 10) }]);
+    world.turn([Input::Submit { tag: 1, op: Op::History(AccountId(1), 10) }]);
     let heartbeat = Timeouts::default().heartbeat();
     let patience = Timeouts::default().read();
     let answers = loop {
@@ -46,7 +46,7 @@ fn a_leader_gets_a_few_at_a_time() {
     for link in world.coordinator.links.iter_mut() {
         link.level.reported(0, HIGHEST_LEVEL);
     }
-    let op = Op::Statement(AccountId(1), 10);
+    let op = Op::History(AccountId(1), 10);
     let out = world.turn((0..40).map(|tag| Input::Submit { tag, op: op.clone() }));
     let first = asked(&out);
     assert_eq!(first.len(), 2, "Q3: the others wait for locks without a place");

@@ -25,7 +25,7 @@ fn doctored(scene: fn(&mut Story, bool)) {
                         "seed {seed}: {strangers:?} in\n{v}"
                     );
                 }
-                Err(Failure::Undecided(u)) => panic!("seed {seed}: {u}"),
+                Err(Failure::Inconclusive(u)) => panic!("seed {seed}: {u}"),
             }
         }
     }

@@ -97,7 +97,7 @@ fn a_budget_that_is_too_small_is_said_so() {
     let hot = Shape { operations: 600, lines: 160, accounts: 12, initial_balance: 20, ..Shape::default() };
     let operations = with_final_reads(1, &hot);
     match check_within(2_000, &topology(&hot), &operations) {
-        Err(Failure::Undecided(u)) => {
+        Err(Failure::Inconclusive(u)) => {
             assert!(u.to_string().starts_with("undecided: the budget did not suffice"), "{u}");
             assert!(u.operations.len() > 100, "{u}");
         }

@@ -97,7 +97,7 @@ fn performance(results: &[RowReport]) -> Performance {
     performance.span = Duration::from_millis(12);
     performance.syncs = 40;
     performance.peak_in_flight = 5;
-    performance.held_back.record(us(77));
+    performance.deferred.record(us(77));
     performance.servers = vec![
         server(1, ServerState::Live),
         server(2, ServerState::Failed),

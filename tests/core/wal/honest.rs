@@ -80,16 +80,18 @@ fn check_recovered(wal: &Wal<MemDisk>, recovered: &RecoveredLog, truth: &Truth) 
         }
     }
     for slot in (loss.known.0 + 1..=truth.last().max(loss.hidden).0 + 3).map(Slot) {
-        let held = truth.votes.get(&slot);
-        match (loss.votes.get(&slot), held) {
-            (Some(Vote::Cast(ballot, value)), Some(held)) => assert_eq!((ballot, value), (&held.0, &held.1)),
-            (Some(Vote::Lost(Some(ballot))), Some(held)) => assert_eq!(*ballot, held.0),
+        let stored = truth.votes.get(&slot);
+        match (loss.votes.get(&slot), stored) {
+            (Some(Vote::Cast(ballot, value)), Some(stored)) => {
+                assert_eq!((ballot, value), (&stored.0, &stored.1))
+            }
+            (Some(Vote::Lost(Some(ballot))), Some(stored)) => assert_eq!(*ballot, stored.0),
             (Some(Vote::Lost(None)), _) => {}
             (None, None) => {}
             (None, Some(_)) => {
                 assert!(slot <= loss.hidden, "the vote for slot {slot} is forgotten: {loss:?}")
             }
-            (told, held) => panic!("slot {slot}: told {told:?}, held {held:?}"),
+            (told, stored) => panic!("slot {slot}: told {told:?}, stored {stored:?}"),
         }
     }
     loss

@@ -21,7 +21,7 @@ fn a_full_key_table_is_a_fault() {
 }
 
 #[cfg_attr(feature = "full", test)]
-fn an_undecided_transfer_is_found_in_a_busy_shard() {
+fn an_in_doubt_transfer_is_found_in_a_busy_shard() {
     let mut bank = Watched::start(2, "");
     let signal_c2 = |bank: &Watched, signal| {
         for server in bank.all.running[3..].iter().flatten() {

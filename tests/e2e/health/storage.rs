@@ -95,8 +95,10 @@ fn damage_that_is_found_at_the_start_is_reported() {
 #[cfg_attr(feature = "full", test)]
 fn a_replaced_disk_has_a_short_history_which_is_no_fault() {
     let mut bank = Watched::start(1, "[keep]\nsnapshot_mib = 1\naudit_mib = 0");
-    let is_cut = |server| numbered(&bank.all.place(server), "wal-", ".seg")[0] > 1;
-    eventually("the first slots are gone", || (pay(&bank, 2000), (is_cut(1) && is_cut(2)).then_some(())).1);
+    let is_truncated = |server| numbered(&bank.all.place(server), "wal-", ".seg")[0] > 1;
+    eventually("the first slots are gone", || {
+        (pay(&bank, 2000), (is_truncated(1) && is_truncated(2)).then_some(())).1
+    });
     bank.all.kill(3);
     fs::remove_dir_all(bank.all.place(3)).expect("it can be removed");
     bank.all.launch_with(3, "--rejoin");

@@ -33,8 +33,8 @@ fn locks_outlast_their_coordinator_however_slow_the_rows_below_are() {
     assert_eq!(outcomes, [RowOutcome::Committed, RowOutcome::Aborted(Reason::LockContention)]);
     assert_eq!(sets[0].performance.coordinator_failures.iter().map(|died| died.n).collect::<Vec<_>>(), [1]);
     for (account, balance) in [(700, 2), (2700, 18)] {
-        let held: Vec<_> = sets[0].modified[&AccountId(account)].values().copied().collect();
-        assert_eq!(held, [Some(balance); 3], "account {account}");
+        let stored: Vec<_> = sets[0].modified[&AccountId(account)].values().copied().collect();
+        assert_eq!(stored, [Some(balance); 3], "account {account}");
     }
     let statuses = runner.servers.statuses();
     assert!(statuses.iter().all(|(_, status)| status.as_ref().is_some_and(|status| status.in_doubt == 0)));

@@ -157,7 +157,7 @@ impl<'a> Ledger<'a> {
                 Vec::new()
             }
             Err(failure @ Failure::Violation(_)) => vec![format!("not strictly serializable: {failure}")],
-            Err(failure @ Failure::Undecided(_)) => vec![format!("history not judged: {failure}")],
+            Err(failure @ Failure::Inconclusive(_)) => vec![format!("history not judged: {failure}")],
         }
     }
 

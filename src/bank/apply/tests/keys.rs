@@ -44,7 +44,7 @@ fn money_moves_once_under_a_key() {
 }
 
 #[test]
-fn an_undecided_attempt_keeps_its_key_and_an_aborted_one_frees_it() {
+fn an_in_doubt_attempt_keeps_its_key_and_an_aborted_one_frees_it() {
     let (mut log, s) = Log::with_keys();
     assert_eq!(log.keyed(s, 1, "a", 1, t(1, 5, 3)), TxnStatus::Yes);
     assert_eq!(log.keyed(s, 2, "a", 1, t(1, 5, 3)), TxnStatus::Keyed(KeyAnswer::Pending));
@@ -78,9 +78,9 @@ fn a_shard_forgets_a_key_after_the_last_attempt() {
     assert_eq!(log.bank.keys().clock().now, 300);
 }
 
-/// Undecided transactions are not forgotten, however old they are.
+/// Transactions in doubt are not forgotten, however old they are.
 #[test]
-fn the_clock_leaves_undecided_attempts_alone() {
+fn the_clock_leaves_in_doubt_attempts_alone() {
     let (mut log, s) = Log::with_keys();
     assert_eq!(log.keyed(s, 1, "a", 1, t(1, 5, 3)), TxnStatus::Yes);
     for now in 1..200 {
@@ -98,7 +98,7 @@ fn the_clock_leaves_undecided_attempts_alone() {
 /// The client has been told that another shard refused its transfer, and requests a smaller amount
 /// through another coordinator. That request arrives before the abort.
 #[test]
-fn other_contents_wait_for_the_outcome_of_an_undecided_attempt() {
+fn other_contents_wait_for_the_outcome_of_an_in_doubt_attempt() {
     let taken = TxnStatus::Keyed(KeyAnswer::Taken);
     for (commit, after) in [(false, TxnStatus::Yes), (true, taken)] {
         let (mut log, s) = Log::with_keys();

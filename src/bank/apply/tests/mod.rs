@@ -143,7 +143,7 @@ fn a_duplicate_is_answered_from_its_record() {
 /// T2: two clients have a session with the same number. If one of them mistook the other's YES for
 /// its own, it could end that transaction in this shard alone.
 #[test]
-fn an_undecided_yes_answers_only_for_its_own_transfer() {
+fn an_in_doubt_yes_answers_only_for_its_own_transfer() {
     let (mut log, session) = Log::new();
     assert_eq!(log.prepare(session, 1, t(1, 5, 3)), TxnStatus::Yes);
     assert_eq!(log.prepare(session, 1, t(1, 5, 3)), TxnStatus::Yes);
@@ -181,7 +181,7 @@ fn locks_keep_the_balance_until_the_outcome() {
 }
 
 #[test]
-fn the_mark_never_passes_an_undecided_yes() {
+fn the_mark_never_passes_an_in_doubt_yes() {
     let (mut log, s) = Log::new();
     assert_eq!(log.transfer(s, 1, t(1, 2, 1)), TxnStatus::Committed);
     assert_eq!(log.prepare(s, 2, t(1, 5, 3)), TxnStatus::Yes);
@@ -263,7 +263,7 @@ fn foreign(number: u64) -> Session {
     Session::new(ShardId(2), number)
 }
 
-/// In a closed session, every request for an undecided transaction gets a NO. Earlier decisions
+/// In a closed session, every request for a transaction in doubt gets a NO. Earlier decisions
 /// stay.
 #[test]
 fn nothing_begins_in_a_closed_session() {

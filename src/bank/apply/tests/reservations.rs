@@ -131,7 +131,7 @@ fn money_comes_back_when_its_time_is_over() {
 /// The deadline may pass while a transaction spends the reservation. Only the transaction's outcome
 /// decides where the money goes.
 #[test]
-fn an_undecided_transaction_keeps_what_it_spends() {
+fn an_in_doubt_transaction_keeps_what_it_spends() {
     for (commit, after) in [(true, (4, 10, 0, 34)), (false, (10, 10, 0, 40))] {
         let mut bank = Reserver::new();
         assert_eq!(

@@ -55,7 +55,7 @@ fn several_shards_agree_on_several_transfers() {
     for (seq, commit, after) in [(1, false, [10, 10]), (3, true, [5, 11])] {
         assert_eq!(log.transaction(s, seq, &ALL, &pays), TxnStatus::Yes);
         assert_eq!(log.transaction(s, seq + 1, &ALL, &gets), TxnStatus::Yes);
-        // Locked money cannot be spent. A debit that the undecided transactions may still cover is
+        // Locked money cannot be spent. A debit that the transactions in doubt may still cover is
         // contended, and a larger one is refused.
         assert_eq!(log.transfer(s, 10 + seq, t(1, 3, 6)), TxnStatus::Contended);
         assert_eq!(log.transfer(s, 11 + seq, t(1, 3, 99)), NO);
@@ -119,7 +119,7 @@ fn older_rules_know_no_blocks_of_one_transaction() {
 
 /// One client could otherwise fill the memory of every server.
 #[cfg_attr(feature = "full", test)]
-fn what_undecided_transactions_take_is_limited() {
+fn what_in_doubt_transactions_take_is_limited() {
     let (mut log, s) = Log::with_three_shards();
     let transfers = vec![t(5, 1, 1); Transfer::MAX_PER_TRANSACTION];
     let mut prepared = 0;

@@ -83,7 +83,7 @@ fn a_repetition_is_compared_with_the_transfers_of_other_shards_too() {
 }
 
 #[test]
-fn an_undecided_key_makes_others_wait_and_an_abort_frees_it() {
+fn an_in_doubt_key_makes_others_wait_and_an_abort_frees_it() {
     let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 9"]);
     let pay = "TRANSFER a/EUR B/EUR 1 KEY k";
     let vote = d1.yes(pay);

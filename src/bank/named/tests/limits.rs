@@ -33,7 +33,7 @@ fn only_the_net_change_must_be_covered() {
 }
 
 #[test]
-fn undecided_money_is_neither_spent_twice_nor_before_it_came() {
+fn in_doubt_money_is_neither_spent_twice_nor_before_it_came() {
     let mut d1 = TestShard::after(&["OPEN a/EUR", "DEPOSIT a/EUR 10 KEY in"]);
     let debit = d1.yes("TRANSFER a/EUR B/EUR 7 KEY out");
     let credit = d1.yes("TRANSFER B/EUR a/EUR 5 KEY k");

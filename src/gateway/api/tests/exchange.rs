@@ -29,7 +29,7 @@ fn answer(read: &Read, memo_bytes: usize) -> Reading {
     Reading::Page(Page {
         entries: wanted.iter().take(3).map(entry).collect(),
         settled: Stamp::last_of(7),
-        is_cut: wanted.len() > 3,
+        is_truncated: wanted.len() > 3,
     })
 }
 

@@ -30,7 +30,7 @@ fn second_post(first_key: &str, second_key: &str) -> Vec<u8> {
     let (mut exchange, _) = post(second_key);
     let mut step = exchange.handle_stamp(stamp(), true);
     if let ExchangeStep::ReadAsServer(mut read) = step {
-        let page = Page { entries: vec![line], settled: stamp(), is_cut: false };
+        let page = Page { entries: vec![line], settled: stamp(), is_truncated: false };
         step = exchange.handle_reading(&mut read, Reading::Page(page)).expect("a step");
     }
     match step {

@@ -192,7 +192,7 @@ fn what_clients_do_to_one_turn_is_bounded_and_each_has_its_turn() {
 /// Without this, a server at ten times its capacity spends a fifth of its time on reading and
 /// refusing requests.
 #[test]
-fn a_connection_that_is_held_back_is_read_again_when_half_of_its_requests_are_answered() {
+fn a_connection_that_is_paused_is_read_again_when_half_of_its_requests_are_answered() {
     let mut end = End::new(&[]);
     let (token, mut other) = end.accept(START);
     let mut taken = |end: &mut End, wanted: usize| {
@@ -251,7 +251,7 @@ fn is_read_up_to_sixteen_requests(is_admitted: bool) {
     }
 }
 
-/// A connection that is held back waits for a reply, so one without open requests would wait
+/// A connection that is paused waits for a reply, so one without open requests would wait
 /// forever.
 #[test]
 fn a_client_without_open_requests_is_always_read() {
@@ -281,11 +281,11 @@ fn a_connection_that_falls_silent_gives_its_memory_back() {
         end.conns.reply(token, received.len(), &b"+PONG\r\n".repeat(received.len()));
         end.conns.flush(&mut received);
     }
-    let held = |end: &End| end.conns.conns[&token].connection.buffer_bytes();
-    assert!(held(&end) >= SMALL_BYTES);
+    let buffered = |end: &End| end.conns.conns[&token].connection.buffer_bytes();
+    assert!(buffered(&end) >= SMALL_BYTES);
     end.conns.maintain(START, &mut Vec::new());
     end.conns.maintain(START + Duration::from_secs(2), &mut Vec::new());
-    assert_eq!(held(&end), 0);
+    assert_eq!(buffered(&end), 0);
     other.write_all(b"PING\r\n").expect("room");
     let mut received = Vec::new();
     while received.is_empty() {

@@ -12,13 +12,13 @@ use crate::base::types::{ShardId, Time};
 const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// The time for which the requests of users wait for the first leader before they are refused. A
 /// server that started under older rules serves them instead.
-const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
+const DEFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The treatment that the requests of users currently get.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum UserAdmission {
     Served,
-    Held,
+    Deferred,
     Refused,
 }
 
@@ -59,8 +59,8 @@ impl Gate {
             Some(first) if self.awaited.is_empty() || now.since(first) >= LEADER_WAIT => {
                 UserAdmission::Served
             }
-            Some(_) => UserAdmission::Held,
-            None if now.since(self.started) < HOLD_TIMEOUT => UserAdmission::Held,
+            Some(_) => UserAdmission::Deferred,
+            None if now.since(self.started) < DEFER_TIMEOUT => UserAdmission::Deferred,
             None if self.had_older_rules => UserAdmission::Served,
             None => UserAdmission::Refused,
         }
@@ -84,12 +84,12 @@ mod tests {
         let mut gate = gate(false);
         assert_eq!(
             [4, 5, 900].map(|now| gate.admission(at(now))),
-            [UserAdmission::Held, UserAdmission::Refused, UserAdmission::Refused]
+            [UserAdmission::Deferred, UserAdmission::Refused, UserAdmission::Refused]
         );
         gate.record_leader(at(900), ShardId(2));
         assert_eq!(
             [901, 902].map(|now| gate.admission(at(now))),
-            [UserAdmission::Held, UserAdmission::Served],
+            [UserAdmission::Deferred, UserAdmission::Served],
             "U2"
         );
         gate.record_leader(at(901), ShardId(1));
@@ -102,12 +102,15 @@ mod tests {
         let mut empty = gate(false);
         assert_eq!(
             [4, 5].map(|now| upgraded.admission(at(now))),
-            [UserAdmission::Held, UserAdmission::Served]
+            [UserAdmission::Deferred, UserAdmission::Served]
         );
         upgraded.caught_up_with_older_rules(at(1));
         empty.caught_up_with_older_rules(at(1));
         assert_eq!(upgraded.admission(at(1)), UserAdmission::Served);
-        assert_eq!([1, 3].map(|now| empty.admission(at(now))), [UserAdmission::Held, UserAdmission::Served]);
+        assert_eq!(
+            [1, 3].map(|now| empty.admission(at(now))),
+            [UserAdmission::Deferred, UserAdmission::Served]
+        );
     }
 
     #[test]

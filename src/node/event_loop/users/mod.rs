@@ -66,7 +66,7 @@ pub(super) struct UserKeeper {
     file_finding: Option<Finding>,
     /// `None` once users are served.
     gate: Option<Gate>,
-    held_commands: BTreeMap<usize, AdminCommand>,
+    deferred_commands: BTreeMap<usize, AdminCommand>,
     /// The highest slot that a leader has reported as decided.
     leader_decided: Slot,
     /// The neighbours that are due a note, each with whether the note includes the records.
@@ -105,7 +105,7 @@ impl UserKeeper {
             me,
             as_peer,
             gate: security.is_required().then(|| Gate::new(now, awaited, had_older_rules)),
-            held_commands: BTreeMap::new(),
+            deferred_commands: BTreeMap::new(),
             security,
             neighbours,
             refusal_message: if is_unjoined { UNKNOWN_CLUSTER } else { UNCONFIRMED },
@@ -142,23 +142,27 @@ impl UserKeeper {
         is_refused.then_some(self.refusal_message)
     }
 
-    /// Holds back the command of an operator while requests are held. Otherwise returns the
+    /// Defers the command of an operator while requests are deferred. Otherwise returns the
     /// command.
-    pub(super) fn hold(&mut self, now: Time, token: usize, command: AdminCommand) -> Option<AdminCommand> {
-        if !self.is_holding_commands(now) {
+    pub(super) fn defer(&mut self, now: Time, token: usize, command: AdminCommand) -> Option<AdminCommand> {
+        if !self.is_deferring_commands(now) {
             return Some(command);
         }
         // An operator waits for each answer, so one command per connection is enough.
-        self.held_commands.insert(token, command);
+        self.deferred_commands.insert(token, command);
         None
     }
 
-    /// Returns the held commands by connection, once requests are no longer held.
+    /// Returns the deferred commands by connection, once requests are no longer deferred.
     pub(super) fn release(&mut self, now: Time) -> BTreeMap<usize, AdminCommand> {
-        if self.is_holding_commands(now) { BTreeMap::new() } else { std::mem::take(&mut self.held_commands) }
+        if self.is_deferring_commands(now) {
+            BTreeMap::new()
+        } else {
+            std::mem::take(&mut self.deferred_commands)
+        }
     }
 
-    fn is_holding_commands(&self, now: Time) -> bool {
+    fn is_deferring_commands(&self, now: Time) -> bool {
         self.gate.as_ref().is_some_and(|gate| gate.admission(now) != UserAdmission::Refused)
     }
 
@@ -271,7 +275,7 @@ impl UserKeeper {
             gate.caught_up_with_older_rules(now);
         }
         let admission = gate.admission(now);
-        conns.hold_users(admission == UserAdmission::Held);
+        conns.pause_users(admission == UserAdmission::Deferred);
         self.security.set_unconfirmed(admission != UserAdmission::Served);
         if admission == UserAdmission::Served {
             self.gate = None;

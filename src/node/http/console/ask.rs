@@ -48,12 +48,14 @@ pub(super) fn poll_server(
     let mut balances = Vec::new();
     if !accounts.is_empty() {
         let foreign = || AskError::Refused("does not hold this account".into());
-        let held = match connection.ask(&AdminCommand::Balances(accounts.to_vec()))? {
-            AdminReport::Balances(held) => held.into_iter().map(|held| held.ok_or_else(foreign)).collect(),
+        let stored = match connection.ask(&AdminCommand::Balances(accounts.to_vec()))? {
+            AdminReport::Balances(stored) => {
+                stored.into_iter().map(|stored| stored.ok_or_else(foreign)).collect()
+            }
             AdminReport::Failed(why) => vec![Err(AskError::Refused(why)); accounts.len()],
             _ => return Err(unexpected()),
         };
-        balances = accounts.iter().copied().zip(held).collect();
+        balances = accounts.iter().copied().zip(stored).collect();
     }
     // If the server has restarted, its uptime began again at zero, so request all samples.
     let after = after.filter(|after| *after <= status.uptime);

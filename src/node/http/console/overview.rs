@@ -331,8 +331,8 @@ pub(super) fn account(context: &Context, account: AccountId, servers: &KnownServ
     let leader = if cluster.works() { cluster.leader.and_then(|leader| servers.get(&leader)) } else { None };
     let current = leader.and_then(|leader| Some((leader.status()?, balance(leader, account)?)));
     let describe_balance = |server: NodeId, known: &KnownServer| {
-        let held = known.status().zip(balance(known, account));
-        let stale = held.and_then(|(status, balance)| staleness(status, balance, current));
+        let stored = known.status().zip(balance(known, account));
+        let stale = stored.and_then(|(status, balance)| staleness(status, balance, current));
         let (balance, why) = match (known.balances.get(&account), &known.last_poll) {
             (Some(Ok(balance)), _) => (Some(*balance), None),
             (Some(Err(why)), _) | (None, Some(Err(why))) => (None, Some(why.to_string())),

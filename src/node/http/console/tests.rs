@@ -93,11 +93,11 @@ fn silent_servers_delay_nobody_and_are_named() {
         (waits && page["bank"]["clusters"][0]["leader"] == "S1").then_some(())
     };
     until(&gatherer, &search, is_waiting);
-    let held = until(&gatherer, &search, |page| {
+    let displayed = until(&gatherer, &search, |page| {
         let servers = page["account"]["servers"].as_array()?;
         servers.iter().map(|server| server["balance"].as_u64()).collect::<Option<Vec<_>>>()
     });
-    assert_eq!(held, [7, 8, 9]);
+    assert_eq!(displayed, [7, 8, 9]);
     let count = |server: usize| asked[server].load(Ordering::Relaxed);
     until(&gatherer, &search, |_| (count(1) >= 3).then_some(()));
     assert_eq!([4, 5, 6].map(count), [1; 3], "one question at a time");

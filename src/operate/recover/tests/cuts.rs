@@ -124,7 +124,7 @@ fn the_locks_of_a_parent_that_lost_its_cut_take_effect_once() {
 #[test]
 fn a_copy_brings_back_what_its_parent_has_lost() {
     let mut bank = Growing::with_two_shards();
-    let [_undecided, copied] =
+    let [_in_doubt, copied] =
         [pay("undecided", 0, 2, 1), pay("copied", 0, 2, 2)].map(|request| bank.vote(&request));
     let early = bank.clone();
     bank.finish(&copied);
@@ -202,7 +202,7 @@ fn a_parent_that_ran_on_without_its_cut_goes_back_to_the_fork() {
 }
 
 #[test]
-fn a_child_is_cut_back_with_its_parent() {
+fn a_child_is_truncated_with_its_parent() {
     let early = Growing::with_two_shards();
     let mut bank = early.clone();
     bank.execute(&pay("rent", 1, 2, 5));
@@ -250,36 +250,36 @@ fn lost_openings_lost_holds_and_blocked_keys_replay_to_the_same_ledger() {
     assert!(matches!(&differences[..], [only] if only.contains("settles:")), "{differences:?}");
 }
 
-/// Three splits, with undecided transactions during each copy.
+/// Three splits, with transactions in doubt during each copy.
 fn random_history(rng: &mut SplitMix64) -> Growing {
     let mut bank = Growing::new();
     for (parent, child) in [(1, 2), (1 + rng.below(2) as u16, 3), (1 + rng.below(3) as u16, 4)] {
         bank.follow(parent, child);
-        let mut undecided = Vec::new();
+        let mut in_doubt = Vec::new();
         for step in 0..30 {
             let key = format!("{child} {}", step / 2);
             let from = rng.below(4) as usize;
             let to = (from + 1 + rng.below(3) as usize) % 4;
             match rng.below(7) {
                 _ if step == 20 => {
-                    for voted in undecided.drain(..) {
+                    for voted in in_doubt.drain(..) {
                         bank.finish(&voted);
                     }
                     bank.cut(parent, child);
                 }
                 0 => bank.execute(&deposit(&key, from, 3)),
-                1 | 2 => undecided.push(bank.vote(&pay(&key, from, to, 5))),
-                3 => undecided.extend(
+                1 | 2 => in_doubt.push(bank.vote(&pay(&key, from, to, 5))),
+                3 => in_doubt.extend(
                     hold(&key, &accounts()[from], &accounts()[to]).map(|request| bank.vote(&request)),
                 ),
-                4 if !undecided.is_empty() => {
-                    bank.finish(&undecided.remove(rng.below(undecided.len() as u64) as usize))
+                4 if !in_doubt.is_empty() => {
+                    bank.finish(&in_doubt.remove(rng.below(in_doubt.len() as u64) as usize))
                 }
                 _ => bank.copy(child),
             }
         }
         bank.copy(child);
-        for voted in &undecided {
+        for voted in &in_doubt {
             bank.finish(voted);
         }
     }

@@ -137,7 +137,7 @@ fn run_on_without(request: &Request, sends_whole_lists: bool) -> History {
 }
 
 #[test]
-fn a_shard_that_has_run_on_without_a_side_is_cut_back() {
+fn a_shard_that_has_run_on_without_a_side_is_truncated() {
     for request in [exchange(), Request::transfer("rent", &account_in(2), &account_in(1), Amount(100))] {
         let history = run_on_without(&request, true);
         let disks = [4, 5].map(|server| history.disk(server, false, &[]));

@@ -18,7 +18,7 @@ use crate::sim::faults::wall_clocks::YEAR_NANOS;
 use crate::sim::serializability::ledger::{AccountPart, AppliedEvent, ShardVote};
 
 /// A YES vote on a transaction whose outcome the shard has not applied yet.
-struct UndecidedYes {
+struct InDoubtYes {
     vote: ShardVote,
     request: Request,
 }
@@ -26,7 +26,7 @@ struct UndecidedYes {
 /// The state of one shard's named accounts, as the checker derives it from the log.
 #[derive(Default)]
 pub(super) struct ExpectedLedger {
-    locks: BTreeMap<TxnId, UndecidedYes>,
+    locks: BTreeMap<TxnId, InDoubtYes>,
     /// The nanoseconds of the highest stamp of all votes and events.
     time: u64,
     /// The time up to which the shard has reported each account as settled.
@@ -100,7 +100,7 @@ impl ExpectedLedger {
             self.locks.entry(id).or_insert_with(|| {
                 let vote = ShardVote { stamp: lock.vote, wall };
                 ExpectedLedger::check_issued(vote, before);
-                UndecidedYes { vote, request: lock.entry().to_request() }
+                InDoubtYes { vote, request: lock.entry().to_request() }
             });
         }
         let ledger = bank.ledger();
@@ -191,7 +191,7 @@ impl Checker {
         done.dedup();
         let ended =
             effects.tally.general_commits.iter().filter_map(|(id, _)| expected.locks.remove_entry(id));
-        let ended: Vec<(TxnId, UndecidedYes)> = ended.collect();
+        let ended: Vec<(TxnId, InDoubtYes)> = ended.collect();
         let before: u64 = expected.time;
         done.extend(ended.iter().map(|(id, _)| *id));
         for event in effects.events.iter() {
@@ -242,11 +242,11 @@ impl Checker {
     pub(crate) fn check_acknowledgement(&self, request: &Request, stamp: Stamp) {
         let (Kind::Freeze(_) | Kind::Limit(_), account) = (request.kind, &request.account) else { return };
         let Some(home) = account.home_in(&self.map) else { return };
-        for (id, UndecidedYes { vote, request: other }) in &self.logs[home.index()].ledger.locks {
+        for (id, InDoubtYes { vote, request: other }) in &self.logs[home.index()].ledger.locks {
             let takes_part = other.transfers.iter().any(|t| t.from == *account || t.to == *account);
             assert!(
                 !takes_part || vote.stamp > stamp,
-                "L6: {request} at {stamp} is answered while {id} {other} is undecided"
+                "L6: {request} at {stamp} is answered while {id} {other} is in doubt"
             );
         }
     }

@@ -336,12 +336,12 @@ impl Checker {
         let mut effects = SlotEffects::default();
         let log = &mut self.logs[shard.index()];
         assert_eq!(log.values.len() as u64 + 1, slot.0, "P2: slots are decided in order");
-        let held: BTreeMap<TxnId, Vec<Transfer>> =
+        let locked: BTreeMap<TxnId, Vec<Transfer>> =
             log.bank.locks().iter().map(|(id, lock)| (id, lock.transfers().to_vec())).collect();
         let rules = log.bank.rules();
         let reservation_count = log.bank.reservations().table().len();
         log.bank.apply(slot, value, &mut effects);
-        self.coverage.see_if(log.bank.rules() != rules && !held.is_empty(), Seen::RulesChanged);
+        self.coverage.see_if(log.bank.rules() != rules && !locked.is_empty(), Seen::RulesChanged);
         self.coverage.see_if(has_shared_account(&log.bank), Seen::Shared);
         let is_clock = command::blocks(&value.0).all(|block| matches!(block, Ok(Command::Clock { .. })));
         let ended = is_clock && log.bank.reservations().table().len() < reservation_count;
@@ -349,7 +349,7 @@ impl Checker {
         log.values.push(value.clone());
         let committed = effects.committed(slot, value);
         for done in &committed {
-            let other = held.get(&done.id).filter(|transfers| !transfers.contains(&done.transfer));
+            let other = locked.get(&done.id).filter(|transfers| !transfers.contains(&done.transfer));
             assert_eq!(other, None, "B3: the record of slot {slot} of {shard}: {done:?}");
         }
         log.committed.extend_from_slice(&committed);
@@ -675,7 +675,7 @@ impl Checker {
     }
 }
 
-/// Whether several undecided transactions have locked the same numbered account.
+/// Whether several transactions in doubt have locked the same numbered account.
 fn has_shared_account(bank: &Bank) -> bool {
     let mut accounts = BTreeSet::new();
     bank.locks().iter().any(|(_, lock)| {

@@ -73,7 +73,7 @@ pub fn reversal_of(stamp: Stamp, payment: &Request) -> Option<(Request, String)>
         transfers: payment.transfers.to_vec(),
         ..Entry::new(stamp, EntryKind::Transfer)
     };
-    let page = Page { entries: vec![entry], settled: stamp, is_cut: false };
+    let page = Page { entries: vec![entry], settled: stamp, is_truncated: false };
     let reversal = Reversal::of(stamp).request(&Reading::Page(page)).ok()?;
     let key = reversal.key.as_deref()?.into();
     Some((reversal, key))

@@ -2,7 +2,7 @@
 //! of the product's rules. It checks the simulator's runs and the loads on real servers, and
 //! predicts the answers in pipelines.
 //!
-//! The model has no locks. Its only rule for undecided transactions is that a YES stays valid: a
+//! The model has no locks. Its only rule for transactions in doubt is that a YES stays valid: a
 //! transaction is checked against the limit and the freeze that applied at its vote. Without the
 //! events of the shards, the model assumes that each vote was cast at the transaction's stamp, and
 //! checks no deadline.

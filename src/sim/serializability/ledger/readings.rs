@@ -104,7 +104,7 @@ impl Past<'_> {
         match (query, reading) {
             (_, Reading::Page(page)) => {
                 let mut expected = self.entries(query, at);
-                if page.is_cut {
+                if page.is_truncated {
                     let is_long = expected.iter().map(Entry::bytes).sum::<usize>() > Page::MAX_BYTES;
                     ensure!(
                         is_long && !page.entries.is_empty(),

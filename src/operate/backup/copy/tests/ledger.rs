@@ -124,7 +124,7 @@ fn ask(banks: &mut [Bank], participants: &[u16], request: &Request, seconds: u64
 }
 
 #[test]
-fn a_commit_without_all_of_its_votes_is_cut_off() {
+fn a_commit_without_all_of_its_votes_is_dropped() {
     assert_eq!(balances(&Logs::new().vote(&[1, 2, 3]).commit(&[2]).copy()), [100, 30, 0]);
     // The transfer that D2 knows does not name D3.
     let early = Logs::new().vote(&[1, 2]).commit(&[2]);

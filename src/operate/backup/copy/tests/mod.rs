@@ -172,7 +172,7 @@ fn no_copy_has_half_a_payroll() {
 
 /// One shard has paid, and the other still holds 200,000 transfers, each of which is counted.
 #[cfg_attr(feature = "full", test)]
-fn large_undecided_transactions_are_counted_in_one_pass() {
+fn large_in_doubt_transactions_are_counted_in_one_pass() {
     let topology = Topology { accounts: 4000, initial_balance: 1000, ..TOPOLOGY };
     let transfer = |n| Transfer { from: AccountId(n), to: AccountId(2000 + n), amount: 1 };
     let transfers: Vec<Transfer> = (1..=1000).map(transfer).collect();
