@@ -101,10 +101,10 @@ fn begin<T>(
     let mut events = vec![Vec::new(); banks.len()];
     let owners = banks.iter().filter(|bank| bank.accounts.named.has_buckets());
     let settled = owners.map(|bank| bank.accounts.named.all_settled()).min().unwrap_or_default();
-    let outages: Vec<Option<u64>> =
+    let outage_starts: Vec<Option<u64>> =
         banks.iter().map(|bank| is_recovery.then(|| bank.accounts.named.all_settled())).collect();
     let repaired = repair(&mut StoppedShards { banks, events: &mut events });
-    raise_times(banks, seconds, settled, &outages, &mut events);
+    raise_times(banks, seconds, settled, &outage_starts, &mut events);
     let issuers: Vec<ShardSessions> = banks.iter().map(|bank| bank.participant.sessions.clone()).collect();
     for Participant { sessions, locks, rules, notes, .. } in
         banks.iter_mut().map(|bank| &mut bank.participant)
@@ -156,23 +156,23 @@ fn align_clusters(banks: &mut [Bank]) -> Result<(), NewBankError> {
 /// were settled up to the time `settled`. A copy without any stamp needs this too, because its bank
 /// may have issued stamps later. Shards whose rules have no named accounts are skipped.
 ///
-/// In a recovery, `outages` has the time from which each shard may have lost requests, and
+/// In a recovery, `outage_starts` has the time from which each shard may have lost requests, and
 /// reservations are prolonged accordingly.
 fn raise_times(
     banks: &mut [Bank],
     seconds: u64,
     settled: u64,
-    outages: &[Option<u64>],
+    outage_starts: &[Option<u64>],
     events: &mut [Vec<u8>],
 ) {
     let latest = banks.iter().map(|bank| bank.accounts.named.time()).max().unwrap_or_default();
     // `seconds` is rounded down, so only the next second is certain to be later than the clock.
     let clock = seconds.saturating_add(1).saturating_mul(1_000_000_000).min(Stamp::MAX_WALL_NANOS);
-    for ((bank, outage), events) in banks.iter_mut().zip(outages).zip(events) {
+    for ((bank, outage_start), events) in banks.iter_mut().zip(outage_starts).zip(events) {
         if !bank.participant.rules.has(Feature::NamedAccounts) {
             continue;
         }
-        let prolonged = outage.and_then(|outage| prolongation(bank, outage, clock));
+        let prolonged = outage_start.and_then(|outage_start| prolongation(bank, outage_start, clock));
         let mut restore = EventBuffer::default();
         bank.accounts.named.begin_restored(clock.max(latest + 1), settled, prolonged, &mut restore);
         events.extend_from_slice(restore.bytes());
@@ -180,15 +180,15 @@ fn raise_times(
 }
 
 /// Returns the nanoseconds that a shard adds to its reservations: the length of the outage from
-/// `outage` to `clock`, plus [`RESTART_NANOS`]. Returns `None` if no reservation is waiting for its
-/// deadline, or if the shard's rules do not prolong reservations.
-fn prolongation(bank: &Bank, outage: u64, clock: u64) -> Option<u64> {
+/// `outage_start` to `clock`, plus [`RESTART_NANOS`]. Returns `None` if no reservation is waiting
+/// for its deadline, or if the shard's rules do not prolong reservations.
+fn prolongation(bank: &Bank, outage_start: u64, clock: u64) -> Option<u64> {
     if !bank.participant.rules.has(Feature::ProlongedReservations) {
         return None;
     }
     let first_deadline = bank.accounts.named.next_deadline()?;
     // A wrong clock may have put the shard's time ahead of its deadlines (L4).
-    Some(clock.saturating_sub(outage.min(first_deadline)) + RESTART_NANOS)
+    Some(clock.saturating_sub(outage_start.min(first_deadline)) + RESTART_NANOS)
 }
 
 #[cfg(test)]
@@ -202,7 +202,7 @@ mod tests {
     const TOPOLOGY: Topology =
         Topology { clusters: 2, servers_per_cluster: 1, accounts: 8, initial_balance: 10 };
     const BOTH: [ShardId; 2] = [ShardId(1), ShardId(2)];
-    /// A time in 2026, in seconds since 1970.
+    /// A time in 2027, in seconds since 1970.
     const SECONDS: u64 = 1_800_000_000;
 
     fn new_bank() -> [Bank; 2] {
@@ -358,7 +358,7 @@ mod tests {
         }
     }
 
-    /// One copy is restored twice, two minutes apart. Without a clock in the session numbers, both
+    /// One copy is restored twice, one minute apart. Without a clock in the session numbers, both
     /// banks issue the same ones if the copied bank was itself restored within the previous three
     /// days.
     #[cfg_attr(feature = "full", test)]

@@ -1,8 +1,9 @@
 //! Records with versions, whose copies can be merged in any order (U1).
 //!
 //! Of two records with the same key, the one with the higher version wins. Merging is therefore
-//! commutative and idempotent, and an old copy undoes nothing. The bank keeps its users in this
-//! form, and only `security` knows what keys and values mean.
+//! commutative and idempotent while the records fit into [`Records::MAX_BYTES`]. At that limit a
+//! merge skips records, so the order matters. An old copy never undoes anything. The bank keeps its
+//! users in this form, and only `security` knows what keys and values mean.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -50,7 +50,7 @@ pub struct Keyword {
 
 impl ManualPage {
     fn new(usage: &Usage) -> Option<ManualPage> {
-        let reads_past = usage.access == Access::ReadHistory;
+        let reads_past = usage.access == Access::ReadBooks;
         let mut page = ManualPage {
             name: usage.name,
             form: usage.named_form(),

@@ -153,7 +153,7 @@ fn info(usage: &Usage) -> Reply {
     let arity = if is_exact { 1 + least } else { -1 - least };
     let access_flags = match usage.access {
         Access::Write => flags(&["write"]),
-        Access::Read | Access::ReadHistory => flags(&["readonly"]),
+        Access::Read | Access::ReadBooks => flags(&["readonly"]),
         Access::Neither => flags(&[]),
     };
     let first = [bulk(usage.name), Reply::Integer(arity), access_flags];

@@ -79,9 +79,9 @@ impl Verb {
         self.usage().access != Access::Write
     }
 
-    /// Whether the request reads the journal, and changes nothing.
-    fn reads_history(self) -> bool {
-        self.usage().access == Access::ReadHistory
+    /// Whether the request queries the books of named accounts, and changes nothing.
+    fn reads_books(self) -> bool {
+        self.usage().access == Access::ReadBooks
     }
 
     /// Whether the request is one for [`numbered::parse`].
@@ -166,8 +166,8 @@ struct RequestOptions<'a> {
 
 impl<'a> Words<'a> {
     fn command(mut self) -> Result<Command, Invalid> {
-        if self.verb.reads_history() {
-            return self.history_query().map(|read| Command::Read(Box::new(read)));
+        if self.verb.reads_books() {
+            return self.books_query().map(|read| Command::Read(Box::new(read)));
         }
         if self.verb == Verb::Reverse {
             return Read::reversing(self.reversal()?).map(|read| Command::Read(Box::new(read)));

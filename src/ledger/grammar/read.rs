@@ -9,7 +9,7 @@ use crate::ledger::read::{JOURNAL, Read};
 use crate::ledger::{Account, Invalid, Moment, Query, Selection, Stamp};
 
 impl<'a> Words<'a> {
-    pub(super) fn history_query(mut self) -> Result<Read, Invalid> {
+    pub(super) fn books_query(mut self) -> Result<Read, Invalid> {
         let query = match self.verb {
             Verb::Xread => return self.xread(),
             Verb::Statement => self.statement()?,

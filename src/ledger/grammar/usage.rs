@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use Access::{Read, ReadHistory, Write};
+use Access::{Read, ReadBooks, Write};
 use Arg::{After, All, ByKind, Many, Number, OneOf, Optional, Text, Word};
 
 /// A part of a request.
@@ -32,8 +32,8 @@ pub(crate) enum Arg {
 pub(crate) enum Access {
     Write,
     Read,
-    /// It reads the journal.
-    ReadHistory,
+    /// It queries the books of named accounts. `HISTORY` is for numbered accounts, and does not.
+    ReadBooks,
     Neither,
 }
 
@@ -191,67 +191,67 @@ pub(crate) const REQUESTS: &[Usage] = &[
     ),
     Usage::new(
         "statement",
-        ReadHistory,
+        ReadBooks,
         &[ACCOUNT, SINCE, Optional(&After("TO", &TIME)), COUNT, Optional(&Word("REV"))],
         "List the lines of an account, with the balance after each",
     )
     .example("statement alice/EUR FROM 2026-11-01 TO 2026-11-30"),
     Usage::new(
         "balances",
-        ReadHistory,
+        ReadBooks,
         &[Many(&ACCOUNT), AT],
         "Show the balances of up to 1000 accounts at one moment, now or in the past",
     )
     .example("balances alice/EUR bob/EUR AT 2026-11-30"),
     Usage::new(
         "books",
-        ReadHistory,
+        ReadBooks,
         &[AT, CURRENCY],
         "Compare the money from world with the sum of all accounts",
     )
     .example("books"),
-    Usage::new("lookup", ReadHistory, &[ACCOUNT, KEY], "Show what has happened under a key")
+    Usage::new("lookup", ReadBooks, &[ACCOUNT, KEY], "Show what has happened under a key")
         .example("lookup alice/EUR KEY order-1"),
     Usage::new(
         "find",
-        ReadHistory,
+        ReadBooks,
         &[Text("reference"), SINCE, COUNT],
         "List the entries that have a reference",
     )
     .example("find order-17"),
     Usage::new(
         "accounts",
-        ReadHistory,
+        ReadBooks,
         &[Optional(&PREFIX), CURRENCY, AT, COUNT, CURSOR],
         "List named accounts with their balances, in pages",
     )
     .example("accounts PREFIX seller: COUNT 20"),
     Usage::new(
         "holds",
-        ReadHistory,
+        ReadBooks,
         &[Optional(&After("ACCOUNT", &Text("payer"))), COUNT, CURSOR],
         "List open reservations, in pages",
     )
     .example("holds ACCOUNT alice/EUR"),
-    Usage::new("sum", ReadHistory, &[PREFIX, AT], "Add up the accounts whose names have a prefix")
+    Usage::new("sum", ReadBooks, &[PREFIX, AT], "Add up the accounts whose names have a prefix")
         .example("sum PREFIX seller: AT 2026-11-30"),
     Usage::new(
         "xrange",
-        ReadHistory,
+        ReadBooks,
         &[STREAM, Text("start"), Text("end"), COUNT],
         "List entries of the stream journal or of an account, oldest first",
     )
     .example("xrange journal - + COUNT 20"),
     Usage::new(
         "xrevrange",
-        ReadHistory,
+        ReadBooks,
         &[STREAM, Text("end"), Text("start"), COUNT],
         "List entries of the stream journal or of an account, newest first",
     )
     .example("xrevrange journal + - COUNT 20"),
     Usage::new(
         "xread",
-        ReadHistory,
+        ReadBooks,
         &[COUNT, Optional(&After("BLOCK", &Number("ms"))), STREAMS],
         "List the entries of the journal after a stamp, or wait for some",
     )

@@ -267,11 +267,11 @@ mod tests {
 
     #[test]
     fn many_findings_of_a_kind_take_few_lines() {
-        let split_status =
+        let report_refusal =
             |s: &mut Status| s.findings = vec![Finding::new(FindingKind::Refused, s.server.to_string())];
         let lines = "Fault at S1: S1\nFault at S2: S2\nFault at S3: S3\n\
                      `bank status --json` lists 2 more of the kind \"refused\"";
-        assert_eq!(verdict(&health(split_status, &[1, 2, 3, 4, 5])), lines);
+        assert_eq!(verdict(&health(report_refusal, &[1, 2, 3, 4, 5])), lines);
     }
 
     #[test]
