@@ -111,6 +111,7 @@ impl BenchClient {
                 let results = bank.execute_all(payments.iter().map(KeyedTransfer::request));
                 let outcome = |result| match result {
                     Ok(_) => Ok(Outcome::Committed),
+                    // The outcome is unknown, not the key.
                     Err(Error::UnknownKey { .. }) => Ok(Outcome::Unknown),
                     Err(Error::Aborted { reason, .. }) => Ok(Outcome::Aborted(reason)),
                     Err(Error::Declined { cause: Cause::Insufficient, .. }) => {

@@ -31,7 +31,7 @@ use crate::net::{Address, listen};
 use crate::node::event_loop::{self, Control, Directories, poll_and_waker};
 use crate::node::http::{self, ServerPages};
 use crate::runner::capacity::affordable_connections;
-use crate::runner::cluster::{EventLoop, IfUnformatted, open_log, prepare};
+use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::wal::FileDisk;
 
 /// How long a server waits for an address or a directory that another process uses. A process that
@@ -75,10 +75,10 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let host = args.listen.as_deref();
     let Listening { listeners, description, bound } =
         open_listeners(server, &config, host).map_err(with_server_name)?;
-    let id = config.context.cluster_id;
+    let bank_id = config.context.cluster_id;
     let if_unformatted = match (args.format, args.rejoin) {
-        (true, _) => IfUnformatted::Format(id, Origin::Provisional),
-        (_, true) => IfUnformatted::Format(id, Origin::Replacement),
+        (true, _) => IfUnformatted::Format(bank_id, Origin::Provisional),
+        (_, true) => IfUnformatted::Format(bank_id, Origin::Replacement),
         _ => IfUnformatted::Refuse,
     };
     if args.data_dir.is_dir() {
@@ -86,7 +86,8 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
         // lock again.
         let _ = when_free(|| FileDisk::open(&args.data_dir));
     }
-    let log = open_log(&args.data_dir, server, topology, Some(id), if_unformatted).or_usage("--data-dir")?;
+    let log =
+        open_log(&args.data_dir, server, topology, Some(bank_id), if_unformatted).or_usage("--data-dir")?;
     protect(&args.data_dir, &config.context);
     let (control, commands) = crossbeam::channel::unbounded();
     let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
@@ -109,15 +110,15 @@ pub fn node(args: NodeArgs) -> Result<Exit, CommandError> {
     let clock = Clock::start();
     let admin = config.allow_admin;
     let reach = limits::WITNESS_REACH;
-    let event_loop =
-        EventLoop { poll, waker, listeners, control: commands, status: status.clone(), admin, reach };
+    let resources =
+        LoopResources { poll, waker, listeners, control: commands, status: status.clone(), admin, reach };
     let connections =
         affordable_connections(config.settings.connections, 1, &config.context.grown_topology());
     let own_level = config.settings.highest_level;
     let highest_level = args.highest_level.map_or(own_level, |level| level.min(own_level));
     let settings = Settings { connections, highest_level, ..config.settings };
     let context = config.context;
-    let mut setup = prepare(server, context.clone(), settings, clock, log, event_loop)?;
+    let mut setup = prepare(server, context.clone(), settings, clock, log, resources)?;
     setup.directories = directories(&args)?;
     // Serves the pages until this function returns.
     let pages = || ServerPages::new(status.clone(), context.clone(), clock).with_directory(&args.data_dir);

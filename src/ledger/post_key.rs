@@ -1,4 +1,4 @@
-//! The idempotency key of a `POST` over HTTP (A5).
+//! The idempotency key of an HTTP request that posts a reservation (A5).
 //!
 //! A post already has the key of its reservation, so its header `Idempotency-Key` is only recorded,
 //! as a hash, among its [labels](super::labels). Its stored form is that of a stamp above

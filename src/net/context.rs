@@ -14,6 +14,7 @@ use crate::net::security::certificate::CertificateSubject;
 /// from the addresses.
 #[derive(Clone, Debug)]
 pub struct Context {
+    /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: u128,
     /// The topology with which the bank was founded. [`Context::roster`] includes the added
     /// clusters.

@@ -22,7 +22,7 @@ use shardpaxosbank::internal::clock::Clock;
 use shardpaxosbank::internal::net::connections::{Audience, Context};
 use shardpaxosbank::internal::net::{Address, listen};
 use shardpaxosbank::internal::node::event_loop::{self, Control, poll_and_waker};
-use shardpaxosbank::internal::runner::cluster::{EventLoop, prepare};
+use shardpaxosbank::internal::runner::cluster::{LoopResources, prepare};
 use shardpaxosbank::internal::runner::coordinator_thread::{
     CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp,
 };
@@ -188,7 +188,7 @@ impl Bank {
             let status = Arc::new(Mutex::new(Status::new(id)));
             let listeners = vec![(listener, Audience::Anybody)];
             let waking = waker.clone();
-            let event_loop = EventLoop {
+            let event_loop = LoopResources {
                 poll,
                 waker: waking,
                 listeners,

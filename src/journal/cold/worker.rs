@@ -1,4 +1,4 @@
-//! Waits for the cold directory on behalf of the keeper and the event loop.
+//! Does the blocking I/O on the cold directory, so that the keeper and the event loop need not.
 
 use std::sync::Arc;
 

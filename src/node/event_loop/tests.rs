@@ -7,7 +7,7 @@ use crate::base::config::rules::LEVEL_OF_0_4;
 use crate::base::config::{Timeouts, Topology, limits};
 use crate::base::types::{Origin, ShardId, Slot, Value};
 use crate::paxos::{DurableState, Replica};
-use crate::runner::cluster::{EventLoop, IfUnformatted, open_log, prepare};
+use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::shard::Shard;
 use crate::wal::FileDisk;
 
@@ -25,7 +25,7 @@ fn node_in(dir: &std::path::Path) -> (Node<FileDisk>, Poll) {
     let (poll, waker) = poll_and_waker().expect("a poll");
     let control = crossbeam::channel::never();
     let status = Arc::new(Mutex::new(Status::new(ME)));
-    let event_loop = EventLoop {
+    let event_loop = LoopResources {
         poll,
         waker,
         listeners: Vec::new(),

@@ -20,7 +20,7 @@ use crate::net::admin::command::AdminCommand;
 use crate::net::admin::status::{ClockDifferences, JournalStatus, LedgerStatus, ServerRole, Status, Won};
 use crate::net::connections::{Audience, Context};
 use crate::node::event_loop::{self, Control, poll_and_waker};
-use crate::runner::cluster::{EventLoop, IfUnformatted, open_log, prepare};
+use crate::runner::cluster::{IfUnformatted, LoopResources, open_log, prepare};
 use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate, TaggedOp};
 use crate::two_phase::{Op, Outcome};
 
@@ -560,8 +560,15 @@ impl Alone {
         let pages = ServerPages::new(status.clone(), context.clone(), clock);
         let listeners = vec![(listener, Audience::Anybody)];
         let waking = waker.clone();
-        let event_loop =
-            EventLoop { poll, waker: waking, listeners, control: commands, status, admin: false, reach: 0 };
+        let event_loop = LoopResources {
+            poll,
+            waker: waking,
+            listeners,
+            control: commands,
+            status,
+            admin: false,
+            reach: 0,
+        };
         let setup = prepare(me, context.clone(), timeouts.into(), clock, log, event_loop).expect("restore");
         let thread = Some(std::thread::spawn(move || event_loop::run(setup)));
         let http = serve(local, pages).expect("a port and a thread");

@@ -265,6 +265,7 @@ pub(crate) fn assemble_journal(
 /// A backup that was passed to `bank recover`.
 pub(crate) struct GivenBackup {
     pub dir: PathBuf,
+    /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: String,
     pub made_at: Option<SystemTime>,
     pub banks: Vec<Bank>,

@@ -26,6 +26,7 @@ pub struct RestoreArgs {
     /// The directory of the backup.
     pub from: PathBuf,
     pub to: PathBuf,
+    /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: Option<u128>,
     /// The directory with the certificates of the original bank.
     pub certificates: Option<PathBuf>,
@@ -110,6 +111,7 @@ pub(crate) fn seconds_now() -> u64 {
 /// A restored or recovered bank whose directories are not written yet. Each list has one item for
 /// each shard.
 pub(crate) struct NewBank<'a> {
+    /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: u128,
     pub topology: Topology,
     pub settings: OldSettings,

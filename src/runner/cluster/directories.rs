@@ -19,6 +19,7 @@ pub(super) type OpenedWal = (Wal<FileDisk>, RecoveredLog);
 
 #[derive(Debug)]
 pub(super) struct BankLogs {
+    /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: u128,
     pub logs: BTreeMap<NodeId, OpenedWal>,
     /// The servers that are left out because their directories are damaged or empty, each with the

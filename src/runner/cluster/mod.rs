@@ -336,9 +336,9 @@ impl ThreadFleet {
         // machine, whose users could move money anyway.
         let admin = true;
         let reach = witness_reach(&self.context.topology);
-        let event_loop =
-            EventLoop { poll, waker: waker.clone(), listeners, control: commands, status, admin, reach };
-        let setup = prepare(server, self.context.clone(), self.settings, self.clock, log, event_loop)?;
+        let resources =
+            LoopResources { poll, waker: waker.clone(), listeners, control: commands, status, admin, reach };
+        let setup = prepare(server, self.context.clone(), self.settings, self.clock, log, resources)?;
         // Usually the first server of each cluster leads. This assigns the first servers to
         // different cores.
         let topology = &self.context.topology;
@@ -397,7 +397,7 @@ impl ThreadFleet {
 }
 
 /// The resources of a server's event loop: its poller, listeners and channels.
-pub struct EventLoop {
+pub struct LoopResources {
     pub poll: mio::Poll,
     pub waker: Arc<Waker>,
     /// The listeners, each with the kind of callers that it accepts.
@@ -417,7 +417,7 @@ pub fn prepare<D: SharedDisk>(
     settings: Settings,
     clock: Clock,
     opened_log: (Wal<D>, RecoveredLog),
-    event_loop: EventLoop,
+    resources: LoopResources,
 ) -> Result<Setup<D>, CommandError> {
     let (mut wal, recovered) = opened_log;
     if let Some(torn) = &recovered.torn {
@@ -425,7 +425,7 @@ pub fn prepare<D: SharedDisk>(
     }
     for damaged in &recovered.damaged {
         log::error!("{server}: {damaged}");
-        event_loop.status.lock().metrics.record_damage(damaged);
+        resources.status.lock().metrics.record_damage(damaged);
     }
     match (&recovered.loss, recovered.damaged.is_empty()) {
         (_, true) => {}
@@ -448,7 +448,7 @@ pub fn prepare<D: SharedDisk>(
     let shard = drive::restore(config, clock.now(), rand::random(), &mut wal, recovered).or_usage(server)?;
     let retention = Retention { audit_bytes: keep.audit_bytes(), audit_age: keep.audit_age() };
     let wal = wal.with_retention(retention).or_usage(server)?;
-    let EventLoop { poll, waker, listeners, control, status, admin, reach } = event_loop;
+    let LoopResources { poll, waker, listeners, control, status, admin, reach } = resources;
     let shard =
         drive::make_witness(shard.with_roster(context.roster(), clock.now()), rand::random(), &wal, reach);
     let state = NodeState::new_shared(shard, wal);

@@ -66,8 +66,8 @@ impl NamedRead {
 }
 
 /// Whether the idempotency key of `txn` is used, according to the outcome of [its
-/// read](NamedRead::of_key). For a post or a void, the key's own reservation is no use. `None` if
-/// the outcome does not say.
+/// read](NamedRead::of_key). For a post or a void, the reservation that it ends does not count as a
+/// use of the key. `None` if the outcome does not say.
 pub(crate) fn is_key_used(txn: &NamedTxn, read: &Outcome) -> Option<bool> {
     let ends_hold = matches!(txn.request.kind(), Kind::Post | Kind::Void);
     let is_own_hold = |entry: &Entry| ends_hold && entry.kind == EntryKind::Hold;

@@ -209,7 +209,7 @@ impl<'a> LedgerEntry<'a> {
     }
 
     /// Returns the stamp of the entry that the request claims to reverse (L8), or the hash of the
-    /// `Idempotency-Key` of a `POST` over HTTP (A5).
+    /// `Idempotency-Key` of an HTTP request that posts a reservation (A5).
     #[inline]
     fn link(&self) -> Option<Link> {
         self.link.map(|stored| Link::from_stored(stored.get()))

@@ -26,7 +26,9 @@ pub(super) struct Gate {
     started: Time,
     /// The shards from whose leaders the server has not received the users yet.
     awaited: BTreeSet<ShardId>,
-    first_leader: Option<Time>,
+    /// When [`LEADER_WAIT`] began: at the first leader's users, or when the server caught up with a
+    /// cluster whose rules do not store users.
+    leader_wait_start: Option<Time>,
     /// Whether the server started with a state whose rules do not store users. Its file then
     /// applies, unless its cluster turns out to have adopted newer rules.
     had_older_rules: bool,
@@ -34,13 +36,13 @@ pub(super) struct Gate {
 
 impl Gate {
     pub(super) fn new(now: Time, awaited: BTreeSet<ShardId>, had_older_rules: bool) -> Gate {
-        Gate { started: now, awaited, first_leader: None, had_older_rules }
+        Gate { started: now, awaited, leader_wait_start: None, had_older_rules }
     }
 
     /// Records that the server has all user records that the leader of `shard` has.
     pub(super) fn record_leader(&mut self, now: Time, shard: ShardId) {
         if self.awaited.remove(&shard) {
-            self.first_leader.get_or_insert(now);
+            self.leader_wait_start.get_or_insert(now);
         }
     }
 
@@ -48,15 +50,15 @@ impl Gate {
     /// new bank is about to adopt newer rules, so a server with a new disk still waits for
     /// [`LEADER_WAIT`].
     pub(super) fn caught_up_with_older_rules(&mut self, now: Time) {
-        self.first_leader.get_or_insert(now);
+        self.leader_wait_start.get_or_insert(now);
         if self.had_older_rules {
             self.awaited.clear();
         }
     }
 
     pub(super) fn admission(&self, now: Time) -> UserAdmission {
-        match self.first_leader {
-            Some(first) if self.awaited.is_empty() || now.since(first) >= LEADER_WAIT => {
+        match self.leader_wait_start {
+            Some(start) if self.awaited.is_empty() || now.since(start) >= LEADER_WAIT => {
                 UserAdmission::Served
             }
             Some(_) => UserAdmission::Deferred,
@@ -80,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn users_wait_for_every_leader_and_are_never_served_without_one() {
+    fn users_need_one_leader_and_wait_briefly_for_the_others() {
         let mut gate = gate(false);
         assert_eq!(
             [4, 5, 900].map(|now| gate.admission(at(now))),

@@ -80,6 +80,7 @@ pub(super) struct ReadOptions {
 /// shard order.
 #[derive(Debug)]
 pub struct BackupStates {
+    /// Identifies the whole bank, not one of its clusters.
     pub cluster_id: u128,
     pub topology: Topology,
     pub banks: Vec<Bank>,

@@ -79,7 +79,7 @@ fn participants(map: &BucketMap, request: &Request, at: Stamp) -> Vec<ShardId> {
     accounts.filter_map(|account| home_at(map, account, at)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Returns the remaining part of the transaction at `stamp`, if the recovery reported it as
+/// Returns the surviving part of the transaction at `stamp`, if the recovery reported it as
 /// partial.
 fn part(items: &[RecoveryItem], stamp: Stamp) -> Option<&Request> {
     items.iter().find_map(|item| match item {
