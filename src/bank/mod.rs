@@ -29,7 +29,7 @@ pub mod numbered;
 pub(crate) mod participant;
 pub(crate) mod tables;
 
-pub use apply::{AccountRef, Bank, Lock, LockTable, Money, SlotEffects};
+pub use apply::{AccountRef, Bank, Lock, LockTable, Money, SlotEffects, TxnLock};
 pub(crate) use apply::{
     NewBankError, NewerRules, StoppedShards, UserRecords, begin_recovered, begin_restored,
 };

@@ -10,7 +10,7 @@ use super::copies::Extent;
 use super::stored::{Inventory, StoredFile};
 use crate::bank::command::{self, Command};
 use crate::bank::named::{AccountRows, Anchor, SplitStatus};
-use crate::bank::{Bank, Lock};
+use crate::bank::{Bank, LockTable};
 use crate::base::types::{Slot, Value};
 use crate::ledger::Account;
 use crate::shard::{EventChunk, Shard};
@@ -70,7 +70,7 @@ pub(crate) struct AuditedState {
     settled: u64,
     rows: AccountRows,
     tail: Vec<EventChunk>,
-    locks: Vec<Lock>,
+    locks: LockTable,
     /// The log values that the server has accepted but not applied yet.
     unapplied: Vec<Value>,
     growth: Option<Box<SplitStatus>>,
@@ -91,13 +91,7 @@ impl AuditedState {
         let head = ledger.head();
         let settled = ledger.all_settled();
         let rows = ledger.rows().clone();
-        let locks = bank
-            .locks()
-            .iter()
-            .map(|(_, lock)| lock)
-            .filter(|lock| lock.ledger().is_some())
-            .cloned()
-            .collect();
+        let locks = bank.locks().clone();
         let growth =
             (ledger.added_clusters() > 0 || !ledger.has_buckets()).then(|| bank.split_status().into());
         AuditedState { head, settled, rows, growth, tail: Vec::new(), locks, unapplied: Vec::new() }
@@ -105,13 +99,17 @@ impl AuditedState {
 
     /// Leaves out the pages that auditors of release 0.3.0 cannot decode: `Votes` and `Growth`.
     pub(crate) fn without_votes(self) -> AuditedState {
-        AuditedState { locks: Vec::new(), unapplied: Vec::new(), growth: None, ..self }
+        AuditedState { locks: LockTable::default(), unapplied: Vec::new(), growth: None, ..self }
     }
 
     /// Returns the contents of [`AuditAnswer::Votes`].
     fn votes(&self) -> Vec<u128> {
-        let mut votes: Vec<u128> =
-            self.locks.iter().filter_map(Lock::ledger).map(|lock| lock.entry().identity()).collect();
+        let mut votes: Vec<u128> = self
+            .locks
+            .iter()
+            .filter_map(|(_, lock)| lock.ledger())
+            .map(|lock| lock.entry().identity())
+            .collect();
         for block in self.unapplied.iter().flat_map(|value| command::blocks(&value.0)).flatten() {
             if let Command::Ledger(block) = block
                 && !block.is_local()

@@ -60,7 +60,7 @@ impl Shard {
     fn half_commits(&self, effects: &SlotEffects) -> u64 {
         let shard = self.settings.shard;
         let counted_by_others =
-            effects.tally.general_commits.iter().filter(|(_, participants)| participants[0] != shard).count();
+            effects.tally.general_commits().filter(|(_, participants)| participants[0] != shard).count();
         2 * (effects.commits - counted_by_others as u64) - effects.plain_cross_shard_commits
     }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::{Bank, SlotEffects};
 use crate::bank::command::{self, Command, Fingerprint, GuardBlock, StampRecord, TxnRange};
-use crate::bank::named::{self, Ledger, LedgerLock, SplitStatus};
+use crate::bank::named::{self, Ledger, LedgerLock, PreparedBlock, SplitStatus};
 use crate::bank::numbered::lock::NumberedLock;
 use crate::bank::numbered::plan::GeneralBlock;
 use crate::bank::numbered::transfers::{self, LocalTransfers, Prepares};
 use crate::bank::numbered::{NumberedAccounts, prefetch};
 use crate::bank::participant::session_table::ActiveSession;
-use crate::bank::participant::{self, Decision, Settle, TxnStatus, VoteNote, WrapsLock};
+use crate::bank::participant::{self, Decision, LockRef, PlainLocks, Settle, TxnStatus, VoteNote, WrapsLock};
 use crate::base::config::Topology;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, ShardId, Transfer, TxnId};
@@ -46,16 +46,19 @@ impl From<AccountId> for AccountRef {
     }
 }
 
-/// The lock of a transaction on which this shard has voted YES, and whose outcome is not applied
-/// yet.
+/// A lock record: one transaction of numbered accounts, or a block of transactions of named ones.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Lock {
     Numbered(NumberedLock),
-    Named(Arc<LedgerLock>),
+    Named(Arc<PreparedBlock>),
 }
 
 /// The locks of all in-doubt YES votes of a shard.
 pub type LockTable = participant::LockTable<Lock>;
+
+/// The lock of a transaction on which this shard has voted YES, and whose outcome is not applied
+/// yet.
+pub type TxnLock<'a> = LockRef<'a, Lock>;
 
 /// Evaluates an expression for the inner lock, whichever kind it is.
 macro_rules! either {
@@ -81,13 +84,17 @@ impl participant::Lock for Lock {
         either!(self, lock => lock.plain_hash())
     }
 
-    fn contribution(&self, id: TxnId) -> u64 {
-        either!(self, lock => lock.contribution(id))
+    fn contribution(&self, index: usize, id: TxnId) -> u64 {
+        either!(self, lock => lock.contribution(index, id))
     }
 
     #[inline]
-    fn image_bytes(&self) -> u64 {
-        either!(self, lock => lock.image_bytes())
+    fn image_bytes(&self, index: usize) -> u64 {
+        either!(self, lock => lock.image_bytes(index))
+    }
+
+    fn single(&self, index: usize) -> Lock {
+        either!(self, lock => lock.single(index).into())
     }
 }
 
@@ -105,56 +112,56 @@ impl WrapsLock<NumberedLock> for Lock {
     }
 }
 
-impl From<Arc<LedgerLock>> for Lock {
-    fn from(lock: Arc<LedgerLock>) -> Lock {
+impl From<Arc<PreparedBlock>> for Lock {
+    fn from(lock: Arc<PreparedBlock>) -> Lock {
         Lock::Named(lock)
     }
 }
 
-impl WrapsLock<Arc<LedgerLock>> for Lock {
+impl WrapsLock<Arc<PreparedBlock>> for Lock {
     #[inline]
-    fn as_kind(&self) -> Option<&Arc<LedgerLock>> {
+    fn as_kind(&self) -> Option<&Arc<PreparedBlock>> {
         if let Lock::Named(lock) = self { Some(lock) } else { None }
     }
 }
 
-impl Lock {
+impl<'a> TxnLock<'a> {
     /// Returns the inner lock if the transaction is one of named accounts. Such a transaction has
     /// no transfers of numbered accounts.
     #[inline]
-    pub fn ledger(&self) -> Option<&LedgerLock> {
-        if let Lock::Named(lock) = self { Some(lock) } else { None }
+    pub fn ledger(self) -> Option<LedgerLock<'a>> {
+        if let Lock::Named(record) = self.record { Some(record.lock(self.index)) } else { None }
     }
 
     /// The transfers of numbered accounts that concern this shard.
-    pub fn transfers(&self) -> &[Transfer] {
-        if let Lock::Numbered(lock) = self { lock.transfers() } else { &[] }
+    pub fn transfers(self) -> &'a [Transfer] {
+        if let Lock::Numbered(lock) = self.record { lock.transfers() } else { &[] }
     }
 
-    /// Returns all accounts of [`Lock::transfers`], including those of other shards.
-    pub fn accounts(&self) -> impl Iterator<Item = AccountId> + '_ {
+    /// Returns all accounts of [`TxnLock::transfers`], including those of other shards.
+    pub fn accounts(self) -> impl Iterator<Item = AccountId> + 'a {
         self.transfers().iter().flat_map(|transfer| [transfer.from, transfer.to])
     }
 
-    /// Returns [`Lock::accounts`], and the named accounts that are locked in this shard.
-    pub(crate) fn account_refs(&self) -> impl Iterator<Item = AccountRef> + '_ {
-        let named = self.ledger().into_iter().flat_map(|lock| &lock.legs);
+    /// Returns [`TxnLock::accounts`], and the named accounts that are locked in this shard.
+    pub(crate) fn account_refs(self) -> impl Iterator<Item = AccountRef> + 'a {
+        let named = self.ledger().into_iter().flat_map(|lock| lock.legs);
         self.accounts().map(AccountRef::Numbered).chain(named.map(|leg| AccountRef::Named(leg.position)))
     }
 
-    pub(crate) fn participants(&self) -> &[ShardId] {
-        participant::Lock::participants(self)
+    pub(crate) fn participants(self) -> &'a [ShardId] {
+        participant::Lock::participants(self.record)
     }
 
     /// The fingerprint of the transaction, if a client chose its id.
-    pub fn fingerprint(&self) -> Option<Fingerprint> {
-        participant::Lock::fingerprint(self)
+    pub fn fingerprint(self) -> Option<Fingerprint> {
+        participant::Lock::fingerprint(self.record)
     }
 
     /// The hash of the transaction's idempotency key, if the key belongs to a numbered account of
     /// this shard.
-    pub fn key(&self) -> Option<u128> {
-        if let Lock::Numbered(lock) = self { lock.key() } else { None }
+    pub fn key(self) -> Option<u128> {
+        if let Lock::Numbered(lock) = self.record { lock.key() } else { None }
     }
 }
 
@@ -169,14 +176,13 @@ struct AnySettler<'a> {
 
 impl Settle<Lock> for AnySettler<'_> {
     #[inline(always)]
-    fn prefetch_ahead_of(&mut self, index: usize, locks: &mut LockTable) {
+    fn prefetch_ahead_of(&mut self, index: usize, locks: &mut PlainLocks<Lock>) {
+        if self.has_stamps {
+            return;
+        }
         let range = self.range;
         let later = prefetch::batch(index, range.count as usize);
         let id = |index: usize| range.id(range.first + index as u64);
-        if self.has_stamps && !later.is_empty() {
-            let ahead = locks.general_among(id(later.start)..id(later.end));
-            return self.named.ledger.prefetch_locks(ahead.filter_map(Lock::ledger));
-        }
         for index in later {
             if let Some(Lock::Numbered(lock)) = locks.peek(id(index)) {
                 self.numbered.accounts.prefetch_lock(lock);
@@ -185,18 +191,15 @@ impl Settle<Lock> for AnySettler<'_> {
     }
 
     #[inline(always)]
-    fn accepts(&self, lock: &Lock, note: VoteNote) -> bool {
-        match lock {
-            Lock::Numbered(lock) => self.numbered.accepts(lock, note),
-            Lock::Named(lock) => self.named.accepts(lock, note),
-        }
+    fn accepts(&self, lock: TxnLock<'_>, note: VoteNote) -> bool {
+        lock.as_kind().is_none_or(|lock| self.named.accepts(lock, note))
     }
 
     #[inline(always)]
-    fn settle(&mut self, index: usize, lock: &Lock, decision: Decision) -> Option<VoteNote> {
-        match lock {
-            Lock::Numbered(lock) => self.numbered.settle(index, lock, decision),
-            Lock::Named(lock) => self.named.settle(index, lock, decision),
+    fn settle(&mut self, index: usize, lock: TxnLock<'_>, decision: Decision) -> Option<VoteNote> {
+        match lock.record {
+            Lock::Numbered(record) => self.numbered.settle(index, LockRef::only(record), decision),
+            Lock::Named(record) => self.named.settle(index, LockRef { record, index: lock.index }, decision),
         }
     }
 }
@@ -346,8 +349,8 @@ impl Bank {
 
     /// Returns the numbered accounts of this shard that `lock` covers, each with the change of its
     /// balance if the transaction commits.
-    pub(crate) fn changes_of(&self, lock: &Lock) -> Vec<(AccountId, i64)> {
-        let Lock::Numbered(numbered) = lock else { return Vec::new() };
+    pub(crate) fn changes_of(&self, lock: TxnLock<'_>) -> Vec<(AccountId, i64)> {
+        let Lock::Numbered(numbered) = lock.record else { return Vec::new() };
         let account_at =
             |index| lock.accounts().find(|account| self.balances().index(*account) == Some(index));
         numbered.legs().iter().filter_map(|leg| Some((account_at(leg.index)?, leg.change))).collect()

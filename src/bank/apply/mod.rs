@@ -35,7 +35,7 @@ use crate::base::types::{NodeId, Rejoined, ShardId, Slot, Value};
 pub(crate) use effects::NewerRules;
 pub use effects::SlotEffects;
 use kinds::ShardAccounts;
-pub use kinds::{AccountRef, Lock, LockTable};
+pub use kinds::{AccountRef, Lock, LockTable, TxnLock};
 pub use money::Money;
 pub(crate) use restored::{NewBankError, begin_recovered, begin_restored};
 pub(crate) use stopped::StoppedShards;

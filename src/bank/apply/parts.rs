@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::kinds::ShardAccounts;
 use super::users::records_contribution;
-use super::{Bank, Lock, NewerRules, UserRecords};
+use super::{Bank, Lock, NewerRules, TxnLock, UserRecords};
 use crate::bank::ImageError;
 use crate::bank::named::{
-    AccountRow, Anchor, KeyUseRecord, LedgerLock, NamedReservation, SplitState, rows_contribution,
+    AccountRow, Anchor, KeyUseRecord, NamedReservation, SplitState, StoredLock, rows_contribution,
 };
 use crate::bank::numbered::balances::NumberedBalances;
 use crate::bank::numbered::keys::{ExpiryClock, KeyEntry};
@@ -81,7 +81,7 @@ pub(crate) enum ImagePart {
     },
     /// The position of a named account, and consecutive rows from that position on. They are stored
     /// before everything that refers to them.
-    NamedAccounts(u32, Arc<Vec<AccountRow>>),
+    NamedAccounts(u32, Vec<AccountRow>),
     /// Consecutive uses of idempotency keys of named accounts, oldest first.
     NamedKeys(Vec<KeyUseRecord>),
     /// The reservations of named accounts in one bucket of their hash table, or as many as fit into
@@ -89,7 +89,7 @@ pub(crate) enum ImagePart {
     NamedReservations(Vec<NamedReservation>),
     /// The lock of a transaction of named accounts. It is stored after its session and its
     /// reservation.
-    LedgerLock(TxnId, Arc<LedgerLock>),
+    LedgerLock(TxnId, Box<StoredLock>),
     Notes(Session, Arc<SessionNotes>),
     Users(Arc<Records>),
     /// A bank that has never begun to split has no such part.
@@ -165,7 +165,7 @@ impl ImagePart {
             ImagePart::NamedReservations(all) => {
                 all.iter().map(TableEntry::contribution).collect::<DigestSum>().sum()
             }
-            ImagePart::LedgerLock(id, record) => record.contribution(*id),
+            ImagePart::LedgerLock(id, stored) => stored.lock().contribution(*id),
             ImagePart::Notes(session, notes) => notes_contribution(*session, notes),
             ImagePart::Users(records) => records_contribution(records),
             ImagePart::SplitState(split_state) => split_state.contribution(),
@@ -196,7 +196,7 @@ impl From<(TxnId, Lock)> for ImagePart {
         match lock {
             Lock::Numbered(NumberedLock::Plain(record, _)) => ImagePart::Lock(id, record),
             Lock::Numbered(NumberedLock::General(record, _)) => ImagePart::GeneralLock(id, record),
-            Lock::Named(record) => ImagePart::LedgerLock(id, record),
+            Lock::Named(record) => ImagePart::LedgerLock(id, Box::new(record.lock(0).to_stored())),
         }
     }
 }
@@ -213,8 +213,8 @@ impl From<Vec<NumberedReservation>> for ImagePart {
     }
 }
 
-impl From<(u32, Arc<Vec<AccountRow>>)> for ImagePart {
-    fn from((first, rows): (u32, Arc<Vec<AccountRow>>)) -> ImagePart {
+impl From<(u32, Vec<AccountRow>)> for ImagePart {
+    fn from((first, rows): (u32, Vec<AccountRow>)) -> ImagePart {
         ImagePart::NamedAccounts(first, rows)
     }
 }
@@ -405,11 +405,11 @@ impl Bank {
                 }
                 self.restore_lock(id, Lock::Numbered(lock))?;
             }
-            ImagePart::LedgerLock(id, record) => {
-                if !named.restore_lock(&record) {
+            ImagePart::LedgerLock(id, stored) => {
+                if !named.restore_lock(stored.lock()) {
                     return Err(ImageError::Lock(id));
                 }
-                self.restore_lock(id, Lock::Named(record))?;
+                self.restore_lock(id, Lock::Named(stored.lock().to_record()))?;
             }
         }
         Ok(())
@@ -419,7 +419,7 @@ impl Bank {
     /// has a lock already, or if its register is not an in-doubt YES.
     fn restore_lock(&mut self, id: TxnId, lock: Lock) -> Result<(), ImageError> {
         let is_first = self.locks().get(&id).is_none();
-        if !is_first || !self.sessions().is_in_doubt(id, lock.fingerprint()) {
+        if !is_first || !self.sessions().is_in_doubt(id, TxnLock::only(&lock).fingerprint()) {
             return Err(ImageError::Lock(id));
         }
         self.participant.locks.insert(id, lock);

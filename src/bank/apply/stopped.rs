@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::{Bank, SlotEffects};
 use crate::bank::command::{self, LedgerEntry, TxnRange};
 use crate::bank::named::{CopyFault, EventBuffer, JournalEvent, Ledger, LostSideError};
-use crate::bank::{BlockResult, Fingerprint, Lock, TxnStatus, VoteNote};
+use crate::bank::{BlockResult, Fingerprint, TxnLock, TxnStatus, VoteNote};
 use crate::base::config::Rules;
 use crate::base::types::records::Records;
 use crate::base::types::{AccountId, Session, ShardId, TxnId, Value};
@@ -43,7 +43,7 @@ impl StoppedShards<'_> {
         // A client may have used one id for two transfers, each in doubt in a different shard. A
         // transfer that is in doubt in both of its shards is finished twice, which changes nothing.
         type UnfinishedTxn = (TxnId, Vec<ShardId>, Option<Fingerprint>);
-        let doubt = |(id, lock): (TxnId, &Lock)| (id, lock.participants().to_vec(), lock.fingerprint());
+        let doubt = |(id, lock): (TxnId, TxnLock<'_>)| (id, lock.participants().to_vec(), lock.fingerprint());
         let in_doubt: Vec<UnfinishedTxn> =
             self.banks.iter().flat_map(|bank| bank.participant.locks.iter().map(doubt)).collect();
         for (id, mut participants, fingerprint) in in_doubt {
@@ -69,7 +69,7 @@ impl StoppedShards<'_> {
 
     /// Commits or aborts transaction `id` in one shard, whatever the other participants have voted.
     pub(crate) fn end_lock(&mut self, shard: ShardId, id: TxnId, commits: bool, stamp: Option<Stamp>) {
-        let fingerprint = self.banks[shard.index()].participant.locks.get(&id).and_then(Lock::fingerprint);
+        let fingerprint = self.banks[shard.index()].participant.locks.get(&id).and_then(TxnLock::fingerprint);
         self.apply(shard, |out| put_outcome(out, id, fingerprint, commits, stamp));
     }
 

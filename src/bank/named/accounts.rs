@@ -5,9 +5,10 @@
 //! one chunk.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+// Unlike the standard one, this `Arc` needs no atomic write to change a chunk that is not shared.
+use triomphe::Arc;
 
 use super::by_name::{ByName, hash_name};
 use crate::bank::tables::digest::{
@@ -221,7 +222,7 @@ impl AccountRows {
 }
 
 impl StateTable for AccountRows {
-    type Part = (u32, Arc<Vec<AccountRow>>);
+    type Part = (u32, Vec<AccountRow>);
 
     fn contribution(&self) -> u64 {
         self.digest_sum.sum()
@@ -238,7 +239,7 @@ impl StateTable for AccountRows {
         let first = self.taken;
         let rows = self.chunks.pop_front()?;
         self.taken += rows.len() as u32;
-        write((first, rows));
+        write((first, Arc::unwrap_or_clone(rows)));
         Some(())
     }
 

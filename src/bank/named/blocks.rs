@@ -6,14 +6,13 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::plan::{LedgerPlan, PlanRefusal};
-use super::{EventBuffer, Ledger, LedgerLock, ResolvedEntry};
-use crate::bank::command::{Fingerprint, LedgerBlock, LedgerEntry, TxnRange, put_stamped_outcome};
+use super::{EventBuffer, Ledger, PreparedBlock, ResolvedEntry, StoredLock};
+use crate::bank::command::{LedgerBlock, LedgerEntry, TxnRange, put_stamped_outcome};
 use crate::bank::participant::session::Register;
 use crate::bank::participant::{
-    Block, Decision, KeyAnswer, Lock, LocksOfKind, NoVote, ParticipantVote, Settle, VoteNote,
+    Block, Decision, KeyAnswer, LockRef, LocksOfKind, NoVote, ParticipantVote, Settle, VoteNote, YesVote,
 };
-use crate::bank::tables::part_bytes;
-use crate::base::types::{Reason, Session, ShardId, TxnId};
+use crate::base::types::{Reason, ShardId};
 use crate::ledger::{Cause, Decline, Mention, Stamp};
 
 /// A block of transactions of named accounts, together with the ledger that it is applied to.
@@ -32,6 +31,8 @@ pub(in crate::bank) struct EntryBlock<'a, I> {
     batch: SmallVec<[LedgerEntry<'a>; Ledger::LOOK_AHEAD]>,
     /// The results of the look-ahead for each entry of the batch.
     resolved: [ResolvedEntry<'a>; Ledger::LOOK_AHEAD],
+    /// The locks of the block, from its first YES vote on.
+    record: Option<PreparedBlock>,
 }
 
 impl Ledger {
@@ -56,13 +57,14 @@ impl Ledger {
             rest: block.entries(),
             batch: SmallVec::new(),
             resolved,
+            record: None,
         }
     }
 }
 
 impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
     type Plan = LedgerPlan;
-    type Lock = Arc<LedgerLock>;
+    type Lock = Arc<PreparedBlock>;
 
     const HAS_NOTES: bool = true;
 
@@ -83,7 +85,7 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
     }
 
     #[inline(always)]
-    fn plan(&mut self, index: usize, _: &impl LocksOfKind<Arc<LedgerLock>>) -> Result<LedgerPlan, NoVote> {
+    fn plan(&mut self, index: usize, _: &impl LocksOfKind<Arc<PreparedBlock>>) -> Result<LedgerPlan, NoVote> {
         let block = self.block;
         let entry = &self.batch[index % Ledger::LOOK_AHEAD];
         let resolved = &self.resolved[index % Ledger::LOOK_AHEAD];
@@ -109,9 +111,19 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
     }
 
     #[inline(always)]
-    fn lock_for(&self, index: usize, plan: &LedgerPlan) -> Option<Arc<LedgerLock>> {
+    fn needs_lock(&self, _: &LedgerPlan) -> bool {
+        !self.block.is_local()
+    }
+
+    #[inline(always)]
+    fn lock_bytes(&self, index: usize, plan: &LedgerPlan) -> Option<u64> {
         let entry = &self.batch[index % Ledger::LOOK_AHEAD];
-        (!self.block.is_local()).then(|| Arc::new(self.ledger.lock_for(self.block, entry, plan)))
+        let participants = self.block.participants().len();
+        Some(StoredLock::image_bytes(participants, plan.legs.len(), plan.key.is_some(), entry.bytes.len()))
+    }
+
+    fn charged_participants(&self) -> SmallVec<[ShardId; 4]> {
+        self.block.participants().collect()
     }
 
     #[inline(always)]
@@ -123,13 +135,29 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
     }
 
     #[inline(always)]
-    fn lock(&mut self, _: LedgerPlan, lock: &Arc<LedgerLock>) -> Option<VoteNote> {
-        self.ledger.lock(lock);
-        Some(lock.vote.into())
+    fn lock(&mut self, index: usize, plan: LedgerPlan) -> YesVote<Arc<PreparedBlock>> {
+        let block = self.block;
+        let entry = &self.batch[index % Ledger::LOOK_AHEAD];
+        let vote = self.ledger.lock(block.wall, entry.kind, &plan);
+        let record = self.record.get_or_insert_with(|| {
+            PreparedBlock::with_capacity(
+                block.participants().collect(),
+                block.range.count as usize,
+                block.entry_bytes(),
+            )
+        });
+        record.push(vote, entry.bytes, &plan.legs, plan.key.as_ref());
+        YesVote { lock: None, note: Some(vote.into()) }
     }
 
-    fn owns_lock(&self, index: usize, lock: Option<&Arc<LedgerLock>>) -> bool {
-        lock.is_some_and(|lock| lock.entry() == self.batch[index % Ledger::LOOK_AHEAD])
+    fn take_record(&mut self) -> Option<Arc<PreparedBlock>> {
+        self.record.take().map(PreparedBlock::finish)
+    }
+
+    fn owns_lock(&self, index: usize, lock: Option<LockRef<'_, Arc<PreparedBlock>>>) -> bool {
+        lock.is_some_and(|lock| {
+            lock.record.lock(lock.index).entry() == self.batch[index % Ledger::LOOK_AHEAD]
+        })
     }
 }
 
@@ -155,42 +183,29 @@ pub(in crate::bank) struct NamedSettler<'a> {
     pub commits: &'a mut u64,
 }
 
-impl Settle<Arc<LedgerLock>> for NamedSettler<'_> {
+impl Settle<Arc<PreparedBlock>> for NamedSettler<'_> {
     /// A commit needs a stamp that is not earlier than this shard's vote (L3).
-    fn accepts(&self, lock: &Arc<LedgerLock>, note: VoteNote) -> bool {
+    #[inline]
+    fn accepts(&self, lock: LockRef<'_, Arc<PreparedBlock>>, note: VoteNote) -> bool {
+        let lock = lock.record.lock(lock.index);
         note.stamp().is_some_and(|stamp| stamp >= lock.vote)
     }
 
     #[inline(never)]
-    fn settle(&mut self, _: usize, lock: &Arc<LedgerLock>, decision: Decision) -> Option<VoteNote> {
+    fn settle(
+        &mut self,
+        _: usize,
+        lock: LockRef<'_, Arc<PreparedBlock>>,
+        decision: Decision,
+    ) -> Option<VoteNote> {
+        if lock.index.is_multiple_of(Ledger::LOOK_AHEAD) {
+            self.ledger.prefetch_locks(lock.record, lock.index);
+        }
+        let lock = lock.record.lock(lock.index);
         let note = if let Decision::Commit(note) = decision { Some(note) } else { None };
         self.ledger.settle(lock, note.and_then(VoteNote::stamp), self.events);
         *self.commits += u64::from(note.is_some());
         note
-    }
-}
-
-impl Lock for Arc<LedgerLock> {
-    fn participants(&self) -> &[ShardId] {
-        &self.participants
-    }
-
-    fn fingerprint(&self) -> Option<Fingerprint> {
-        None
-    }
-
-    #[inline]
-    fn plain_hash(&self) -> Option<u64> {
-        None
-    }
-
-    fn contribution(&self, id: TxnId) -> u64 {
-        LedgerLock::contribution(self, id)
-    }
-
-    #[inline]
-    fn image_bytes(&self) -> u64 {
-        part_bytes(&(TxnId { session: Session(0), seq: 0 }, self))
     }
 }
 

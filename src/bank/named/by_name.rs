@@ -1,84 +1,102 @@
 //! The index of named accounts by the hashes of their names.
 //!
-//! It takes eight bytes for each account, in a fixed number of sorted bins, so it is never
-//! rehashed as a whole. Users who choose names that fall into one bin slow a lookup down by only
-//! a few comparisons.
+//! It is a hash table with linear probing, so a lookup reads one cache line. The table is divided
+//! into a fixed number of bins that grow separately, so it is never rehashed as a whole.
 
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::Hasher;
+
+use foldhash::SharedSeed;
+use foldhash::quality::FoldHasher;
 
 use crate::bank::tables::prefetch::prefetch;
 
-const BINS: usize = 1 << 13;
-/// A lookup first searches this many entries on either side of the offset that an even distribution
-/// of hashes predicts.
-const NEAR: usize = 32;
+const BINS: usize = 256;
+const MIN_CELLS: usize = 8;
 
-/// Hashes an account name. No digest and no image depends on this hash, so it may differ between
-/// releases.
+/// Hashes an account name. Each process has its own seed, so users cannot choose names that
+/// collide. No result, digest or image depends on this hash.
+#[inline]
 pub(super) fn hash_name(name: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
+    let mut hasher = FoldHasher::with_seed(0, SharedSeed::global_random());
     hasher.write(name);
     hasher.finish()
 }
 
-/// The bins of the index. Each is a sorted list of pairs: the upper half of a name's hash, and
-/// the position of its account.
-#[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
-pub(super) struct ByName(Vec<Vec<(u32, u32)>>);
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct ByName(Vec<NameBin>);
 
-fn upper_half(hash: u64) -> u32 {
+/// Hashes nothing, because the index is derived from the rows.
+impl std::hash::Hash for ByName {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+struct NameBin {
+    /// The number of cells is 0 or a power of two, and at least a quarter of them are empty.
+    cells: Box<[NameCell]>,
+    len: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct NameCell {
+    /// The upper half of the name's hash.
+    tag: u32,
+    position: u32,
+}
+
+const EMPTY: NameCell = NameCell { tag: 0, position: u32::MAX };
+
+fn tag_of(hash: u64) -> u32 {
     (hash >> u32::BITS) as u32
 }
 
-fn likely_rank(bin: &[(u32, u32)], half: u32) -> usize {
-    ((bin.len() as u64 * u64::from(half)) >> u32::BITS) as usize
+/// Returns the indices of all `cells`, in the order in which they are searched for `tag`.
+#[inline]
+fn probe(cells: &[NameCell], tag: u32) -> impl Iterator<Item = usize> {
+    (0..cells.len()).map(move |step| (tag as usize).wrapping_add(step) & (cells.len() - 1))
 }
 
-/// Returns the number of entries in `bin` whose upper half is less than `half`.
-fn rank(bin: &[(u32, u32)], half: u32) -> usize {
-    if bin.len() <= NEAR / 4 {
-        return bin.iter().filter(|(other, _)| *other < half).count();
-    }
-    let likely = likely_rank(bin, half);
-    let start = likely.saturating_sub(NEAR);
-    let end = bin.len().min(likely + NEAR);
-    let is_near = (start == 0 || bin[start].0 < half) && (end == bin.len() || bin[end - 1].0 >= half);
-    let (start, end) = if is_near { (start, end) } else { (0, bin.len()) };
-    start + bin[start..end].partition_point(|(other, _)| *other < half)
+fn put(cells: &mut [NameCell], cell: NameCell) {
+    let free = probe(cells, cell.tag).find(|index| cells[*index] == EMPTY);
+    cells[free.expect("a bin is never full")] = cell;
 }
 
 impl ByName {
-    fn bin(&self, hash: u64) -> &[(u32, u32)] {
-        self.0.get(hash as usize % BINS).map_or(&[], Vec::as_slice)
+    #[inline]
+    fn cells(&self, hash: u64) -> &[NameCell] {
+        self.0.get(hash as usize % BINS).map_or(&[], |bin| &bin.cells)
     }
 
     /// Returns the positions of the accounts whose names may have this hash.
-    pub(super) fn candidates(&self, hash: u64) -> impl Iterator<Item = u32> + '_ {
-        let bin = self.bin(hash);
-        let half = upper_half(hash);
-        bin[rank(bin, half)..]
-            .iter()
-            .take_while(move |(other, _)| *other == half)
-            .map(|(_, position)| *position)
-    }
-
-    /// Prefetches the memory that [`ByName::prefetch`] will read.
     #[inline]
-    pub(super) fn prefetch_bin(&self, hash: u64) {
-        prefetch(self.0.as_ptr().wrapping_add(hash as usize % BINS));
+    pub(super) fn candidates(&self, hash: u64) -> impl Iterator<Item = u32> + '_ {
+        let cells = self.cells(hash);
+        let tag = tag_of(hash);
+        let searched = probe(cells, tag).map(|index| cells[index]).take_while(|cell| *cell != EMPTY);
+        searched.filter(move |cell| cell.tag == tag).map(|cell| cell.position)
     }
 
     /// Prefetches the memory in which [`ByName::candidates`] will most likely find its result.
+    #[inline]
     pub(super) fn prefetch(&self, hash: u64) {
-        let bin = self.bin(hash);
-        prefetch(bin.as_ptr().wrapping_add(likely_rank(bin, upper_half(hash))));
+        let cells = self.cells(hash);
+        if let Some(index) = probe(cells, tag_of(hash)).next() {
+            prefetch(&cells[index]);
+        }
     }
 
     pub(super) fn insert(&mut self, hash: u64, position: u32) {
-        self.0.resize(BINS, Vec::new());
+        self.0.resize_with(BINS, NameBin::default);
         let bin = &mut self.0[hash as usize % BINS];
-        let half = upper_half(hash);
-        bin.insert(rank(bin, half), (half, position));
+        bin.len += 1;
+        if 4 * bin.len > 3 * bin.cells.len() {
+            let mut larger = vec![EMPTY; MIN_CELLS.max(2 * bin.cells.len())];
+            for cell in bin.cells.iter().filter(|cell| **cell != EMPTY) {
+                put(&mut larger, *cell);
+            }
+            bin.cells = larger.into();
+        }
+        put(&mut bin.cells, NameCell { tag: tag_of(hash), position });
     }
 }
 
@@ -87,14 +105,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_that_crowd_one_end_of_one_bin_are_found() {
-        let hash = |n: u32| u64::from(if n < 300 { n / 2 } else { u32::MAX - n / 2 }) << u32::BITS;
+    fn hashes_that_crowd_both_ends_of_one_bin_are_found() {
+        let hash = |n: u32| u64::from(if n < 300 { n / 2 } else { u32::MAX - (n - 300) / 2 }) << u32::BITS;
         let mut index = ByName::default();
         for n in 0..400 {
             index.insert(hash(n), n);
         }
         for n in (0..400).step_by(2) {
-            assert!(index.candidates(hash(n)).eq([n + 1, n]), "{n}");
+            let mut found: Vec<u32> = index.candidates(hash(n)).collect();
+            found.sort_unstable();
+            assert_eq!(found, [n, n + 1]);
         }
         assert_eq!(index.candidates(200 << u32::BITS).next(), None);
     }

@@ -5,13 +5,11 @@
 //! nor an image. A *vote* here is the time of a lock's vote, in nanoseconds.
 
 use std::collections::HashSet;
-use std::collections::hash_map::Entry;
 use std::hash::{Hash, Hasher};
 
 use super::NamedLeg;
 use super::votes::{AccountVotes, AllVotes};
 use crate::bank::tables::prefetch::prefetch_all;
-use crate::base::hash::DenseMap;
 
 /// The sums over the locks and reservations of one account.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
@@ -28,24 +26,44 @@ pub(super) struct AccountClaim {
 
 /// The claim on an account, and the vote times of its locks.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[repr(align(64))]
 struct ClaimAndVotes {
     claim: AccountClaim,
     votes: AccountVotes,
 }
 
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct ClaimTable {
-    /// By row position. Only accounts with locks or reservations have an entry.
-    accounts: DenseMap<u32, ClaimAndVotes>,
+/// The index of a row that has no claim. It is beyond all claims.
+const UNCLAIMED: u32 = u32::MAX;
 
+#[derive(Clone, Default, Debug)]
+pub(super) struct ClaimTable {
+    /// For each row position, the index of its claim in `claims`. Few accounts have locks or
+    /// reservations at one time, so the others take only these four bytes.
+    indices: Vec<u32>,
+    claims: Vec<ClaimAndVotes>,
+    /// The indices of the claims that are empty, and free for any account.
+    free: Vec<u32>,
     votes: AllVotes,
     /// The hashes of the idempotency keys that transactions in doubt hold until their outcome. A
     /// `POST` of an open reservation marks that reservation instead.
-    pub keys: HashSet<u128>,
+    pub keys: HashSet<u128, foldhash::fast::RandomState>,
     /// Set while a recovery adds lost transactions: the earliest vote time that any of them can
     /// have had.
     pub lost_vote: Option<u64>,
 }
+
+/// Ignores the indices, which depend on the snapshot from which a server started.
+impl PartialEq for ClaimTable {
+    fn eq(&self, other: &ClaimTable) -> bool {
+        let rows = self.indices.len().max(other.indices.len()) as u32;
+        (0..rows).all(|position| self.get(position) == other.get(position))
+            && self.votes == other.votes
+            && self.keys == other.keys
+            && self.lost_vote == other.lost_vote
+    }
+}
+
+impl Eq for ClaimTable {}
 
 /// Hashes only `lost_vote`, because the other fields are derived from the locks and reservations.
 impl Hash for ClaimTable {
@@ -56,8 +74,13 @@ impl Hash for ClaimTable {
 
 impl ClaimTable {
     #[inline]
+    fn get(&self, position: u32) -> Option<&ClaimAndVotes> {
+        self.claims.get(*self.indices.get(position as usize)? as usize)
+    }
+
+    #[inline]
     pub(super) fn of(&self, position: u32) -> AccountClaim {
-        self.accounts.get(&position).map(|claimed| claimed.claim).unwrap_or_default()
+        self.get(position).map(|claimed| claimed.claim).unwrap_or_default()
     }
 
     #[inline]
@@ -67,15 +90,23 @@ impl ClaimTable {
 
     #[inline]
     pub(super) fn first_vote_on(&self, position: u32) -> Option<u64> {
-        let first = self.accounts.get(&position).and_then(|claimed| claimed.votes.first());
+        let first = self.get(position).and_then(|claimed| claimed.votes.first());
         first.into_iter().chain(self.lost_vote).min()
     }
 
     /// Prefetches the claim on an account.
     #[inline]
     pub(super) fn prefetch(&self, position: u32) {
-        if let Some(account) = self.accounts.get(&position) {
+        if let Some(account) = self.get(position) {
             prefetch_all(account);
+        }
+    }
+
+    /// Prefetches the votes on an account whose claim is in the cache.
+    #[inline]
+    pub(super) fn prefetch_votes(&self, position: u32) {
+        if let Some(account) = self.get(position) {
+            account.votes.prefetch();
         }
     }
 
@@ -106,13 +137,22 @@ impl ClaimTable {
 
     #[inline]
     fn edit(&mut self, position: u32, change: impl FnOnce(&mut ClaimAndVotes)) {
-        let mut entry = match self.accounts.entry(position) {
-            Entry::Occupied(entry) => entry,
-            Entry::Vacant(vacant) => vacant.insert_entry(ClaimAndVotes::default()),
-        };
-        change(entry.get_mut());
-        if entry.get().claim == AccountClaim::default() {
-            entry.remove();
+        let position = position as usize;
+        if self.indices.len() <= position {
+            self.indices.resize(position + 1, UNCLAIMED);
+        }
+        let index = &mut self.indices[position];
+        if *index == UNCLAIMED {
+            *index = self.free.pop().unwrap_or_else(|| {
+                self.claims.push(ClaimAndVotes::default());
+                self.claims.len() as u32 - 1
+            });
+        }
+        let claimed = &mut self.claims[*index as usize];
+        change(claimed);
+        if claimed.claim == AccountClaim::default() {
+            claimed.votes.shrink();
+            self.free.push(std::mem::replace(index, UNCLAIMED));
         }
     }
 }

@@ -1,62 +1,21 @@
 //! Executes plans, either at once or through a lock that an outcome settles later. Also ends
 //! reservations.
 
-use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
-
 use super::accounts::AccountRow;
 use super::events::{EventBuffer, EventDetails, EventHeader, EventLine, reference_hash};
 use super::keys::{
     KeyPurpose, KeyUseRecord, LOST_HOLD, contents_of, ends_reservation, reservation_end_hash, short_hash,
 };
 use super::plan::{LedgerPlan, OwnKey};
-use super::{Ledger, NamedLeg, NamedReservation, ResolvedEntry};
-use crate::bank::command::{LedgerBlock, LedgerEntry};
-use crate::bank::tables::digest::{NAMED_LOCK, contribution, contribution_of, fold};
-use crate::base::hash::crc32c;
-use crate::base::types::{ShardId, TxnId, Value};
+use super::{Ledger, LedgerLock, NamedLeg, NamedReservation, ResolvedEntry};
+use crate::bank::command::LedgerEntry;
+use crate::base::types::{ShardId, Value};
 use crate::ledger::{Account, Kind, Limit, Stamp, State};
 
 /// The maximum number of overdue reservations that one block ends, not counting those whose keys
 /// the block's entries use.
 const MAX_ENDED: usize = 4096;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
-
-/// The lock of an in-doubt YES vote on a transaction of named accounts. It stores its legs (the
-/// net change of each account), so applying the outcome needs no lookup by name.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct LedgerLock {
-    /// The stamp of this shard's vote. The transaction's stamp is the highest among its votes (L3).
-    pub vote: Stamp,
-    #[serde(deserialize_with = "crate::base::types::decode_small")]
-    pub participants: SmallVec<[ShardId; 4]>,
-    #[serde(deserialize_with = "crate::base::types::decode_small")]
-    pub legs: SmallVec<[NamedLeg; 2]>,
-    pub(super) key: Option<OwnKey>,
-    pub(super) entry: Value,
-}
-
-impl LedgerLock {
-    pub fn entry(&self) -> LedgerEntry<'_> {
-        LedgerEntry::decode(&self.entry.0).expect("P4: a lock keeps a checked entry")
-    }
-
-    pub(in crate::bank) fn contribution(&self, id: TxnId) -> u64 {
-        let both = |number: u128| fold(number as u64, (number >> u64::BITS) as u64);
-        let vote = fold(self.vote.nanos(), u64::from(self.vote.shard().0) << 32 | self.legs.len() as u64);
-        let key = self.key.map_or(0, |key| fold(fold(both(key.hash), both(key.contents)), key.owner.into()));
-        let shards = self.participants.iter().fold(key, |all, shard| fold(all, shard.0.into()));
-        let leg = |all: u64, leg: &NamedLeg| {
-            let account = u64::from(leg.position) << 16 | u64::from(leg.mention.0);
-            contribution_of(all, fold(both(leg.change as u128), fold(leg.reserved, account)))
-        };
-        let facts = self.legs.iter().fold(fold(vote, shards), leg);
-        contribution_of(
-            contribution(NAMED_LOCK, id.session.0, id.seq),
-            fold(facts, crc32c::crc32c(&self.entry.0).into()),
-        )
-    }
-}
 
 impl Ledger {
     /// Executes a transaction in which only this shard takes part, and returns its stamp.
@@ -177,42 +136,25 @@ impl Ledger {
         self.emit(stamp, details, entry.bytes, legs, events);
     }
 
-    /// Builds the lock that `plan` would get now, without changing the state.
-    pub(in crate::bank) fn lock_for(
-        &self,
-        block: &LedgerBlock<'_>,
-        entry: &LedgerEntry<'_>,
-        plan: &LedgerPlan,
-    ) -> LedgerLock {
-        let vote = self.stamp_at(block.wall);
-        let participants = block.participants().collect();
-        LedgerLock {
-            vote,
-            participants,
-            legs: SmallVec::from_slice(&plan.legs),
-            key: plan.key,
-            entry: Value::from_slice(entry.bytes),
-        }
-    }
-
-    /// Claims the money and the key of a lock from [`Ledger::lock_for`], and raises the shard's
-    /// time to its vote.
-    pub(in crate::bank) fn lock(&mut self, lock: &LedgerLock) {
-        self.raise_time(lock.vote.nanos());
-        self.claims.lock(lock.vote.nanos(), &lock.legs);
-        let Some(OwnKey { hash, .. }) = lock.key else { return };
-        match lock.entry().kind {
+    /// Claims the money and the key of a plan, and returns the stamp of the YES vote.
+    pub(super) fn lock(&mut self, wall: u64, kind: Kind, plan: &LedgerPlan) -> Stamp {
+        let vote = self.stamp_at(wall);
+        self.raise_time(vote.nanos());
+        self.claims.lock(vote.nanos(), &plan.legs);
+        let Some(OwnKey { hash, .. }) = plan.key else { return vote };
+        match kind {
             Kind::Post if self.is_reserved(hash) => self.reservations.set_posting(hash, true),
             _ => _ = self.claims.keys.insert(hash),
         }
+        vote
     }
 
     /// Adds the claims of a lock from an image. Returns `false` if no log can produce this lock.
-    pub(in crate::bank) fn restore_lock(&mut self, lock: &LedgerLock) -> bool {
-        let Some(entry) = LedgerEntry::decode(&lock.entry.0).filter(LedgerEntry::is_valid) else {
+    pub(in crate::bank) fn restore_lock(&mut self, lock: LedgerLock<'_>) -> bool {
+        let Some(entry) = LedgerEntry::decode(lock.entry).filter(LedgerEntry::is_valid) else {
             return false;
         };
-        let take_key = |key: OwnKey| match entry.kind {
+        let take_key = |key: &OwnKey| match entry.kind {
             Kind::Post => match self.reservations.get(key.hash) {
                 Some(reservation) => reservation.is_posting,
                 None => entry.is_replayed && self.claims.keys.insert(key.hash),
@@ -223,7 +165,7 @@ impl Ledger {
             && lock.legs.iter().all(|leg| leg.position < self.accounts.len())
             && lock.key.is_none_or(take_key);
         if is_possible {
-            self.claims.lock(lock.vote.nanos(), &lock.legs);
+            self.claims.lock(lock.vote.nanos(), lock.legs);
         }
         is_possible
     }
@@ -231,11 +173,11 @@ impl Ledger {
     /// Releases a lock. The transaction commits if there is a `stamp`, and aborts otherwise.
     pub(in crate::bank) fn settle(
         &mut self,
-        lock: &LedgerLock,
+        lock: LedgerLock<'_>,
         stamp: Option<Stamp>,
         events: &mut EventBuffer,
     ) {
-        self.claims.unlock(lock.vote.nanos(), &lock.legs);
+        self.claims.unlock(lock.vote.nanos(), lock.legs);
         let entry = lock.entry();
         if let Some(key) = lock.key {
             self.claims.keys.remove(&key.hash);
@@ -245,7 +187,7 @@ impl Ledger {
                 // Otherwise, a transaction that spends this money could get an earlier stamp than
                 // its arrival (L3).
                 self.raise_time(stamp.nanos());
-                self.take_effect(stamp, EventDetails::default(), &entry, key, &lock.legs, events);
+                self.take_effect(stamp, EventDetails::default(), &entry, key.copied(), lock.legs, events);
             }
             (None, Some(key)) if entry.kind == Kind::Post && self.is_reserved(key.hash) => {
                 self.reservations.set_posting(key.hash, false)

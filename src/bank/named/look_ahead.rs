@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use super::by_name::hash_name;
 use super::keys::hash_keys;
-use super::{Ledger, LedgerLock};
+use super::{Ledger, PreparedBlock};
 use crate::bank::command::{LedgerBlock, LedgerEntry};
 use crate::bank::tables::prefetch::prefetch_all;
 use crate::ledger::{bucket_of, is_world};
@@ -27,20 +27,18 @@ pub(crate) struct ResolvedEntry<'a> {
 }
 
 impl Ledger {
-    /// Prefetches the memory that settling these locks will need.
-    pub(in crate::bank) fn prefetch_locks<'a>(&self, locks: impl Iterator<Item = &'a LedgerLock> + Clone) {
-        for lock in locks.clone() {
-            prefetch_all(lock);
+    /// Prefetches the memory that settling the next locks of `record`, from `index` on, will need.
+    pub(super) fn prefetch_locks(&self, record: &PreparedBlock, index: usize) {
+        let (legs, keys) = record.legs_and_keys(index, Ledger::LOOK_AHEAD);
+        for leg in legs {
+            self.claims.prefetch(leg.position);
+            prefetch_all(self.accounts.get(leg.position));
         }
-        for lock in locks {
-            prefetch_all(&*lock.entry.0);
-            if let Some(key) = &lock.key {
-                self.keys.prefetch(key.hash);
-            }
-            for leg in &lock.legs {
-                prefetch_all(self.accounts.get(leg.position));
-                self.claims.prefetch(leg.position);
-            }
+        for key in keys {
+            self.keys.prefetch(key.hash);
+        }
+        for leg in legs {
+            self.claims.prefetch_votes(leg.position);
         }
     }
 
@@ -74,11 +72,8 @@ impl Ledger {
                 hashes[n] = (!resolved.is_foreign[n] && self.is_live(name)).then(|| hash_name(name));
             }
             for hash in hashes.iter().flatten() {
-                self.accounts.index().prefetch_bin(*hash);
+                self.accounts.index().prefetch(*hash);
             }
-        }
-        for hash in hashes[..entries.len()].as_flattened().iter().flatten() {
-            self.accounts.index().prefetch(*hash);
         }
         let accounts = resolved.iter_mut().flat_map(|resolved| &mut resolved.accounts);
         for ((_, position), hash) in accounts.zip(hashes.as_flattened()) {

@@ -9,7 +9,8 @@
 //!    change of each account. It checks the legs against freezes, limits and the range of a
 //!    balance.
 //! 2. [`Ledger::commit`] (`commit.rs`) executes the plan if no other shard takes part. Otherwise
-//!    [`Ledger::lock`] claims the money, and [`Ledger::settle`] applies the outcome.
+//!    [`Ledger::lock`] claims the money, the block records the lock (`prepared.rs`), and
+//!    [`Ledger::settle`] applies the outcome.
 //! 3. Everything that takes effect gets a *stamp* (a unique time and the shard's number), and
 //!    becomes an event of the journal (`events.rs`).
 //!
@@ -32,6 +33,7 @@ mod keys;
 mod look_ahead;
 mod lost;
 mod plan;
+mod prepared;
 mod recent_keys;
 mod replay;
 mod reservations;
@@ -45,7 +47,6 @@ use std::collections::BTreeMap;
 
 pub(super) use accounts::rows_contribution;
 pub use accounts::{AccountRow, AccountRows};
-pub use commit::LedgerLock;
 pub(crate) use events::reference_hash;
 pub use events::{Anchor, EventBuffer, EventDetails, EventLine, JournalEvent};
 pub(super) use keys::KeyUseRecord;
@@ -54,6 +55,8 @@ pub(crate) use keys::index_hashes;
 pub(super) use look_ahead::ResolvedEntry;
 pub(crate) use lost::LostSideError;
 pub(super) use plan::NamedLeg;
+pub(super) use prepared::StoredLock;
+pub use prepared::{LedgerLock, PreparedBlock};
 pub use replay::CopyFault;
 pub(super) use reservations::NamedReservation;
 pub(crate) use reservations::OpenHolds;

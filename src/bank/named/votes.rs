@@ -4,6 +4,8 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::bank::tables::prefetch::prefetch;
+
 const BITS: u64 = u64::BITS as u64;
 
 /// The vote times of a whole shard, as a sparse bit set: a map from `vote / 64` to a word of bits.
@@ -69,6 +71,23 @@ impl AccountVotes {
             self.first = self.later.pop_front();
         } else {
             self.later.remove(self.rank(vote));
+        }
+    }
+
+    /// Prefetches the vote that follows the first one.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        if let Some(second) = self.later.front() {
+            prefetch(second);
+        }
+    }
+
+    /// Frees the memory that a busy account has needed, but keeps enough for an ordinary one.
+    #[inline]
+    pub(super) fn shrink(&mut self) {
+        const KEPT_VOTES: usize = 16;
+        if self.later.capacity() > KEPT_VOTES {
+            self.later.shrink_to(KEPT_VOTES);
         }
     }
 

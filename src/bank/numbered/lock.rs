@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bank::command::Fingerprint;
 use crate::bank::participant::Lock;
-use crate::bank::participant::locks::plain_contribution;
+use crate::bank::participant::plain_locks::plain_contribution;
 use crate::bank::tables::digest::{GENERAL_LOCK, LOCK, contribution, contribution_of, fold, halves, stem};
 use crate::bank::tables::part_bytes;
 use crate::base::types::{Session, ShardId, Transfer, TxnId};
@@ -136,14 +136,18 @@ impl Lock for NumberedLock {
         if let NumberedLock::Plain(record, _) = self { Some(record.hash()) } else { None }
     }
 
-    fn contribution(&self, id: TxnId) -> u64 {
+    fn single(&self, _: usize) -> NumberedLock {
+        self.clone()
+    }
+
+    fn contribution(&self, _: usize, id: TxnId) -> u64 {
         match self {
             NumberedLock::Plain(record, _) => record.contribution(id),
             NumberedLock::General(record, _) => record.contribution(id),
         }
     }
 
-    fn image_bytes(&self) -> u64 {
+    fn image_bytes(&self, _: usize) -> u64 {
         let id = TxnId { session: Session(0), seq: 0 };
         match self {
             NumberedLock::Plain(record, _) => part_bytes(&(id, record)),

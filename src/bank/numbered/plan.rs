@@ -8,6 +8,8 @@
 use std::ops::{self, RangeInclusive};
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::NumberedAccounts;
 use super::commit_list::BlockCommits;
 use super::lock::{GeneralRecord, NumberedLeg, NumberedLock, PlainRecord};
@@ -16,7 +18,8 @@ use crate::bank::numbered::key_rules::{AttemptContext, KeyChange};
 use crate::bank::numbered::reservations::NumberedReservation;
 use crate::bank::numbered::transaction::check_form;
 use crate::bank::participant::session::Register;
-use crate::bank::participant::{Block, KeyAnswer, LocksOfKind, NoVote, ParticipantVote, VoteNote};
+use crate::bank::participant::{Block, KeyAnswer, LockRef, LocksOfKind, NoVote, ParticipantVote, YesVote};
+use crate::bank::tables::part_bytes;
 use crate::base::config::rules::Feature;
 use crate::base::types::{AccountId, Reason, ShardId, Transfer, TxnId};
 
@@ -51,6 +54,18 @@ fn is_post(change: &Option<KeyChange>) -> bool {
     matches!(change, Some(KeyChange::Post(..)))
 }
 
+impl GeneralBlock<'_> {
+    /// Returns the stored form of the transaction's lock.
+    fn record(&self, change: &Option<KeyChange>) -> GeneralRecord {
+        GeneralRecord {
+            transfers: self.transaction.transfers().collect(),
+            participants: self.transaction.participants().collect(),
+            fingerprint: if is_post(change) { None } else { self.fingerprint },
+            key: change.map(KeyChange::key),
+        }
+    }
+}
+
 impl Block for GeneralBlock<'_> {
     type Plan = Option<KeyChange>;
     type Lock = NumberedLock;
@@ -76,17 +91,8 @@ impl Block for GeneralBlock<'_> {
         Ok(change)
     }
 
-    fn lock_for(&self, _: usize, change: &Option<KeyChange>) -> Option<NumberedLock> {
-        if self.transaction.is_local() || !pays(change) {
-            return None;
-        }
-        let record = GeneralRecord {
-            transfers: self.transaction.transfers().collect(),
-            participants: self.transaction.participants().collect(),
-            fingerprint: if is_post(change) { None } else { self.fingerprint },
-            key: change.map(KeyChange::key),
-        };
-        Some(NumberedLock::General(Arc::new(record), self.legs[..].into()))
+    fn needs_lock(&self, change: &Option<KeyChange>) -> bool {
+        !self.transaction.is_local() && pays(change)
     }
 
     fn execute(&mut self, _: usize, change: Option<KeyChange>) -> ParticipantVote {
@@ -103,22 +109,28 @@ impl Block for GeneralBlock<'_> {
         }
     }
 
-    fn lock(&mut self, change: Option<KeyChange>, lock: &NumberedLock) -> Option<VoteNote> {
+    fn lock(&mut self, _: usize, change: Option<KeyChange>) -> YesVote<NumberedLock> {
+        let lock = NumberedLock::General(Arc::new(self.record(&change)), self.legs[..].into());
         if let Some(change) = change {
             self.accounts.lock_key(change);
         }
         self.accounts.lock(lock.legs());
-        None
+        YesVote { lock: Some(lock), note: None }
     }
 
     /// A lock that only spends a reservation is exempt, because the limit on reservations already
     /// bounds the number of such locks.
-    fn needs_capacity(&self, change: &Option<KeyChange>) -> bool {
-        !is_post(change) || self.transaction.transfers().len() > 1
+    fn lock_bytes(&self, _: usize, change: &Option<KeyChange>) -> Option<u64> {
+        let is_charged = !is_post(change) || self.transaction.transfers().len() > 1;
+        is_charged.then(|| part_bytes(&(self.id, self.record(change))))
     }
 
-    fn owns_lock(&self, _: usize, lock: Option<&NumberedLock>) -> bool {
-        let Some(NumberedLock::General(record, _)) = lock else { return false };
+    fn charged_participants(&self) -> SmallVec<[ShardId; 4]> {
+        self.transaction.participants().collect()
+    }
+
+    fn owns_lock(&self, _: usize, lock: Option<LockRef<'_, NumberedLock>>) -> bool {
+        let Some(NumberedLock::General(record, _)) = lock.map(|lock| lock.record) else { return false };
         record.transfers.iter().copied().eq(self.transaction.transfers())
     }
 

@@ -17,7 +17,9 @@ use super::prefetch::TransfersAhead;
 use super::transaction::check_form;
 use crate::bank::command::{Fingerprint, TransferRecords, TxnRange};
 use crate::bank::participant::session::Register;
-use crate::bank::participant::{Block, Decision, LocksOfKind, NoVote, ParticipantVote, Settle, VoteNote};
+use crate::bank::participant::{
+    Block, Decision, LockRef, LocksOfKind, NoVote, ParticipantVote, Settle, VoteNote, YesVote,
+};
 use crate::base::config::rules::Feature;
 use crate::base::types::{Reason, ShardId};
 
@@ -84,8 +86,8 @@ impl Block for LocalTransfers<'_> {
     }
 
     #[inline(always)]
-    fn lock_for(&self, _: usize, _: &Self::Plan) -> Option<NumberedLock> {
-        None
+    fn needs_lock(&self, _: &Self::Plan) -> bool {
+        false
     }
 
     #[inline(always)]
@@ -94,13 +96,13 @@ impl Block for LocalTransfers<'_> {
         ParticipantVote::COMMITTED
     }
 
-    fn lock(&mut self, _: Self::Plan, _: &NumberedLock) -> Option<VoteNote> {
+    fn lock(&mut self, _: usize, _: Self::Plan) -> YesVote<NumberedLock> {
         unreachable!("a transfer inside a shard takes no lock")
     }
 
     /// Always true. The coordinator of a transfer inside a shard never expects a YES, so it
     /// recognises by itself that a YES belongs to another transaction.
-    fn owns_lock(&self, _: usize, _: Option<&NumberedLock>) -> bool {
+    fn owns_lock(&self, _: usize, _: Option<LockRef<'_, NumberedLock>>) -> bool {
         true
     }
 
@@ -162,14 +164,8 @@ impl Block for Prepares<'_> {
     }
 
     #[inline(always)]
-    fn lock_for(&self, index: usize, leg: &NumberedLeg) -> Option<NumberedLock> {
-        let transfer = self.transfers.get(index);
-        let record = PlainRecord {
-            transfer,
-            participants: self.partner.participants,
-            has_client_id: self.has_client_ids,
-        };
-        Some(NumberedLock::Plain(record, *leg))
+    fn needs_lock(&self, _: &NumberedLeg) -> bool {
+        true
     }
 
     fn execute(&mut self, _: usize, _: NumberedLeg) -> ParticipantVote {
@@ -177,17 +173,18 @@ impl Block for Prepares<'_> {
     }
 
     #[inline(always)]
-    fn lock(&mut self, leg: NumberedLeg, _: &NumberedLock) -> Option<VoteNote> {
+    fn lock(&mut self, index: usize, leg: NumberedLeg) -> YesVote<NumberedLock> {
         self.accounts.lock(&[leg]);
-        None
+        let record = PlainRecord {
+            transfer: self.transfers.get(index),
+            participants: self.partner.participants,
+            has_client_id: self.has_client_ids,
+        };
+        YesVote { lock: Some(NumberedLock::Plain(record, leg)), note: None }
     }
 
-    /// These locks are exempt, because the window of a session already limits their number.
-    fn needs_capacity(&self, _: &NumberedLeg) -> bool {
-        false
-    }
-
-    fn owns_lock(&self, index: usize, lock: Option<&NumberedLock>) -> bool {
+    fn owns_lock(&self, index: usize, lock: Option<LockRef<'_, NumberedLock>>) -> bool {
+        let lock = lock.map(|lock| lock.record);
         matches!(lock, Some(NumberedLock::Plain(record, _)) if record.transfer == self.transfers.get(index))
     }
 
@@ -206,7 +203,13 @@ impl Settle<NumberedLock> for NumberedSettler<'_> {
     /// A commit applies the legs that were not applied at the vote. An abort undoes the legs that
     /// were.
     #[inline(always)]
-    fn settle(&mut self, index: usize, lock: &NumberedLock, decision: Decision) -> Option<VoteNote> {
+    fn settle(
+        &mut self,
+        index: usize,
+        lock: LockRef<'_, NumberedLock>,
+        decision: Decision,
+    ) -> Option<VoteNote> {
+        let lock = lock.record;
         let accounts = &mut *self.accounts;
         let commit = decision != Decision::Abort;
         for &leg in lock.legs() {

@@ -6,10 +6,13 @@
 //! its `index` in the block.
 
 use std::fmt::Debug;
+use std::hash::Hash;
 use std::ops;
 
+use smallvec::SmallVec;
+
 use super::session::Register;
-use super::{KeyAnswer, LockTable, VoteNote};
+use super::{KeyAnswer, LockRef, PlainLocks, VoteNote};
 use crate::bank::command::{Fingerprint, TxnRange};
 use crate::base::types::{Reason, ShardId, TxnId};
 
@@ -38,26 +41,37 @@ pub(crate) trait Block {
     /// vote. This does not execute it, but may end an overdue reservation under its key.
     fn plan(&mut self, index: usize, locks: &impl LocksOfKind<Self::Lock>) -> Result<Self::Plan, NoVote>;
 
-    /// Builds the lock that the plan needs, or returns `None` if no other shard has to vote.
-    fn lock_for(&self, index: usize, plan: &Self::Plan) -> Option<Self::Lock>;
+    /// Whether the plan has to wait for the votes of other shards.
+    fn needs_lock(&self, plan: &Self::Plan) -> bool;
 
     /// Executes a plan that needs no lock.
     fn execute(&mut self, index: usize, plan: Self::Plan) -> ParticipantVote;
 
-    /// Claims the money of a plan, so that it can commit whatever happens meanwhile. Returns the
-    /// note of the YES vote.
-    fn lock(&mut self, plan: Self::Plan, lock: &Self::Lock) -> Option<VoteNote>;
+    /// Claims the money of a plan, so that it can commit whatever happens meanwhile.
+    fn lock(&mut self, index: usize, plan: Self::Plan) -> YesVote<Self::Lock>;
 
-    /// Whether the lock is subject to the capacity of the lock table, and is refused if the table
-    /// is full.
-    fn needs_capacity(&self, _plan: &Self::Plan) -> bool {
-        true
+    /// Returns the record with the locks that [`Block::lock`] has not returned, in their order. It
+    /// is called after the last transaction.
+    fn take_record(&mut self) -> Option<Self::Lock> {
+        None
+    }
+
+    /// Returns the size of the plan's lock in an image, or `None` if the lock is exempt from the
+    /// capacity of the lock table. A plain lock is, because the window of its session already limits
+    /// the number of such locks.
+    fn lock_bytes(&self, _index: usize, _plan: &Self::Plan) -> Option<u64> {
+        None
+    }
+
+    /// The participants whose quota the [locks are charged to](Block::lock_bytes) (Q3).
+    fn charged_participants(&self) -> SmallVec<[ShardId; 4]> {
+        SmallVec::new()
     }
 
     /// Whether `lock`, which is stored under this transaction's id, belongs to this transaction. It
     /// may not, because two clients may have a session with the same number (T2). `lock` is `None`
     /// if it is a lock of another kind of accounts.
-    fn owns_lock(&self, index: usize, lock: Option<&Self::Lock>) -> bool;
+    fn owns_lock(&self, index: usize, lock: Option<LockRef<'_, Self::Lock>>) -> bool;
 
     /// Is called with the indices of the transactions that have committed without a lock.
     fn committed(&mut self, _indices: ops::Range<usize>) {}
@@ -72,18 +86,18 @@ pub(crate) trait Block {
 
 /// The accounts during a block of outcomes, which releases their locks of the type `L`.
 pub(crate) trait Settle<L> {
-    /// Is called for each outcome in order before it is applied, so that later locks can be
+    /// Is called for each outcome in order before it is applied, so that later plain locks can be
     /// prefetched.
-    fn prefetch_ahead_of(&mut self, _index: usize, _locks: &mut LockTable<L>) {}
+    fn prefetch_ahead_of(&mut self, _index: usize, _locks: &mut PlainLocks<L>) {}
 
-    /// Whether this shard's vote allows a commit with `note`.
-    fn accepts(&self, _lock: &L, _note: VoteNote) -> bool {
+    /// Whether the vote of a general lock allows a commit with `note`.
+    fn accepts(&self, _lock: LockRef<'_, L>, _note: VoteNote) -> bool {
         true
     }
 
     /// Releases a lock, and moves its money if the transaction commits. Returns the note to store
     /// with the register.
-    fn settle(&mut self, index: usize, lock: &L, decision: Decision) -> Option<VoteNote>;
+    fn settle(&mut self, index: usize, lock: LockRef<'_, L>, decision: Decision) -> Option<VoteNote>;
 }
 
 /// The outcome of a transaction across shards.
@@ -94,8 +108,9 @@ pub(crate) enum Decision {
     Abort,
 }
 
-/// The lock of an in-doubt YES vote, as the lock table sees it.
-pub trait Lock: Clone + Debug + Send + Sync + 'static {
+/// A lock record, as the lock table sees it. It has the locks of one or more transactions in doubt
+/// from the same block, and an `index` selects one of them.
+pub trait Lock: Clone + Eq + Hash + Debug + Send + Sync + 'static {
     /// The shards whose votes decide the transaction. A recoverer queries them (T4).
     fn participants(&self) -> &[ShardId];
 
@@ -108,10 +123,13 @@ pub trait Lock: Clone + Debug + Send + Sync + 'static {
     fn plain_hash(&self) -> Option<u64>;
 
     /// The lock's contribution to the digest (P4).
-    fn contribution(&self, id: TxnId) -> u64;
+    fn contribution(&self, index: usize, id: TxnId) -> u64;
 
     /// The lock's size in a snapshot image, in bytes.
-    fn image_bytes(&self) -> u64;
+    fn image_bytes(&self, index: usize) -> u64;
+
+    /// Returns a record that has only the lock at `index`.
+    fn single(&self, index: usize) -> Self;
 }
 
 /// A lock for any kind of accounts, which may wrap a lock of the kind `K`.
@@ -134,6 +152,13 @@ pub(crate) struct ParticipantVote {
 impl ParticipantVote {
     pub(crate) const COMMITTED: ParticipantVote =
         ParticipantVote { register: Register::Committed, note: None };
+}
+
+/// A YES vote. The transaction is in doubt until its outcome arrives.
+pub(crate) struct YesVote<K> {
+    /// The lock, unless it is part of the [block's record](Block::take_record).
+    pub lock: Option<K>,
+    pub note: Option<VoteNote>,
 }
 
 /// A NO vote. The transaction changes nothing.

@@ -40,13 +40,11 @@ impl<L: Lock> Participant<L> {
                 continue;
             }
             match block.plan(index, &self.locks) {
-                Ok(plan) => match block.lock_for(index, &plan) {
-                    None => _ = block.execute(index, plan),
-                    Some(lock) => {
-                        block.lock(plan, &lock);
-                        self.locks.insert(id, lock.into());
-                    }
-                },
+                Ok(plan) if block.needs_lock(&plan) => {
+                    let lock = block.lock(index, plan).lock.expect("a plain transfer has a lock of its own");
+                    self.locks.insert(id, lock.into());
+                }
+                Ok(plan) => _ = block.execute(index, plan),
                 Err(no) => {
                     record_successes(block, index, success, session, tally);
                     let (status, _) = vote_no(session, TxnRef { index, id, fingerprint: None }, no, tally);

@@ -19,9 +19,11 @@ mod accounts;
 mod batch;
 pub(crate) mod client_ids;
 pub(crate) mod expired_sessions;
+mod general_locks;
 mod guards;
 pub(crate) mod locks;
 pub(crate) mod notes;
+pub(crate) mod plain_locks;
 pub(crate) mod session;
 pub(crate) mod session_table;
 pub(crate) mod sessions;
@@ -35,16 +37,19 @@ use crate::base::config::Rules;
 use crate::base::config::limits::LOCK_BYTES;
 use crate::base::types::{Reason, ShardId, TxnId};
 pub(crate) use accounts::Lock;
-pub(crate) use accounts::{Block, Decision, LocksOfKind, NoVote, ParticipantVote, Settle, WrapsLock};
-pub(crate) use locks::LockTable;
+pub(crate) use accounts::{
+    Block, Decision, LocksOfKind, NoVote, ParticipantVote, Settle, WrapsLock, YesVote,
+};
+pub(crate) use locks::{LockRef, LockTable};
 use notes::Notes;
 pub use notes::VoteNote;
+pub(crate) use plain_locks::PlainLocks;
 pub use sessions::ShardSessions;
 pub use status::{BlockResult, KeyAnswer, TxnStatus};
 
 /// The registers and the locks of one shard. `L` is the type of a lock.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(in crate::bank) struct Participant<L> {
+pub(in crate::bank) struct Participant<L: Lock> {
     pub rules: Rules,
     /// The capacity of the lock table in bytes, for locks other than those of plain transfers,
     /// under rules with a lock quota (Q3).
@@ -54,7 +59,7 @@ pub(in crate::bank) struct Participant<L> {
     pub notes: Notes,
 }
 
-impl<L> Participant<L> {
+impl<L: Lock> Participant<L> {
     pub(in crate::bank) fn new(shard: ShardId, founders: u16) -> Participant<L> {
         Participant {
             rules: Rules::FIRST,
@@ -76,9 +81,9 @@ pub struct SlotTally {
     /// One entry for each transaction that is counted as an abort in this shard: the reason for
     /// this shard's NO, or `None` if an outcome aborted it.
     pub aborted: Vec<Option<Reason>>,
-    /// The committed cross-shard transactions other than plain transfers, each with all its
-    /// participants.
-    pub general_commits: Vec<(TxnId, SmallVec<[ShardId; 4]>)>,
+    /// The committed cross-shard transactions other than plain transfers, as ranges, each with
+    /// all its participants.
+    general_commits: Vec<(TxnRange, SmallVec<[ShardId; 4]>)>,
     /// The results for the current block so far.
     statuses: Vec<TxnStatus>,
     /// Either empty, or one element for each of `statuses`.
@@ -86,6 +91,24 @@ pub struct SlotTally {
 }
 
 impl SlotTally {
+    /// Returns the committed cross-shard transactions other than plain transfers, each with all its
+    /// participants.
+    pub fn general_commits(&self) -> impl Iterator<Item = (TxnId, &[ShardId])> {
+        self.general_commits
+            .iter()
+            .flat_map(|(range, participants)| range.seqs().map(move |seq| (range.id(seq), &participants[..])))
+    }
+
+    #[inline]
+    fn add_general_commit(&mut self, id: TxnId, participants: &[ShardId]) {
+        match self.general_commits.last_mut() {
+            Some((range, shards)) if range.id(range.seqs().end) == id && shards[..] == *participants => {
+                range.count += 1
+            }
+            _ => self.general_commits.push((TxnRange::one(id), participants.into())),
+        }
+    }
+
     pub(in crate::bank) fn clear(&mut self) {
         self.prepared.clear();
         self.resolved.clear();

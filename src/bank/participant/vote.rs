@@ -2,13 +2,13 @@
 //! an outcome. Each of them first reads the transaction's register, which stores the vote and is
 //! written once. So a request may arrive twice or late.
 
-use super::accounts::{Block, Decision, Lock, NoVote, ParticipantVote, Settle, WrapsLock};
+use super::accounts::{Block, Decision, Lock, NoVote, ParticipantVote, Settle, WrapsLock, YesVote};
 use super::session::Register;
 use super::session_table::ActiveSession;
-use super::{Participant, SlotTally, TxnStatus, VoteNote, guards};
+use super::{LockRef, Participant, SlotTally, TxnStatus, VoteNote, guards};
 use crate::bank::command::{Command, Fingerprint, GuardBlock, TxnRange};
 use crate::base::config::rules::Feature;
-use crate::base::types::{Reason, TxnId};
+use crate::base::types::{Reason, ShardId, TxnId};
 
 /// A transaction that a decided block refers to.
 ///
@@ -24,6 +24,15 @@ pub(super) struct TxnRef {
     pub id: TxnId,
     /// The fingerprint, if a client chose the id.
     pub fingerprint: Option<Fingerprint>,
+}
+
+/// The locks that a block has taken so far.
+#[derive(Default)]
+struct BlockLocks {
+    /// The transactions whose locks are in the block's record.
+    recorded: Vec<TxnRange>,
+    /// The bytes of the lock table that are left for the block, once a lock has needed any.
+    free_bytes: Option<u64>,
 }
 
 /// Returns the transactions of a fence or of a block of outcomes.
@@ -55,18 +64,22 @@ impl<L: Lock> Participant<L> {
         {
             return self.vote_on_batch(block, success, guards.take(), session, tally);
         }
+        let mut locks = BlockLocks::default();
         for (index, seq) in range.seqs().enumerate() {
             block.prefetch_ahead_of(index);
             let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
             guards::put_off_if_guard_fails(guards, session, txn);
             let (status, note) = match existing_answer(session, txn, true) {
                 Some(status) => self.stored_vote(block, txn, status),
-                None => self.first_vote(block, txn, session, tally),
+                None => self.first_vote(block, txn, &mut locks, session, tally),
             };
             tally.statuses.push(self.for_client(status));
             if B::HAS_NOTES {
                 tally.notes.push(note);
             }
+        }
+        if let Some(record) = block.take_record() {
+            self.locks.general.insert(&locks.recorded, &record.into());
         }
         let notes = range.seqs().zip(&tally.notes).filter_map(|(seq, note)| Some((seq, (*note)?)));
         self.notes.set_all(range.session, notes);
@@ -79,6 +92,7 @@ impl<L: Lock> Participant<L> {
         &mut self,
         block: &mut B,
         txn: TxnRef,
+        locks: &mut BlockLocks,
         session: &mut ActiveSession,
         tally: &mut SlotTally,
     ) -> (TxnStatus, Option<VoteNote>)
@@ -89,24 +103,32 @@ impl<L: Lock> Participant<L> {
             Ok(plan) => plan,
             Err(no) => return vote_no(session, txn, no, tally),
         };
-        let Some(lock) = block.lock_for(txn.index, &plan).map(L::from) else {
+        if !block.needs_lock(&plan) {
             let vote = block.execute(txn.index, plan);
             if vote.register == Register::Committed {
                 block.committed(txn.index..txn.index + 1);
             }
             return record(session, txn, vote);
-        };
-        if block.needs_capacity(&plan) && !self.has_capacity_for(&lock) {
-            // *Busy* makes a coordinator resend the transaction again and again, which delays
-            // others. Rules with a lock quota therefore vote NO (Q3).
-            return match self.rules.has(Feature::LockQuota) {
-                true => vote_no(session, txn, Reason::LockContention.into(), tally),
-                false => (TxnStatus::Busy, None),
-            };
+        }
+        if let Some(bytes) = block.lock_bytes(txn.index, &plan) {
+            let free =
+                locks.free_bytes.get_or_insert_with(|| self.free_lock_bytes(&block.charged_participants()));
+            if bytes > *free {
+                // *Busy* makes a coordinator resend the transaction again and again, which delays
+                // others. Rules with a lock quota therefore vote NO (Q3).
+                return match self.rules.has(Feature::LockQuota) {
+                    true => vote_no(session, txn, Reason::LockContention.into(), tally),
+                    false => (TxnStatus::Busy, None),
+                };
+            }
+            *free -= bytes;
         }
         // T5: from here on, the shard can commit, and keeps that promise until the outcome arrives.
-        let note = block.lock(plan, lock.as_kind().expect("the block has made this lock"));
-        self.locks.insert(txn.id, lock);
+        let YesVote { lock, note } = block.lock(txn.index, plan);
+        match lock {
+            Some(lock) => self.locks.insert(txn.id, lock.into()),
+            None => TxnRange::extend(&mut locks.recorded, txn.id),
+        }
         TxnRange::extend(&mut tally.prepared, txn.id);
         record(session, txn, ParticipantVote { register: Register::Yes, note })
     }
@@ -123,7 +145,7 @@ impl<L: Lock> Participant<L> {
         L: WrapsLock<B::Lock>,
     {
         let is_taken = status == TxnStatus::Yes
-            && !block.owns_lock(txn.index, self.locks.get(&txn.id).and_then(L::as_kind));
+            && !block.owns_lock(txn.index, self.locks.get(&txn.id).and_then(LockRef::as_kind));
         let status = if is_taken { TxnStatus::Aborted(Reason::IdReused) } else { status };
         (status, self.notes.get(txn.id))
     }
@@ -150,6 +172,7 @@ impl<L: Lock> Participant<L> {
     }
 
     /// Applies a block of outcomes. `decision` returns the outcome of the transaction at an index.
+    /// A commit whose note the accounts do not accept is `Invalid`, and its lock stays.
     pub(in crate::bank) fn apply_outcomes(
         &mut self,
         range: TxnRange,
@@ -160,15 +183,30 @@ impl<L: Lock> Participant<L> {
         tally: &mut SlotTally,
     ) {
         let mut notes = Vec::new();
+        let mut general_locks = self.locks.general.cursor();
+        // The general locks leave the table after the loop, as whole ranges.
+        let mut released = Vec::new();
         for txn in transactions(range, command) {
-            accounts.prefetch_ahead_of(txn.index, &mut self.locks);
+            accounts.prefetch_ahead_of(txn.index, &mut self.locks.plain);
             let status = match (existing_answer(session, txn, false), decision(txn.index)) {
+                (Some(TxnStatus::Yes), decision) if let Some(lock) = self.locks.plain.remove(txn.id) => {
+                    accounts.settle(txn.index, LockRef::only(&lock), decision);
+                    record_outcome(session, txn, decision, tally)
+                }
                 (Some(TxnStatus::Yes), decision) => {
-                    let (status, note) = self.settle(txn, decision, accounts, session, tally);
-                    if let Some(note) = note {
+                    let lock = general_locks.get(txn.id).expect("T5: a transaction in doubt has its lock");
+                    if let Decision::Commit(note) = decision {
+                        if !accounts.accepts(lock, note) {
+                            tally.statuses.push(TxnStatus::Invalid);
+                            continue;
+                        }
+                        tally.add_general_commit(txn.id, lock.record.participants());
+                    }
+                    if let Some(note) = accounts.settle(txn.index, lock, decision) {
                         notes.push((txn.id.seq, note));
                     }
-                    status
+                    TxnRange::extend(&mut released, txn.id);
+                    record_outcome(session, txn, decision, tally)
                 }
                 // The abort has overtaken the request for a vote, which will find this NO.
                 (None, Decision::Abort) => {
@@ -192,43 +230,17 @@ impl<L: Lock> Participant<L> {
             };
             tally.statuses.push(status);
         }
+        for ids in released {
+            self.locks.general.remove(ids);
+        }
         self.notes.set_all(range.session, notes.into_iter());
     }
 
-    /// Applies the outcome of an in-doubt YES, and releases its lock. A commit whose note the
-    /// accounts do not accept is `Invalid`, and the lock stays.
-    #[inline(always)]
-    fn settle(
-        &mut self,
-        txn: TxnRef,
-        decision: Decision,
-        accounts: &mut impl Settle<L>,
-        session: &mut ActiveSession,
-        tally: &mut SlotTally,
-    ) -> (TxnStatus, Option<VoteNote>) {
-        let lock = self.locks.remove(txn.id).expect("T5: an in-doubt YES has its lock");
-        if matches!(decision, Decision::Commit(note) if !accounts.accepts(&lock, note)) {
-            self.locks.insert(txn.id, lock);
-            return (TxnStatus::Invalid, None);
-        }
-        let note = accounts.settle(txn.index, &lock, decision);
-        if decision == Decision::Abort {
-            tally.aborted.push(None);
-        } else if lock.plain_hash().is_none() {
-            tally.general_commits.push((txn.id, lock.participants().into()));
-        }
-        let register =
-            if decision == Decision::Abort { Register::YesAborted } else { Register::YesCommitted };
-        session.record(txn.id, txn.fingerprint, register);
-        TxnRange::extend(&mut tally.resolved, txn.id);
-        (TxnStatus::Done, note)
-    }
-
-    /// Whether a lock fits into the table.
-    fn has_capacity_for(&self, lock: &L) -> bool {
+    /// Returns the number of bytes that further locks with these participants may take.
+    fn free_lock_bytes(&self, participants: &[ShardId]) -> u64 {
         match self.rules.has(Feature::LockQuota) {
-            true => self.locks.is_within_quota(lock, self.lock_bytes),
-            false => self.locks.has_capacity_for(lock),
+            true => self.locks.free_quota(participants, self.lock_bytes),
+            false => self.locks.free_bytes(),
         }
     }
 
@@ -276,6 +288,23 @@ pub(super) fn existing_answer(
 fn record(session: &mut ActiveSession, txn: TxnRef, vote: ParticipantVote) -> (TxnStatus, Option<VoteNote>) {
     session.record(txn.id, txn.fingerprint, vote.register);
     (vote.register.status().expect("a vote fills its register"), vote.note)
+}
+
+/// Replaces the YES in a register with the outcome, and returns the response.
+#[inline(always)]
+fn record_outcome(
+    session: &mut ActiveSession,
+    txn: TxnRef,
+    decision: Decision,
+    tally: &mut SlotTally,
+) -> TxnStatus {
+    if decision == Decision::Abort {
+        tally.aborted.push(None);
+    }
+    let register = if decision == Decision::Abort { Register::YesAborted } else { Register::YesCommitted };
+    session.record(txn.id, txn.fingerprint, register);
+    TxnRange::extend(&mut tally.resolved, txn.id);
+    TxnStatus::Done
 }
 
 pub(super) fn vote_no(

@@ -38,11 +38,6 @@ impl<T> SeqMap<T> {
         self.chunks.is_empty()
     }
 
-    /// Returns the cursor of the last chunk.
-    pub(crate) fn last_cursor(&self) -> usize {
-        self.chunks.len().saturating_sub(1)
-    }
-
     #[inline]
     pub(crate) fn get(&self, seq: u64, cursor: &mut usize) -> Option<&T> {
         let (_, chunk) = &self.chunks[self.find(seq, cursor).ok()?];

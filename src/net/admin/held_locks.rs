@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bank::{Bank, Lock};
+use crate::bank::{Bank, TxnLock};
 use crate::base::types::{AccountId, Transfer, TxnId};
 use crate::ledger::{Account, NamedTransfer};
 
@@ -45,7 +45,7 @@ impl HeldLocks {
 }
 
 impl HeldLock {
-    fn of(lock: &Lock, bank: &Bank) -> HeldLock {
+    fn of(lock: TxnLock<'_>, bank: &Bank) -> HeldLock {
         if let Some(named) = lock.ledger() {
             let rows = bank.ledger().rows();
             let accounts = named.legs.iter().map(|leg| (rows.get(leg.position).name.clone(), leg.change()));

@@ -13,7 +13,7 @@ use super::item::{RecoveryItem, describe};
 use crate::bank::command::{self, Command, Intent, hash_contents};
 use crate::bank::numbered::commit_list::WithFingerprint;
 use crate::bank::numbered::keys::hash_key;
-use crate::bank::{Bank, Fingerprint, Lock, StoppedShards, TxnStatus};
+use crate::bank::{Bank, Fingerprint, StoppedShards, TxnLock, TxnStatus};
 use crate::base::config::{Placement, Topology};
 use crate::base::types::{AccountId, Session, ShardId, Transfer, TxnId, Value};
 
@@ -248,7 +248,7 @@ impl NumberedEvidence {
     ) -> BTreeMap<ShardId, SideState> {
         let mut sides: BTreeMap<_, _> = known.keys().map(|shard| (*shard, SideState::Applied)).collect();
         for (shard, bank) in (1..).map(ShardId).zip(banks) {
-            let is_same = |lock: &&Lock| {
+            let is_same = |lock: &TxnLock<'_>| {
                 let has_applied = |other: &ShardId| sides.get(other) == Some(&SideState::Applied);
                 lock.fingerprint() == txn.name && lock.participants().iter().any(has_applied)
             };

@@ -35,7 +35,7 @@ fn the_last_sequence_has_none_after_it() {
     let id = TxnId { session: Session::new(ShardId(1), 1), seq: u64::MAX };
     let mut locks = LockTable::default();
     locks.insert(id, lock(1));
-    assert!(locks.iter().eq([(id, &lock(1))]));
+    assert!(locks.iter().map(|(id, lock)| (id, lock.record)).eq([(id, &lock(1))]));
 }
 
 proptest! {
@@ -55,13 +55,13 @@ proptest! {
                 model.insert(id, lock);
             }
             prop_assert_eq!((locks.len(), locks.iter().count()), (model.len(), model.len()));
-            prop_assert_eq!(locks.get(&id), model.get(&id));
+            prop_assert_eq!(locks.get(&id).map(|lock| lock.record), model.get(&id));
             prop_assert_eq!(locks.has(id.session), model.keys().any(|other| other.session == id.session));
         }
         locks.flush();
         let mut all: Vec<_> = model.iter().map(|(id, lock)| (*id, lock)).collect();
         all.sort_by_key(|(_, lock)| matches!(lock, Lock::Numbered(NumberedLock::General(..))));
-        prop_assert!(locks.iter().eq(all));
+        prop_assert!(locks.iter().map(|(id, lock)| (id, lock.record)).eq(all));
         let mut anew = LockTable::default();
         for (id, lock) in model.into_iter().rev() {
             anew.insert(id, lock);

@@ -68,7 +68,7 @@ fn several_shards_agree_on_several_transfers() {
     }
     assert_eq!(log.committed.iter().map(|c| c.transfer).collect::<Vec<_>>(), gets);
     let id = TxnId { session: s, seq: 4 };
-    assert_eq!(log.effects.tally.general_commits, [(id, ALL[..].into())]);
+    assert!(log.effects.tally.general_commits().eq([(id, &ALL[..])]));
     assert!(log.bank.locks().is_empty());
 }
 

@@ -116,7 +116,7 @@ impl<'a> LedgerBlock<'a> {
         (count, bytes) == (self.range.count, self.entries.len())
     }
 
-    pub fn participants(&self) -> impl Iterator<Item = ShardId> + 'a {
+    pub fn participants(&self) -> impl ExactSizeIterator<Item = ShardId> + 'a {
         self.participants.iter().map(|shard| ShardId(shard.get()))
     }
 
@@ -129,14 +129,30 @@ impl<'a> LedgerBlock<'a> {
         self.participants.len() == 1
     }
 
+    /// The size of all entries in bytes.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.entries.len()
+    }
+
     /// Returns the entries in the order of their sequence numbers.
     pub fn entries(&self) -> impl Iterator<Item = LedgerEntry<'a>> + Clone + use<'a> {
-        let mut rest = self.entries;
-        std::iter::from_fn(move || {
-            let entry = LedgerEntry::decode(rest)?;
-            rest = &rest[entry.bytes.len()..];
-            Some(entry)
-        })
+        BlockEntries(self.entries)
+    }
+}
+
+/// The entries of a block that are not decoded yet.
+#[derive(Clone)]
+struct BlockEntries<'a>(&'a [u8]);
+
+impl<'a> Iterator for BlockEntries<'a> {
+    type Item = LedgerEntry<'a>;
+
+    // An entry is large, and inlining lets each caller decode only the fields that it uses.
+    #[inline(always)]
+    fn next(&mut self) -> Option<LedgerEntry<'a>> {
+        let entry = LedgerEntry::decode(self.0)?;
+        self.0 = &self.0[entry.bytes.len()..];
+        Some(entry)
     }
 }
 

@@ -154,9 +154,9 @@ impl AssembledLog {
             // The transfers that concern this shard need not reveal all participants of a
             // transaction with many transfers, such as a payroll. This list has all of them, and
             // also covers transactions of named accounts.
-            for (id, participants) in &effects.tally.general_commits {
+            for (id, participants) in effects.tally.general_commits() {
                 let others = participants.iter().filter(|shard| **shard != self.shard);
-                trace.across.extend(others.map(|shard| (*shard, slot, *id)));
+                trace.across.extend(others.map(|shard| (*shard, slot, id)));
             }
             if size_of_val(&trace.across[..]) >= CHUNK_BYTES {
                 trace.earlier_across.push(spool.put(std::mem::take(&mut trace.across))?);

@@ -189,8 +189,7 @@ impl Checker {
         // A slot may have several copies of one block.
         done.sort_unstable();
         done.dedup();
-        let ended =
-            effects.tally.general_commits.iter().filter_map(|(id, _)| expected.locks.remove_entry(id));
+        let ended = effects.tally.general_commits().filter_map(|(id, _)| expected.locks.remove_entry(&id));
         let ended: Vec<(TxnId, InDoubtYes)> = ended.collect();
         let before: u64 = expected.time;
         done.extend(ended.iter().map(|(id, _)| *id));

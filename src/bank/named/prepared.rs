@@ -1,0 +1,269 @@
+//! The lock record of a *prepared block*: all transactions of one block on which this shard has
+//! voted YES.
+//!
+//! The record consists of a few flat arrays, so a vote allocates nothing, and the outcomes read it
+//! from front to back. The digest and an image see each lock separately, so they do not depend on
+//! which locks share a record.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use super::NamedLeg;
+use super::plan::OwnKey;
+use crate::bank::command::{Fingerprint, LedgerEntry};
+use crate::bank::participant::Lock;
+use crate::bank::tables::digest::{NAMED_LOCK, contribution, contribution_of, fold};
+use crate::base::hash::crc32c;
+use crate::base::types::{ShardId, TxnId, Value};
+use crate::ledger::Stamp;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct PreparedBlock {
+    participants: SmallVec<[ShardId; 4]>,
+    txns: Vec<PreparedTxn>,
+    /// The encoded entries, one after the other.
+    entries: Vec<u8>,
+    legs: Vec<NamedLeg>,
+    /// The idempotency keys that belong to this shard.
+    keys: Vec<OwnKey>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct PreparedTxn {
+    vote: Stamp,
+    /// The end of the transaction's data, where that of the next transaction begins.
+    end: ArrayOffsets,
+}
+
+/// An offset in each array of a [`PreparedBlock`].
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
+struct ArrayOffsets {
+    entries: u32,
+    legs: u32,
+    keys: u32,
+}
+
+/// The lock of one transaction of named accounts. It has its legs (the net change of each account),
+/// so applying the outcome needs no lookup by name.
+#[derive(Clone, Copy, Debug)]
+pub struct LedgerLock<'a> {
+    /// The stamp of this shard's vote. The transaction's stamp is the highest among its votes (L3).
+    pub vote: Stamp,
+    pub participants: &'a [ShardId],
+    pub legs: &'a [NamedLeg],
+    pub(super) key: Option<&'a OwnKey>,
+    pub(super) entry: &'a [u8],
+}
+
+/// A [`LedgerLock`] as an image stores it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct StoredLock {
+    vote: Stamp,
+    participants: Vec<ShardId>,
+    legs: Vec<NamedLeg>,
+    key: Option<OwnKey>,
+    entry: Value,
+}
+
+impl PreparedBlock {
+    /// Creates an empty record with space for `count` transfers whose entries take `entry_bytes`.
+    pub(super) fn with_capacity(
+        participants: SmallVec<[ShardId; 4]>,
+        count: usize,
+        entry_bytes: usize,
+    ) -> PreparedBlock {
+        PreparedBlock {
+            participants,
+            txns: Vec::with_capacity(count),
+            entries: Vec::with_capacity(entry_bytes),
+            legs: Vec::with_capacity(count),
+            keys: Vec::new(),
+        }
+    }
+
+    /// Adds the lock of a transaction.
+    #[inline]
+    pub(super) fn push(&mut self, vote: Stamp, entry: &[u8], legs: &[NamedLeg], key: Option<&OwnKey>) {
+        self.entries.extend_from_slice(entry);
+        self.legs.extend_from_slice(legs);
+        if let Some(key) = key {
+            // Many blocks have no key of this shard, so the first key reserves the space.
+            self.keys.reserve(self.txns.capacity() - self.txns.len());
+            self.keys.push(*key);
+        }
+        let end = ArrayOffsets {
+            entries: self.entries.len() as u32,
+            legs: self.legs.len() as u32,
+            keys: self.keys.len() as u32,
+        };
+        self.txns.push(PreparedTxn { vote, end });
+    }
+
+    /// Frees the space that was reserved for transactions that got no YES.
+    pub(super) fn finish(mut self) -> Arc<PreparedBlock> {
+        if self.txns.len() < self.txns.capacity() {
+            self.txns.shrink_to_fit();
+            self.entries.shrink_to_fit();
+            self.legs.shrink_to_fit();
+            self.keys.shrink_to_fit();
+        }
+        Arc::new(self)
+    }
+
+    #[inline(always)]
+    fn start_of(&self, index: usize) -> ArrayOffsets {
+        index.checked_sub(1).map_or(ArrayOffsets::default(), |previous| self.txns[previous].end)
+    }
+
+    #[inline(always)]
+    pub(crate) fn lock(&self, index: usize) -> LedgerLock<'_> {
+        let PreparedTxn { vote, end } = self.txns[index];
+        let start = self.start_of(index);
+        LedgerLock {
+            vote,
+            participants: &self.participants,
+            legs: &self.legs[start.legs as usize..end.legs as usize],
+            key: self.keys[start.keys as usize..end.keys as usize].first(),
+            entry: &self.entries[start.entries as usize..end.entries as usize],
+        }
+    }
+
+    /// Returns the legs and the keys of at most `count` locks from `index` on.
+    pub(super) fn legs_and_keys(&self, index: usize, count: usize) -> (&[NamedLeg], &[OwnKey]) {
+        let start = self.start_of(index);
+        let end = self.start_of(self.txns.len().min(index + count));
+        (
+            &self.legs[start.legs as usize..end.legs as usize],
+            &self.keys[start.keys as usize..end.keys as usize],
+        )
+    }
+}
+
+impl Lock for Arc<PreparedBlock> {
+    #[inline]
+    fn participants(&self) -> &[ShardId] {
+        &self.participants
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        None
+    }
+
+    #[inline]
+    fn plain_hash(&self) -> Option<u64> {
+        None
+    }
+
+    #[inline]
+    fn contribution(&self, index: usize, id: TxnId) -> u64 {
+        self.lock(index).contribution(id)
+    }
+
+    #[inline]
+    fn image_bytes(&self, index: usize) -> u64 {
+        let lock = self.lock(index);
+        StoredLock::image_bytes(
+            lock.participants.len(),
+            lock.legs.len(),
+            lock.key.is_some(),
+            lock.entry.len(),
+        )
+    }
+
+    fn single(&self, index: usize) -> Arc<PreparedBlock> {
+        self.lock(index).to_record()
+    }
+}
+
+impl<'a> LedgerLock<'a> {
+    #[inline(always)]
+    pub fn entry(&self) -> LedgerEntry<'a> {
+        LedgerEntry::decode(self.entry).expect("P4: a lock keeps a checked entry")
+    }
+
+    /// Returns a record that has only this lock.
+    pub(crate) fn to_record(self) -> Arc<PreparedBlock> {
+        let mut record = PreparedBlock::with_capacity(self.participants.into(), 1, self.entry.len());
+        record.push(self.vote, self.entry, self.legs, self.key);
+        record.finish()
+    }
+
+    pub(in crate::bank) fn to_stored(self) -> StoredLock {
+        StoredLock {
+            vote: self.vote,
+            participants: self.participants.into(),
+            legs: self.legs.into(),
+            key: self.key.copied(),
+            entry: Value::from_slice(self.entry),
+        }
+    }
+
+    #[inline]
+    pub(in crate::bank) fn contribution(&self, id: TxnId) -> u64 {
+        let both = |number: u128| fold(number as u64, (number >> u64::BITS) as u64);
+        let vote = fold(self.vote.nanos(), u64::from(self.vote.shard().0) << 32 | self.legs.len() as u64);
+        let key = self.key.map_or(0, |key| fold(fold(both(key.hash), both(key.contents)), key.owner.into()));
+        let shards = self.participants.iter().fold(key, |all, shard| fold(all, shard.0.into()));
+        let leg = |all: u64, leg: &NamedLeg| {
+            let account = u64::from(leg.position) << 16 | u64::from(leg.mention.0);
+            contribution_of(all, fold(both(leg.change as u128), fold(leg.reserved, account)))
+        };
+        let facts = self.legs.iter().fold(fold(vote, shards), leg);
+        contribution_of(
+            contribution(NAMED_LOCK, id.session.0, id.seq),
+            fold(facts, crc32c::crc32c(self.entry).into()),
+        )
+    }
+}
+
+impl StoredLock {
+    pub(in crate::bank) fn lock(&self) -> LedgerLock<'_> {
+        LedgerLock {
+            vote: self.vote,
+            participants: &self.participants,
+            legs: &self.legs,
+            key: self.key.as_ref(),
+            entry: &self.entry.0,
+        }
+    }
+
+    /// Returns the size of a lock in an image. The lock quota makes votes depend on it (Q3).
+    #[inline]
+    pub(super) fn image_bytes(participants: usize, legs: usize, has_key: bool, entry_bytes: usize) -> u64 {
+        /// The header of the part, the id, the vote, three lengths, and the flag of the key.
+        const FIXED_BYTES: usize = 8 + 16 + 10 + 3 * 8 + 1;
+        const LEG_BYTES: usize = 30;
+        const KEY_BYTES: usize = 36;
+        let key_bytes = if has_key { KEY_BYTES } else { 0 };
+        (FIXED_BYTES + participants * size_of::<ShardId>() + legs * LEG_BYTES + key_bytes + entry_bytes)
+            as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bank::tables::part_bytes;
+    use crate::base::types::Session;
+
+    #[test]
+    fn each_lock_of_a_record_keeps_its_data_and_knows_its_size_in_an_image() {
+        let id = TxnId { session: Session(1), seq: 1 };
+        let legs = [0, 1, 2, 3].map(NamedLeg::on);
+        let key = |n: usize| (n % 2 == 1).then_some(OwnKey { hash: n as u128, contents: 1, owner: 0 });
+        for shards in [2, 5] {
+            let mut record = PreparedBlock::with_capacity((1..=shards).map(ShardId).collect(), 9, 0);
+            for n in 0..4 {
+                record.push(Stamp::new(n as u64, ShardId(1)), &b"abcd"[n..], &legs[..n], key(n).as_ref());
+            }
+            let record = record.finish();
+            for n in 0..4 {
+                let lock = record.lock(n);
+                assert_eq!((lock.entry, lock.legs, lock.key.copied()), (&b"abcd"[n..], &legs[..n], key(n)));
+                assert_eq!(record.image_bytes(n), part_bytes(&(id, lock.to_stored())));
+            }
+        }
+    }
+}
