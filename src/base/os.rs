@@ -38,6 +38,11 @@ pub(crate) fn begin_writeback(file: &File, offset: u64, len: u64) {
     };
 }
 
+/// Drops the clean pages of a file from the page cache. A refusal has no effect.
+pub(crate) fn evict(file: &File) {
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
+
 /// Turns `O_DIRECT` on or off. An error means that the file system does not support it.
 pub(crate) fn set_direct_writes(file: &File, direct: bool) -> io::Result<()> {
     let mut flags = fcntl_getfl(file)?;

@@ -12,50 +12,18 @@ use std::sync::Arc;
 
 use super::files::{self, FileSpan, Files};
 use super::pace::MergePace;
-use super::run::{self, DamagedRun, IndexRecord, RunSummary, RunWriter, SortedRun, Topic};
-use crate::bank::named::{Anchor, JournalEvent, reference_hash};
+use super::run::{self, DamagedRun, RunSummary, RunWriter, SortedRun};
+use super::unindexed::UnindexedRecords;
+use crate::bank::named::{Anchor, IndexRecord, JournalEvent};
+use crate::base::config::Stagger;
 use crate::base::types::Time;
 use crate::shard::Notice;
 use crate::wal::{Disk, DiskFile};
 
-/// An event is *late* if it was applied more than this many nanoseconds after its stamp, by the
-/// shard's time.
-pub(super) const LATE_NANOS: u64 = 100_000_000;
-/// One event in each interval of this many journal bytes is indexed by its time.
-const TIME_INDEX_INTERVAL_BYTES: u64 = 8 * 1024;
 /// The number of runs in a merge. The tournament in [`Merge::step`] is written for exactly eight.
 const MERGED_RUNS: usize = 8;
 /// The number of records in one step of a merge. The keeper writes events between steps.
-const STEP_RECORDS: usize = 128 * 1024;
-/// Merges into this tier and higher ones write hundreds of megabytes, so they are rate-limited.
-const PACED_TIER: u32 = 2;
-
-/// Appends the index records of `event`, which begins at `position`, to `records`.
-pub(super) fn list_event(position: u64, event: &JournalEvent<'_>, records: &mut Vec<IndexRecord>) {
-    let mut list = |topic| records.push(IndexRecord::new(topic, position));
-    if let Some(key) = event.details.key {
-        list(Topic::Key(key));
-    }
-    let reference = event.entry.as_ref().and_then(|entry| reference_hash(entry.reference));
-    if let Some(reference) = reference.or(event.details.held_reference) {
-        list(Topic::Reference(reference));
-    }
-    for account in event.positions() {
-        list(Topic::Account(account));
-        if event.details.terms.is_some() {
-            list(Topic::Terms(account));
-        }
-    }
-    if event.details.backup.is_some() {
-        list(Topic::Restore);
-    }
-    if event.shard_time - event.stamp.nanos() > LATE_NANOS {
-        list(Topic::Late);
-    }
-    if position % TIME_INDEX_INTERVAL_BYTES + event.bytes.len() as u64 >= TIME_INDEX_INTERVAL_BYTES {
-        list(Topic::Time(event.shard_time));
-    }
-}
+const STEP_RECORDS: usize = 32 * 1024;
 
 /// A run that a merge reads.
 struct MergeInput<F> {
@@ -100,7 +68,17 @@ impl<F: DiskFile> Merge<F> {
             if heads[least] == IndexRecord::END {
                 break;
             }
-            records.push(std::mem::replace(&mut heads[least], self.inputs[least].next()?));
+            // The inputs cover consecutive ranges, so no other input interrupts the records of a topic.
+            let topic_end = heads[least].last_of_topic();
+            let mut head = heads[least];
+            loop {
+                records.push(head);
+                head = self.inputs[least].next()?;
+                if head >= topic_end || records.len() == STEP_RECORDS {
+                    break;
+                }
+            }
+            heads[least] = head;
         }
         self.heads = Some(heads);
         Ok(())
@@ -121,13 +99,17 @@ pub(super) struct JournalIndex<D: Disk> {
     postponed: Vec<(RunSummary, u64)>,
     /// Runs whose files are removed once no reader uses them.
     retired: Vec<Arc<SortedRun<D::File>>>,
+    pub unindexed: UnindexedRecords,
+    /// Delays the run of a file that has just been sealed, and with it the merges that follow.
+    stagger: Stagger,
+    /// A buffer for the sorted records that are written next.
     records: Vec<IndexRecord>,
     pub notices: Vec<Notice>,
 }
 
 impl<D: Disk> JournalIndex<D> {
     /// Loads the longest intact runs that follow each other, and removes all others.
-    pub(super) fn open(disk: D) -> io::Result<JournalIndex<D>> {
+    pub(super) fn open(disk: D, file_bytes: u64, stagger: Stagger) -> io::Result<JournalIndex<D>> {
         let mut index = JournalIndex {
             disk,
             runs: Vec::new(),
@@ -135,6 +117,8 @@ impl<D: Disk> JournalIndex<D> {
             pace: MergePace::default(),
             postponed: Vec::new(),
             retired: Vec::new(),
+            unindexed: UnindexedRecords::new(file_bytes),
+            stagger,
             records: Vec::new(),
             notices: Vec::new(),
         };
@@ -196,7 +180,7 @@ impl<D: Disk> JournalIndex<D> {
             return Ok(true);
         }
         self.remove_unused_files()?;
-        let has_added = self.add_run(files)?;
+        let has_added = self.add_run(now, files)?;
         let has_merged = self.merge(now)?;
         Ok(has_added || has_merged)
     }
@@ -223,52 +207,42 @@ impl<D: Disk> JournalIndex<D> {
         !self.retired.is_empty()
     }
 
-    /// Builds the run of the next sealed file, and verifies its events on the way. Returns whether
-    /// there was a file to work on.
-    fn add_run(&mut self, files: &mut Files<D>) -> io::Result<bool> {
+    /// Builds the run of the next sealed file. Returns whether there was a file to work on.
+    fn add_run(&mut self, now: Time, files: &mut Files<D>) -> io::Result<bool> {
         let start = self.end();
         let sealed = files.sealed();
         let next = sealed.get(sealed.partition_point(|span| span.start.position < start.position));
-        let Some(&span) = next.filter(|span| span.start == start && !span.is_damaged) else {
+        let next = next.copied().filter(|span| span.start == start && !span.is_damaged);
+        let Some(span) = next.filter(|span| files.prepare_for_index(*span)) else {
+            self.stagger.cancel();
             return Ok(false);
         };
-        if !files.prepare_for_index(span) {
-            return Ok(false);
-        }
-        // Checksums suffice for a file that this process has written. Others need the running hash.
-        let is_listed =
-            files.has_written(span) && self.list_file(span, &files.read(start.position, 0, span.bytes())?);
-        if !is_listed {
+        if let Some(records) = self.unindexed.of(span) {
+            let overdue_bytes =
+                files.head().map_or(0, |head| head.position.saturating_sub(span.end.position));
+            if !self.stagger.may_begin(now, overdue_bytes, span.bytes()) {
+                return Ok(false);
+            }
+            run::sort(records, &mut self.records);
+        } else {
+            self.stagger.cancel();
             let Some(bytes) = files.check(span)? else { return Ok(true) };
-            assert!(self.list_file(span, &bytes), "J1: the events that the state vouches for can be decoded");
+            run::sort(&list_file(span, &bytes), &mut self.records);
         }
-        run::sort(&mut self.records);
         let keys = self.records.partition_point(|record| record.key().is_some()) as u64;
         let summary = RunSummary { start, end: span.end, tier: 0, records: self.records.len() as u64, keys };
         let built = RunWriter::create(&self.disk, summary).and_then(|mut writer| {
-            for record in &self.records {
-                writer.push(*record)?;
-            }
+            writer.append(&self.records)?;
             writer.finish(&self.disk)
         });
         let run = built.or_else(|e| self.abandon(summary, e))?;
         self.runs.push(Arc::new(run));
-        match self.merges.iter().map(|merge| merge.summary.tier).filter(|tier| *tier >= PACED_TIER).max() {
+        self.unindexed.remove_before(span.end.position);
+        match self.merges.iter().map(|merge| merge.summary.tier).max() {
             Some(tier) => self.pace.record_indexed(summary.records, tier),
             None => self.pace = MergePace::default(),
         }
         Ok(true)
-    }
-
-    /// Fills `self.records` with the records of a file. Returns whether all its events are intact.
-    fn list_file(&mut self, span: FileSpan, bytes: &[u8]) -> bool {
-        let mut position = span.start.position;
-        self.records.clear();
-        for event in JournalEvent::all(bytes) {
-            list_event(position, &event, &mut self.records);
-            position += event.bytes.len() as u64;
-        }
-        position == span.end.position
     }
 
     /// Frees the space of a run that could not be written, and returns `error`. A failed merge
@@ -325,17 +299,17 @@ impl<D: Disk> JournalIndex<D> {
         Ok(())
     }
 
-    /// The time at which the next step of a merge is due, or `None` if no merge is in progress.
+    /// The time at which a delayed run or the next step of a merge is due.
     pub(super) fn next_step(&self) -> Option<Time> {
-        let is_paced = self.merges.last()?.summary.tier >= PACED_TIER;
-        Some(if is_paced { self.pace.next_step() } else { Time::default() })
+        let merge = self.merges.last().map(|_| self.pace.next_step());
+        merge.into_iter().chain(self.stagger.deadline()).min()
     }
 
     /// Begins a merge if one is possible, and does one step of the newest merge if it is due.
     /// Returns whether it did a step.
     fn merge(&mut self, now: Time) -> io::Result<bool> {
         self.begin_merge()?;
-        let is_due = self.next_step().is_some_and(|due| due <= now);
+        let is_due = self.pace.next_step() <= now;
         let Some(mut merge) = self.merges.pop_if(|_| is_due) else { return Ok(false) };
         let summary = merge.summary;
         self.records.clear();
@@ -345,15 +319,11 @@ impl<D: Disk> JournalIndex<D> {
             self.remove_unused_files()?;
             return Ok(true);
         }
-        for &record in &self.records {
-            if let Err(e) = merge.writer.push(record) {
-                return self.abandon(summary, e);
-            }
+        if let Err(e) = merge.writer.append(&self.records) {
+            return self.abandon(summary, e);
         }
         if self.records.len() == STEP_RECORDS {
-            if summary.tier >= PACED_TIER {
-                self.pace.record_merged(now, STEP_RECORDS as u64);
-            }
+            self.pace.record_merged(now, STEP_RECORDS as u64);
             self.merges.push(merge);
             return Ok(true);
         }
@@ -362,6 +332,18 @@ impl<D: Disk> JournalIndex<D> {
         self.retired.extend(self.runs.splice(first..first + MERGED_RUNS, [Arc::new(run)]));
         Ok(true)
     }
+}
+
+/// Returns the index records of the verified events of a file.
+fn list_file(span: FileSpan, bytes: &[u8]) -> Vec<IndexRecord> {
+    let mut records = Vec::new();
+    let mut position = span.start.position;
+    for event in JournalEvent::all(bytes) {
+        event.list(position, &mut records);
+        position += event.bytes.len() as u64;
+    }
+    assert_eq!(position, span.end.position, "J1: the events that the state vouches for can be decoded");
+    records
 }
 
 fn damaged(name: &str) -> Notice {

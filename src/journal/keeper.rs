@@ -19,17 +19,22 @@ use super::index::JournalIndex;
 use super::pace::{CHECK_INTERVAL, delay_after_check};
 use super::view::{JournalView, ReadFailure};
 use crate::base::codec;
+use crate::base::config::Stagger;
 use crate::base::types::{ClientId, NodeId, Time, Value};
-use crate::shard::{EventChunk, JournalProgress, Notice, Shard};
+use crate::shard::{EventChunk, JournalProgress, ListedEvents, Notice, Shard};
 use crate::two_phase::message::ShardResponse;
 use crate::wal::{Disk, is_full};
 
 /// The backoff after running out of disk space.
 const BACKOFF: Duration = Duration::from_millis(250);
 
+/// Consecutive pieces below this size are joined, so that they take one large write.
+const SMALL_PIECE_BYTES: usize = 256 * 1024;
+
 /// A request to the keeper.
 pub(super) enum KeeperJob {
-    Write(EventChunk),
+    /// Write these events, and keep their index records until their file is sealed.
+    Write(Vec<EventChunk>, Vec<ListedEvents>),
     /// Make the earlier writes durable, on this server and on a majority of the cluster.
     Sync,
     Message(NodeId, Value),
@@ -109,7 +114,11 @@ impl<D: Disk + Clone> Keeper<D> {
         Ok(Keeper {
             me: shard.id(),
             files: Files::open(disk.clone(), shard.limits().journal_file_bytes)?,
-            index: JournalIndex::open(disk.clone())?,
+            index: JournalIndex::open(
+                disk.clone(),
+                shard.limits().journal_file_bytes,
+                Stagger::of(shard.topology().roster(), shard.id()),
+            )?,
             fetcher: Fetcher::new(sources, shard.timeouts(), shard.limits()),
             mover: None,
             jobs,
@@ -202,7 +211,12 @@ impl<D: Disk + Clone> Keeper<D> {
 
     fn accept(&mut self, job: KeeperJob) {
         match job {
-            KeeperJob::Write(piece) => self.writes.push_back(Some(piece)),
+            KeeperJob::Write(pieces, listed) => {
+                self.writes.extend(join_small(&pieces).map(Some));
+                for events in listed {
+                    self.index.unindexed.push(events);
+                }
+            }
             KeeperJob::Sync => self.writes.push_back(None),
             KeeperJob::Message(from, bytes) => self.messages.push((from, bytes)),
             KeeperJob::Check(ReadFailure::Event(position)) => _ = self.read_failures.insert(position),
@@ -349,6 +363,7 @@ impl<D: Disk + Clone> Keeper<D> {
             self.read_failures
                 .retain(|position| !(span.start.position..span.end.position).contains(position));
             self.files.check(span)?;
+            self.files.evict(span);
         }
         Ok(!self.read_failures.is_empty())
     }
@@ -419,4 +434,18 @@ impl<D: Disk + Clone> Keeper<D> {
             let _ = self.updates.send(update);
         }
     }
+}
+
+/// Joins each series of small pieces that follow each other without a gap.
+fn join_small(pieces: &[EventChunk]) -> impl Iterator<Item = EventChunk> {
+    let is_small = |piece: &EventChunk| piece.bytes.len() < SMALL_PIECE_BYTES;
+    let series =
+        pieces.chunk_by(move |piece, next| piece.end == next.start && is_small(piece) && is_small(next));
+    series.map(|series| match series {
+        [first, .., last] => {
+            let parts: Vec<&[u8]> = series.iter().map(|piece| &*piece.bytes.0).collect();
+            EventChunk { start: first.start, end: last.end, bytes: Value(parts.concat().into()) }
+        }
+        _ => series[0].clone(),
+    })
 }

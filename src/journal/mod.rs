@@ -56,6 +56,7 @@ mod search;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod unindexed;
 mod view;
 
 use std::io;
@@ -183,8 +184,8 @@ impl<D: Disk> Journal<D> {
             shard,
             &mut read_failures,
         );
-        let writes =
-            orders.chunks.into_iter().map(KeeperJob::Write).chain(orders.syncs.then_some(KeeperJob::Sync));
+        let events = (!orders.chunks.is_empty()).then_some(KeeperJob::Write(orders.chunks, orders.listed));
+        let writes = events.into_iter().chain(orders.syncs.then_some(KeeperJob::Sync));
         let messages = orders.messages.into_iter().map(|(from, bytes)| KeeperJob::Message(from, bytes));
         for job in writes.chain(messages).chain(read_failures.into_iter().map(KeeperJob::Check)) {
             // A keeper that ended after a failure has queued its error, which the next call

@@ -13,10 +13,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::index::LATE_NANOS;
-use super::run::{self, FilterProbe, IndexRecord, Neighbours, PageCache, Topic};
+use super::run::{self, FilterProbe, Neighbours, PageCache};
 use super::view::{EventSource, JournalView, ReadFailure};
-use crate::bank::named::{EventLine, JournalEvent, index_hash};
+use crate::bank::named::{EventLine, IndexRecord, JournalEvent, LATE_NANOS, Topic, index_hash};
 use crate::ledger::{Entry, EntryKind, Page, Scope, Selection, Stamp, reversal};
 use crate::wal::Disk;
 

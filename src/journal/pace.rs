@@ -12,8 +12,8 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const ROUND: Duration = Duration::from_secs(36 * 3600);
 /// The rate at which a journal is checked if that finishes a round in less than [`ROUND`].
 const CHECKED_BYTES_PER_SECOND: u64 = 256 * 1024;
-/// The time between two steps of a large merge while the index does not grow.
-const MERGE_INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two steps of a merge while the index does not grow.
+const MERGE_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Returns the delay after rechecking a file of `bytes` in a journal of `files` files. The first
 /// round after a start is faster, and does not use this.
@@ -22,8 +22,8 @@ pub(super) fn delay_after_check(bytes: u64, files: usize) -> Duration {
     Duration::from_secs(bytes / CHECKED_BYTES_PER_SECOND).min(share_of_round).max(CHECK_INTERVAL)
 }
 
-/// Lets large merges advance in proportion to the growth of the index. All servers of a cluster
-/// begin them at the same position, and at full speed they would delay the syncs of a majority.
+/// Lets merges advance in proportion to the growth of the index. At full speed, they would delay the
+/// syncs of the log.
 #[derive(Default)]
 pub(super) struct MergePace {
     /// The number of records that may be merged without waiting.

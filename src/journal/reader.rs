@@ -11,14 +11,12 @@ use std::sync::Arc;
 use crossbeam::channel::{Receiver, Select, Sender};
 
 use super::cold::ColdForwarder;
-use super::index::list_event;
 use super::keeper::{JournalOutput, KeeperJob};
 use super::order::{EventFilter, OrderedReader};
 use super::ownership::Ownership;
-use super::run::{IndexRecord, Topic};
 use super::view::{EventSource, JournalView, ReadFailure};
 use super::{MAX_QUEUED_TASKS, excerpt, scans};
-use crate::bank::named::{index_hash, reference_hash};
+use crate::bank::named::{IndexRecord, Topic, index_hash, reference_hash};
 use crate::base::types::ShardId;
 use crate::ledger::cost::QueryCost;
 use crate::ledger::{
@@ -73,7 +71,7 @@ impl RecentIndex {
         while self.end < end {
             match source.event(self.end) {
                 Ok(event) => {
-                    list_event(self.end, &event, records);
+                    event.list(self.end, records);
                     self.end += event.bytes.len() as u64;
                 }
                 Err(failure) => {

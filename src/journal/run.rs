@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files;
-use crate::bank::named::Anchor;
+use crate::bank::named::{Anchor, IndexRecord};
 use crate::bank::prefetch;
 use crate::base::codec;
 use crate::base::hash::crc32c;
@@ -30,90 +30,23 @@ const KEYS_PER_LINE: u64 = 32;
 /// Pages are written in portions of this size.
 const WRITE_BYTES: usize = 256 * 1024;
 
-/// The kinds of values under which the index lists an event.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Topic {
-    /// The event has an idempotency key with this hash.
-    Key(u64),
-    /// The event has a line of the account with this index in the shard.
-    Account(u32),
-    /// The event sets the limit or the state of the account with this index in the shard.
-    Terms(u32),
-    /// The event was applied long after its stamp.
-    Late,
-    /// The event is a restore from a backup.
-    Restore,
-    /// The event is a starting point for searches by time. The value is the shard's time at the
-    /// event.
-    Time(u64),
-    /// The event has or inherits a reference with this hash.
-    Reference(u64),
-}
-
-/// A topic and the position of an event. Records sort by topic, and then by position.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct IndexRecord(u128);
-
-impl IndexRecord {
-    const POSITION_BITS: u32 = 62;
-    const KIND_SHIFT: u32 = IndexRecord::POSITION_BITS + u64::BITS;
-    pub(super) const MAX_POSITION: u64 = (1 << IndexRecord::POSITION_BITS) - 1;
-    /// A sentinel that sorts after every real record.
-    pub(super) const END: IndexRecord = IndexRecord(u128::MAX);
-
-    pub(super) fn new(topic: Topic, position: u64) -> IndexRecord {
-        let (kind, subject): (u128, u64) = match topic {
-            Topic::Key(hash) => (0, hash),
-            Topic::Account(account) => (1, account.into()),
-            Topic::Terms(account) => (1, 1 << u32::BITS | u64::from(account)),
-            Topic::Late => (1, u64::MAX),
-            Topic::Restore => (1, u64::MAX - 1),
-            Topic::Time(time) => (2, time),
-            Topic::Reference(hash) => (3, hash),
-        };
-        IndexRecord(
-            kind << IndexRecord::KIND_SHIFT
-                | u128::from(subject) << IndexRecord::POSITION_BITS
-                | u128::from(position),
-        )
-    }
-
-    /// The position of the event in the journal.
-    pub(super) fn position(self) -> u64 {
-        self.0 as u64 & IndexRecord::MAX_POSITION
-    }
-
-    /// Returns the position, if the record has `topic`.
-    pub(super) fn position_under(self, topic: Topic) -> Option<u64> {
-        (self == IndexRecord::new(topic, self.position())).then(|| self.position())
-    }
-
-    /// Returns the hash of the key, if the topic is a key.
-    pub(super) fn key(self) -> Option<u64> {
-        (self.0 >> IndexRecord::KIND_SHIFT == 0).then_some((self.0 >> IndexRecord::POSITION_BITS) as u64)
-    }
-}
-
-/// Sorts the records of one journal file, which arrive in the order of their positions.
+/// Sorts the records of one journal file, which arrive in the order of their positions, into
+/// `sorted`.
 ///
 /// This is a bucket sort: the records are first distributed into piles by their topics. A pile then
 /// has a few keys, or the records of a few accounts, which are already in order if there is only
 /// one account.
-pub(super) fn sort(records: &mut Vec<IndexRecord>) {
+pub(super) fn sort(records: &[IndexRecord], sorted: &mut Vec<IndexRecord>) {
     let bits = (records.len() / 4).max(2).ilog2();
-    let account = |record: &IndexRecord| {
-        let subject = (record.0 >> IndexRecord::POSITION_BITS).checked_sub(1 << u64::BITS)?;
-        u32::try_from(subject).ok()
-    };
-    let last = records.iter().filter_map(account).max().unwrap_or(0);
+    let last = records.iter().filter_map(|record| record.account()).max().unwrap_or(0);
     let shift = (u32::BITS - last.leading_zeros()).saturating_sub(bits);
-    let pile = |record: &IndexRecord| match (record.key(), account(record)) {
+    let pile = |record: &IndexRecord| match (record.key(), record.account()) {
         (Some(hash), _) => (hash >> (u64::BITS - bits)) as usize,
         (_, Some(account)) => (1 << bits) + (account >> shift) as usize,
         _ => 2 << bits,
     };
     let mut ends = vec![0_u32; (2 << bits) + 1];
-    for record in records.iter() {
+    for record in records {
         ends[pile(record)] += 1;
     }
     // Each pile's count becomes its start, which advances to its end as the pile is filled.
@@ -123,8 +56,8 @@ pub(super) fn sort(records: &mut Vec<IndexRecord>) {
         *end = total;
         total += count;
     }
-    let mut sorted = vec![IndexRecord(0); records.len()];
-    for record in records.iter() {
+    sorted.resize(records.len(), IndexRecord::END);
+    for record in records {
         let end = &mut ends[pile(record)];
         sorted[*end as usize] = *record;
         *end += 1;
@@ -134,7 +67,6 @@ pub(super) fn sort(records: &mut Vec<IndexRecord>) {
         sorted[start..end as usize].sort_unstable();
         start = end as usize;
     }
-    *records = sorted;
 }
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
@@ -320,7 +252,7 @@ pub(super) struct RunWriter<F> {
     /// The bytes that are not written yet. They follow the `written` bytes in the file.
     buffer: Vec<u8>,
     written: u64,
-    /// The number of records that have been pushed.
+    /// The number of records that have been appended.
     count: usize,
 }
 
@@ -332,22 +264,26 @@ impl<F: DiskFile> RunWriter<F> {
         Ok(RunWriter { run, buffer: Vec::new(), written: 0, count: 0 })
     }
 
-    /// Appends a record. The caller pushes exactly the number of records in the summary, in order.
-    #[inline]
-    pub(super) fn push(&mut self, record: IndexRecord) -> io::Result<()> {
-        if self.count.is_multiple_of(PAGE_RECORDS) {
-            self.run.firsts.push(record);
-        }
-        if let Some(key) = record.key().map(FilterProbe::new) {
+    /// Appends records. The caller appends exactly the number of records in the summary, in order.
+    pub(super) fn append(&mut self, mut records: &[IndexRecord]) -> io::Result<()> {
+        for key in records.iter().map_while(|record| record.key()).map(FilterProbe::new) {
             let line = key.line(&self.run.filter);
             for (word, bit) in self.run.filter[line].0.iter_mut().zip(key.bits) {
                 *word |= bit;
             }
         }
-        self.buffer.extend_from_slice(&record.0.to_le_bytes());
-        self.count += 1;
-        if self.count.is_multiple_of(PAGE_RECORDS) || self.count as u64 == self.run.summary.records {
-            self.end_page()?;
+        while let Some(first) = records.first() {
+            if self.count.is_multiple_of(PAGE_RECORDS) {
+                self.run.firsts.push(*first);
+            }
+            let (in_page, rest) =
+                records.split_at(records.len().min(PAGE_RECORDS - self.count % PAGE_RECORDS));
+            self.buffer.extend(in_page.iter().flat_map(|record| record.0.to_le_bytes()));
+            self.count += in_page.len();
+            if self.count.is_multiple_of(PAGE_RECORDS) || self.count as u64 == self.run.summary.records {
+                self.end_page()?;
+            }
+            records = rest;
         }
         Ok(())
     }
@@ -358,6 +294,7 @@ impl<F: DiskFile> RunWriter<F> {
         let checksum = self.run.summary.checksum(page, &self.buffer[start..]);
         self.buffer.extend_from_slice(&checksum);
         if self.buffer.len() >= WRITE_BYTES {
+            // The pages go through the page cache, because searches and the next merge read them.
             self.run.file.write_at(&self.buffer, self.written)?;
             // One large sync at the end would delay the syncs of the log.
             self.run.file.begin_writeback(self.written, self.buffer.len() as u64);
@@ -380,7 +317,7 @@ impl<F: DiskFile> RunWriter<F> {
             run.filter.as_bytes(),
             &[summary, checksum.to_le_bytes().into()].concat(),
         ] {
-            run.file.write_at(bytes, written)?;
+            run.file.write_bulk(bytes, written)?;
             written += bytes.len() as u64;
         }
         files::publish(disk, &mut run.file, &run.summary.file_name())?;
@@ -393,6 +330,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::bank::named::Topic;
 
     proptest! {
         #[test]
@@ -402,11 +340,12 @@ mod tests {
                 let number = number >> shift;
                 [Topic::Key(number), Topic::Account(account), Topic::Terms(account), Topic::Late, Topic::Time(number)][kind]
             };
-            let mut records: Vec<IndexRecord> = topics.into_iter().zip(0..).map(|(one, at)| IndexRecord::new(topic(one), at)).collect();
+            let records: Vec<IndexRecord> = topics.into_iter().zip(0..).map(|(one, at)| IndexRecord::new(topic(one), at)).collect();
             let mut expected = records.clone();
             expected.sort_unstable();
-            sort(&mut records);
-            prop_assert_eq!(records, expected);
+            let mut sorted = vec![IndexRecord::END; 7];
+            sort(&records, &mut sorted);
+            prop_assert_eq!(sorted, expected);
         }
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::order::OrderedReader;
 use super::ownership::Ownership;
-use super::run::Topic;
 use super::view::ReadFailure;
+use crate::bank::named::Topic;
 use crate::base::types::ShardId;
 use crate::ledger::{
     Account, Bookmark, Books, Limit, List, ListedAccount, Page, Scope, Stamp, State, Totals,

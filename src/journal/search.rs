@@ -5,10 +5,10 @@
 //! each turn of the event loop reads only a few of them, so a flood of old keys cannot stall it.
 
 use super::cold::events::EventCache;
-use super::run::{FilterProbe, IndexRecord, PageCache, Topic};
+use super::run::{FilterProbe, PageCache};
 use super::view::{EventSource, JournalView, ReadFailure};
 use crate::bank::command::{self, Command, KeyFinding, LedgerEntry};
-use crate::bank::named::index_hashes;
+use crate::bank::named::{IndexRecord, Topic, index_hashes};
 use crate::base::config::{Buckets, Placement};
 use crate::base::types::Value;
 use crate::ledger::bucket_of;

@@ -38,7 +38,7 @@ mod tests;
 pub mod witness;
 
 use crate::bank::{Bank, SlotEffects};
-use crate::base::config::{Limits, Roster, Timeouts, Topology, limits};
+use crate::base::config::{Limits, Roster, Stagger, Timeouts, Topology, limits};
 use crate::base::types::{Ballot, Incidental, NodeId, Slot, SnapshotInfo, Time, Value};
 use crate::paxos::{Message, Replica};
 use crate::shard::digests::DigestComparison;
@@ -77,6 +77,7 @@ use hooks::Hooks;
 pub use io::{Event, Input, NamedMessage, Output, PeerMessage};
 use named::NamedServices;
 pub(crate) use named::hooks::STEP_DOWN_FOR_INDEX;
+pub(crate) use named::journal::ListedEvents;
 
 /// The core of one server. See the module documentation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -150,7 +151,7 @@ impl Shard {
             scratch: Incidental::default(),
             digest_comparison: DigestComparison::new(me, servers, &timeouts, limits::DIGEST_SLOTS),
             commit_list: CommitList::new(bank.applied(), limits::DIGEST_SLOTS),
-            snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank),
+            snapshot_schedule: SnapshotSchedule::new(&Limits::default(), &bank, Stagger::default()),
             services: NamedServices::default(),
             snapshots: SnapshotTransfer::default(),
             bank,
@@ -285,7 +286,7 @@ impl Shard {
             self.after_turn(now);
             self.digest_comparison.turn_end(now, out);
             self.rollback.testify(now, &self.replica, self.bank.ledger().map(), out);
-            self.begin_snapshot(out);
+            self.begin_snapshot(now, out);
             self.snapshots.free_replaced();
             // Thousands of reads may be waiting, so they are checked only once per turn.
             self.answer_reads(now, out);

@@ -32,7 +32,7 @@ const HUGE_PAGE: usize = 2 << 20;
 pub(super) struct Buffer(Arc<Mutex<Vec<u8>>>);
 
 /// Returns an aligned part of the buffer with space for `bytes`, up to the maximum of one write.
-fn aligned(memory: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
+pub(super) fn aligned(memory: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
     let wanted = if bytes <= SMALL_BUFFER_BYTES { SMALL_BUFFER_BYTES } else { HUGE_PAGE };
     let grows = memory.len() < 2 * wanted;
     if grows {
@@ -45,6 +45,12 @@ fn aligned(memory: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
         os::advise_huge_pages(memory);
     }
     &mut memory[..size.min(MAX_WRITE_BYTES)]
+}
+
+/// Whether a direct write has failed because the disk needs another alignment. Some disks have larger
+/// blocks, and report that only in this way.
+pub(super) fn means_unsupported(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
 /// State of direct writes to one file.
@@ -88,9 +94,6 @@ impl DirectWriter {
         let Some(tail) = &mut self.tail else { return Ok(false) };
         let fits = (offset + buf.len() as u64).next_multiple_of(BLOCK) <= tail.len;
         let written = if fits { tail.append(file, &mut self.buffer.0.lock(), buf) } else { Ok(()) };
-        // Some disks have larger blocks, and report that only when a write fails.
-        let means_unsupported =
-            |e: &io::Error| matches!(e.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported);
         self.is_unsupported = written.as_ref().is_err_and(means_unsupported);
         if self.is_unsupported || !fits {
             self.disable(file)?;

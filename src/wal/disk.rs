@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::bulk;
 use super::direct::{self, DirectWriter};
 use crate::base::os;
 
@@ -84,6 +85,15 @@ pub trait DiskFile {
     fn append_at(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.write_at(buf, offset)
     }
+
+    /// Like [`DiskFile::write_at`], for much data that is unlikely to be read soon. It leaves little
+    /// to do for the next sync.
+    fn write_bulk(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
+        self.write_at(buf, offset)
+    }
+
+    /// Frees the memory in which the system caches the file. Guarantees nothing.
+    fn evict(&self) {}
 
     /// Allocates `len` bytes for an empty file without writing them. They read as zeros. Returns
     /// whether the allocation succeeded; if not, the file may have any part of the space.
@@ -322,6 +332,16 @@ impl DiskFile for RealFile {
             Ok(false) => self.write_at(buf, offset),
             done => done.map(drop).map_err(|e| with_path(&self.path, e)),
         }
+    }
+
+    fn write_bulk(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
+        let written =
+            self.direct.disable(&self.file).and_then(|()| bulk::write_bulk(&self.file, buf, offset));
+        written.map_err(|e| with_path(&self.path, e))
+    }
+
+    fn evict(&self) {
+        os::evict(&self.file);
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -37,6 +37,7 @@ use crate::base::config::Topology;
 use crate::base::types::{Ballot, Incarnation, Loss, NodeId, Origin, Slot, SnapshotInfo, Value};
 
 mod ballots;
+pub(crate) mod bulk;
 mod contents;
 mod decided_reader;
 mod direct;

@@ -298,6 +298,6 @@ impl Ledger {
             EventLine { mention, position, change, balance, settled }
         };
         let facts = EventHeader { stamp, shard_time: self.time, shard_settled: self.all_settled(), details };
-        self.head = self.head.after(events.push(facts, entry, legs.iter().map(line)));
+        self.head = self.head.after(events.push(self.head.position, facts, entry, legs, line));
     }
 }

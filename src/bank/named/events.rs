@@ -22,6 +22,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use serde::{Deserialize, Serialize};
 
+use super::NamedLeg;
+use super::index_records::{IndexRecord, list_event};
 use crate::bank::command::{EntryTransfer, LedgerEntry};
 use crate::bank::tables::varint::{self, VarintWriter, take, take_signed};
 use crate::base::config::{Buckets, Cut};
@@ -377,26 +379,53 @@ pub(super) struct EventHeader {
     pub details: EventDetails,
 }
 
-/// The encoded events of one slot. The next slot reuses the buffer.
+/// The encoded events of one slot, and their index records. The next slot reuses the buffer.
 #[derive(Clone, Default, Debug)]
-pub struct EventBuffer(Vec<u8>);
+pub struct EventBuffer {
+    bytes: Vec<u8>,
+    index_records: Vec<IndexRecord>,
+}
 
 impl EventBuffer {
     pub fn bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes
+    }
+
+    pub(crate) fn index_records(&self) -> &[IndexRecord] {
+        &self.index_records
     }
 
     pub fn iter(&self) -> impl Iterator<Item = JournalEvent<'_>> {
-        JournalEvent::all(&self.0)
+        JournalEvent::all(&self.bytes)
     }
 
-    /// Appends an event, and returns its bytes.
+    /// Appends an event that begins at `position` of the journal, and returns its bytes. `line` returns
+    /// the line for a leg.
+    #[inline(always)]
     pub(super) fn push(
         &mut self,
+        position: u64,
         header: EventHeader,
         entry: &[u8],
-        lines: impl ExactSizeIterator<Item = EventLine>,
+        legs: &[NamedLeg],
+        line: impl Fn(&NamedLeg) -> EventLine,
     ) -> &[u8] {
+        let start = self.bytes.len();
+        self.encode(header, entry, legs.iter().map(line));
+        let event = &self.bytes[start..];
+        let accounts = legs.iter().map(|leg| leg.position);
+        list_event(
+            position..position + event.len() as u64,
+            &header,
+            LedgerEntry::reference_in(entry),
+            accounts,
+            &mut self.index_records,
+        );
+        event
+    }
+
+    #[inline(always)]
+    fn encode(&mut self, header: EventHeader, entry: &[u8], lines: impl ExactSizeIterator<Item = EventLine>) {
         let EventHeader { stamp, shard_time, shard_settled, details } = header;
         let EventDetails {
             is_expiry,
@@ -410,8 +439,8 @@ impl EventBuffer {
             has_held_memo,
         } = details;
         let until = until.or(prolonged);
-        let start = self.0.len();
-        let out = &mut self.0;
+        let start = self.bytes.len();
+        let out = &mut self.bytes;
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let fields = [(key, KEY), (until, UNTIL), (backup, BACKUP), (held_reference, HELD_REFERENCE)];
         let flags = fields.iter().map(|(field, bit)| flag(field.is_some(), *bit)).sum::<u8>();
@@ -447,23 +476,34 @@ impl EventBuffer {
         out.extend_from_slice(&length);
         let checksum = crc32c::crc32c(&out[start..]);
         out.extend_from_slice(&checksum.to_le_bytes());
-        &out[start..]
     }
 
     /// Appends a cut, and returns its bytes.
-    pub(super) fn push_cut(&mut self, stamp: Stamp, record: CutRecord) -> &[u8] {
+    pub(super) fn push_cut(&mut self, position: u64, stamp: Stamp, record: CutRecord) -> &[u8] {
         let details = EventDetails { is_expiry: true, ..EventDetails::default() };
         let header = EventHeader { stamp, shard_time: stamp.nanos(), shard_settled: stamp.nanos(), details };
-        self.push(header, record.as_bytes(), std::iter::empty())
+        let start = self.bytes.len();
+        self.encode(header, record.as_bytes(), std::iter::empty());
+        let event = &self.bytes[start..];
+        list_event(
+            position..position + event.len() as u64,
+            &header,
+            &[],
+            std::iter::empty(),
+            &mut self.index_records,
+        );
+        event
     }
 
     /// Appends an event of another journal unchanged.
-    pub(super) fn push_copy(&mut self, event: &JournalEvent<'_>) {
-        self.0.extend_from_slice(event.bytes);
+    pub(super) fn push_copy(&mut self, position: u64, event: &JournalEvent<'_>) {
+        event.list(position, &mut self.index_records);
+        self.bytes.extend_from_slice(event.bytes);
     }
 
     pub(in crate::bank) fn clear(&mut self) {
-        self.0.clear();
+        self.bytes.clear();
+        self.index_records.clear();
     }
 }
 

@@ -28,12 +28,16 @@ const PREFETCHED: usize = 16;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct KeyUseLog {
     full: VecDeque<Arc<Vec<KeyUseRecord>>>,
+    /// For each full chunk, the value of `pushed_sum` after its last use.
+    chunk_sums: VecDeque<DigestSum>,
     /// The newest uses, which do not fill a chunk yet.
     tail: Vec<KeyUseRecord>,
     /// The number of the oldest use. Its chunk may begin with forgotten uses.
     first: u64,
     len: usize,
-    digest_sum: DigestSum,
+    /// The contributions to the digest of all uses that were ever added, and of the forgotten ones.
+    pushed_sum: DigestSum,
+    forgotten_sum: DigestSum,
 }
 
 impl KeyUseLog {
@@ -50,17 +54,32 @@ impl KeyUseLog {
 
     #[inline]
     fn push(&mut self, used: KeyUseRecord) {
-        self.digest_sum.add(used.contribution());
+        self.pushed_sum.add(used.contribution());
         self.tail.push(used);
         self.len += 1;
         if self.tail.len() == CHUNK {
+            self.chunk_sums.push_back(self.pushed_sum);
             self.full.push_back(Arc::new(std::mem::replace(&mut self.tail, Vec::with_capacity(CHUNK))));
+        }
+    }
+
+    /// Drops the uses whose events are before `position`. Whole chunks are dropped without reading them.
+    fn forget(&mut self, position: u64) {
+        while self.full.front().is_some_and(|chunk| chunk[CHUNK - 1].event < position) {
+            self.forgotten_sum = self.chunk_sums[0];
+            self.skip(CHUNK - self.first as usize % CHUNK);
+        }
+        while self.len > 0 && self.get(0).event < position {
+            self.forgotten_sum.add(self.get(0).contribution());
+            self.skip(1);
         }
     }
 
     /// Drops the `count` oldest uses, without updating the sum for the digest.
     fn skip(&mut self, count: usize) {
-        self.full.drain(..(self.first as usize % CHUNK + count) / CHUNK);
+        let chunks = (self.first as usize % CHUNK + count) / CHUNK;
+        self.full.drain(..chunks);
+        self.chunk_sums.drain(..chunks);
         self.first += count as u64;
         self.len -= count;
     }
@@ -197,15 +216,7 @@ impl RecentKeys {
 
     /// Forgets the uses whose events are before the journal position `position`.
     pub(super) fn forget(&mut self, position: u64) {
-        let old = self.uses.iter().take_while(|used| used.event < position);
-        let mut count = 0;
-        let mut digest_sum = DigestSum::default();
-        for used in old {
-            digest_sum.add(used.contribution());
-            count += 1;
-        }
-        self.uses.digest_sum.remove(digest_sum.sum());
-        self.uses.skip(count);
+        self.uses.forget(position);
         self.spilled.retain(|_, number| *number >= self.uses.first);
         if 4 * self.len() < self.buckets.len() {
             self.build_index();
@@ -228,7 +239,7 @@ impl StateTable for KeyUseLog {
     type Part = Vec<KeyUseRecord>;
 
     fn contribution(&self) -> u64 {
-        self.digest_sum.sum()
+        self.pushed_sum.sum().wrapping_sub(self.forgotten_sum.sum())
     }
 
     fn image_bytes(&self, _: usize) -> u64 {

@@ -117,7 +117,7 @@ impl Ledger {
                 }
                 self.time = self.time.max(event.shard_time);
                 self.head = self.head.after(event.bytes);
-                events.push_copy(event);
+                events.push_copy(start, event);
                 match &self.split_state.copying {
                     Some(CopyProgress { parent, .. })
                         if (start + 1..=self.head.position).contains(&parent.position)

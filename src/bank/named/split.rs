@@ -247,7 +247,7 @@ impl Ledger {
             checksum: self.checksum_at_cut().into(),
         };
         let stamp = self.next_stamp(wall);
-        self.head = self.head.after(events.push_cut(stamp, record));
+        self.head = self.head.after(events.push_cut(self.head.position, stamp, record));
         self.divide(Cut { nanos: stamp.nanos(), parent: self.shard, child, buckets }, self.shard);
         TxnStatus::Done
     }

@@ -13,25 +13,41 @@ pub(crate) struct VarintWriter<'a> {
 
 impl VarintWriter<'_> {
     /// Lets `write` append at most `max_bytes` to `out`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn append(out: &mut Vec<u8>, max_bytes: usize, write: impl FnOnce(&mut VarintWriter<'_>)) {
         let start = out.len();
-        out.resize(start + max_bytes, 0);
+        // A number is written as a whole word, even if it is shorter.
+        out.resize(start + max_bytes + size_of::<u64>(), 0);
         let mut writer = VarintWriter { buffer: &mut out[start..], used: 0 };
         write(&mut writer);
         let end = start + writer.used;
         out.truncate(end);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.buffer[self.used..][..bytes.len()].copy_from_slice(bytes);
         self.used += bytes.len();
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn number(&mut self, number: impl Into<u128>) {
         let mut number = number.into();
+        if number < 0x80 {
+            return self.bytes(&[number as u8]);
+        }
+        // The lengths of amounts and times are unpredictable, so up to eight bytes take no loop.
+        if number < 1 << 56 {
+            let mut word = number as u64;
+            let bytes = (word | 1).ilog2() / 7 + 1;
+            word = word & 0x0fff_ffff | (word & !0x0fff_ffff) << 4;
+            word = word & 0x3fff_0000_3fff | (word & !0x3fff_0000_3fff) << 2;
+            word = word & 0x007f_007f_007f_007f | (word & !0x007f_007f_007f_007f) << 1;
+            word |= 0x0080_8080_8080_8080 >> (64 - 8 * bytes);
+            self.buffer[self.used..][..size_of::<u64>()].copy_from_slice(&word.to_le_bytes());
+            self.used += bytes as usize;
+            return;
+        }
         while number >= 0x80 {
             self.bytes(&[number as u8 | 0x80]);
             number >>= 7;
@@ -40,7 +56,7 @@ impl VarintWriter<'_> {
     }
 
     /// Writes a signed number in zigzag encoding, which is short for small numbers of either sign.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn signed(&mut self, number: i128) {
         self.number(((number << 1) ^ (number >> 127)) as u128);
     }

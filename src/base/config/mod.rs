@@ -9,6 +9,7 @@ mod placement;
 mod roster;
 pub mod rules;
 mod settings;
+mod stagger;
 mod timeouts;
 mod topology;
 
@@ -18,5 +19,6 @@ pub use placement::{Placement, Scope};
 pub use roster::Roster;
 pub use rules::{Locks, Rules};
 pub use settings::{Keep, Settings};
+pub(crate) use stagger::Stagger;
 pub use timeouts::Timeouts;
 pub use topology::Topology;

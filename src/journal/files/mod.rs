@@ -171,7 +171,7 @@ pub(super) fn write_atomically<D: Disk>(
     rest: &[u8],
 ) -> io::Result<D::File> {
     let mut file = create(disk, &unfinished(name))?;
-    if let Err(e) = file.write_at(head, 0).and_then(|()| file.write_at(rest, head.len() as u64)) {
+    if let Err(e) = file.write_at(head, 0).and_then(|()| file.write_bulk(rest, head.len() as u64)) {
         return remove(disk, &unfinished(name)).and(Err(e));
     }
     publish(disk, &mut file, name)?;
@@ -262,9 +262,6 @@ pub struct Files<D: Disk> {
     /// The sealed files before the head, in order.
     spans: Arc<Vec<FileSpan>>,
     active: Option<(D::File, FileSpan)>,
-    /// The position from which this process has written all events itself, as its state computed
-    /// them.
-    written_from: u64,
     /// The end of the last piece.
     head: Option<Anchor>,
     loads: stubs::Loads,
@@ -289,7 +286,7 @@ impl<D: Disk> Files<D> {
             headers,
             spans,
             active: None,
-            written_from: u64::MAX,
+
             head: None,
             loads: stubs::Loads::default(),
             notices,
@@ -346,11 +343,6 @@ impl<D: Disk> Files<D> {
         gaps
     }
 
-    /// Whether this process has written a file itself, so that checksums suffice to trust it.
-    pub(super) fn has_written(&self, span: FileSpan) -> bool {
-        span.start.position >= self.written_from
-    }
-
     /// Whether files that meet with equal hashes lead from `anchor` to the head, even if some are
     /// damaged. The hash in the state then confirms the one in `anchor`.
     pub(super) fn has_chain_from(&self, anchor: Anchor) -> bool {
@@ -377,7 +369,7 @@ impl<D: Disk> Files<D> {
             None => {
                 self.seal()?;
                 self.reconcile(piece.start)?;
-                self.written_from = piece.start.position;
+
                 *self.head.insert(piece.start)
             }
         };
@@ -399,7 +391,7 @@ impl<D: Disk> Files<D> {
                 None => self.begin(head)?,
             };
             let (file, span) = self.active.insert(active);
-            file.write_at(&rest[..(end.position - head.position) as usize], HEADER_BYTES + span.bytes())?;
+            file.write_bulk(&rest[..(end.position - head.position) as usize], HEADER_BYTES + span.bytes())?;
             span.end = end;
             self.head = Some(end);
             head = end;
@@ -714,6 +706,15 @@ impl<D: Disk> Files<D> {
         }
         self.list_spans(self.head.map_or(u64::MAX, |head| head.position));
         Ok(None)
+    }
+
+    /// Drops a sealed file from the page cache, which a check has filled with it.
+    pub(super) fn evict(&self, span: FileSpan) {
+        if self.active() != Some(span)
+            && let Ok(file) = self.disk.open(&span.file_name())
+        {
+            file.evict();
+        }
     }
 
     /// Stores events that lead to the end of one of the [gaps](Files::gaps).

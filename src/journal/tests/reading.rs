@@ -5,7 +5,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::bank::named::JournalEvent;
-use crate::journal::index::LATE_NANOS;
+use crate::bank::named::LATE_NANOS;
 use crate::ledger::{Direction, Entry, ListCursor, Page, Selection, State};
 
 const ACCOUNTS: usize = 4;

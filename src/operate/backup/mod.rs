@@ -56,6 +56,7 @@ use crate::ledger::Stamp;
 use crate::net::security::users::{self, Users};
 use crate::operate::configuration;
 use crate::operate::data_dirs::servers;
+use crate::wal::bulk::write_bulk;
 
 use crate::base::types::records::Records;
 use crate::base::types::{ShardId, Slot, SnapshotInfo};
@@ -178,8 +179,15 @@ fn write_files(
         let mut image = bank.image(limits::PIECE_BYTES);
         let SnapshotInfo { slot, digest, bytes, .. } = image.info();
         let name = format!("shard-{}.image", shard.0);
-        let mut pieces = 0..image.info().pieces();
-        create(&to.join(&name), |mut file| pieces.try_for_each(|_| file.write_all(&image.next_piece())))?;
+        create(&to.join(&name), |file| {
+            let mut offset = 0;
+            for _ in 0..image.info().pieces() {
+                let piece = image.next_piece();
+                write_bulk(file, &piece, offset)?;
+                offset += piece.len() as u64;
+            }
+            Ok(())
+        })?;
         shards.push(ShardFile {
             shard: shard.0,
             slot: slot.0,

@@ -58,7 +58,8 @@ use crate::base::config::Timeouts;
 use crate::base::types::{NodeId, Slot, Time};
 use crate::shard::{Event, Output, PeerMessage};
 
-/// The number of views that a server keeps for agreed slots that it has applied.
+/// The number of views that a server keeps for agreed slots that it has applied: this many at the
+/// regular interval, and as many in between.
 const MAX_APPLIED_VIEWS: usize = 8;
 /// The number of views that a server keeps for agreed slots that it has not applied yet. A lagging
 /// server compares its digests with these reports once it reaches their slots.
@@ -329,8 +330,15 @@ impl DigestComparison {
 
     fn trim(&mut self) {
         let ahead = self.views.range(self.reached.next()..).count();
-        for _ in MAX_APPLIED_VIEWS..self.views.len() - ahead {
-            self.views.pop_first();
+        // Slots at the regular interval have a limit of their own. Otherwise, frequent reports in
+        // between could evict every view before the peers have answered.
+        for is_regular in [true, false] {
+            let applied = self.views.range(..=self.reached).map(|(slot, _)| *slot);
+            let of_kind = applied.filter(|slot| slot.0.is_multiple_of(self.slot_interval) == is_regular);
+            let evicted: Vec<Slot> = of_kind.rev().skip(MAX_APPLIED_VIEWS).collect();
+            for slot in evicted {
+                self.views.remove(&slot);
+            }
         }
         // The highest slots are dropped, so that the next ones can be compared without a gap.
         for _ in MAX_FUTURE_VIEWS..ahead {

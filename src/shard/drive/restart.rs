@@ -1,7 +1,7 @@
 //! Restores a server from its disk.
 
 use crate::bank::{Bank, ImageError, IncomingImage, SlotEffects, command};
-use crate::base::config::{Limits, Timeouts, Topology, limits};
+use crate::base::config::{Limits, Stagger, Timeouts, Topology, limits};
 use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
 use crate::paxos::{DurableState, Membership, RejoinCodec, Replica};
 use crate::shard::{CommitList, JournalTail, ReplayedParts, Shard, SnapshotSchedule};
@@ -127,7 +127,11 @@ pub fn restore(
         load(topology, id, recovered.snapshot, |slot, n| wal.read_piece(slot, n))?.with_limits(&limits);
     bank.check_rules().map_err(|newer_rules| StorageError::Unusable(newer_rules.to_string()))?;
     let mut replayed = ReplayedParts {
-        snapshot_schedule: SnapshotSchedule::new(&limits, &bank),
+        snapshot_schedule: SnapshotSchedule::new(
+            &limits,
+            &bank,
+            Stagger::of(config.topology.roster(), config.id),
+        ),
         commit_list: CommitList::new(recovered.commits_listed_to.max(bank.applied()), limits.digest_slots),
         tail: JournalTail::default(),
     };

@@ -19,6 +19,11 @@ use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 pub(crate) const STEP_DOWN_FOR_INDEX: &str =
     "its journal is incomplete, and it transfers leadership to another server";
 
+/// Servers also compare their digests whenever the journal has grown by this many bytes. Only
+/// confirmed events are written, so full slots would otherwise reach the disk in bursts of tens of
+/// megabytes.
+const CONFIRMATION_BYTES: u64 = 512 * 1024;
+
 /// The end of the journal and the number of cuts (splits of the shard), before a slot is applied.
 pub(in crate::shard) struct BeforeSlot {
     head: Anchor,
@@ -36,10 +41,13 @@ impl Hooks for Shard {
         let BeforeSlot { head, cuts } = before;
         let slot = self.bank.applied();
         // G4: the child receives the cut only after a majority has confirmed it.
-        if self.bank.ledger().map().cuts().len() > cuts {
+        let has_cut = self.bank.ledger().map().cuts().len() > cuts;
+        let end = self.bank.ledger().head();
+        let interval = self.settings.limits.journal_file_bytes.min(CONFIRMATION_BYTES);
+        if has_cut || end.position / interval > head.position / interval {
             self.digest_comparison.report(slot, self.bank.digest());
         }
-        self.services.journal.0.applied(slot, head, self.bank.ledger().head(), effects.events.bytes());
+        self.services.journal.0.applied(slot, head, end, &effects.events);
     }
 
     fn after_install(&mut self, confirmed: Slot) {

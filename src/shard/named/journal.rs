@@ -11,10 +11,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bank::named::{Anchor, JournalEvent, Ledger};
+use crate::bank::named::{Anchor, EventBuffer, IndexRecord, JournalEvent, Ledger};
 use crate::bank::{Bank, command};
 use crate::base::config::rules::Feature;
-use crate::base::config::{Limits, Timeouts};
+use crate::base::config::{Limits, Stagger, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::paxos::Replica;
 use crate::shard::leadership::LeaderStatus;
@@ -43,6 +43,14 @@ impl EventChunk {
     pub fn empty(at: Anchor) -> EventChunk {
         EventChunk { start: at, end: at, bytes: Value::noop() }
     }
+}
+
+/// The index records of all events between two positions of the journal, in the order of the events.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct ListedEvents {
+    pub start: u64,
+    pub end: u64,
+    pub records: Vec<IndexRecord>,
 }
 
 /// The positions of the journal that its files and its index have reached.
@@ -78,6 +86,8 @@ pub enum Notice {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct JournalWork {
     pub chunks: Vec<EventChunk>,
+    /// The index records of the chunks, except those that a restart has recomputed.
+    pub listed: Vec<ListedEvents>,
     /// Whether the keeper has to sync everything that it has written.
     pub syncs: bool,
     pub messages: Vec<(NodeId, Value)>,
@@ -168,6 +178,8 @@ pub(crate) struct IndexReport {
 #[derive(Clone, Default, Debug)]
 pub(crate) struct JournalState {
     tail: JournalTail,
+    /// The index records of the slots whose events have not been handed to the keeper.
+    listed: VecDeque<(Slot, ListedEvents)>,
     progress: JournalProgress,
     work: JournalWork,
     /// The position up to which the keeper was asked to sync.
@@ -179,6 +191,8 @@ pub(crate) struct JournalState {
     /// The last position up to which this leader proposed to forget idempotency keys, and the time
     /// at which it may retry that proposal.
     last_forget_proposal: (u64, Time),
+    /// Delays that proposal until the other servers should have indexed the keys, too.
+    forget_delay: Option<Stagger>,
 }
 
 impl JournalState {
@@ -219,13 +233,18 @@ impl JournalState {
     }
 
     /// See [`JournalTail::applied`].
-    pub(crate) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, bytes: &[u8]) {
-        self.tail.applied(slot, start, end, bytes);
+    pub(crate) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, events: &EventBuffer) {
+        self.tail.applied(slot, start, end, events.bytes());
+        if end.position > start.position {
+            let records = events.index_records().to_vec();
+            self.listed.push_back((slot, ListedEvents { start: start.position, end: end.position, records }));
+        }
     }
 
     /// See [`JournalTail::skip_to_snapshot`].
     pub(crate) fn skip_to_snapshot(&mut self, confirmed: Slot, head: Anchor) {
         self.tail.skip_to_snapshot(confirmed, head);
+        self.listed.retain(|(slot, _)| *slot <= confirmed);
     }
 
     /// The newest events, in order. All earlier events are in the files, unless the files have
@@ -270,6 +289,9 @@ impl JournalState {
         self.tail.release(progress.written);
         let mut work =
             JournalWork { chunks: self.tail.hand_over(confirmed), ..std::mem::take(&mut self.work) };
+        while let Some((_, listed)) = self.listed.pop_front_if(|(slot, _)| *slot <= confirmed) {
+            work.listed.push(listed);
+        }
         // J2: a restart does not recompute the events before its snapshot, so they must be synced
         // first.
         if let Some(needed) = schedule.needs_events(confirmed)
@@ -361,11 +383,18 @@ impl JournalState {
         let position = indexed - indexed % settings.limits.journal_file_bytes;
         let (proposed, due) = self.last_forget_proposal;
         if is_leading && position > ledger.forgotten() && (position > proposed || due <= now) {
+            let file_bytes = settings.limits.journal_file_bytes;
+            let overdue_bytes = ledger.head().position.saturating_sub(ledger.forgotten() + file_bytes);
+            let delay = self.forget_delay.get_or_insert(Stagger::after_all(settings.topology.roster()));
+            if !delay.may_begin(now, overdue_bytes, file_bytes) {
+                return;
+            }
             self.last_forget_proposal = (position, now + settings.timeouts.election());
             let mut block = Vec::new();
             command::put_forget(&mut block, position);
             queue.push_upkeep(block);
         }
+        self.forget_delay = None;
     }
 }
 

@@ -10,12 +10,12 @@ use crate::shard::{Event, Output, Shard};
 
 impl Shard {
     /// Passes the snapshot of this server's own state to the driver, once it may be written.
-    pub(in crate::shard) fn begin_snapshot(&mut self, out: &mut Output) {
+    pub(in crate::shard) fn begin_snapshot(&mut self, now: Time, out: &mut Output) {
         let Some((confirmed, _)) = self.digest_comparison.confirmed() else { return };
         let synced = self.synced_events();
         if out.snapshot.is_none()
             && let Some(image) =
-                self.snapshot_schedule.take_confirmed(confirmed.min(self.commit_list.written()), synced)
+                self.snapshot_schedule.take_confirmed(now, confirmed.min(self.commit_list.written()), synced)
         {
             out.snapshot = Some((image, false));
         }

@@ -5,11 +5,12 @@
 //! therefore have the same snapshots, and a transfer that one server began can continue at any
 //! other. The number of bytes depends on the configuration and on the size of the last snapshot:
 //! see [`LOG_BYTES_PER_SNAPSHOT_BYTE`]. Transfers in the compact *narrow* encoding count at their
-//! full size, because a restart takes just as long to apply them.
+//! full size, because a restart takes just as long to apply them. The servers begin to write a
+//! snapshot [one after the other](Stagger).
 
 use crate::bank::{Bank, StateImage, command};
-use crate::base::config::Limits;
-use crate::base::types::{Slot, Value};
+use crate::base::config::{Limits, Stagger};
+use crate::base::types::{Slot, Time, Value};
 use crate::paxos::disk_space::record_bytes;
 
 /// The minimum number of bytes of decided values between two snapshots, per byte of the earlier
@@ -34,11 +35,12 @@ pub(crate) struct SnapshotSchedule {
     /// A snapshot that no majority has confirmed yet, and the position in the history at which its
     /// events end.
     waiting: Option<(StateImage, u64)>,
+    stagger: Stagger,
 }
 
 impl SnapshotSchedule {
     /// Creates the schedule for a new bank, or for one that was loaded from a snapshot.
-    pub(crate) fn new(limits: &Limits, bank: &Bank) -> SnapshotSchedule {
+    pub(crate) fn new(limits: &Limits, bank: &Bank, stagger: Stagger) -> SnapshotSchedule {
         let Limits { snapshot_bytes: configured_bytes, digest_slots, piece_bytes, .. } = *limits;
         let mut snapshot_schedule = SnapshotSchedule {
             configured_bytes,
@@ -47,6 +49,7 @@ impl SnapshotSchedule {
             piece_bytes,
             bytes: 0,
             waiting: None,
+            stagger,
         };
         snapshot_schedule.begin(bank.image_bytes());
         snapshot_schedule
@@ -78,6 +81,7 @@ impl SnapshotSchedule {
     pub(crate) fn skip_to_snapshot(&mut self, bank: &Bank) {
         self.begin(bank.image_bytes());
         self.waiting = None;
+        self.stagger.cancel();
     }
 
     /// Whether a snapshot waits to be written.
@@ -91,8 +95,11 @@ impl SnapshotSchedule {
     ///
     /// A majority must also have `synced` the history up to the snapshot, because a server that
     /// starts from the snapshot cannot recompute earlier events (J2).
-    pub(crate) fn take_confirmed(&mut self, confirmed: Slot, synced: u64) -> Option<StateImage> {
+    pub(crate) fn take_confirmed(&mut self, now: Time, confirmed: Slot, synced: u64) -> Option<StateImage> {
         self.needs_events(confirmed).filter(|needed| *needed <= synced)?;
+        if !self.stagger.may_begin(now, self.bytes, self.due_at_bytes) {
+            return None;
+        }
         self.waiting.take().map(|(image, _)| image)
     }
 
@@ -109,7 +116,7 @@ mod tests {
     use crate::bank::command::{self, TxnRange};
     use crate::bank::{Bank, SlotEffects};
     use crate::base::config::Topology;
-    use crate::base::types::{AccountId, Session, ShardId, Transfer};
+    use crate::base::types::{AccountId, NodeId, Session, ShardId, Transfer};
 
     /// Applies slots with the given `blocks` until a snapshot is taken. Returns the number of bytes
     /// of decided values until then, and the size of the snapshot.
@@ -127,7 +134,7 @@ mod tests {
             bank.apply(bank.applied().next(), &value, &mut effects);
             snapshot_schedule.applied(bank, &value);
             decided += record_bytes(&value);
-            if let Some(image) = snapshot_schedule.take_confirmed(bank.applied(), 0) {
+            if let Some(image) = snapshot_schedule.take_confirmed(Time(0), bank.applied(), 0) {
                 return (decided, image.info().bytes);
             }
         }
@@ -137,7 +144,7 @@ mod tests {
         let topology = Topology { clusters: 1, servers_per_cluster: 3, accounts, initial_balance: 1 };
         let limits = Limits { snapshot_bytes, digest_slots: 1, ..Limits::default() };
         let bank = Bank::new(topology, ShardId(1));
-        let snapshot_schedule = SnapshotSchedule::new(&limits, &bank);
+        let snapshot_schedule = SnapshotSchedule::new(&limits, &bank, Stagger::default());
         (bank, snapshot_schedule, limits)
     }
 
@@ -181,9 +188,22 @@ mod tests {
                 "{decided} bytes after a snapshot of {last}"
             );
             // A server that starts from the snapshot continues to count from there.
-            assert_eq!(SnapshotSchedule::new(&limits, &bank), snapshot_schedule);
+            assert_eq!(SnapshotSchedule::new(&limits, &bank, Stagger::default()), snapshot_schedule);
             last = bytes;
         }
         assert!(last > 50_000, "{last}");
+    }
+
+    #[test]
+    fn the_servers_of_a_cluster_begin_to_write_a_snapshot_at_different_positions() {
+        let beginnings = [1, 2, 3].map(|server| {
+            let (mut bank, _, limits) = shard(10, 6_000);
+            let roster =
+                Topology { clusters: 1, servers_per_cluster: 3, accounts: 10, initial_balance: 1 }.roster();
+            let mut schedule = SnapshotSchedule::new(&limits, &bank, Stagger::of(roster, NodeId(server)));
+            let (decided, _) = until_a_snapshot(&mut bank, &mut schedule, |_| ());
+            decided / 1000
+        });
+        assert_eq!(beginnings, [6, 7, 8]);
     }
 }

@@ -201,6 +201,18 @@ impl<'a> LedgerEntry<'a> {
         })
     }
 
+    /// Returns the reference of the encoded entry `bytes`, which is empty if there is none. This is
+    /// faster than decoding the entry.
+    #[inline]
+    pub(crate) fn reference_in(bytes: &[u8]) -> &[u8] {
+        match bytes.get(offset_of!(EntryHeader, code)) {
+            Some(code) if code & HAS_EXTRAS != 0 => {
+                LedgerEntry::decode(bytes).map_or(&[], |entry| entry.reference)
+            }
+            _ => &[],
+        }
+    }
+
     #[inline]
     pub fn transfers(&self) -> impl Iterator<Item = EntryTransfer<'a>> + Clone + use<'a> {
         let mut rest = self.transfers;
