@@ -326,7 +326,7 @@ fn hello(random: &mut SplitMix64) -> bool {
         codec::decode_prefix::<(Capabilities, Option<Testimony>)>(&bytes).is_ok(),
         codec::decode::<ShardRequest>(&bytes).is_ok(),
         codec::decode::<Call>(&bytes).is_ok_and(|call| match call.op {
-            Op::Ledger { request, .. } => request.check().is_ok(),
+            Op::Ledger { request, .. } => request.decode().check().is_ok(),
             _ => true,
         }),
         codec::decode::<AdminCommand>(&bytes).is_ok(),

@@ -92,7 +92,7 @@ impl Lanes {
         mut ops: impl ExactSizeIterator<Item = &'o Op>,
     ) -> Option<PaymentCall<'_>> {
         let count = ops.len();
-        let pays = |op: &Op| matches!(op, Op::Ledger { request, .. } if request.kind().pays());
+        let pays = |op: &Op| matches!(op, Op::Ledger { request, .. } if request.pays());
         if self.all.is_empty() || !ops.all(pays) {
             return None;
         }
@@ -147,6 +147,9 @@ impl PaymentCall<'_> {
         if self.count < DIVIDED_PAYMENTS || parts.len() == 1 {
             std::mem::swap(&mut parts[shard_of(&map, &ops[0].1).index()], ops);
         } else {
+            for part in &mut parts {
+                part.reserve(ops.len() * 5 / 4 / lanes.all.len());
+            }
             for op in ops.drain(..) {
                 parts[shard_of(&map, &op.1).index()].push(op);
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::bank::command::RequestPacker;
 use crate::base::types::Reason;
 use crate::client::{Bank, Error, Executed};
 use crate::gateway::failure::Failure;
@@ -36,15 +37,15 @@ impl Bank {
     /// Each transaction has its own result, and all share one timeout. They may take effect in any
     /// order; use [`Bank::execute_in_order`] if the order matters.
     pub fn execute_all(&self, requests: impl IntoIterator<Item = Request>) -> Vec<Result<Stamp, Error>> {
-        let requests = requests.into_iter();
-        let mut ops = Vec::with_capacity(requests.size_hint().0);
+        let mut packer = RequestPacker::default();
         let mut invalid_requests = BTreeMap::new();
-        for (number, request) in requests.enumerate() {
+        for (number, request) in requests.into_iter().enumerate() {
             match request.check() {
-                Ok(()) => ops.push(Op::ledger(with_random_key_if_missing(request, || self.random()))),
+                Ok(()) => packer.push(&with_random_key_if_missing(request, || self.random())),
                 Err(invalid) => _ = invalid_requests.insert(number, invalid),
             }
         }
+        let ops: Vec<Op> = packer.finish().into_iter().map(Op::from).collect();
         let results = self.call(&ops, self.deadline().into(), |op, outcome, obstacle| {
             executed(op, &outcome, obstacle).map(|executed| executed.stamp)
         });

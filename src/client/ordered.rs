@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use crate::bank::command::EncodedRequest;
 use crate::client::call::RETRY_BACKOFF;
 use crate::client::ledger::{executed, with_random_key_if_missing};
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
@@ -234,7 +235,7 @@ impl<'a> OrderedCall<'a> {
             return;
         }
         let now = self.bank.now();
-        let requests: Vec<&Request> = unsure.iter().map(|tracked| tracked.request()).collect();
+        let requests: Vec<Request> = unsure.iter().map(|tracked| tracked.request().decode()).collect();
         let effects = self.bank.effects_of(&requests, now + deadline.saturating_duration_since(now) / 2);
         known.extend(unsure.into_iter().zip(effects));
         for (tracked, effect) in find_overtaken(known) {
@@ -335,7 +336,7 @@ impl<'a> OrderedCall<'a> {
     /// Executes the first pending request on its own, for a gateway whose release has no sequences.
     fn execute_first(&mut self) {
         let Some(tracked) = self.pending.front() else { return };
-        let Request { account, key, .. } = tracked.request();
+        let Request { account, key, .. } = &tracked.request().decode();
         // Such a gateway does not report whether the request had already taken effect, so look up
         // the existing stamps first.
         let earlier: Vec<Stamp> = match key {
@@ -366,13 +367,14 @@ impl<'a> OrderedCall<'a> {
 /// Returns the requests that were overtaken by a later request for one of their accounts.
 fn find_overtaken(mut known: Vec<(&TrackedRequest, RequestEffect)>) -> Vec<(&TrackedRequest, RequestEffect)> {
     known.sort_unstable_by_key(|(tracked, _)| tracked.number);
-    let requests: Vec<_> = known.iter().map(|(tracked, effect)| (tracked.request(), *effect)).collect();
+    let decoded: Vec<Request> = known.iter().map(|(tracked, _)| tracked.request().decode()).collect();
+    let requests: Vec<_> = decoded.iter().zip(known.iter().map(|(_, effect)| *effect)).collect();
     let flagged = known.into_iter().zip(overtaken(&requests));
     flagged.filter_map(|(request, is_overtaken)| is_overtaken.then_some(request)).collect()
 }
 
 impl TrackedRequest {
-    fn request(&self) -> &Request {
+    fn request(&self) -> &EncodedRequest {
         let Op::Ledger { request, .. } = &self.op else {
             unreachable!("these operations were made from requests")
         };

@@ -150,7 +150,7 @@ fn is_permanent(op: &Op, failure: &Failure) -> bool {
         // proves nothing: an earlier attempt may have paid into it after this attempt checked the
         // key.
         Failure::Declined { cause: Cause::Closed, account } => {
-            matches!(op, Op::Ledger { request, .. } if request.account() == account)
+            matches!(op, Op::Ledger { request, .. } if request.entry().account == account.as_bytes())
         }
         _ => false,
     }

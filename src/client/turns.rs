@@ -59,8 +59,8 @@ pub(super) fn overtaken(requests: &[(&Request, RequestEffect)]) -> Vec<bool> {
 impl Bank {
     /// Looks up the idempotency keys of `requests` concurrently. Returns one result for each
     /// request.
-    pub(super) fn effects_of(&self, requests: &[&Request], deadline: Instant) -> Vec<RequestEffect> {
-        let lookups: Vec<Op> = requests.iter().filter_map(|request| lookup_for(request)).collect();
+    pub(super) fn effects_of(&self, requests: &[Request], deadline: Instant) -> Vec<RequestEffect> {
+        let lookups: Vec<Op> = requests.iter().filter_map(lookup_for).collect();
         let read = |op: &Op, outcome, _| results::of_read(op, outcome)?.into_reading();
         let mut answers = self.call(&lookups, deadline.into(), read).into_iter();
         let mut effects = Vec::new();

@@ -81,6 +81,7 @@ pub(crate) fn of_write(op: &Op, outcome: &Outcome, obstacle: Option<Reason>) -> 
 fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
     Some(match *outcome {
         Outcome::Declined(decline) if let Op::Ledger { request, .. } = op => {
+            let request = &request.decode();
             let account = request.account_at(decline.mention).clone();
             if decline.cause == Cause::KeyReused && request.labels.reverses().is_some() {
                 Failure::ReversalDiffers(account)
@@ -112,7 +113,7 @@ fn refusal(op: &Op, outcome: &Outcome) -> Option<Failure> {
 pub(crate) fn advice(op: &Op) -> Advice {
     match op {
         _ if let Some(id) = op.id() => Advice::SameId(id),
-        Op::Ledger { request, .. } if request.labels.reverses().is_some() => Advice::SameReversal,
+        Op::Ledger { request, .. } if request.decode().labels.reverses().is_some() => Advice::SameReversal,
         _ if op.has_key() => Advice::SameKey,
         Op::Ledger { .. } => Advice::CheckAccount,
         _ => Advice::CheckBalances,

@@ -62,15 +62,9 @@ impl Account {
         self.0.as_bytes()
     }
 
-    /// Whether the whole name matches a pattern, in which `*` stands for any text. The search never
-    /// backtracks, so no pattern and no name takes long.
+    /// Whether the name [matches](matches_pattern) a pattern.
     pub(crate) fn matches(&self, pattern: &str) -> bool {
-        let Some((start, pattern)) = pattern.split_once('*') else { return pattern == self.as_str() };
-        let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
-        let between = self.0.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
-        let match_middle =
-            |rest| middle.split('*').try_fold(rest, |rest: &str, part| Some(rest.split_once(part)?.1));
-        between.and_then(match_middle).is_some()
+        matches_pattern(self.as_str(), pattern)
     }
 
     /// Parses a name that may not be UTF-8.
@@ -104,6 +98,17 @@ impl Account {
             _ => Err(Invalid::Currency(text.into())),
         }
     }
+}
+
+/// Whether the whole name matches a pattern, in which `*` stands for any text. The search never
+/// backtracks, so no pattern and no name takes long.
+pub(crate) fn matches_pattern(name: &str, pattern: &str) -> bool {
+    let Some((start, pattern)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
+    let between = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
+    let match_middle =
+        |rest| middle.split('*').try_fold(rest, |rest: &str, part| Some(rest.split_once(part)?.1));
+    between.and_then(match_middle).is_some()
 }
 
 /// Whether this is a valid name in ASCII. Nearly all names are, and this test is much faster than

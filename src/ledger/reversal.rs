@@ -125,7 +125,7 @@ fn complete_key(stem: &str, request: &Request) -> String {
 #[inline]
 pub(super) fn misuses_key(request: &Request) -> bool {
     let key = request.key.as_deref().unwrap_or_default();
-    if key.len() != STEM_BYTES + HASH_CHARS || !key.starts_with(KEY_PREFIX) || !key.is_ascii() {
+    if !is_reversal_key(key.as_bytes()) {
         return request.labels.reverses().is_some();
     }
     request.kind != Kind::Transfer || key != complete_key(&key[..STEM_BYTES], request)
@@ -136,4 +136,10 @@ pub(super) fn misuses_key(request: &Request) -> bool {
 pub(crate) fn is_key_of(key: &str, original: &Entry, is_complete: bool) -> bool {
     let compared = ..if is_complete { STEM_BYTES + HASH_CHARS } else { STEM_BYTES };
     undo(original).and_then(|request| request.key).is_some_and(|own| own.get(compared) == key.get(compared))
+}
+
+/// Whether `key` has the form that is reserved for reversals.
+#[inline]
+pub(crate) fn is_reversal_key(key: &[u8]) -> bool {
+    key.len() == STEM_BYTES + HASH_CHARS && key.starts_with(KEY_PREFIX.as_bytes()) && key.is_ascii()
 }

@@ -582,7 +582,7 @@ impl Simulation {
         let mut end = Time(self.world.now.0 + 5_000_000);
         // While some shard has rules without labels, a request with labels first waits for newer
         // rules.
-        if matches!(&op, Op::Ledger { request, .. } if !request.labels.is_empty())
+        if matches!(&op, Op::Ledger { request, .. } if request.entry().has_labels())
             && !Feature::Splits.is_in(self.world.checker.lowest_level())
         {
             end = end + self.world.options.timeouts.read();

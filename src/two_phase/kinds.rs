@@ -2,17 +2,16 @@
 //! The rest of the coordinator uses an [`AnyTxn`] and the [`GroupContents`] of a group only through
 //! their traits.
 
-use std::sync::Arc;
-
 use smol_str::SmolStr;
 
 use crate::bank::VoteNote;
+use crate::bank::command::EncodedRequest;
 use crate::bank::command::Fingerprint;
 use crate::bank::numbered::transaction::check_form;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Timeouts};
 use crate::base::types::{AccountId, Reason, ShardId, Time, Transfer};
-use crate::ledger::{Account, Request};
+use crate::ledger::Account;
 use crate::two_phase::admission::queue::{NotAdmitted, ValidOp};
 use crate::two_phase::admission::readiness::{LogReserve, Needs, TxnReadiness};
 use crate::two_phase::coordinator::Coordinator;
@@ -318,9 +317,9 @@ impl GroupContents {
 
     /// The account of transaction `i`, if the transaction freezes it or changes its limit.
     #[inline]
-    pub(crate) fn restricted_account(&self, i: usize) -> Option<&Account> {
+    pub(crate) fn restricted_account(&self, i: usize) -> Option<Account> {
         let GroupContents::Named(NamedTxns { txns, .. }) = self else { return None };
-        (txns[i].log_reserve() != LogReserve::Never).then(|| txns[i].request.account())
+        (txns[i].log_reserve() != LogReserve::Never).then(|| txns[i].request.decode().account)
     }
 }
 
@@ -384,7 +383,7 @@ impl Coordinator {
         &mut self,
         now: Time,
         tag: u64,
-        request: Arc<Request>,
+        request: EncodedRequest,
         user: SmolStr,
         out: &mut Output,
     ) {

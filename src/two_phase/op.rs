@@ -1,17 +1,20 @@
 //! The operations that clients submit to a coordinator, and their outcomes.
 
+use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::bank::command::{Intent, Ttl};
+use crate::bank::command::{EncodedRequest, Intent, Ttl};
 use crate::bank::numbered::statement::Statement;
 use crate::base::hash::crc32c::crc32c;
 use crate::base::types::{AccountId, KeyText, Reason, Session, Transfer, Transfers, TxnId, Value};
 use crate::ledger::grammar::numbered::Numbered;
-use crate::ledger::{self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, bucket_of, grammar};
+use crate::ledger::{
+    self, Account, AccountInfo, Decline, Query, Reading, Stamp, Unread, bucket_of, grammar, is_world,
+};
 use crate::two_phase::Detail;
 use crate::two_phase::links::servers::ShardReach;
 
@@ -61,7 +64,7 @@ pub enum Op {
     AwaitIdle,
     /// A transaction of named accounts that has passed [`ledger::Request::check`].
     Ledger {
-        request: Arc<ledger::Request>,
+        request: EncodedRequest,
         /// The user, as set by the gateway regardless of what the program claims. Empty in a bank
         /// without users.
         user: SmolStr,
@@ -89,8 +92,13 @@ impl Op {
     }
 
     /// The operation for a valid request of named accounts.
-    pub fn ledger(request: impl Into<Arc<ledger::Request>>) -> Op {
-        Op::Ledger { request: request.into(), user: SmolStr::default() }
+    pub fn ledger(request: impl Borrow<ledger::Request>) -> Op {
+        EncodedRequest::new(request.borrow()).into()
+    }
+
+    /// Stands for an invalid request from a program. It is an empty transaction, which a gateway refuses.
+    pub(crate) fn malformed() -> Op {
+        Op::Transaction { id: None, transfers: Transfers::new() }
     }
 
     /// Builds the operation that cancels a key of a numbered account, or voids the key's
@@ -111,7 +119,8 @@ impl Op {
 
     /// Whether the client has given the operation an idempotency key.
     pub(crate) fn has_key(&self) -> bool {
-        self.intent().is_some() || matches!(self, Op::Ledger { request, .. } if request.key.is_some())
+        self.intent().is_some()
+            || matches!(self, Op::Ledger { request, .. } if !request.entry().key.is_empty())
     }
 
     /// Whether the operation may change an account or a key.
@@ -175,6 +184,13 @@ impl From<Numbered> for Op {
     }
 }
 
+impl From<EncodedRequest> for Op {
+    #[inline]
+    fn from(request: EncodedRequest) -> Op {
+        Op::Ledger { request, user: SmolStr::default() }
+    }
+}
+
 impl From<grammar::Command> for Op {
     fn from(command: grammar::Command) -> Op {
         match command {
@@ -205,24 +221,24 @@ pub(super) fn reads_everything(op: &Op) -> bool {
 /// number or a hash of its name, and whether the account's shard is a participant. A client-chosen
 /// id is visited like an account, so that a lookup is ordered after its transfer.
 pub(super) fn for_each_account(op: &Op, mut visit: impl FnMut(u64, bool)) {
-    let of_name = |account: &Account| {
-        1 << 63 | u64::from(bucket_of(account.as_bytes())) << 32 | u64::from(crc32c(account.as_bytes()))
-    };
+    let of_name = |name: &[u8]| 1 << 63 | u64::from(bucket_of(name)) << 32 | u64::from(crc32c(name));
     let of_id = |id: TxnId| (1 << 62) ^ id.session.0.rotate_left(16) ^ (id.seq << 40);
     match op {
-        Op::Ledger { request, .. } if request.transfers().is_empty() => {
-            visit(of_name(request.account()), true)
-        }
         Op::Ledger { request, .. } => {
-            let accounts = request.transfers().iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
-            for account in accounts.filter(|account| !account.is_world()) {
-                visit(of_name(account), request.kind().pays() || account == request.account());
+            let entry = request.entry();
+            if entry.kind.max_transfers() == 0 {
+                visit(of_name(entry.account), true);
+            }
+            for transfer in entry.transfers() {
+                for name in [transfer.from, transfer.to].into_iter().filter(|name| !is_world(name)) {
+                    visit(of_name(name), entry.kind.pays() || name == entry.account);
+                }
             }
         }
-        Op::Account(account) => visit(of_name(account), true),
+        Op::Account(account) => visit(of_name(account.as_bytes()), true),
         Op::Query(query) => {
             for account in query.accounts().unwrap_or_default() {
-                visit(of_name(account), true);
+                visit(of_name(account.as_bytes()), true);
             }
         }
         Op::Read(account, _) | Op::History(account, _) => visit(account.0, true),

@@ -40,7 +40,7 @@ pub use crate::bank::command::named::block::{
 };
 pub use crate::bank::command::named::entry::{EntryTransfer, LedgerEntry, put_entry};
 pub(crate) use crate::bank::command::named::entry::{
-    MAX_SINGLE_ENTRY_BYTES, entry_bytes, hash_of_payment, put_joined_entry, set_dry_run,
+    MAX_SINGLE_ENTRY_BYTES, hash_of_payment, put_joined_entry, put_with_user, set_dry_run,
 };
 pub use crate::bank::command::named::split::{MAX_COPY_BYTES, Parent, SplitStep, put_copy, put_split};
 pub use encode::*;
@@ -50,6 +50,8 @@ pub use guards::{Guard, GuardBlock};
 pub use intent::{Deadline, Intent, Ttl};
 pub(crate) use intent::{LOOKUP_ONLY, ShardTime, hash_contents};
 pub use named::block::{KeyFinding, put_forget, put_raise, put_stamped_outcome, put_wall_time};
+pub use named::request::EncodedRequest;
+pub(crate) use named::request::RequestPacker;
 pub use records::TransferRecords;
 use records::Widths;
 

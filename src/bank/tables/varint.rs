@@ -5,6 +5,12 @@ pub(crate) const MAX_BYTES: usize = 10;
 /// The maximum encoded size of a 128-bit number.
 pub(crate) const MAX_WIDE_BYTES: usize = 19;
 
+/// Returns the size of the shortest encoding of `number`.
+#[inline]
+pub(crate) fn encoded_bytes(number: u64) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
+}
+
 /// Writes to the end of a vector, into space that was allocated in advance.
 pub(crate) struct VarintWriter<'a> {
     buffer: &'a mut [u8],
@@ -39,13 +45,13 @@ impl VarintWriter<'_> {
         // The lengths of amounts and times are unpredictable, so up to eight bytes take no loop.
         if number < 1 << 56 {
             let mut word = number as u64;
-            let bytes = (word | 1).ilog2() / 7 + 1;
+            let bytes = encoded_bytes(word);
             word = word & 0x0fff_ffff | (word & !0x0fff_ffff) << 4;
             word = word & 0x3fff_0000_3fff | (word & !0x3fff_0000_3fff) << 2;
             word = word & 0x007f_007f_007f_007f | (word & !0x007f_007f_007f_007f) << 1;
             word |= 0x0080_8080_8080_8080 >> (64 - 8 * bytes);
             self.buffer[self.used..][..size_of::<u64>()].copy_from_slice(&word.to_le_bytes());
-            self.used += bytes as usize;
+            self.used += bytes;
             return;
         }
         while number >= 0x80 {

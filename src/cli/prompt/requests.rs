@@ -42,7 +42,7 @@ pub(super) fn execute(runner: &mut Runner, typed: &TypedRequest) -> Result<Strin
 pub(super) fn late_outcomes(runner: &mut Runner) -> String {
     stack(runner.take_late_outcomes().into_iter().map(|(op, outcome)| {
         let what = match &op {
-            Op::Ledger { request, .. } => request.to_string(),
+            Op::Ledger { request, .. } => request.decode().to_string(),
             Op::Keyed { key, .. } => format!("the key {}", key_text(key)),
             _ => "an earlier request".into(),
         };

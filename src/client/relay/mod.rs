@@ -164,9 +164,9 @@ fn is_safe_to_retry(op: &Op, outcome: &Outcome) -> bool {
 fn first_version(op: &Op) -> u32 {
     match op {
         Op::Sequence { calls, .. } if named::has_replay(&calls.0) => WireFeature::Replays.version(),
-        Op::Ledger { request, .. } if request.is_replayed => WireFeature::Replays.version(),
+        Op::Ledger { request, .. } if request.entry().is_replayed => WireFeature::Replays.version(),
         Op::Sequence { .. } => WireFeature::Sequences.version(),
-        Op::Ledger { request, .. } if !request.labels.is_empty() => WireFeature::Labels.version(),
+        Op::Ledger { request, .. } if request.entry().has_labels() => WireFeature::Labels.version(),
         Op::Query(query) if matches!(**query, Query::Search(..)) => WireFeature::Searches.version(),
         Op::Ledger { .. } | Op::Account(_) | Op::Query(_) => WireFeature::NamedAccounts.version(),
         Op::Keyed { owner: Some(_), .. } | Op::Keyed { intent: Intent::Cancel, .. } => {
@@ -192,7 +192,7 @@ fn probe_for(op: &Op, outcome: &Outcome) -> Option<Op> {
         (Op::Sequence { calls, .. }, Outcome::Sequence(steps))
             if steps.first() == Some(&StepOutcome::Unknown) =>
         {
-            Some(Op::ledger(named::decode_calls(&calls.0)?.swap_remove(0).1))
+            named::decode_calls(&calls.0)?.swap_remove(0).1.map(Op::from)
         }
         _ => (suggests_unreachable_shard(outcome) && is_safe_to_retry(op, outcome)).then(|| op.clone()),
     }

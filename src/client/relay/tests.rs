@@ -132,7 +132,7 @@ impl Server {
             while let Some(frame) = self.reader.next_frame(1 << 20).expect("frames of our own") {
                 if frame.kind == kind::NAMED_CALLS {
                     let (tag, request) = named::decode_calls(frame.payload).expect("calls").swap_remove(0);
-                    return Some(Call { tag, op: Op::ledger(request) });
+                    return Some(Call { tag, op: request.expect("a valid request").into() });
                 }
                 if frame.kind == kind::CALL {
                     return Some(codec::decode(frame.payload).expect("a call"));

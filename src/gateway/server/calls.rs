@@ -63,7 +63,13 @@ impl Gateway {
     ) {
         let login = conns.login(token);
         for (tag, request) in calls {
-            self.call_as(now, conns, token, &login, Call { tag, op: Op::ledger(request) });
+            self.call_as(
+                now,
+                conns,
+                token,
+                &login,
+                Call { tag, op: request.map_or_else(Op::malformed, Op::from) },
+            );
         }
     }
 
@@ -192,7 +198,7 @@ fn is_well_formed(op: &Op) -> bool {
                 && (1..=MAX_KEY_BYTES).contains(&key.len())
                 && grammar::check_numbered(*account, transfers, *intent == Intent::Post).is_ok()
         }
-        Op::Ledger { request, .. } => request.check().is_ok(),
+
         Op::Query(query) => query.is_valid(),
         Op::History(_, count) => *count <= MAX_HISTORY,
         _ => true,

@@ -59,7 +59,7 @@ impl Gateway {
         let mut refusal = None;
         for (_, request) in named::decode_calls(calls).into_iter().flatten() {
             let from = OutcomeRecipient::Sequence { pipeline, index: begun as u32 };
-            let call = Call { tag, op: Op::ledger(request) };
+            let call = Call { tag, op: request.map_or_else(Op::malformed, Op::from) };
             refusal = self.begin_call(now, conns, token, &login, call, from);
             if refusal.is_some() {
                 break;

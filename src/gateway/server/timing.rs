@@ -29,7 +29,7 @@ impl Timing {
                 }
                 is_intra_shard
             }
-            Op::Ledger { request, .. } if !request.kind().pays() => return None,
+            Op::Ledger { request, .. } if !request.pays() => return None,
             Op::Ledger { request, .. } => !spans_shards(map, request),
             // The duration of a blocking read says nothing about the speed of the bank.
             Op::Query(_) if reads::is_blocking(op) => return None,

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::users::UserError;
-use crate::ledger::{Account, Scope};
+use crate::ledger::{Account, Scope, matches_pattern};
 
 /// Named accounts, as a list of patterns such as `customer:42:*, shop/EUR`.
 ///
@@ -21,8 +21,8 @@ impl NamePatterns {
         NamePatterns(vec!["*".into()])
     }
 
-    pub(crate) fn contain(&self, account: &Account) -> bool {
-        self.0.iter().any(|pattern| account.matches(pattern))
+    pub(crate) fn contain(&self, name: &[u8]) -> bool {
+        str::from_utf8(name).is_ok_and(|name| self.0.iter().any(|pattern| matches_pattern(name, pattern)))
     }
 
     pub(crate) fn scope(&self) -> Scope {
@@ -86,7 +86,7 @@ mod tests {
             ("a/EUR, b/*", &["a/EUR", "b/USD"], &["a/USD"]),
         ] {
             let names: NamePatterns = pattern.parse().expect(pattern);
-            let has = |name: &&str| names.contain(&name.parse().expect(name));
+            let has = |name: &&str| names.contain(name.as_bytes());
             assert!(inside.iter().all(has) && !outside.iter().any(has), "{pattern}");
         }
     }

@@ -3,8 +3,9 @@
 use thiserror::Error;
 
 use crate::bank::command::Intent;
+use crate::bank::command::LedgerEntry;
 use crate::base::types::AccountId;
-use crate::ledger::{Account, Kind, Limit, Query, Request, Subject};
+use crate::ledger::{Account, Kind, Limit, Query, Subject, is_world};
 use crate::net::security::names::NamePatterns;
 use crate::net::security::users::{User, UserRole};
 use crate::two_phase::Op;
@@ -47,7 +48,7 @@ pub(crate) fn check(user: &User, op: &Op) -> Result<(), MissingRight> {
         Op::Sequence { .. } => Ok(()),
         Op::Account(account) => check_read(user, account),
         Op::Query(query) => check_query(user, query),
-        Op::Ledger { request, .. } => check_named(user, request),
+        Op::Ledger { request, .. } => check_named(user, &request.entry()),
         Op::Read(_, _) | Op::History(..) | Op::Lookup(_) | Op::Open => check_numbered(user),
         Op::Keyed { intent: Intent::Void | Intent::Cancel, .. } if user.has_treasury() => {
             check_numbered(user)
@@ -97,41 +98,42 @@ fn check_read(user: &User, account: &Account) -> Result<(), MissingRight> {
     require(user.may_access(account), || MissingRight::Name("read", account.clone()))
 }
 
-fn check_named(user: &User, request: &Request) -> Result<(), MissingRight> {
-    let check_account = |act, account: &Account| {
-        require(user.may_access(account), || MissingRight::Name(act, account.clone()))
+fn check_named(user: &User, request: &LedgerEntry<'_>) -> Result<(), MissingRight> {
+    let check_account = |act, name: &[u8]| {
+        let account = || Account::from_bytes(name).expect("the request was checked");
+        require(user.may_access_name(name), || MissingRight::Name(act, account()))
     };
     if let Some(act) = act_of_treasury(request) {
         require(user.has_treasury(), || MissingRight::Treasury(act))?;
     }
     for transfer in request.transfers() {
-        check_account("take money from", &transfer.from)?;
+        check_account("take money from", transfer.from)?;
     }
-    match request.kind() {
-        Kind::Open(_) => check_account("open", request.account()),
+    match request.kind {
+        Kind::Open(_) => check_account("open", request.account),
         Kind::Limit(_) | Kind::Freeze(_) | Kind::Unfreeze | Kind::Close => {
-            check_account("change", request.account())
+            check_account("change", request.account)
         }
-        _ if request.blocks_key() => check_account("change", request.account()),
+        _ if request.blocks_key() => check_account("change", request.account),
         _ if user.has_treasury() && user.may_read_named() => Ok(()),
         // Otherwise anybody could use up the idempotency keys of others, or release their
         // reservations.
         Kind::Transfer | Kind::Hold { .. } | Kind::Post | Kind::Void | Kind::Cancel => {
-            check_account("use the keys of", request.account())
+            check_account("use the keys of", request.account)
         }
     }
 }
 
 /// Describes the action in `request` that needs the right `treasury`, if there is one. A debit of
 /// `world`, an overdraft and a forced or replayed transfer each bring money into circulation.
-fn act_of_treasury(request: &Request) -> Option<&'static str> {
-    match request.kind() {
+fn act_of_treasury(request: &LedgerEntry<'_>) -> Option<&'static str> {
+    match request.kind {
         Kind::Open(limit) | Kind::Limit(limit) if limit != Limit::ZERO => Some("set a limit above 0"),
         Kind::Freeze(_) | Kind::Unfreeze => Some("freeze or unfreeze accounts"),
         Kind::Close => Some("close accounts"),
         _ if request.is_replayed => Some("replay the entries of another bank"),
         _ if request.is_forced => Some("force transfers"),
-        _ if request.transfers().iter().any(|one| one.from.is_world()) => Some("take money from world"),
+        _ if request.transfers().any(|one| is_world(one.from)) => Some("take money from world"),
         _ => None,
     }
 }
@@ -143,6 +145,7 @@ mod tests {
 
     use super::*;
     use crate::base::types::Transfer;
+    use crate::ledger::Request;
     use crate::ledger::{Amount, Direction, ListCursor, Query, Selection};
 
     const CENT: Amount = Amount(1);

@@ -223,7 +223,12 @@ impl User {
 
     /// Whether the user may read `account`, and do with it what the user's role allows.
     pub(crate) fn may_access(&self, account: &Account) -> bool {
-        self.names.as_ref().map_or(!self.is_bound(), |names| names.contain(account))
+        self.may_access_name(account.as_bytes())
+    }
+
+    /// Like [`User::may_access`], for the name in an encoded request.
+    pub(crate) fn may_access_name(&self, name: &[u8]) -> bool {
+        self.names.as_ref().map_or(!self.is_bound(), |names| names.contain(name))
     }
 
     /// Whether the right `treasury` is in effect: always for operators, and with the role

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
 
 use super::encode_as;
 use crate::bank::command::Intent;
@@ -54,7 +53,7 @@ pub(super) enum FrozenOp<'a> {
     },
     /// The user is not sent, because the gateway knows who has logged in.
     Ledger {
-        request: Arc<Request>,
+        request: Box<Request>,
     },
     Account(Cow<'a, Account>),
     Query(Arc<Query>),
@@ -77,7 +76,7 @@ impl<'a> From<&'a Op> for FrozenOp<'a> {
                     FrozenOp::KeyedBy { account, key: key.clone(), transfers: transfers.clone(), intent }
                 }
             },
-            Op::Ledger { request, .. } => FrozenOp::Ledger { request: request.clone() },
+            Op::Ledger { request, .. } => FrozenOp::Ledger { request: Box::new(request.decode()) },
             Op::Transfer(transfer) => FrozenOp::Transfer(*transfer),
             Op::Open => FrozenOp::Open,
             Op::WithClientId { id, transfer } => FrozenOp::WithClientId { id: *id, transfer: *transfer },
@@ -106,7 +105,8 @@ impl From<FrozenOp<'_>> for Op {
             FrozenOp::KeyedBy { account, key, transfers, intent } => {
                 Op::Keyed { owner: Some(account), key, transfers, intent }
             }
-            FrozenOp::Ledger { request } => Op::Ledger { request, user: SmolStr::default() },
+            FrozenOp::Ledger { request } if request.check().is_ok() => Op::ledger(request),
+            FrozenOp::Ledger { .. } => Op::malformed(),
             FrozenOp::Transfer(transfer) => Op::Transfer(transfer),
             FrozenOp::Open => Op::Open,
             FrozenOp::WithClientId { id, transfer } => Op::WithClientId { id, transfer },

@@ -130,7 +130,7 @@ pub fn restore(
         snapshot_schedule: SnapshotSchedule::new(
             &limits,
             &bank,
-            Stagger::of(config.topology.roster(), config.id),
+            Stagger::of(config.topology.roster(), config.server),
         ),
         commit_list: CommitList::new(recovered.commits_listed_to.max(bank.applied()), limits.digest_slots),
         tail: JournalTail::default(),

@@ -60,7 +60,7 @@ impl World {
 
 fn events_of<'a>(submission: &SubmittedOp, events: &'a EventsByMemo<'_>) -> &'a [&'a AppliedEvent] {
     let Op::Ledger { request, .. } = &submission.op else { return &[] };
-    events.get(request.memo.as_str()).map_or(&[], Vec::as_slice)
+    events.get(request.decode().memo.as_str()).map_or(&[], Vec::as_slice)
 }
 
 /// Returns the first answer to an operation, unless that answer is *unknown*.

@@ -59,7 +59,7 @@ impl Predictor {
             (Op::Read(account, _), Some(Outcome::Balance(balance))) => {
                 self.check_balance(&as_named(*account), Some(i128::from(*balance)))
             }
-            (Op::Ledger { request, .. }, outcome) => self.check_write(request, outcome, has_effect),
+            (Op::Ledger { request, .. }, outcome) => self.check_write(&request.decode(), outcome, has_effect),
             (op, outcome) if let Some(WithKey { account, key, transfers, .. }) = WithKey::of(op) => {
                 let named = |Transfer { from, to, amount }: &Transfer| {
                     NamedTransfer::new(&as_named(*from), &as_named(*to), Amount(amount.unsigned_abs()))

@@ -121,6 +121,7 @@ type Requests<'a> = (Call, Vec<(u32, &'a SubmittedOp)>);
 /// Returns a write to named accounts as its client saw it.
 fn named_write(submitted: &SubmittedOp) -> Option<Write> {
     let Op::Ledger { request, .. } = &submitted.op else { return None };
+    let request = request.decode();
     let reply = match submitted.outcomes.last() {
         None | Some(Outcome::Unknown) => None,
         Some(Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => Some(ledger::WriteReply::Stamped(*stamp)),
@@ -129,11 +130,7 @@ fn named_write(submitted: &SubmittedOp) -> Option<Write> {
         Some(Outcome::Skipped) => Some(ledger::WriteReply::Unsent),
         Some(other) => panic!("T3: {other:?} is no answer to {request}"),
     };
-    Some(Write {
-        request: (**request).clone(),
-        invoked: submitted.invoked,
-        replied: submitted.answered.zip(reply),
-    })
+    Some(Write { request, invoked: submitted.invoked, replied: submitted.answered.zip(reply) })
 }
 
 /// Returns a read of a named account, if the answer says something about the account.
@@ -172,7 +169,7 @@ impl World {
     /// The request of named accounts that was submitted with this memo.
     pub(crate) fn request_with_memo(&self, memo: &str) -> Option<Request> {
         self.all_submissions().find_map(|(_, submitted)| match &submitted.op {
-            Op::Ledger { request, .. } if request.memo == memo => Some((**request).clone()),
+            Op::Ledger { request, .. } if request.entry().memo == memo.as_bytes() => Some(request.decode()),
             _ => None,
         })
     }

@@ -447,6 +447,7 @@ impl World {
                 format!("K{id} {txn:?} {transfers:?} {}", outcome_text(&outcome))
             }
             Op::Ledger { request, .. } => {
+                let request = request.decode();
                 format!("K{id} {request} memo {} {}", request.memo, outcome_text(&outcome))
             }
             Op::Account(account) => format!("K{id} ({account}) {}", outcome_text(&outcome)),
@@ -477,6 +478,7 @@ impl World {
         match (op, outcome) {
             (_, Outcome::Skipped) => self.coverage.see(Seen::Skipped),
             (Op::Ledger { request, .. }, Outcome::Stamped(stamp) | Outcome::Repeated(stamp)) => {
+                let request = &request.decode();
                 self.checker.check_acknowledgement(request, stamp);
                 self.read_back(id, request);
             }

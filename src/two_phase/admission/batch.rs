@@ -281,7 +281,8 @@ mod tests {
         for (participants, queue) in &batches.others {
             for (tag, txn) in queue.tags.iter().zip(&queue.items) {
                 assert_eq!(txn.participants(), participants);
-                let transfer = &txn.as_named().expect("a request").request.transfers()[0];
+                let request = txn.as_named().expect("a request").request.decode();
+                let transfer = &request.transfers()[0];
                 assert!(
                     [&transfer.from, &transfer.to]
                         .iter()

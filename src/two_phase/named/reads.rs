@@ -32,8 +32,9 @@ pub(crate) enum NamedRead {
 impl NamedRead {
     /// Returns the read that shows whether the idempotency key of `txn` is used.
     pub(crate) fn of_key(txn: &NamedTxn) -> NamedRead {
-        let key = txn.request.key.as_deref().unwrap_or_default().into();
-        NamedRead::Query(Arc::new(Query::Lookup { account: txn.request.account().clone(), key }))
+        let request = txn.request.decode();
+        let key = request.key.as_deref().unwrap_or_default().into();
+        NamedRead::Query(Arc::new(Query::Lookup { account: request.account().clone(), key }))
     }
 
     /// The shards that have a part of the answer.
@@ -69,7 +70,7 @@ impl NamedRead {
 /// read](NamedRead::of_key). For a post or a void, the reservation that it ends does not count as a
 /// use of the key. `None` if the outcome does not say.
 pub(crate) fn is_key_used(txn: &NamedTxn, read: &Outcome) -> Option<bool> {
-    let ends_hold = matches!(txn.request.kind(), Kind::Post | Kind::Void);
+    let ends_hold = matches!(txn.request.entry().kind, Kind::Post | Kind::Void);
     let is_own_hold = |entry: &Entry| ends_hold && entry.kind == EntryKind::Hold;
     let Outcome::Read(result) = read else { return None };
     match &**result {

@@ -1,15 +1,13 @@
 //! A transaction of named accounts, and its routing to the participating shards.
 
-use std::sync::Arc;
-
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
-use crate::bank::command;
+use crate::bank::command::{self, EncodedRequest, LedgerEntry};
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Placement, Topology};
 use crate::base::types::{ShardId, Time};
-use crate::ledger::{Account, Kind, NamedTransfer, Request, bucket_of};
+use crate::ledger::{Kind, NamedTransfer, bucket_of, is_world};
 use crate::two_phase::admission::readiness::{LogReserve, Needs, TxnReadiness};
 use crate::two_phase::links::ShardLinks;
 use crate::two_phase::transaction::{Participants, RetryIdentity, RetryReason, Transaction};
@@ -22,7 +20,7 @@ const DRY_RUN_AMOUNT: u128 = 1 << 43;
 /// A valid request of named accounts, and the user who made it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamedTxn {
-    pub request: Arc<Request>,
+    pub request: EncodedRequest,
     user: SmolStr,
     participants: Participants,
     /// The shard that stores the request's idempotency key, if it has a key.
@@ -56,25 +54,44 @@ fn homes<'a>(placement: &'a Placement, transfer: &'a NamedTransfer) -> impl Iter
 }
 
 /// Returns the shard of the account that owns a valid request.
-pub(crate) fn owner_home(map: &BucketMap, request: &Request) -> ShardId {
-    request.account().home_in(map).expect("callers check a request, and `world` owns none")
+pub(crate) fn owner_home(map: &BucketMap, request: &EncodedRequest) -> ShardId {
+    map.home(|| bucket_of(request.entry().account))
 }
 
-/// The accounts whose shards take part in a request.
-fn participating_accounts(request: &Request) -> impl Iterator<Item = &Account> {
-    let paying = if request.kind().pays() { request.transfers() } else { &[] };
-    let accounts = paying.iter().flat_map(|transfer| [&transfer.from, &transfer.to]);
-    accounts.filter(|account| !account.is_world()).chain(paying.is_empty().then_some(request.account()))
+/// Returns the buckets of the accounts whose shards take part in a request. That of the owner comes
+/// first.
+#[inline(always)]
+fn participating_buckets(entry: &LedgerEntry<'_>) -> SmallVec<[u16; 8]> {
+    let mut buckets = SmallVec::new();
+    buckets.push(bucket_of(entry.account));
+    if entry.kind.pays() {
+        for transfer in entry.transfers() {
+            for name in [transfer.from, transfer.to] {
+                if name != entry.account && !is_world(name) {
+                    buckets.push(bucket_of(name));
+                }
+            }
+        }
+    }
+    buckets
+}
+
+#[inline]
+fn owners_of(map: &BucketMap, buckets: &[u16]) -> Participants {
+    match *buckets {
+        [one, other] => Participants::pair(map.home(|| one), map.home(|| other)),
+        _ => Participants::among(buckets.iter().map(|bucket| map.home(|| *bucket))),
+    }
 }
 
 /// The shards that take part in a request, in ascending order.
-pub(crate) fn participants(map: &BucketMap, request: &Request) -> Participants {
-    Participants::among(participating_accounts(request).filter_map(|account| account.home_in(map)))
+pub(crate) fn participants(map: &BucketMap, request: &EncodedRequest) -> Participants {
+    owners_of(map, &participating_buckets(&request.entry()))
 }
 
 /// Whether several shards take part in a request.
 #[inline]
-pub(crate) fn spans_shards(map: &BucketMap, request: &Request) -> bool {
+pub(crate) fn spans_shards(map: &BucketMap, request: &EncodedRequest) -> bool {
     has_several_owners(map) && participants(map, request).len() > 1
 }
 
@@ -85,29 +102,28 @@ fn has_several_owners(map: &BucketMap) -> bool {
 
 impl NamedTxn {
     #[inline(always)]
-    pub(crate) fn new(map: &BucketMap, request: Arc<Request>, user: SmolStr) -> NamedTxn {
+    pub(crate) fn new(map: &BucketMap, request: EncodedRequest, user: SmolStr) -> NamedTxn {
+        let entry = request.entry();
         let mut buckets = SmallVec::new();
         let mut participants = Participants::of(&[ShardId(1)]);
         if has_several_owners(map) {
-            for account in participating_accounts(&request) {
-                buckets.push(bucket_of(account.as_bytes()));
-            }
-            participants = Participants::among(buckets.iter().map(|bucket| map.home(|| *bucket)));
+            buckets = participating_buckets(&entry);
+            participants = owners_of(map, &buckets);
         }
         let key_home = match participants[..] {
-            _ if request.key.is_none() => None,
+            _ if entry.key.is_empty() => None,
             [only] => Some(only),
-            _ => Some(owner_home(map, &request)),
+            _ => Some(map.home(|| buckets[0])),
         };
-        let is_restriction = matches!(request.kind(), Kind::Freeze(_) | Kind::Limit(_));
-        let cross_shard_transfers = if participants.len() > 1 { request.transfers() } else { &[] };
-        let needs_dry_run =
-            cross_shard_transfers.iter().map(|one| u128::from(one.amount.0)).sum::<u128>() >= DRY_RUN_AMOUNT;
-        let has_labels = !request.labels.is_empty();
+        let is_restriction = matches!(entry.kind, Kind::Freeze(_) | Kind::Limit(_));
+        let spans_shards = participants.len() > 1;
+        let needs_dry_run = spans_shards
+            && entry.transfers().map(|one| u128::from(one.amount)).sum::<u128>() >= DRY_RUN_AMOUNT;
+        let has_labels = entry.has_labels();
         NamedTxn {
-            block_bytes: command::ledger_bytes(participants.len(), &request, &user),
-            prefers_newer_rules: has_labels || needs_dry_run || cross_shard_transfers.len() > 1,
-            is_replayed: request.is_replayed,
+            block_bytes: command::ledger_bytes(participants.len(), entry.bytes.len() + user.len()),
+            prefers_newer_rules: has_labels || needs_dry_run || spans_shards && entry.is_list(),
+            is_replayed: entry.is_replayed,
             request,
             user,
             participants,
@@ -131,11 +147,14 @@ impl NamedTxn {
     /// transfers (R2). A bank with such a participant has never split, so the founding placement
     /// applies.
     pub(super) fn put(&self, topology: &Topology, shard: Option<ShardId>, out: &mut Vec<u8>) {
-        let is_own = |t: &NamedTransfer| {
-            shard.is_none_or(|shard| homes(&topology.placement(), t).any(|home| home == shard))
-        };
         let start = out.len();
-        command::put_entry(out, &self.request, &self.user, is_own);
+        match shard {
+            Some(shard) if self.request.entry().is_list() => {
+                let is_own = |t: &NamedTransfer| homes(&topology.placement(), t).any(|home| home == shard);
+                command::put_entry(out, &self.request.decode(), &self.user, is_own);
+            }
+            _ => command::put_with_user(out, self.request.bytes(), &self.user),
+        }
         if self.needs_dry_run && shard.is_none() {
             command::set_dry_run(&mut out[start..]);
         }
@@ -145,9 +164,8 @@ impl NamedTxn {
     /// effect. The reference of a duplicate is ignored, so it is dropped, and with it the need for
     /// newer rules.
     pub(crate) fn note_used_key(&mut self) {
-        let labels = &mut Arc::make_mut(&mut self.request).labels;
-        labels.set_reference("");
-        self.has_labels = !labels.is_empty();
+        self.request = self.request.decode().reference("").into();
+        self.has_labels = self.request.entry().has_labels();
         self.has_used_key = true;
     }
 }

@@ -355,7 +355,7 @@ fn digest_anew(bank: &Bank) -> u64 {
     ];
     shares.push(digest_of_balances(bank));
     for (id, lock) in bank.participant.locks.iter() {
-        shares.push(ImagePart::from((id, lock.clone())).contribution());
+        shares.push(ImagePart::from((id, lock.record.clone())).contribution());
     }
     if bank.participant.rules.level > 0 {
         shares.push(contribution(

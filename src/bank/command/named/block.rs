@@ -11,13 +11,13 @@
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::entry::{LedgerEntry, entry_bytes};
+use super::entry::LedgerEntry;
 use crate::bank::command::encode::{NO_PARTICIPANTS, NO_RANGE, put, set_length};
 use crate::bank::command::{
     CommandHeader, FORGET, HEADER, LEDGER, RAISE, SPLIT, STAMPED_OUTCOME, TxnRange, WALL_TIME, bits, encode,
 };
 use crate::base::types::ShardId;
-use crate::ledger::{Request, Stamp};
+use crate::ledger::Stamp;
 
 /// An encoded stamp: the time and the shard number of a transaction.
 #[derive(
@@ -195,10 +195,10 @@ pub fn set_findings(mut blocks: &mut [u8], searched: u64, mut findings: &[(usize
     }
 }
 
-/// Returns an upper bound for the size in bytes of a block that has only `request`.
-pub(crate) fn ledger_bytes(participants: usize, request: &Request, user: &str) -> usize {
+/// Returns the size in bytes of a block that has only one entry of `entry_bytes`.
+pub(crate) fn ledger_bytes(participants: usize, entry_bytes: usize) -> usize {
     let block = HEADER + 2 * size_of::<u64>() + participants * size_of::<U16>() + size_of::<KeyFinding>();
-    block + entry_bytes(request, user)
+    block + entry_bytes
 }
 
 /// Appends a block. `put_entries` appends one entry for each sequence number.

@@ -25,6 +25,7 @@ use crate::bank::command::named::block::StampRecord;
 use crate::bank::tables::varint::{self, VarintWriter};
 use crate::base::hash::sha256;
 use crate::base::types::{MAX_KEY_BYTES, MAX_RESERVATION_SECONDS, Transfer};
+use crate::ledger::reversal::is_reversal_key;
 use crate::ledger::{
     Account, Amount, Date, Direction, Entry, EntryKind, Kind, Labels, Limit, Link, NamedTransfer, Request,
     currency_of, is_world,
@@ -339,6 +340,35 @@ impl<'a> LedgerEntry<'a> {
             && !is_world(self.account)
     }
 
+    /// Returns the only transfer, if the request would pass [`Request::check`], and [`put_entry`] would
+    /// write exactly these bytes for it without a user. `None` also for lists and reversals, which
+    /// this function does not examine.
+    #[inline]
+    pub(super) fn checked_single_transfer(&self) -> Option<EntryTransfer<'a>> {
+        let transfer = self.transfers().next()?;
+        let has_extras = !self.memo.is_empty()
+            || self.has_labels()
+            || self.is_replayed
+            || self.date.is_some()
+            || matches!(self.kind, Kind::Hold { .. });
+        // Every other encoding is longer: a list, a user, a link, an explicit owner, a padded amount.
+        let shortest = size_of::<EntryHeader>()
+            + flag_if(has_extras, size_of::<Extras>())
+            + self.key.len()
+            + self.memo.len()
+            + flag_if(!self.reference.is_empty(), 1 + self.reference.len())
+            + 2
+            + varint::encoded_bytes(transfer.amount)
+            + transfer.from.len()
+            + transfer.to.len();
+        let is_checked = self.bytes.len() == shortest
+            && !self.is_dry_run()
+            && (!self.is_forced || self.kind.pays())
+            && !is_reversal_key(self.key)
+            && self.is_valid();
+        is_checked.then_some(transfer)
+    }
+
     /// Converts the entry into a request, for display and for checks. The request has only the
     /// transfers that this shard got.
     pub fn to_request(&self) -> Request {
@@ -554,6 +584,26 @@ pub fn put_entry(
             EntryTransfer::of(index, transfer).put(out, is_list);
         }
     }
+    set_length(&mut out[start..]);
+}
+
+/// Appends a copy of `entry`, which has no user, with `user`.
+#[inline]
+pub(crate) fn put_with_user(out: &mut Vec<u8>, entry: &[u8], user: &str) {
+    if user.is_empty() {
+        return out.extend_from_slice(entry);
+    }
+    let (head, _) = EntryHeader::ref_from_prefix(entry).expect("the entry was checked");
+    let user_offset = size_of::<EntryHeader>()
+        + flag_if(head.code & HAS_EXTRAS != 0, size_of::<Extras>())
+        + flag_if(head.code & IS_LIST != 0, size_of::<U128>())
+        + usize::from(head.account_bytes)
+        + usize::from(head.key_bytes);
+    let start = out.len();
+    for part in [&entry[..user_offset], user.as_bytes(), &entry[user_offset..]] {
+        out.extend_from_slice(part);
+    }
+    out[start + offset_of!(EntryHeader, user_bytes)] = user.len() as u8;
     set_length(&mut out[start..]);
 }
 

@@ -265,8 +265,11 @@ fn the_largest_request_fits_into_a_slot() {
     let entry = |out: &mut Vec<u8>| command::put_entry(out, &request, &"u".repeat(64), |_| true);
     command::put_ledger(&mut bytes, TxnRange { first: 1, ..TestShard::after(&[]).range }, &[D1], entry);
     assert!(command::check(&bytes).is_ok());
-    assert!(bytes.len() <= command::ledger_bytes(1, &request, &"u".repeat(64)));
     assert!(
-        command::ledger_bytes(1000, &request, &"u".repeat(64)) < crate::base::config::limits::VALUE_BYTES
+        bytes.len() <= command::ledger_bytes(1, command::EncodedRequest::new(&request).bytes().len() + 64)
+    );
+    assert!(
+        command::ledger_bytes(1000, command::EncodedRequest::new(&request).bytes().len() + 64)
+            < crate::base::config::limits::VALUE_BYTES
     );
 }

@@ -45,13 +45,20 @@ impl Checker {
         let log = &mut self.logs[shard.index()];
         let journal = &mut log.journal;
         let ledger = log.bank.ledger();
+        let mut index_records = Vec::new();
         for event in effects.events.iter() {
+            event.list(journal.head.position, &mut index_records);
             journal.bytes.extend_from_slice(event.bytes);
             journal.head = journal.head.after(event.bytes);
             journal.hashes.insert(journal.head.position, journal.head.hash);
             self.coverage.see_if(event.shard_time > event.stamp.nanos() + LATE_NANOS, Seen::LateEvent);
         }
         assert_eq!(ledger.head(), journal.head, "J1: the events of {shard} lead to its hash");
+        assert_eq!(
+            effects.events.index_records(),
+            index_records,
+            "J3: {shard} lists its events as a rebuilt index would"
+        );
         self.coverage.see_if(ledger.forgotten() > journal.forgotten, Seen::KeysLeftState);
         journal.ends.push(journal.head.position);
         journal.time = ledger.time();

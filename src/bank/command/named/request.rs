@@ -1,0 +1,162 @@
+//! A request of named accounts on its way from a program to the log.
+//!
+//! It is encoded once, as the [entry](LedgerEntry) that the log stores. The gateway checks and
+//! routes these bytes in place, and the coordinator adds only the user.
+
+use std::fmt;
+use std::hash::{Hash, Hasher};
+
+use super::entry::{LedgerEntry, entry_bytes, put_entry};
+use crate::base::types::Value;
+use crate::ledger::Request;
+
+/// Consecutive requests share an allocation of up to this size. One request that waits for long
+/// keeps all of it in memory.
+const PACK_BYTES: usize = 2048;
+
+/// The entry of a request that has passed [`Request::check`], with all transfers and without a user.
+#[derive(Clone)]
+pub struct EncodedRequest {
+    pack: Value,
+    summary: EntrySummary,
+}
+
+/// The location of an entry in its pack, and the facts that are needed too often to decode it.
+#[derive(Clone, Copy)]
+struct EntrySummary {
+    offset: u16,
+    pays: bool,
+    names_bytes: u32,
+}
+
+impl EncodedRequest {
+    pub fn new(request: &Request) -> EncodedRequest {
+        let mut bytes = Vec::with_capacity(entry_bytes(request, ""));
+        put_entry(&mut bytes, request, "", |_| true);
+        let summary = EntrySummary {
+            offset: 0,
+            pays: request.kind().pays(),
+            names_bytes: request.names_bytes() as u32,
+        };
+        EncodedRequest { pack: Value(bytes.into()), summary }
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&self) -> &[u8] {
+        let rest = &self.pack.0[self.summary.offset.into()..];
+        let length = rest.first_chunk().expect("an entry begins with its length");
+        &rest[..u32::from_le_bytes(*length) as usize]
+    }
+
+    #[inline(always)]
+    pub fn entry(&self) -> LedgerEntry<'_> {
+        LedgerEntry::decode(self.bytes()).expect("the request was checked")
+    }
+
+    /// Copies the names and texts into a [`Request`], for messages and other rare uses.
+    pub fn decode(&self) -> Request {
+        self.entry().to_request()
+    }
+
+    /// Whether the request moves money.
+    #[inline]
+    pub(crate) fn pays(&self) -> bool {
+        self.summary.pays
+    }
+
+    /// The size of all names in the transfers.
+    #[inline]
+    pub(crate) fn names_bytes(&self) -> usize {
+        self.summary.names_bytes as usize
+    }
+}
+
+impl From<Request> for EncodedRequest {
+    fn from(request: Request) -> EncodedRequest {
+        EncodedRequest::new(&request)
+    }
+}
+
+impl PartialEq for EncodedRequest {
+    fn eq(&self, other: &EncodedRequest) -> bool {
+        self.bytes() == other.bytes()
+    }
+}
+
+impl Eq for EncodedRequest {}
+
+impl Hash for EncodedRequest {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.bytes().hash(state);
+    }
+}
+
+impl fmt::Debug for EncodedRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.decode().fmt(f)
+    }
+}
+
+/// Builds many [`EncodedRequest`]s with few allocations.
+#[derive(Default)]
+pub(crate) struct RequestPacker {
+    finished: Vec<EncodedRequest>,
+    /// The pack that is being filled, and its entries.
+    pack: Vec<u8>,
+    summaries: Vec<EntrySummary>,
+}
+
+impl RequestPacker {
+    /// Adds a request that has passed [`Request::check`].
+    #[inline]
+    pub(crate) fn push(&mut self, request: &Request) {
+        self.begin_entry(entry_bytes(request, ""), request.kind().pays(), request.names_bytes());
+        put_entry(&mut self.pack, request, "", |_| true);
+    }
+
+    /// Adds an entry from a program, which could have sent anything. Returns `Some(false)` if the
+    /// request is invalid, and `None` if it cannot even be read. Nothing is added in either case.
+    ///
+    /// An entry with a single transfer keeps its bytes. Any other is rebuilt from its request, so
+    /// that nothing derived, such as the hash of a list, is taken on trust.
+    #[inline]
+    pub(crate) fn push_untrusted(&mut self, entry: &LedgerEntry<'_>) -> Option<bool> {
+        if let Some(transfer) = entry.checked_single_transfer() {
+            self.begin_entry(entry.bytes.len(), entry.kind.pays(), transfer.from.len() + transfer.to.len());
+            self.pack.extend_from_slice(entry.bytes);
+            return Some(true);
+        }
+        let request = entry.read_request()?;
+        let is_valid = request.check().is_ok();
+        if is_valid {
+            self.push(&request);
+        }
+        Some(is_valid)
+    }
+
+    #[inline]
+    fn begin_entry(&mut self, max_bytes: usize, pays: bool, names_bytes: usize) {
+        if self.pack.len() + max_bytes > PACK_BYTES {
+            self.end_pack();
+        }
+        self.pack.reserve(max_bytes);
+        self.summaries.push(EntrySummary {
+            offset: self.pack.len() as u16,
+            pays,
+            names_bytes: names_bytes as u32,
+        });
+    }
+
+    fn end_pack(&mut self) {
+        let pack = Value::from_slice(&self.pack);
+        self.pack.clear();
+        self.finished
+            .extend(self.summaries.drain(..).map(|summary| EncodedRequest { pack: pack.clone(), summary }));
+    }
+
+    /// Returns the requests in the order in which they were added.
+    pub(crate) fn finish(mut self) -> Vec<EncodedRequest> {
+        self.end_pack();
+        self.finished
+    }
+}
