@@ -286,7 +286,7 @@ mod tests {
                 assert!(
                     [&transfer.from, &transfer.to]
                         .iter()
-                        .all(|account| last.insert(*account, tag) < Some(tag))
+                        .all(|account| last.insert((*account).clone(), tag) < Some(tag))
                 );
             }
         }

@@ -272,7 +272,7 @@ impl PendingReads {
         for (i, decision) in decisions.iter().enumerate() {
             match (group.outcome(i, *decision), group.contents.restricted_account(i)) {
                 (Outcome::Stamped(stamp), Some(account)) => {
-                    restrictions.push((i, NamedRead::Account(account.clone(), Some(stamp))))
+                    restrictions.push((i, NamedRead::Account(account, Some(stamp))))
                 }
                 (outcome, _) => group.answer_client(i, outcome, out),
             }
