@@ -126,7 +126,8 @@ impl Bank {
         let began = transport.now();
         while unfinished > 0 && last_attempt.is_none_or(|last| transport.wall_time() <= last) {
             let now = transport.now();
-            let mut due: Vec<_> = std::iter::from_fn(|| scheduler.next()).map(op_with_index).collect();
+            let ready: Vec<usize> = std::iter::from_fn(|| scheduler.next()).collect();
+            let mut due: Vec<_> = ready.into_iter().map(op_with_index).collect();
             if let Some(payments) = &payments {
                 payments.divert(&mut due, &to);
             }
@@ -179,7 +180,8 @@ impl Bank {
     /// the timeout, to leave time for a definite answer.
     #[inline]
     fn may_have_met_own_lock(&self, op: &Op, reply: &RelayReply, began: Instant, deadline: Instant) -> bool {
-        matches!((op, &reply.outcome), (Op::Ledger { .. }, Outcome::Aborted(Reason::LockContention)))
+        matches!(reply.outcome, Outcome::Aborted(Reason::LockContention))
+            && matches!(op, Op::Ledger { .. })
             && self.now() - began + RETRY_BACKOFF < (deadline - began) / 2
             && self.shared.lanes.as_ref().is_some_and(|lanes| lanes.may_have_overtaken(began))
     }

@@ -29,7 +29,7 @@ use crate::wal::{Disk, is_full};
 const BACKOFF: Duration = Duration::from_millis(250);
 
 /// Consecutive pieces below this size are joined, so that they take one large write.
-const SMALL_PIECE_BYTES: usize = 256 * 1024;
+const SMALL_PIECE_BYTES: usize = 128 * 1024;
 
 /// A request to the keeper.
 pub(super) enum KeeperJob {

@@ -18,6 +18,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 use super::files;
 use crate::bank::named::{Anchor, IndexRecord};
 use crate::bank::prefetch;
+use crate::bank::tables::prefetch::prefetch_beyond;
 use crate::base::codec;
 use crate::base::hash::crc32c;
 use crate::wal::{Disk, DiskFile};
@@ -33,39 +34,67 @@ const WRITE_BYTES: usize = 256 * 1024;
 /// Sorts the records of one journal file, which arrive in the order of their positions, into
 /// `sorted`.
 ///
-/// This is a bucket sort: the records are first distributed into piles by their topics. A pile then
-/// has a few keys, or the records of a few accounts, which are already in order if there is only
-/// one account.
+/// This is a radix sort in two passes. The first has so few piles that the ends of all of them stay
+/// in the CPU's cache, and the second divides one of these piles at a time. A pile then has a few
+/// keys, or the records of a few accounts, which are already in order if there is only one account.
 pub(super) fn sort(records: &[IndexRecord], sorted: &mut Vec<IndexRecord>) {
-    let bits = (records.len() / 4).max(2).ilog2();
-    let last = records.iter().filter_map(|record| record.account()).max().unwrap_or(0);
-    let shift = (u32::BITS - last.leading_zeros()).saturating_sub(bits);
+    const FIRST_PASS_BITS: u32 = 5;
+    let bits = records.len().max(2).ilog2();
+    let second_pass_bits = bits.saturating_sub(FIRST_PASS_BITS);
+    let account_bits = records.iter().fold(0, |all, record| all | record.account().unwrap_or(0));
+    let unused_bits = u64::from(account_bits | 1).leading_zeros();
     let pile = |record: &IndexRecord| match (record.key(), record.account()) {
         (Some(hash), _) => (hash >> (u64::BITS - bits)) as usize,
-        (_, Some(account)) => (1 << bits) + (account >> shift) as usize,
+        (_, Some(account)) => {
+            (1 << bits) + (u64::from(account) << unused_bits >> (u64::BITS - bits)) as usize
+        }
         _ => 2 << bits,
     };
-    let mut ends = vec![0_u32; (2 << bits) + 1];
+    let mut ends = vec![0; (2 << (bits - second_pass_bits)) + 1];
+    sorted.resize(records.len(), IndexRecord::END);
+    distribute(records, sorted, &mut ends, |record| pile(record) >> second_pass_bits);
+    let mut small_ends = vec![0; 1 << second_pass_bits];
+    let mut unsorted = Vec::new();
+    let mut start = 0;
+    for end in ends {
+        let large_pile = &mut sorted[start..end];
+        start = end;
+        large_pile.clone_into(&mut unsorted);
+        distribute(&unsorted, large_pile, &mut small_ends, |record| pile(record) % (1 << second_pass_bits));
+        // Sort only the piles that are out of order.
+        for index in 1..large_pile.len() {
+            if large_pile[index] < large_pile[index - 1] {
+                let small_pile = pile(&large_pile[index]) % (1 << second_pass_bits);
+                let first = small_pile.checked_sub(1).map_or(0, |previous| small_ends[previous]);
+                large_pile[first..small_ends[small_pile]].sort_unstable();
+            }
+        }
+    }
+}
+
+/// Copies `records` to `piles`, ordered by their pile and otherwise as they are. `ends` receives the
+/// end of each pile.
+#[inline]
+fn distribute(
+    records: &[IndexRecord],
+    piles: &mut [IndexRecord],
+    ends: &mut [usize],
+    pile: impl Fn(&IndexRecord) -> usize,
+) {
+    ends.fill(0);
     for record in records {
         ends[pile(record)] += 1;
     }
     // Each pile's count becomes its start, which advances to its end as the pile is filled.
     let mut total = 0;
-    for end in &mut ends {
-        let count = *end;
-        *end = total;
-        total += count;
+    for end in ends.iter_mut() {
+        total += std::mem::replace(end, total);
     }
-    sorted.resize(records.len(), IndexRecord::END);
     for record in records {
         let end = &mut ends[pile(record)];
-        sorted[*end as usize] = *record;
+        piles[*end] = *record;
         *end += 1;
-    }
-    let mut start = 0;
-    for end in ends {
-        sorted[start..end as usize].sort_unstable();
-        start = end as usize;
+        prefetch_beyond(&piles[..*end]);
     }
 }
 
@@ -278,7 +307,11 @@ impl<F: DiskFile> RunWriter<F> {
             }
             let (in_page, rest) =
                 records.split_at(records.len().min(PAGE_RECORDS - self.count % PAGE_RECORDS));
-            self.buffer.extend(in_page.iter().flat_map(|record| record.0.to_le_bytes()));
+            let start = self.buffer.len();
+            self.buffer.resize(start + size_of_val(in_page), 0);
+            for (bytes, record) in self.buffer[start..].as_chunks_mut().0.iter_mut().zip(in_page) {
+                *bytes = record.0.to_le_bytes();
+            }
             self.count += in_page.len();
             if self.count.is_multiple_of(PAGE_RECORDS) || self.count as u64 == self.run.summary.records {
                 self.end_page()?;

@@ -58,6 +58,7 @@ impl Account {
         (!self.is_world()).then(|| map.home(|| bucket_of(self.as_bytes())))
     }
 
+    #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -156,11 +157,20 @@ pub(crate) fn is_world(name: &[u8]) -> bool {
 /// must never change.
 pub(crate) fn bucket_of(name: &[u8]) -> u16 {
     let holder = holder_of(name);
-    let tag = holder.iter().position(|byte| *byte == b'{').and_then(|open| {
+    let open = if has_brace(holder) { holder.iter().position(|byte| *byte == b'{') } else { None };
+    let tag = open.and_then(|open| {
         let rest = &holder[open + 1..];
         Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]).filter(|tag| !tag.is_empty())
     });
     (crc32c::crc32c(tag.unwrap_or(holder)) % u32::from(Placement::BUCKETS)) as u16
+}
+
+/// Whether `text` has an opening brace. Eight bytes are checked at once.
+#[inline]
+fn has_brace(text: &[u8]) -> bool {
+    let has = |bytes: &[u8]| bytes.iter().fold(false, |has, byte| has | (*byte == b'{'));
+    text.last_chunk::<8>()
+        .map_or_else(|| has(text), |last| has(last) || text.as_chunks::<8>().0.iter().any(|word| has(word)))
 }
 
 impl FromStr for Account {

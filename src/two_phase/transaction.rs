@@ -150,6 +150,7 @@ impl<'a> Votes<'a> {
 
     /// The stamp with which the transaction commits: the highest stamp of its votes (L3). A shard
     /// that has already committed reports exactly that stamp.
+    #[inline]
     pub(crate) fn commit_time(self) -> Option<VoteNote> {
         let is_yes = |vote| matches!(vote, TxnStatus::Committed | TxnStatus::Yes | TxnStatus::YesCommitted);
         self.notes(is_yes).filter(|note| note.nanos().is_some()).max()

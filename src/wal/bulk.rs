@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use super::direct::{self, BLOCK};
 use crate::base::os;
 
-const PORTION_BYTES: usize = 256 * 1024;
+const PORTION_BYTES: usize = 512 * 1024;
 /// A smaller write is not worth a request to the disk.
 const MIN_DIRECT_BYTES: usize = 64 * 1024;
 
@@ -84,7 +84,7 @@ mod tests {
 
     /// Numbers close to the multiples of a block, up to beyond two portions.
     fn near_a_block() -> impl Strategy<Value = usize> {
-        (prop_oneof![0..20_usize, 0..140_usize], 0..3_usize)
+        (prop_oneof![0..20_usize, 0..270_usize], 0..3_usize)
             .prop_map(|(blocks, near)| (blocks * BLOCK as usize + near).saturating_sub(1))
     }
 

@@ -241,8 +241,11 @@ impl Bank {
                 participant.vote(&mut block, guards, session, tally);
             }
             Command::Ledger(ref block) if participant.rules.has(Feature::NamedAccounts) => {
+                named.defer_sealing(events);
                 let mut block = named.begin_block(block, participant.rules.excludes(), events, commits);
                 participant.vote(&mut block, guards, session, tally);
+                drop(block);
+                named.seal_events(events);
             }
             Command::Transaction { .. } | Command::Ledger(_) => tally.answer_all(range, TxnStatus::Invalid),
             Command::Fence { .. } => participant.fence(range, command, session, tally),
@@ -253,6 +256,7 @@ impl Bank {
                     ),
                     false => Decision::Abort,
                 };
+                named.defer_sealing(events);
                 let mut accounts = AnySettler {
                     numbered: transfers::NumberedSettler { accounts: numbered, commits: block_commits },
                     named: named::blocks::NamedSettler { ledger: named, events, commits },
@@ -260,6 +264,7 @@ impl Bank {
                     has_stamps: !stamps.is_empty(),
                 };
                 participant.apply_outcomes(range, command, decision, &mut accounts, session, tally);
+                named.seal_events(events);
             }
             _ => unreachable!("other blocks have no transactions"),
         }

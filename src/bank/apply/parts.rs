@@ -90,7 +90,7 @@ pub(crate) enum ImagePart {
     /// The lock of a transaction of named accounts. It is stored after its session and its
     /// reservation.
     LedgerLock(TxnId, Box<StoredLock>),
-    Notes(Session, Arc<SessionNotes>),
+    Notes(Session, SessionNotes),
     Users(Arc<Records>),
     /// A bank that has never begun to split has no such part.
     SplitState(Box<SplitState>),
@@ -185,8 +185,8 @@ impl From<(Session, Arc<SessionState>)> for ImagePart {
     }
 }
 
-impl From<(Session, Arc<SessionNotes>)> for ImagePart {
-    fn from((session, notes): (Session, Arc<SessionNotes>)) -> ImagePart {
+impl From<(Session, SessionNotes)> for ImagePart {
+    fn from((session, notes): (Session, SessionNotes)) -> ImagePart {
         ImagePart::Notes(session, notes)
     }
 }

@@ -10,12 +10,13 @@ use serde::{Deserialize, Serialize};
 // Unlike the standard one, this `Arc` needs no atomic write to change a chunk that is not shared.
 use triomphe::Arc;
 
-use super::by_name::{ByName, hash_name};
+use super::by_name::ByName;
 use crate::bank::tables::digest::{
     DigestSum, NAMED_ACCOUNT, NAMED_BALANCE, bytes_contribution, contribution_of, halves, stem,
 };
 use crate::bank::tables::prefetch::prefetch_all;
 use crate::bank::tables::{ImpossibleState, StateTable, part_bytes};
+use crate::base::hash::seeded_hash;
 use crate::ledger::{Account, Limit, State};
 
 /// The number of rows in a chunk. A snapshot increments one reference count for each chunk, and the
@@ -114,7 +115,7 @@ impl AccountTable {
     }
 
     pub(super) fn find(&self, name: &[u8]) -> Option<u32> {
-        self.find_hashed(name, hash_name(name))
+        self.find_hashed(name, seeded_hash(name))
     }
 
     fn find_hashed(&self, name: &[u8], hash: u64) -> Option<u32> {
@@ -146,6 +147,7 @@ impl AccountTable {
         self.rows.get(position)
     }
 
+    #[inline]
     fn get_mut(&mut self, position: u32) -> &mut AccountRow {
         &mut Arc::make_mut(&mut self.rows.chunks[position as usize / CHUNK])[position as usize % CHUNK]
     }
@@ -154,7 +156,7 @@ impl AccountTable {
     pub(super) fn push(&mut self, row: AccountRow) -> u32 {
         let position = self.rows.len;
         let rows = &mut self.rows;
-        self.index.insert(hash_name(row.name.as_bytes()), position);
+        self.index.insert(seeded_hash(row.name.as_bytes()), position);
         self.worlds += u32::from(row.name.is_world());
         rows.digest_sum.add(row.contribution(position));
         rows.name_bytes += row.name.as_bytes().len() as u64;
@@ -166,6 +168,7 @@ impl AccountTable {
         position
     }
 
+    #[inline]
     pub(super) fn add_to_balance(&mut self, position: u32, change: i128) {
         let row = self.get_mut(position);
         row.balance += change;
@@ -256,7 +259,7 @@ mod tests {
     fn a_name_with_the_hash_of_another_one_is_not_that_account() {
         let mut accounts = AccountTable::default();
         accounts.push(AccountRow::new("y/EUR".parse().expect("a name"), Limit::ZERO, 1));
-        let hash = hash_name(b"y/EUR");
+        let hash = seeded_hash(b"y/EUR");
         assert_eq!([&b"y/EUR"[..], b"x/JPY"].map(|name| accounts.find_hashed(name, hash)), [Some(0), None]);
     }
 }

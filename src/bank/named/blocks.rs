@@ -31,6 +31,8 @@ pub(in crate::bank) struct EntryBlock<'a, I> {
     batch: SmallVec<[LedgerEntry<'a>; Ledger::LOOK_AHEAD]>,
     /// The results of the look-ahead for each entry of the batch.
     resolved: [ResolvedEntry<'a>; Ledger::LOOK_AHEAD],
+    /// The plan of the current transaction.
+    plan: LedgerPlan,
     /// The locks of the block, from its first YES vote on.
     record: Option<PreparedBlock>,
 }
@@ -57,13 +59,15 @@ impl Ledger {
             rest: block.entries(),
             batch: SmallVec::new(),
             resolved,
+            plan: LedgerPlan::default(),
             record: None,
         }
     }
 }
 
 impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
-    type Plan = LedgerPlan;
+    /// The plan stays in `self.plan`.
+    type Plan = ();
     type Lock = Arc<PreparedBlock>;
 
     const HAS_NOTES: bool = true;
@@ -85,7 +89,7 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
     }
 
     #[inline(always)]
-    fn plan(&mut self, index: usize, _: &impl LocksOfKind<Arc<PreparedBlock>>) -> Result<LedgerPlan, NoVote> {
+    fn plan(&mut self, index: usize, _: &impl LocksOfKind<Arc<PreparedBlock>>) -> Result<(), NoVote> {
         let block = self.block;
         let entry = &self.batch[index % Ledger::LOOK_AHEAD];
         let resolved = &self.resolved[index % Ledger::LOOK_AHEAD];
@@ -93,11 +97,18 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
             return Err(KeyAnswer::Moved.into());
         }
         self.ledger.end_if_overdue(block.wall, resolved, self.events);
-        match self.ledger.plan(block, entry, resolved, &block.findings[index], self.has_exclusive_locks) {
+        match self.ledger.plan(
+            block,
+            entry,
+            resolved,
+            &block.findings[index],
+            self.has_exclusive_locks,
+            &mut self.plan,
+        ) {
             Ok(_) if entry.is_dry_run() => {
                 Err(no_with_note(Register::No(Reason::LockContention), VoteNote::NO_OBJECTION))
             }
-            Ok(plan) => Ok(plan),
+            Ok(()) => Ok(()),
             Err(PlanRefusal::Duplicate(stamp)) => {
                 Err(no_with_note(Register::Keyed(KeyAnswer::Done), stamp.into()))
             }
@@ -111,12 +122,13 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
     }
 
     #[inline(always)]
-    fn needs_lock(&self, _: &LedgerPlan) -> bool {
+    fn needs_lock(&self, _: &()) -> bool {
         !self.block.is_local()
     }
 
     #[inline(always)]
-    fn lock_bytes(&self, index: usize, plan: &LedgerPlan) -> Option<u64> {
+    fn lock_bytes(&self, index: usize, _: &()) -> Option<u64> {
+        let plan = &self.plan;
         let entry = &self.batch[index % Ledger::LOOK_AHEAD];
         let participants = self.block.participants().len();
         Some(StoredLock::image_bytes(participants, plan.legs.len(), plan.key.is_some(), entry.bytes.len()))
@@ -127,18 +139,19 @@ impl<'a, I: Iterator<Item = LedgerEntry<'a>>> Block for EntryBlock<'a, I> {
     }
 
     #[inline(always)]
-    fn execute(&mut self, index: usize, plan: LedgerPlan) -> ParticipantVote {
+    fn execute(&mut self, index: usize, _: ()) -> ParticipantVote {
         let entry = &self.batch[index % Ledger::LOOK_AHEAD];
         *self.commits += u64::from(entry.kind.pays());
-        let stamp = self.ledger.commit(self.block.wall, entry, plan, self.events);
+        let stamp = self.ledger.commit(self.block.wall, entry, &mut self.plan, self.events);
         ParticipantVote { register: Register::Committed, note: Some(stamp.into()) }
     }
 
     #[inline(always)]
-    fn lock(&mut self, index: usize, plan: LedgerPlan) -> YesVote<Arc<PreparedBlock>> {
+    fn lock(&mut self, index: usize, _: ()) -> YesVote<Arc<PreparedBlock>> {
+        let plan = &self.plan;
         let block = self.block;
         let entry = &self.batch[index % Ledger::LOOK_AHEAD];
-        let vote = self.ledger.lock(block.wall, entry.kind, &plan);
+        let vote = self.ledger.lock(block.wall, entry.kind, plan);
         let record = self.record.get_or_insert_with(|| {
             PreparedBlock::with_capacity(
                 block.participants().collect(),

@@ -1,26 +1,14 @@
-//! The index of named accounts by the hashes of their names.
+//! The index of named accounts by the [hashes](crate::base::hash::seeded_hash) of their names.
 //!
 //! It is a hash table with linear probing, so a lookup reads one cache line. The table is divided
 //! into a fixed number of bins that grow separately, so it is never rehashed as a whole.
 
 use std::hash::Hasher;
 
-use foldhash::SharedSeed;
-use foldhash::quality::FoldHasher;
-
 use crate::bank::tables::prefetch::prefetch;
 
 const BINS: usize = 256;
 const MIN_CELLS: usize = 8;
-
-/// Hashes an account name. Each process has its own seed, so users cannot choose names that
-/// collide. No result, digest or image depends on this hash.
-#[inline]
-pub(super) fn hash_name(name: &[u8]) -> u64 {
-    let mut hasher = FoldHasher::with_seed(0, SharedSeed::global_random());
-    hasher.write(name);
-    hasher.finish()
-}
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct ByName(Vec<NameBin>);

@@ -4,10 +4,10 @@
 //! Claims are derived from the locks and the reservations, so they are part of neither the digest
 //! nor an image. A *vote* here is the time of a lock's vote, in nanoseconds.
 
-use std::collections::HashSet;
 use std::hash::{Hash, Hasher};
 
 use super::NamedLeg;
+use super::locked_keys::LockedKeys;
 use super::votes::{AccountVotes, AllVotes};
 use crate::bank::tables::prefetch::prefetch_all;
 
@@ -46,7 +46,7 @@ pub(super) struct ClaimTable {
     votes: AllVotes,
     /// The hashes of the idempotency keys that transactions in doubt hold until their outcome. A
     /// `POST` of an open reservation marks that reservation instead.
-    pub keys: HashSet<u128, foldhash::fast::RandomState>,
+    pub keys: LockedKeys,
     /// Set while a recovery adds lost transactions: the earliest vote time that any of them can
     /// have had.
     pub lost_vote: Option<u64>,
@@ -102,14 +102,6 @@ impl ClaimTable {
         }
     }
 
-    /// Prefetches the votes on an account whose claim is in the cache.
-    #[inline]
-    pub(super) fn prefetch_votes(&self, position: u32) {
-        if let Some(account) = self.get(position) {
-            account.votes.prefetch();
-        }
-    }
-
     /// Adds `amount` to the reserved money of an account. A negative amount releases money.
     pub(super) fn reserve(&mut self, position: u32, amount: i128) {
         self.edit(position, |claimed| claimed.claim.reserved += amount);
@@ -151,7 +143,6 @@ impl ClaimTable {
         let claimed = &mut self.claims[*index as usize];
         change(claimed);
         if claimed.claim == AccountClaim::default() {
-            claimed.votes.shrink();
             self.free.push(std::mem::replace(index, UNCLAIMED));
         }
     }

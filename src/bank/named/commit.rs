@@ -19,11 +19,12 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 impl Ledger {
     /// Executes a transaction in which only this shard takes part, and returns its stamp.
+    #[inline(always)]
     pub(in crate::bank) fn commit(
         &mut self,
         wall: u64,
         entry: &LedgerEntry<'_>,
-        LedgerPlan { key, mut legs }: LedgerPlan,
+        &mut LedgerPlan { key, ref mut legs }: &mut LedgerPlan,
         events: &mut EventBuffer,
     ) -> Stamp {
         if entry.blocks_key()
@@ -75,7 +76,7 @@ impl Ledger {
             _ => None,
         };
         let details = EventDetails { until, terms, ..EventDetails::default() };
-        self.take_effect(stamp, details, entry, key, &legs, events);
+        self.take_effect(stamp, details, entry, key, legs, events);
         stamp
     }
 
@@ -92,6 +93,7 @@ impl Ledger {
 
     /// Changes the balances, records the use of the idempotency key, and appends the event to the
     /// journal. A `POST` or `VOID` also ends its reservation.
+    #[inline(always)]
     pub(super) fn take_effect(
         &mut self,
         stamp: Stamp,
@@ -298,6 +300,21 @@ impl Ledger {
             EventLine { mention, position, change, balance, settled }
         };
         let facts = EventHeader { stamp, shard_time: self.time, shard_settled: self.all_settled(), details };
-        self.head = self.head.after(events.push(self.head.position, facts, entry, legs, line));
+        self.head.position = events.push(self.head.position, facts, entry, legs, line);
+        if !events.is_in_block {
+            self.seal_events(events);
+        }
+    }
+
+    /// Leaves the checksums and hashes of the next events to [`Ledger::seal_events`]. One pass over all
+    /// events of a block is much faster than reading each one just after it was written.
+    pub(in crate::bank) fn defer_sealing(&self, events: &mut EventBuffer) {
+        events.is_in_block = true;
+    }
+
+    /// Completes the new events, and brings the hash of the journal up to date (J1).
+    pub(in crate::bank) fn seal_events(&mut self, events: &mut EventBuffer) {
+        events.is_in_block = false;
+        self.head.hash = events.seal(self.head.hash);
     }
 }

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::NamedLeg;
 use super::index_records::{IndexRecord, list_event};
 use crate::bank::command::{EntryTransfer, LedgerEntry};
+use crate::bank::tables::prefetch::prefetch_beyond;
 use crate::bank::tables::varint::{self, VarintWriter, take, take_signed};
 use crate::base::config::{Buckets, Cut};
 use crate::base::hash::{crc32c, sha256};
@@ -384,6 +385,10 @@ pub(super) struct EventHeader {
 pub struct EventBuffer {
     bytes: Vec<u8>,
     index_records: Vec<IndexRecord>,
+    /// The size of the last events, which have neither their checksums nor a place in the hash chain yet.
+    unsealed_bytes: usize,
+    /// Whether these events wait for the end of a block.
+    pub(super) is_in_block: bool,
 }
 
 impl EventBuffer {
@@ -399,8 +404,8 @@ impl EventBuffer {
         JournalEvent::all(&self.bytes)
     }
 
-    /// Appends an event that begins at `position` of the journal, and returns its bytes. `line` returns
-    /// the line for a leg.
+    /// Appends an unsealed event that begins at `position` of the journal, and returns its end.
+    /// `line` returns the line for a leg.
     #[inline(always)]
     pub(super) fn push(
         &mut self,
@@ -409,23 +414,42 @@ impl EventBuffer {
         entry: &[u8],
         legs: &[NamedLeg],
         line: impl Fn(&NamedLeg) -> EventLine,
-    ) -> &[u8] {
-        let start = self.bytes.len();
-        self.encode(header, entry, legs.iter().map(line));
-        let event = &self.bytes[start..];
+    ) -> u64 {
+        let end = position + self.encode(header, entry, legs.iter().map(line));
+        prefetch_beyond(&self.index_records);
         let accounts = legs.iter().map(|leg| leg.position);
         list_event(
-            position..position + event.len() as u64,
+            position..end,
             &header,
             LedgerEntry::reference_in(entry),
             accounts,
             &mut self.index_records,
         );
-        event
+        end
     }
 
+    /// Fills in the checksums of the unsealed events. Returns the hash of the journal after them, given
+    /// the `hash` before them.
+    pub(super) fn seal(&mut self, hash: [u8; 32]) -> [u8; 32] {
+        let start = self.bytes.len() - std::mem::take(&mut self.unsealed_bytes);
+        let mut rest = &mut self.bytes[start..];
+        while let Some(event) = JournalEvent::length(rest).and_then(|length| rest.split_off_mut(..length)) {
+            let (covered, checksum) = event.split_last_chunk_mut().expect("an event has a trailer");
+            *checksum = crc32c::crc32c(covered).to_le_bytes();
+        }
+        assert!(rest.is_empty(), "J1: no event exceeds the maximum size");
+        let mut rest = &self.bytes[start..];
+        sha256::chain(hash, std::iter::from_fn(|| rest.split_off(..JournalEvent::length(rest)?)))
+    }
+
+    /// Appends an event without its checksum, and returns its size.
     #[inline(always)]
-    fn encode(&mut self, header: EventHeader, entry: &[u8], lines: impl ExactSizeIterator<Item = EventLine>) {
+    fn encode(
+        &mut self,
+        header: EventHeader,
+        entry: &[u8],
+        lines: impl ExactSizeIterator<Item = EventLine>,
+    ) -> u64 {
         let EventHeader { stamp, shard_time, shard_settled, details } = header;
         let EventDetails {
             is_expiry,
@@ -474,25 +498,18 @@ impl EventBuffer {
         let length = ((out.len() - start + JournalEvent::TRAILER_BYTES) as u32).to_le_bytes();
         out[start..][..LENGTH].copy_from_slice(&length);
         out.extend_from_slice(&length);
-        let checksum = crc32c::crc32c(&out[start..]);
-        out.extend_from_slice(&checksum.to_le_bytes());
+        out.extend_from_slice(&[0; size_of::<u32>()]);
+        self.unsealed_bytes += out.len() - start;
+        (out.len() - start) as u64
     }
 
-    /// Appends a cut, and returns its bytes.
-    pub(super) fn push_cut(&mut self, position: u64, stamp: Stamp, record: CutRecord) -> &[u8] {
+    /// Like [`EventBuffer::push`], for a cut.
+    pub(super) fn push_cut(&mut self, position: u64, stamp: Stamp, record: CutRecord) -> u64 {
         let details = EventDetails { is_expiry: true, ..EventDetails::default() };
         let header = EventHeader { stamp, shard_time: stamp.nanos(), shard_settled: stamp.nanos(), details };
-        let start = self.bytes.len();
-        self.encode(header, record.as_bytes(), std::iter::empty());
-        let event = &self.bytes[start..];
-        list_event(
-            position..position + event.len() as u64,
-            &header,
-            &[],
-            std::iter::empty(),
-            &mut self.index_records,
-        );
-        event
+        let end = position + self.encode(header, record.as_bytes(), std::iter::empty());
+        list_event(position..end, &header, &[], std::iter::empty(), &mut self.index_records);
+        end
     }
 
     /// Appends an event of another journal unchanged.

@@ -76,7 +76,7 @@ pub(super) fn contents_of(entry: &LedgerEntry<'_>, other: Option<u32>, hash: Opt
     let Some((other, only)) = other.zip(entry.transfers().next()) else {
         return hash.unwrap_or_else(|| entry.request_hash()) | 1;
     };
-    let flags = u32::from(entry.is_forced) << 2 | u32::from(only.from == entry.account) << 1;
+    let flags = u32::from(entry.is_forced) << 2 | u32::from(entry.is_owner(only.from)) << 1;
     u128::from(only.amount) << 64 | u128::from(other) << 32 | u128::from(flags)
 }
 

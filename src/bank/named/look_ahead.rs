@@ -3,11 +3,11 @@
 
 use smallvec::SmallVec;
 
-use super::by_name::hash_name;
 use super::keys::hash_keys;
 use super::{Ledger, PreparedBlock};
 use crate::bank::command::{LedgerBlock, LedgerEntry};
 use crate::bank::tables::prefetch::prefetch_all;
+use crate::base::hash::seeded_hash;
 use crate::ledger::{bucket_of, is_world};
 
 /// The results of the look-ahead for one entry. Nearly every entry needs them, and no earlier entry
@@ -29,16 +29,14 @@ pub(crate) struct ResolvedEntry<'a> {
 impl Ledger {
     /// Prefetches the memory that settling the next locks of `record`, from `index` on, will need.
     pub(super) fn prefetch_locks(&self, record: &PreparedBlock, index: usize) {
-        let (legs, keys) = record.legs_and_keys(index, Ledger::LOOK_AHEAD);
+        let (legs, keys) = record.prefetch(index, Ledger::LOOK_AHEAD);
         for leg in legs {
             self.claims.prefetch(leg.position);
             prefetch_all(self.accounts.get(leg.position));
         }
         for key in keys {
             self.keys.prefetch(key.hash);
-        }
-        for leg in legs {
-            self.claims.prefetch_votes(leg.position);
+            self.claims.keys.prefetch(key.hash);
         }
     }
 
@@ -63,13 +61,13 @@ impl Ledger {
         let mut hashes = [[None; 2]; Ledger::LOOK_AHEAD];
         for ((entry, resolved), hashes) in entries.iter().zip(&mut *resolved).zip(&mut hashes) {
             let first = entry.transfers().next();
-            let other = first.map(|first| if first.from == entry.account { first.to } else { first.from });
+            let other = first.map(|first| if entry.is_owner(first.from) { first.to } else { first.from });
             let names = [entry.account, other.unwrap_or_default()];
             *resolved =
                 ResolvedEntry { accounts: names.map(|name| (name, None)), ..ResolvedEntry::default() };
             for (n, name) in names.into_iter().enumerate() {
                 resolved.is_foreign[n] = !block.is_local() && self.is_foreign(block, name);
-                hashes[n] = (!resolved.is_foreign[n] && self.is_live(name)).then(|| hash_name(name));
+                hashes[n] = (!resolved.is_foreign[n] && self.is_live(name)).then(|| seeded_hash(name));
             }
             for hash in hashes.iter().flatten() {
                 self.accounts.index().prefetch(*hash);
@@ -84,6 +82,7 @@ impl Ledger {
         hash_keys(owned.iter().map(|n| &entries[*n]), |n, key| {
             resolved[owned[n]].key = Some(key);
             self.keys.prefetch(key);
+            self.claims.keys.prefetch(key);
         });
         owned.retain(|n| resolved[*n].is_foreign[1] && entries[*n].is_simple_transfer());
         LedgerEntry::hash_simple_transfers(owned.iter().map(|n| &entries[*n]), |n, hash| {

@@ -31,6 +31,7 @@ mod comparison;
 mod events;
 mod index_records;
 mod keys;
+mod locked_keys;
 mod look_ahead;
 mod lost;
 mod plan;
@@ -83,7 +84,7 @@ pub struct Ledger {
     /// The time of the shard, in nanoseconds since 1970. It is at least that of every stamp that
     /// the shard has issued or committed, and [`Ledger::raise_time`] may put it further ahead (L3).
     time: u64,
-    /// The end of the journal (J1).
+    /// The end of the journal (J1). During a block, the hash [lags behind](Ledger::seal_events).
     head: Anchor,
     /// The journal position before which the uses of keys are only in the journal's index (J3).
     forgotten: u64,

@@ -6,7 +6,6 @@
 //! [`Cause`] is reported.
 
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 use super::Ledger;
 use super::accounts::OpeningLimit;
@@ -76,11 +75,12 @@ pub(crate) struct OwnKey {
 }
 
 /// The effect of a transaction that is allowed.
+#[derive(Default)]
 pub(crate) struct LedgerPlan {
     pub(super) key: Option<OwnKey>,
     /// The opening of a new account has no legs. A `HOLD` has the leg of its payer, then that of
     /// the key's owner, both without a change.
-    pub(super) legs: SmallVec<[NamedLeg; 2]>,
+    pub(super) legs: Vec<NamedLeg>,
 }
 
 /// The effect that a request is allowed to have on its key.
@@ -105,7 +105,9 @@ struct Planning<'a> {
 }
 
 impl Ledger {
-    /// Returns the effect of an entry, or the reason for refusing it.
+    /// Overwrites `plan` with the effect of an entry, or returns the reason for refusing it. A plan is
+    /// too large to be passed around for every transfer.
+    #[inline(always)]
     pub(in crate::bank) fn plan(
         &self,
         block: &LedgerBlock<'_>,
@@ -113,34 +115,37 @@ impl Ledger {
         resolved: &ResolvedEntry<'_>,
         finding: &KeyFinding,
         has_exclusive_locks: bool,
-    ) -> Result<LedgerPlan, PlanRefusal> {
+        plan: &mut LedgerPlan,
+    ) -> Result<(), PlanRefusal> {
+        let LedgerPlan { key, legs } = plan;
+        legs.clear();
         let planning = Planning { ledger: self, block, entry, resolved, finding, has_exclusive_locks };
         if let Kind::Open(limit) = entry.kind {
-            return planning
-                .check_opening(limit)
-                .map(|leg| LedgerPlan { key: None, legs: leg.into_iter().collect() });
+            *key = None;
+            legs.extend(planning.check_opening(limit)?);
+            return Ok(());
         }
         let owner = planning.position(entry.account, entry.account, Mention::OWNER)?;
-        let mut key = if entry.key.is_empty() { None } else { owner.map(|owner| planning.key(owner)) };
+        *key = if entry.key.is_empty() { None } else { owner.map(|owner| planning.key(owner)) };
         let mut spent = None;
-        if let Some(key) = &mut key {
+        if let Some(key) = key {
             match planning.check_key(*key)? {
                 KeyEffect::Takes => {}
                 KeyEffect::Ends(leg) => spent = Some(leg),
                 KeyEffect::LacksHold => key.contents = LOST_HOLD,
             }
         }
-        let legs = match (entry.kind, owner) {
-            (Kind::Transfer | Kind::Post, _) => planning.payment_legs(spent)?,
+        match (entry.kind, owner) {
+            (Kind::Transfer | Kind::Post, _) => planning.payment_legs(spent, legs)?,
             (_, None) => return Err(Cause::UnknownAccount.into()),
             (Kind::Hold { .. }, Some(owner)) => {
                 let payer = planning.check_hold()?;
-                [NamedLeg::on(payer), NamedLeg::on(owner)].into()
+                legs.extend([NamedLeg::on(payer), NamedLeg::on(owner)]);
             }
-            (Kind::Void, Some(owner)) => [NamedLeg::on(owner)].into_iter().collect(),
-            (_, Some(owner)) => [planning.check_account_change(owner)?].into_iter().collect(),
-        };
-        Ok(LedgerPlan { key, legs })
+            (Kind::Void, Some(owner)) => legs.push(NamedLeg::on(owner)),
+            (_, Some(owner)) => legs.push(planning.check_account_change(owner)?),
+        }
+        Ok(())
     }
 }
 
@@ -207,6 +212,7 @@ impl Planning<'_> {
     }
 
     /// Checks that the request may use its key (L5).
+    #[inline(always)]
     fn check_key(&self, OwnKey { hash: key, contents, .. }: OwnKey) -> Result<KeyEffect, PlanRefusal> {
         let Planning { ledger, block, entry, finding, .. } = self;
         // T3: the client of a transaction in doubt may know its outcome already, so no answer is
@@ -282,8 +288,8 @@ impl Planning<'_> {
 
     /// Computes and checks the legs of all transfers. `spent` is the leg of the reservation that
     /// the first transfer spends.
-    fn payment_legs(&self, spent: Option<NamedLeg>) -> Result<SmallVec<[NamedLeg; 2]>, PlanRefusal> {
-        let mut legs = SmallVec::<[NamedLeg; 2]>::new();
+    #[inline(always)]
+    fn payment_legs(&self, spent: Option<NamedLeg>, legs: &mut Vec<NamedLeg>) -> Result<(), PlanRefusal> {
         let mut first = None::<Decline>;
         if let Some(leg) = spent {
             legs.push(leg);
@@ -303,10 +309,9 @@ impl Planning<'_> {
             return Err(decline.into());
         }
         if spent.is_some() || self.entry.is_list() {
-            merge_legs(&mut legs);
+            merge_legs(legs);
         }
-        self.check(&legs)?;
-        Ok(legs)
+        self.check(legs)
     }
 
     /// Returns the leg for the sender (`Direction::Out`) or the receiver of a transfer, or `None`
@@ -388,7 +393,7 @@ impl Planning<'_> {
 }
 
 /// Merges the legs into one for each account, in the order of the accounts' first mentions.
-fn merge_legs(legs: &mut SmallVec<[NamedLeg; 2]>) {
+fn merge_legs(legs: &mut Vec<NamedLeg>) {
     legs.sort_unstable_by_key(|leg| (leg.position, leg.mention));
     legs.dedup_by(|next, sum| {
         let is_same = next.position == sum.position;

@@ -15,6 +15,7 @@ use super::plan::OwnKey;
 use crate::bank::command::{Fingerprint, LedgerEntry};
 use crate::bank::participant::Lock;
 use crate::bank::tables::digest::{NAMED_LOCK, contribution, contribution_of, fold};
+use crate::bank::tables::prefetch::{prefetch_beyond, prefetch_slice};
 use crate::base::hash::crc32c;
 use crate::base::types::{ShardId, TxnId, Value};
 use crate::ledger::Stamp;
@@ -86,12 +87,16 @@ impl PreparedBlock {
     /// Adds the lock of a transaction.
     #[inline]
     pub(super) fn push(&mut self, vote: Stamp, entry: &[u8], legs: &[NamedLeg], key: Option<&OwnKey>) {
+        prefetch_beyond(&self.txns);
+        prefetch_beyond(&self.entries);
+        prefetch_beyond(&self.legs);
         self.entries.extend_from_slice(entry);
         self.legs.extend_from_slice(legs);
         if let Some(key) = key {
             // Many blocks have no key of this shard, so the first key reserves the space.
             self.keys.reserve(self.txns.capacity() - self.txns.len());
             self.keys.push(*key);
+            prefetch_beyond(&self.keys);
         }
         let end = ArrayOffsets {
             entries: self.entries.len() as u32,
@@ -130,14 +135,18 @@ impl PreparedBlock {
         }
     }
 
-    /// Returns the legs and the keys of at most `count` locks from `index` on.
-    pub(super) fn legs_and_keys(&self, index: usize, count: usize) -> (&[NamedLeg], &[OwnKey]) {
+    /// Prefetches at most `count` locks from `index` on, and returns their legs and keys.
+    pub(super) fn prefetch(&self, index: usize, count: usize) -> (&[NamedLeg], &[OwnKey]) {
+        let end_index = self.txns.len().min(index + count);
+        prefetch_slice(&self.txns[index..end_index]);
         let start = self.start_of(index);
-        let end = self.start_of(self.txns.len().min(index + count));
-        (
-            &self.legs[start.legs as usize..end.legs as usize],
-            &self.keys[start.keys as usize..end.keys as usize],
-        )
+        let end = self.start_of(end_index);
+        let legs = &self.legs[start.legs as usize..end.legs as usize];
+        let keys = &self.keys[start.keys as usize..end.keys as usize];
+        prefetch_slice(legs);
+        prefetch_slice(keys);
+        prefetch_slice(&self.entries[start.entries as usize..end.entries as usize]);
+        (legs, keys)
     }
 }
 

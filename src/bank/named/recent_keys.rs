@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::keys::KeyUseRecord;
 use crate::bank::tables::digest::DigestSum;
-use crate::bank::tables::prefetch::prefetch;
+use crate::bank::tables::prefetch::{prefetch, prefetch_beyond};
 use crate::bank::tables::{ImpossibleState, StateTable, part_bytes};
 
 /// The number of uses in a chunk, and in a part of an image.
@@ -56,6 +56,7 @@ impl KeyUseLog {
     fn push(&mut self, used: KeyUseRecord) {
         self.pushed_sum.add(used.contribution());
         self.tail.push(used);
+        prefetch_beyond(&self.tail);
         self.len += 1;
         if self.tail.len() == CHUNK {
             self.chunk_sums.push_back(self.pushed_sum);

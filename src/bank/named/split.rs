@@ -247,7 +247,8 @@ impl Ledger {
             checksum: self.checksum_at_cut().into(),
         };
         let stamp = self.next_stamp(wall);
-        self.head = self.head.after(events.push_cut(self.head.position, stamp, record));
+        self.head.position = events.push_cut(self.head.position, stamp, record);
+        self.seal_events(events);
         self.divide(Cut { nanos: stamp.nanos(), parent: self.shard, child, buckets }, self.shard);
         TxnStatus::Done
     }

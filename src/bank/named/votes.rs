@@ -4,8 +4,6 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bank::tables::prefetch::prefetch;
-
 const BITS: u64 = u64::BITS as u64;
 
 /// The vote times of a whole shard, as a sparse bit set: a map from `vote / 64` to a word of bits.
@@ -37,62 +35,69 @@ impl AllVotes {
     }
 }
 
-/// The vote times of the locks on one account. Most accounts have only one, which needs no
-/// allocation.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
+/// The number of votes that fit into two cache lines together with their account's claim.
+const INLINE_VOTES: usize = 5;
+/// Fills the unused places. It is later than every vote.
+const NO_VOTE: u64 = u64::MAX;
+
+/// The vote times of the locks on one account, in ascending order. Few accounts have so many that they
+/// need an allocation.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct AccountVotes {
-    first: Option<u64>,
-    /// In ascending order.
-    later: VecDeque<u64>,
+    earliest: [u64; INLINE_VOTES],
+    /// The further votes, if there are any.
+    #[expect(clippy::box_collection, reason = "the box takes a quarter of the space")]
+    later: Option<Box<VecDeque<u64>>>,
+}
+
+impl Default for AccountVotes {
+    fn default() -> AccountVotes {
+        AccountVotes { earliest: [NO_VOTE; INLINE_VOTES], later: None }
+    }
 }
 
 impl AccountVotes {
     #[inline]
     pub(super) fn first(&self) -> Option<u64> {
-        self.first
+        Some(self.earliest[0]).filter(|vote| *vote != NO_VOTE)
     }
 
     #[inline]
     pub(super) fn insert(&mut self, vote: u64) {
-        match self.first {
-            None => self.first = Some(vote),
-            Some(first) if *self.later.back().unwrap_or(&first) < vote => self.later.push_back(vote),
-            // Votes arrive out of order only while an image is restored.
-            Some(first) => {
-                self.first = Some(first.min(vote));
-                self.later.insert(self.rank(vote), first.max(vote));
+        let mut latest = vote;
+        for place in &mut self.earliest {
+            let earlier = latest.min(*place);
+            latest = latest.max(*place);
+            *place = earlier;
+        }
+        if latest != NO_VOTE {
+            let later = self.later.get_or_insert_default();
+            match later.back() {
+                // Votes arrive out of order only while an image is restored.
+                Some(last) if *last > latest => {
+                    later.insert(later.partition_point(|other| *other < latest), latest)
+                }
+                _ => later.push_back(latest),
             }
         }
     }
 
     #[inline]
     pub(super) fn remove(&mut self, vote: u64) {
-        if self.first == Some(vote) {
-            self.first = self.later.pop_front();
-        } else {
-            self.later.remove(self.rank(vote));
+        let mut next = NO_VOTE;
+        if let Some(later) = &mut self.later {
+            let index = if vote <= later[0] { 0 } else { later.partition_point(|other| *other < vote) };
+            next = later.remove(index).expect("T5: a lock ends once");
+            if later.is_empty() {
+                self.later = None;
+            }
         }
-    }
-
-    /// Prefetches the vote that follows the first one.
-    #[inline]
-    pub(super) fn prefetch(&self) {
-        if let Some(second) = self.later.front() {
-            prefetch(second);
+        // The votes after the removed one move up by one place.
+        for place in self.earliest.iter_mut().rev() {
+            let own = *place;
+            *place = std::hint::select_unpredictable(own >= vote, next, own);
+            next = own;
         }
-    }
-
-    /// Frees the memory that a busy account has needed, but keeps enough for an ordinary one.
-    #[inline]
-    pub(super) fn shrink(&mut self) {
-        const KEPT_VOTES: usize = 16;
-        if self.later.capacity() > KEPT_VOTES {
-            self.later.shrink_to(KEPT_VOTES);
-        }
-    }
-
-    fn rank(&self, vote: u64) -> usize {
-        self.later.partition_point(|other| *other < vote)
     }
 }
 

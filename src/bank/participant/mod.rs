@@ -22,6 +22,7 @@ pub(crate) mod expired_sessions;
 mod general_locks;
 mod guards;
 pub(crate) mod locks;
+mod noted_results;
 pub(crate) mod notes;
 pub(crate) mod plain_locks;
 pub(crate) mod session;
@@ -41,6 +42,7 @@ pub(crate) use accounts::{
     Block, Decision, LocksOfKind, NoVote, ParticipantVote, Settle, WrapsLock, YesVote,
 };
 pub(crate) use locks::{LockRef, LockTable};
+use noted_results::NotedResults;
 use notes::Notes;
 pub use notes::VoteNote;
 pub(crate) use plain_locks::PlainLocks;
@@ -86,8 +88,8 @@ pub struct SlotTally {
     general_commits: Vec<(TxnRange, SmallVec<[ShardId; 4]>)>,
     /// The results for the current block so far.
     statuses: Vec<TxnStatus>,
-    /// Either empty, or one element for each of `statuses`.
-    notes: Vec<Option<VoteNote>>,
+    /// Takes the place of `statuses` if the results have notes.
+    noted: NotedResults,
 }
 
 impl SlotTally {
@@ -124,11 +126,9 @@ impl SlotTally {
     /// Removes and returns the results for the current block. `usual` is the status that most of
     /// its transactions have.
     pub(in crate::bank) fn take_result(&mut self, usual: TxnStatus) -> BlockResult {
-        let result = match self.notes.is_empty() {
+        let result = match self.noted.is_empty() {
             true => BlockResult::pack(usual, &self.statuses),
-            false => {
-                BlockResult::Noted(self.statuses.iter().map(|s| s.code()).zip(self.notes.drain(..)).collect())
-            }
+            false => BlockResult::Noted(std::mem::take(&mut self.noted)),
         };
         self.statuses.clear();
         result

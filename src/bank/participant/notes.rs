@@ -3,8 +3,13 @@
 //! A register has one byte, and some transactions need more to answer a retry or a fence: a
 //! timestamp, or the cause of a refusal. In particular, a recoverer must find the timestamp with
 //! which another shard has committed (L3). A note is forgotten together with its register (T7).
+//!
+//! The transactions of a block usually get consecutive timestamps, so their notes are kept as one
+//! range. The digest and an image see each note separately.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -50,14 +55,24 @@ impl VoteNote {
     /// The timestamp before all others.
     pub(crate) const EARLIEST: VoteNote = VoteNote::Time { nanos: 0, shard: ShardId(0) };
 
+    /// Returns the note `offset` places later in a range that begins with this one: a timestamp that
+    /// many nanoseconds later, or the same cause.
+    #[inline]
+    pub(super) fn advanced(self, offset: u64) -> VoteNote {
+        match self {
+            VoteNote::Time { nanos, shard } => VoteNote::Time { nanos: nanos.wrapping_add(offset), shard },
+            cause => cause,
+        }
+    }
+
     /// Returns the nanoseconds, if this note is a timestamp.
     pub(crate) fn nanos(self) -> Option<u64> {
         if let VoteNote::Time { nanos, .. } = self { Some(nanos) } else { None }
     }
 }
 
-/// The notes of one session, in order of sequence numbers.
-pub(crate) type SessionNotes = VecDeque<(u64, VoteNote)>;
+/// The notes of one session as an image stores them, in order of sequence numbers.
+pub(crate) type SessionNotes = Vec<(u64, VoteNote)>;
 
 #[inline]
 fn note_contribution(session: Session, seq: u64, note: VoteNote) -> u64 {
@@ -69,11 +84,101 @@ pub(crate) fn notes_contribution(session: Session, notes: &SessionNotes) -> u64 
     notes.iter().map(|&(seq, note)| note_contribution(session, seq, note)).collect::<DigestSum>().sum()
 }
 
+/// The notes of the sequence numbers from `first` up to, but not including, `end`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NoteRange {
+    pub first: u64,
+    pub end: u64,
+    pub first_note: VoteNote,
+}
+
+impl NoteRange {
+    /// Adds a note to the last of `ranges` if it continues that range, and to a new one otherwise.
+    #[inline]
+    pub(super) fn extend(ranges: &mut Vec<NoteRange>, seq: u64, note: VoteNote) {
+        match ranges.last_mut() {
+            Some(last) if last.end == seq && last.note_at(seq) == note => last.end += 1,
+            _ => ranges.push(NoteRange { first: seq, end: seq + 1, first_note: note }),
+        }
+    }
+
+    #[inline]
+    fn note_at(self, seq: u64) -> VoteNote {
+        self.first_note.advanced(seq - self.first)
+    }
+
+    fn len(self) -> usize {
+        (self.end - self.first) as usize
+    }
+
+    fn iter(self) -> impl Iterator<Item = (u64, VoteNote)> {
+        (self.first..self.end).map(move |seq| (seq, self.note_at(seq)))
+    }
+
+    /// Returns the part of this range that lies within `seqs`, unless it is empty.
+    fn within(self, seqs: Range<u64>) -> Option<NoteRange> {
+        let first = self.first.max(seqs.start);
+        let end = self.end.min(seqs.end);
+        (first < end).then(|| NoteRange { first, end, first_note: self.note_at(first) })
+    }
+
+    fn contribution(self, session: Session) -> u64 {
+        self.iter().map(|(seq, note)| note_contribution(session, seq, note)).collect::<DigestSum>().sum()
+    }
+}
+
+/// The ranges of one session, by their last sequence numbers. They do not overlap.
+#[derive(Clone, Default, Debug)]
+struct NoteRanges(BTreeMap<u64, NoteRange>);
+
+impl NoteRanges {
+    fn iter(&self) -> impl Iterator<Item = (u64, VoteNote)> {
+        self.0.values().flat_map(|range| range.iter())
+    }
+
+    /// Returns the first range that does not end before `seq`.
+    fn range_from(&self, seq: u64) -> Option<NoteRange> {
+        self.0.range(seq..).next().map(|(_, range)| *range)
+    }
+
+    fn insert(&mut self, range: NoteRange) {
+        self.0.insert(range.end - 1, range);
+    }
+
+    /// Removes and returns the first consecutive notes within `seqs`.
+    fn pop_within(&mut self, seqs: Range<u64>) -> Option<NoteRange> {
+        let range = self.range_from(seqs.start)?;
+        let removed = range.within(seqs)?;
+        self.0.remove(&(range.end - 1));
+        for kept in
+            [range.within(0..removed.first), range.within(removed.end..u64::MAX)].into_iter().flatten()
+        {
+            self.insert(kept);
+        }
+        Some(removed)
+    }
+}
+
+/// Ignores where the ranges are divided, which an image does not store.
+impl PartialEq for NoteRanges {
+    fn eq(&self, other: &NoteRanges) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for NoteRanges {}
+
+impl Hash for NoteRanges {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.iter().collect::<SessionNotes>().hash(state);
+    }
+}
+
 /// All notes of a shard. Snapshots share each session's notes until they change.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Notes {
     /// Only sessions with notes have an entry.
-    sessions: BTreeMap<Session, Arc<SessionNotes>>,
+    sessions: BTreeMap<Session, Arc<NoteRanges>>,
     len: usize,
     digest_sum: DigestSum,
 }
@@ -84,55 +189,35 @@ impl Notes {
     }
 
     pub(crate) fn get(&self, id: TxnId) -> Option<VoteNote> {
-        let notes = self.sessions.get(&id.session)?;
-        notes.binary_search_by_key(&id.seq, |(seq, _)| *seq).ok().map(|at| notes[at].1)
+        let range = self.sessions.get(&id.session)?.range_from(id.seq)?;
+        (range.first <= id.seq).then(|| range.note_at(id.seq))
     }
 
-    /// Sets notes of `session` by sequence number, and replaces any earlier notes of these
-    /// transactions.
-    #[inline]
-    pub(crate) fn set_all(&mut self, session: Session, new: impl Iterator<Item = (u64, VoteNote)>) {
-        let mut new = new.peekable();
-        if new.peek().is_none() {
-            return;
+    /// Sets notes of `session`, and replaces any earlier notes of these transactions.
+    pub(super) fn set_all(&mut self, session: Session, ranges: impl IntoIterator<Item = NoteRange>) {
+        for range in ranges {
+            self.remove(session, range.first..range.end);
+            Arc::make_mut(self.sessions.entry(session).or_default()).insert(range);
+            self.digest_sum.add(range.contribution(session));
+            self.len += range.len();
         }
-        let notes = Arc::make_mut(self.sessions.entry(session).or_default());
-        let mut next = 0;
-        for (seq, note) in new {
-            self.digest_sum.add(note_contribution(session, seq, note));
-            // Most sequence numbers are used in ascending order.
-            if notes.back().is_none_or(|(last, _)| *last < seq) {
-                notes.push_back((seq, note));
-                self.len += 1;
-                continue;
-            }
-            let is_next = notes.get(next).is_some_and(|(other, _)| *other == seq);
-            let found = if is_next { Ok(next) } else { notes.binary_search_by_key(&seq, |(seq, _)| *seq) };
-            match found {
-                Ok(at) => {
-                    next = at + 1;
-                    let (_, old) = std::mem::replace(&mut notes[at], (seq, note));
-                    self.digest_sum.remove(note_contribution(session, seq, old));
-                }
-                Err(at) => {
-                    notes.insert(at, (seq, note));
-                    self.len += 1;
-                }
-            }
+    }
+
+    fn remove(&mut self, session: Session, seqs: Range<u64>) {
+        let Some(notes) = self.sessions.get_mut(&session).map(Arc::make_mut) else { return };
+        while let Some(removed) = notes.pop_within(seqs.clone()) {
+            self.digest_sum.remove(removed.contribution(session));
+            self.len -= removed.len();
+        }
+        if notes.0.is_empty() {
+            self.sessions.remove(&session);
         }
     }
 
     /// Forgets the notes of a session below its low-water `mark`. `None` means that the session has
     /// expired, and forgets all of its notes.
     pub(crate) fn forget(&mut self, session: Session, mark: Option<u64>) {
-        let Some(notes) = self.sessions.get_mut(&session).map(Arc::make_mut) else { return };
-        while let Some((seq, note)) = notes.pop_front_if(|(seq, _)| mark.is_none_or(|mark| *seq < mark)) {
-            self.digest_sum.remove(note_contribution(session, seq, note));
-            self.len -= 1;
-        }
-        if notes.is_empty() {
-            self.sessions.remove(&session);
-        }
+        self.remove(session, 0..mark.unwrap_or(u64::MAX));
     }
 
     pub(crate) fn sessions(&self) -> impl Iterator<Item = Session> + '_ {
@@ -141,16 +226,20 @@ impl Notes {
 
     /// Adds the notes of a session from an image.
     pub(crate) fn restore(&mut self, session: Session, notes: &SessionNotes) -> Result<(), ImpossibleState> {
-        if !notes.iter().is_sorted_by(|one, next| one.0 < next.0) {
+        if !notes.iter().map(|(seq, _)| *seq).chain([u64::MAX]).is_sorted_by(|one, next| one < next) {
             return Err(ImpossibleState("its stamps are out of order"));
         }
-        self.set_all(session, notes.iter().copied());
+        let mut ranges = Vec::new();
+        for &(seq, note) in notes {
+            NoteRange::extend(&mut ranges, seq, note);
+        }
+        self.set_all(session, ranges);
         Ok(())
     }
 }
 
 impl StateTable for Notes {
-    type Part = (Session, Arc<SessionNotes>);
+    type Part = (Session, SessionNotes);
 
     fn contribution(&self) -> u64 {
         self.digest_sum.sum()
@@ -163,10 +252,52 @@ impl StateTable for Notes {
     }
 
     fn pop_parts(&mut self, _: usize, write: &mut dyn FnMut(Self::Part)) -> Option<()> {
-        self.sessions.pop_first().map(write)
+        let (session, notes) = self.sessions.pop_first()?;
+        write((session, notes.iter().collect()));
+        Some(())
     }
 
     fn free_some(&mut self) -> Option<()> {
         self.sessions.pop_first().map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn ranges_behave_like_a_map(steps in prop::collection::vec((0..30_u64, 0..9_u64, 0..4_u64), 0..30)) {
+            let session = Session(1);
+            let mut notes = Notes::default();
+            let mut model = BTreeMap::new();
+            for (first, count, slope) in steps {
+                let mut ranges = Vec::new();
+                for seq in first..first + count {
+                    let note = match slope {
+                        3 => VoteNote::Cause { code: 1, detail: seq as u16 / 3 },
+                        _ => VoteNote::Time { nanos: count + slope * seq, shard: ShardId(1) },
+                    };
+                    NoteRange::extend(&mut ranges, seq, note);
+                    model.insert(seq, note);
+                }
+                notes.set_all(session, ranges);
+                if count == 0 {
+                    notes.forget(session, Some(first));
+                    model = model.split_off(&first);
+                }
+                for seq in 0..40 {
+                    prop_assert_eq!(notes.get(TxnId { session, seq }), model.get(&seq).copied());
+                }
+            }
+            let stored: SessionNotes = model.into_iter().collect();
+            prop_assert_eq!(notes.contribution(), notes_contribution(session, &stored));
+            let mut restored = Notes::default();
+            prop_assert!(restored.restore(session, &stored).is_ok());
+            prop_assert_eq!(restored, notes);
+        }
     }
 }

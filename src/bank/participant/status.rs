@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::noted_results::NotedResults;
 use crate::bank::command::Bytes;
 use crate::bank::participant::VoteNote;
 use crate::base::types::{Reason, Session};
@@ -137,7 +138,7 @@ pub enum BlockResult {
         rest: Bytes,
     },
     /// The status code and the note of each transaction, for accounts that use notes.
-    Noted(Vec<(u8, Option<VoteNote>)>),
+    Noted(NotedResults),
 }
 
 impl BlockResult {
@@ -181,20 +182,24 @@ impl BlockResult {
             BlockResult::Statuses { count, common, rest, .. } => {
                 rest.contains(&code) || (*common == code && *count as usize > rest.len())
             }
-            BlockResult::Noted(all) => all.iter().any(|(other, _)| *other == code),
+            BlockResult::Noted(all) => all.codes().any(|(other, _)| other == code),
         }
     }
 
     /// Returns the note of each transaction in order, or nothing if the result has no notes.
     pub fn notes(&self) -> impl Iterator<Item = Option<VoteNote>> + '_ {
-        let all = if let BlockResult::Noted(all) = self { &all[..] } else { &[] };
-        all.iter().map(|(_, note)| *note)
+        let all = if let BlockResult::Noted(all) = self { Some(all) } else { None };
+        all.into_iter().flat_map(NotedResults::iter).map(|(_, note)| note)
     }
 
     /// Returns the statuses in order, or `None` if this result has no statuses or is malformed.
     pub fn unpack(&self) -> Option<Vec<TxnStatus>> {
         if let BlockResult::Noted(all) = self {
-            return all.iter().map(|(code, _)| TxnStatus::from_code(*code)).collect();
+            let mut statuses = Vec::new();
+            for (code, count) in all.codes() {
+                statuses.resize(statuses.len() + count, TxnStatus::from_code(code)?);
+            }
+            return Some(statuses);
         }
         let BlockResult::Statuses { count, common, bits, rest } = self else { return None };
         let count = *count as usize;

@@ -3,6 +3,7 @@
 //! written once. So a request may arrive twice or late.
 
 use super::accounts::{Block, Decision, Lock, NoVote, ParticipantVote, Settle, WrapsLock, YesVote};
+use super::notes::NoteRange;
 use super::session::Register;
 use super::session_table::ActiveSession;
 use super::{LockRef, Participant, SlotTally, TxnStatus, VoteNote, guards};
@@ -73,16 +74,16 @@ impl<L: Lock> Participant<L> {
                 Some(status) => self.stored_vote(block, txn, status),
                 None => self.first_vote(block, txn, &mut locks, session, tally),
             };
-            tally.statuses.push(self.for_client(status));
             if B::HAS_NOTES {
-                tally.notes.push(note);
+                tally.noted.push(self.for_client(status).code(), note);
+            } else {
+                tally.statuses.push(self.for_client(status));
             }
         }
         if let Some(record) = block.take_record() {
             self.locks.general.insert(&locks.recorded, &record.into());
         }
-        let notes = range.seqs().zip(&tally.notes).filter_map(|(seq, note)| Some((seq, (*note)?)));
-        self.notes.set_all(range.session, notes);
+        self.notes.set_all(range.session, tally.noted.note_ranges(range.first));
     }
 
     /// Votes on a transaction whose register is empty, and writes the register, unless the response
@@ -167,7 +168,7 @@ impl<L: Lock> Participant<L> {
         }
         let notes = range.seqs().map(|seq| self.notes.get(range.id(seq)));
         if self.notes.has(range.session) && notes.clone().any(|note| note.is_some()) {
-            tally.notes.extend(notes);
+            tally.noted = tally.statuses.iter().map(|status| status.code()).zip(notes).collect();
         }
     }
 
@@ -203,7 +204,7 @@ impl<L: Lock> Participant<L> {
                         tally.add_general_commit(txn.id, lock.record.participants());
                     }
                     if let Some(note) = accounts.settle(txn.index, lock, decision) {
-                        notes.push((txn.id.seq, note));
+                        NoteRange::extend(&mut notes, txn.id.seq, note);
                     }
                     TxnRange::extend(&mut released, txn.id);
                     record_outcome(session, txn, decision, tally)
@@ -233,7 +234,7 @@ impl<L: Lock> Participant<L> {
         for ids in released {
             self.locks.general.remove(ids);
         }
-        self.notes.set_all(range.session, notes.into_iter());
+        self.notes.set_all(range.session, notes);
     }
 
     /// Returns the number of bytes that further locks with these participants may take.

@@ -24,3 +24,18 @@ pub(crate) fn prefetch_all<T: ?Sized>(value: &T) {
         prefetch(start.wrapping_add(offset));
     }
 }
+
+/// Prefetches all of `values`.
+#[inline]
+pub(crate) fn prefetch_slice<T>(values: &[T]) {
+    for offset in (0..size_of_val(values)).step_by(CACHE_LINE) {
+        prefetch(values.as_ptr().wrapping_byte_add(offset));
+    }
+}
+
+/// Prefetches the memory that `values` will reach a few additions from now. A store that misses the
+/// cache delays all later ones.
+#[inline]
+pub(crate) fn prefetch_beyond<T>(values: &[T]) {
+    prefetch(values.as_ptr_range().end.wrapping_byte_add(3 * CACHE_LINE));
+}

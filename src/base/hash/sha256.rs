@@ -65,6 +65,29 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
     }
 }
 
+/// Extends a hash chain: each of `messages` is hashed after the previous hash, which is `hash` for the
+/// first. Returns the last hash. A message is padded while the CPU still works on the one before.
+#[inline]
+pub(crate) fn chain<'a>(mut hash: [u8; 32], messages: impl Iterator<Item = &'a [u8]>) -> [u8; 32] {
+    if lacks_sha_instructions() {
+        return messages.fold(hash, |hash, message| by_ring(&[&hash, message]));
+    }
+    let link = |hash: [u8; 32], blocks: &mut [[u8; BLOCK]]| {
+        let Some(first) = blocks.first_mut() else { return hash };
+        first[..hash.len()].copy_from_slice(&hash);
+        compress(blocks)
+    };
+    let mut current = &mut SmallVec::<[_; 4]>::new();
+    let mut next = &mut SmallVec::new();
+    for message in messages {
+        next.clear();
+        pad(&[&[0; 32], message], next);
+        hash = link(hash, current);
+        std::mem::swap(&mut current, &mut next);
+    }
+    link(hash, current)
+}
+
 /// Hashes padded messages eight at a time. `ranges` has the blocks of each message. Returns `false`
 /// if the CPU lacks AVX2.
 #[cfg(target_arch = "x86_64")]
@@ -105,7 +128,7 @@ pub(crate) fn truncate(hash: [u8; 32]) -> u128 {
 }
 
 /// Appends the blocks of a message: its bytes, a single bit, zeros, and its length in bits.
-#[inline]
+#[inline(always)]
 fn pad(parts: &[&[u8]], blocks: &mut SmallVec<impl Array<Item = [u8; BLOCK]>>) {
     let start = blocks.len();
     let length = parts.iter().map(|part| part.len()).sum::<usize>();
@@ -146,6 +169,8 @@ mod tests {
         for hash in [by_ring, by_blocks] {
             assert!(messages.clone().map(|parts| hash(&parts)).eq(expected.iter().copied()));
         }
+        let links = (0..bytes.len()).map(|length| &bytes[..length]);
+        assert_eq!(chain([7; 32], links.clone()), links.fold([7; 32], |hash, link| by_ring(&[&hash, link])));
         let mut all = Vec::new();
         of_each(messages, |n, hash| all.insert(n, hash));
         assert_eq!(all, expected);

@@ -43,7 +43,7 @@ use crate::ledger::Query;
 use crate::net::call::named::{self, Stamped};
 use crate::net::call::{Call, CallAnswer, CallResult};
 use crate::net::connections::client_loop::Poller;
-use crate::net::connections::tagged::Tagged;
+use crate::net::connections::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::net::connections::{ConnectionRole, Conns, Context, Received, ReceivedItem};
 use crate::two_phase::{Op, Outcome, StepOutcome};
 
@@ -360,7 +360,10 @@ impl RelayLoop {
             _ if server != self.servers[0] => {}
             Received::CallAnswer(answer) => self.on_answer(now, answer),
             Received::Stamps(stamps) => {
-                for (tag, stamp) in stamps.iter().map(Stamped::get) {
+                for (index, (tag, stamp)) in stamps.iter().map(Stamped::get).enumerate() {
+                    if let Some((later, _)) = stamps.get(index + PREFETCH_DISTANCE).map(Stamped::get) {
+                        self.sent.prefetch(later);
+                    }
                     self.on_answer(
                         now,
                         CallAnswer { tag, result: CallResult::Done(Outcome::Stamped(stamp), None) },

@@ -29,7 +29,7 @@ use crate::net::admin::failures::Failures;
 use crate::net::connections::Context;
 use crate::net::connections::coordinator_io::{self, CoordinatorLinks};
 use crate::net::connections::login::Visitor;
-use crate::net::connections::tagged::Tagged;
+use crate::net::connections::tagged::{PREFETCH_DISTANCE, Tagged};
 use crate::net::security::Security;
 use crate::shard::Shard;
 use crate::two_phase::{Coordinator, Detail, Input, Op, Outcome, Output, PipelineId, PipelineMode};
@@ -593,7 +593,11 @@ impl Gateway {
                 self.out.reuse(answers);
                 break;
             }
-            for answer in answers.drain(..) {
+            let mut rest = answers.drain(..);
+            while let Some(answer) = rest.next() {
+                if let Some(later) = rest.as_slice().get(PREFETCH_DISTANCE) {
+                    self.pending.prefetch(later.tag);
+                }
                 // The coordinator sends a second answer when an unknown outcome becomes known. It
                 // is dropped, because the client already has its reply.
                 let Some(PendingRequest { from, op, form, since, timing, names_bytes }) =
@@ -614,6 +618,7 @@ impl Gateway {
                     self.deliver(now, conns, from, &op, form, answer.outcome);
                 }
             }
+            drop(rest);
             self.out.reuse(answers);
         }
         self.answer_overdue(now, conns);

@@ -1,9 +1,13 @@
 //! A slab of the requests in progress. Each gets a tag, by which its answer finds it.
 //!
-//! A tag contains the index of its request, so nothing is hashed, and consecutive requests lie side
-//! by side in memory. It also contains a serial number, because a late second answer must not find
-//! the next request at that index.
+//! A tag contains the index of its request, so nothing is hashed. It also contains a serial number,
+//! because a late second answer must not find the next request at that index.
 
+use crate::bank::tables::prefetch::prefetch_all;
+
+/// Entries are prefetched this many requests ahead. Shards answer in different orders, which scatters
+/// the requests over the slab.
+pub(crate) const PREFETCH_DISTANCE: usize = 6;
 const INDEX_BITS: u32 = 26;
 const MAX_SERIAL: u64 = (u64::MAX >> INDEX_BITS) - 1;
 
@@ -51,6 +55,9 @@ impl<T> Tagged<T> {
             self.entries.push(None);
             self.entries.len() - 1
         });
+        if let Some(later) = self.free.iter().nth_back(PREFETCH_DISTANCE) {
+            prefetch_all(&self.entries[*later]);
+        }
         self.entries[index] = Some((tag, request));
         self.serial += 1;
         tag
@@ -62,6 +69,14 @@ impl<T> Tagged<T> {
         let mut all: Vec<(u64, T)> = self.entries.drain(..).flatten().collect();
         all.sort_unstable_by_key(|(tag, _)| *tag);
         all.into_iter().map(|(_, request)| request)
+    }
+
+    /// Prefetches a request that is about to be removed.
+    #[inline]
+    pub(crate) fn prefetch(&self, tag: u64) {
+        if let Some(entry) = self.entries.get(tag as usize % (1 << INDEX_BITS)) {
+            prefetch_all(entry);
+        }
     }
 
     #[inline(always)]

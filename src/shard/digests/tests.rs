@@ -478,3 +478,14 @@ fn an_early_report_is_resent_to_a_peer_that_has_restarted() {
     world.pass(dispute_timeout());
     assert_eq!(world.servers[&NodeId(1)].confirmed(), Some((Slot(7), RIGHT)));
 }
+
+#[test]
+fn frequent_reports_do_not_evict_a_regular_slot_before_its_peers_answer() {
+    let mut world = World::new(3);
+    world.apply(1, SLOT, RIGHT);
+    for slot in SLOT.0 + 1..=SLOT.0 + 2 * MAX_APPLIED_VIEWS as u64 {
+        world.turn(1, |server, _| server.report(Slot(slot), RIGHT));
+    }
+    let views = &world.servers[&NodeId(1)].views;
+    assert!(views.contains_key(&SLOT) && !views.contains_key(&SLOT.next()));
+}

@@ -67,7 +67,7 @@ fn participating_buckets(entry: &LedgerEntry<'_>) -> SmallVec<[u16; 8]> {
     if entry.kind.pays() {
         for transfer in entry.transfers() {
             for name in [transfer.from, transfer.to] {
-                if name != entry.account && !is_world(name) {
+                if !entry.is_owner(name) && !is_world(name) {
                     buckets.push(bucket_of(name));
                 }
             }

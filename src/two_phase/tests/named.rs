@@ -27,7 +27,7 @@ fn pay() -> Input {
 }
 
 pub(super) fn stamped(status: TxnStatus, nanos: u64, shard: u16) -> BlockResult {
-    BlockResult::Noted(vec![(status.code(), Some(VoteNote::from(Stamp::new(nanos, ShardId(shard)))))])
+    noted_result(vec![(status.code(), Some(VoteNote::from(Stamp::new(nanos, ShardId(shard)))))])
 }
 
 /// Answers the last block of the request to a server. Marks may precede it.
@@ -74,7 +74,7 @@ fn a_refusal_counts_only_if_the_shard_of_the_key_has_looked_at_it() {
     ] {
         let mut world = client();
         let sent = world.turn([pay()]).send;
-        let declined = BlockResult::Noted(vec![(TxnStatus::Declined.code(), Some(VoteNote::from(frozen)))]);
+        let declined = noted_result(vec![(TxnStatus::Declined.code(), Some(VoteNote::from(frozen)))]);
         assert_eq!(outcomes(&world.turn([vote(&sent, S1, at_home), vote(&sent, S2, declined)])), [outcome]);
     }
 }
@@ -150,7 +150,7 @@ fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
         let ShardRequest::Submit { blocks, .. } = request else { continue };
         let counts = command::blocks(&blocks.0).flatten().filter_map(|block| block.range()).map(|r| r.count);
         let note = (TxnStatus::Committed.code(), Some(VoteNote::EARLIEST));
-        let results: Vec<_> = counts.map(|count| BlockResult::Noted(vec![note; count as usize])).collect();
+        let results: Vec<_> = counts.map(|count| noted_result(vec![note; count as usize])).collect();
         assert!(crate::base::codec::encoded_len(&results) < crate::base::config::limits::CLIENT_FRAME_BYTES);
         fenced += results.iter().map(BlockResult::transactions).sum::<u64>();
     }
@@ -161,10 +161,8 @@ fn the_answers_to_the_fences_of_one_request_fit_into_a_frame() {
 fn numbered_accounts_ignore_the_notes_of_another_client_with_the_same_ids() {
     let mut world = client();
     let sent = world.turn([submit(7, 1, 3)]).send;
-    let declined = BlockResult::Noted(vec![(
-        TxnStatus::Declined.code(),
-        Some(VoteNote::from(Decline::from(Cause::Frozen))),
-    )]);
+    let declined =
+        noted_result(vec![(TxnStatus::Declined.code(), Some(VoteNote::from(Decline::from(Cause::Frozen))))]);
     let out = world.turn([vote(&sent, S1, declined), vote(&sent, S2, one(TxnStatus::Yes))]);
     assert_eq!(outcomes(&out), [Outcome::Aborted(Reason::NoQuorum)]);
     assert_eq!(stamps_for(&world.later(Duration::from_millis(2), []).send, S2), []);
@@ -184,10 +182,14 @@ fn a_huge_transfer_gets_locks_only_after_a_dry_run() {
     let huge = ledger::Request::transfer("k", &account_in(1), &account_in(2), Amount(1 << 62));
     let sent = world.turn([execute(huge)]).send;
     assert!(is_dry_run(&sent), "L7");
-    let consent = || BlockResult::Noted(vec![(TxnStatus::Contended.code(), Some(VoteNote::NO_OBJECTION))]);
+    let consent = || noted_result(vec![(TxnStatus::Contended.code(), Some(VoteNote::NO_OBJECTION))]);
     world.turn([vote(&sent, S1, one(TxnStatus::Contended)), vote(&sent, S2, consent())]);
     let sent = world.later(Duration::from_millis(20), []).send;
     assert!(is_dry_run(&sent), "L7: in-doubt credits do not show that the payer can pay");
     let out = world.turn([S1, S2].map(|server| vote(&sent, server, consent())));
     assert!(out.answers.is_empty() && !is_dry_run(&out.send));
+}
+
+fn noted_result(results: Vec<(u8, Option<VoteNote>)>) -> BlockResult {
+    BlockResult::Noted(results.into_iter().collect())
 }

@@ -92,8 +92,7 @@ const NOT_IN_PURE: &[&str] = &[
     "SystemTime",
 ];
 /// The only pure files with hash tables. Nothing depends on the order of their entries.
-const WITHOUT_ORDER: [&str; 3] =
-    ["src/base/hash/spread.rs", "src/bank/numbered/locked.rs", "src/bank/named/claims.rs"];
+const WITHOUT_ORDER: [&str; 2] = ["src/base/hash/spread.rs", "src/bank/numbered/locked.rs"];
 /// The simulator has one thread and its own time.
 const NOT_IN_SIM: &[&str] = &["mio", "std::thread", "std::net", "Instant", "SystemTime"];
 /// The executable parses arguments; what it starts lives in the library, where it can be tested.

@@ -103,7 +103,7 @@ fn programs_and_redis_clients_get_their_rights_and_the_log_names_them() {
     assert!(replies[1..].iter().all(|reply| reply.starts_with("-NOPERM shop may not")), "{replies:?}");
 
     let program = Relay::start(&config_of(&all, "app").context).expect("a thread");
-    let request = Arc::new(Request::withdraw("claim", alice, Amount(2)));
+    let request = Request::withdraw("claim", alice, Amount(2)).into();
     let outcome =
         program.ask(Op::Ledger { request, user: "operator".into() }, LIMIT).expect("an answer").outcome;
     assert!(matches!(outcome, Outcome::Stamped(_)), "{outcome:?}");

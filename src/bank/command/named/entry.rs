@@ -218,7 +218,10 @@ impl<'a> LedgerEntry<'a> {
     pub fn transfers(&self) -> impl Iterator<Item = EntryTransfer<'a>> + Clone + use<'a> {
         let mut rest = self.transfers;
         let is_list = self.is_list();
-        std::iter::from_fn(move || take_transfer(&mut rest, is_list))
+        std::iter::from_fn(
+            #[inline(always)]
+            move || take_transfer(&mut rest, is_list),
+        )
     }
 
     /// Returns the stamp of the entry that the request claims to reverse (L8), or the hash of the
@@ -242,6 +245,12 @@ impl<'a> LedgerEntry<'a> {
             return Some(Labels::default());
         }
         Some(Labels::new(str::from_utf8(self.reference).ok()?, self.link()))
+    }
+
+    /// Whether `name` is that of the owner. It usually is the very same bytes.
+    #[inline]
+    pub(crate) fn is_owner(&self, name: &[u8]) -> bool {
+        std::ptr::eq(name, self.account) || name == self.account
     }
 
     /// Whether the request has several transfers, even if this entry has only one of them.
@@ -321,7 +330,7 @@ impl<'a> LedgerEntry<'a> {
         while !rest.is_empty() {
             match take_transfer(&mut rest, self.is_list()) {
                 Some(transfer) if transfer.index >= next_index && transfer.is_valid() => {
-                    is_owner_checked |= transfer.owner() == self.account;
+                    is_owner_checked |= self.is_owner(transfer.owner());
                     next_index = transfer.index + 1
                 }
                 _ => return false,

@@ -3,6 +3,7 @@
 
 mod keys;
 mod limits;
+mod prepared;
 mod replays;
 mod split;
 mod stamps;
@@ -10,7 +11,7 @@ mod stamps;
 use crate::bank::command::{self, TxnRange};
 use crate::bank::{Bank, BlockResult, IncomingImage, KeyAnswer, SlotEffects, TxnStatus, VoteNote};
 use crate::base::config::rules::{HIGHEST_LEVEL, LEVEL_OF_0_3};
-use crate::base::config::{Locks, Rules, Topology};
+use crate::base::config::{Limits, Locks, Rules, Topology};
 use crate::base::types::{Session, ShardId, Value};
 use crate::ledger::grammar::{self, Command};
 use crate::ledger::{Account, Amount, Cause, NamedTransfer, Request, Stamp};
@@ -24,6 +25,7 @@ const SECOND: u64 = 1_000_000_000;
 /// capital are in D2.
 struct TestShard {
     bank: Bank,
+    limits: Limits,
     effects: SlotEffects,
     journal: Vec<u8>,
     wall: u64,
@@ -88,6 +90,7 @@ impl TestShard {
         let range = TxnRange { session: Session::new(D2, 1), first: 0, count: 1 };
         let mut shard = TestShard {
             bank,
+            limits: Limits::default(),
             effects: SlotEffects::default(),
             journal: Vec::new(),
             wall: 1000 * SECOND,
@@ -109,7 +112,7 @@ impl TestShard {
         let mut incoming =
             IncomingImage::new(image.info(), &TOPOLOGY, self.bank.ledger().shard).expect("a likely size");
         assert!(incoming.push(&image.next_piece()));
-        assert!(incoming.finish().expect("P4: the image is readable") == self.bank);
+        assert!(incoming.finish().expect("P4: the image is readable").with_limits(&self.limits) == self.bank);
         self.journal.extend_from_slice(self.effects.events.bytes());
         self.check_replay();
         self.effects.results.remove(0)
