@@ -113,7 +113,8 @@ impl Bank {
         let transport = &self.shared.transport;
         let mut scheduler = schedule(ops);
         let op_with_index = |number: usize| (number, ops[number].borrow().clone());
-        let mut results: Vec<Option<Result<T, E>>> = ops.iter().map(|_| None).collect();
+        // The replies of several shards come in no useful order, so small results save cache misses.
+        let mut results: Vec<Option<Result<T, Box<Failure>>>> = ops.iter().map(|_| None).collect();
         let mut attempts = vec![AttemptHistory::default(); ops.len()];
         let mut unfinished = ops.len();
         // The operations that await a retry, as (due time, index in `ops`). All backoffs have the
@@ -155,7 +156,7 @@ impl Bank {
                 if !self.may_have_met_own_lock(op, &reply, began, deadline) {
                     let result = reply.into_result(|outcome, obstacle| interpret(op, outcome, obstacle));
                     if let Some(result) = attempts[number].record(CallerKind::Independent, op, result) {
-                        results[number] = Some(result.map_err(|failure| to_error(op, failure)));
+                        results[number] = Some(result.map_err(Box::new));
                         scheduler.finish(number);
                         unfinished -= 1;
                         continue;
@@ -164,15 +165,17 @@ impl Bank {
                 backing_off.push_back((transport.now() + RETRY_BACKOFF, number));
             }
         }
-        let give_up = |number: usize| {
+        let conclude = |(number, result): (usize, Option<Result<T, Box<Failure>>>)| {
             let op = ops[number].borrow();
-            Err(to_error(op, attempts[number].give_up(CallerKind::Independent, op, rejection.clone())))
+            match result {
+                Some(result) => result.map_err(|failure| to_error(op, *failure)),
+                None => Err(to_error(
+                    op,
+                    attempts[number].give_up(CallerKind::Independent, op, rejection.clone()),
+                )),
+            }
         };
-        results
-            .into_iter()
-            .enumerate()
-            .map(|(number, result)| result.unwrap_or_else(|| give_up(number)))
-            .collect()
+        results.into_iter().enumerate().map(conclude).collect()
     }
 
     /// Whether a payment failed on a lock that may belong to an earlier call of this program, which

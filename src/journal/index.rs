@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use super::files::{self, FileSpan, Files};
 use super::pace::MergePace;
+use super::piles::{RecordPiles, sort_pile};
 use super::run::{self, DamagedRun, RunSummary, RunWriter, SortedRun};
 use super::unindexed::UnindexedRecords;
 use crate::bank::named::{Anchor, IndexRecord, JournalEvent};
@@ -217,22 +218,28 @@ impl<D: Disk> JournalIndex<D> {
             self.stagger.cancel();
             return Ok(false);
         };
-        if let Some(records) = self.unindexed.of(span) {
-            let overdue_bytes =
-                files.head().map_or(0, |head| head.position.saturating_sub(span.end.position));
-            if !self.stagger.may_begin(now, overdue_bytes, span.bytes()) {
-                return Ok(false);
-            }
-            run::sort(records, &mut self.records);
-        } else {
-            self.stagger.cancel();
-            let Some(bytes) = files.check(span)? else { return Ok(true) };
-            run::sort(&list_file(span, &bytes), &mut self.records);
+        let overdue_bytes = files.head().map_or(0, |head| head.position.saturating_sub(span.end.position));
+        if self.unindexed.has_all_of(span) && !self.stagger.may_begin(now, overdue_bytes, span.bytes()) {
+            return Ok(false);
         }
-        let keys = self.records.partition_point(|record| record.key().is_some()) as u64;
-        let summary = RunSummary { start, end: span.end, tier: 0, records: self.records.len() as u64, keys };
+        self.stagger.cancel();
+        let mut read_back = RecordPiles::default();
+        let piles = match self.unindexed.of(span) {
+            Some(piles) => piles,
+            None => {
+                let Some(bytes) = files.check(span)? else { return Ok(true) };
+                read_back.push(&list_file(span, &bytes));
+                read_back.within(start.position..span.end.position)
+            }
+        };
+        let records = piles.iter().map(|pile| pile.len() as u64).sum();
+        let keys = piles.iter().filter(|pile| pile[0].key().is_some()).map(|pile| pile.len() as u64).sum();
+        let summary = RunSummary { start, end: span.end, tier: 0, records, keys };
         let built = RunWriter::create(&self.disk, summary).and_then(|mut writer| {
-            writer.append(&self.records)?;
+            for pile in piles {
+                sort_pile(pile, &mut self.records);
+                writer.append(&self.records)?;
+            }
             writer.finish(&self.disk)
         });
         let run = built.or_else(|e| self.abandon(summary, e))?;

@@ -48,6 +48,7 @@ mod keeper;
 mod order;
 mod ownership;
 mod pace;
+mod piles;
 mod reader;
 mod recent;
 mod run;

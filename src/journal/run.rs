@@ -18,7 +18,6 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 use super::files;
 use crate::bank::named::{Anchor, IndexRecord};
 use crate::bank::prefetch;
-use crate::bank::tables::prefetch::prefetch_beyond;
 use crate::base::codec;
 use crate::base::hash::crc32c;
 use crate::wal::{Disk, DiskFile};
@@ -30,73 +29,6 @@ const PAGE_BYTES: usize = PAGE_RECORDS * size_of::<IndexRecord>() + CHECKSUM_BYT
 const KEYS_PER_LINE: u64 = 32;
 /// Pages are written in portions of this size.
 const WRITE_BYTES: usize = 256 * 1024;
-
-/// Sorts the records of one journal file, which arrive in the order of their positions, into
-/// `sorted`.
-///
-/// This is a radix sort in two passes. The first has so few piles that the ends of all of them stay
-/// in the CPU's cache, and the second divides one of these piles at a time. A pile then has a few
-/// keys, or the records of a few accounts, which are already in order if there is only one account.
-pub(super) fn sort(records: &[IndexRecord], sorted: &mut Vec<IndexRecord>) {
-    const FIRST_PASS_BITS: u32 = 5;
-    let bits = records.len().max(2).ilog2();
-    let second_pass_bits = bits.saturating_sub(FIRST_PASS_BITS);
-    let account_bits = records.iter().fold(0, |all, record| all | record.account().unwrap_or(0));
-    let unused_bits = u64::from(account_bits | 1).leading_zeros();
-    let pile = |record: &IndexRecord| match (record.key(), record.account()) {
-        (Some(hash), _) => (hash >> (u64::BITS - bits)) as usize,
-        (_, Some(account)) => {
-            (1 << bits) + (u64::from(account) << unused_bits >> (u64::BITS - bits)) as usize
-        }
-        _ => 2 << bits,
-    };
-    let mut ends = vec![0; (2 << (bits - second_pass_bits)) + 1];
-    sorted.resize(records.len(), IndexRecord::END);
-    distribute(records, sorted, &mut ends, |record| pile(record) >> second_pass_bits);
-    let mut small_ends = vec![0; 1 << second_pass_bits];
-    let mut unsorted = Vec::new();
-    let mut start = 0;
-    for end in ends {
-        let large_pile = &mut sorted[start..end];
-        start = end;
-        large_pile.clone_into(&mut unsorted);
-        distribute(&unsorted, large_pile, &mut small_ends, |record| pile(record) % (1 << second_pass_bits));
-        // Sort only the piles that are out of order.
-        for index in 1..large_pile.len() {
-            if large_pile[index] < large_pile[index - 1] {
-                let small_pile = pile(&large_pile[index]) % (1 << second_pass_bits);
-                let first = small_pile.checked_sub(1).map_or(0, |previous| small_ends[previous]);
-                large_pile[first..small_ends[small_pile]].sort_unstable();
-            }
-        }
-    }
-}
-
-/// Copies `records` to `piles`, ordered by their pile and otherwise as they are. `ends` receives the
-/// end of each pile.
-#[inline]
-fn distribute(
-    records: &[IndexRecord],
-    piles: &mut [IndexRecord],
-    ends: &mut [usize],
-    pile: impl Fn(&IndexRecord) -> usize,
-) {
-    ends.fill(0);
-    for record in records {
-        ends[pile(record)] += 1;
-    }
-    // Each pile's count becomes its start, which advances to its end as the pile is filled.
-    let mut total = 0;
-    for end in ends.iter_mut() {
-        total += std::mem::replace(end, total);
-    }
-    for record in records {
-        let end = &mut ends[pile(record)];
-        piles[*end] = *record;
-        *end += 1;
-        prefetch_beyond(&piles[..*end]);
-    }
-}
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C, align(64))]
@@ -355,30 +287,5 @@ impl<F: DiskFile> RunWriter<F> {
         }
         files::publish(disk, &mut run.file, &run.summary.file_name())?;
         Ok(run)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::bank::named::Topic;
-
-    proptest! {
-        #[test]
-        fn records_of_all_topics_are_sorted(topics in prop::collection::vec((0..5_usize, any::<u64>(), 0..64_u32), 0..300)) {
-            let topic = |(kind, number, shift): (usize, u64, u32)| {
-                let account = (number >> shift.max(32)) as u32;
-                let number = number >> shift;
-                [Topic::Key(number), Topic::Account(account), Topic::Terms(account), Topic::Late, Topic::Time(number)][kind]
-            };
-            let records: Vec<IndexRecord> = topics.into_iter().zip(0..).map(|(one, at)| IndexRecord::new(topic(one), at)).collect();
-            let mut expected = records.clone();
-            expected.sort_unstable();
-            let mut sorted = vec![IndexRecord::END; 7];
-            sort(&records, &mut sorted);
-            prop_assert_eq!(sorted, expected);
-        }
     }
 }

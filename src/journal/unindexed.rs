@@ -4,6 +4,7 @@
 //! incomplete, as after a restart, is read and verified instead.
 
 use super::files::FileSpan;
+use super::piles::RecordPiles;
 use crate::bank::named::IndexRecord;
 use crate::shard::ListedEvents;
 
@@ -11,45 +12,46 @@ use crate::shard::ListedEvents;
 const MAX_FILES: u64 = 8;
 
 pub(super) struct UnindexedRecords {
-    listed: ListedEvents,
+    /// The piles have the records of all events from the position `start` to `end`.
+    start: u64,
+    end: u64,
+    piles: RecordPiles,
     max_event_bytes: u64,
 }
 
 impl UnindexedRecords {
     pub(super) fn new(file_bytes: u64) -> UnindexedRecords {
         UnindexedRecords {
-            listed: ListedEvents::default(),
+            start: 0,
+            end: 0,
+            piles: RecordPiles::default(),
             max_event_bytes: file_bytes.saturating_mul(MAX_FILES),
         }
     }
 
     /// Adds the records of further events. After a gap, the earlier records are dropped.
     pub(super) fn push(&mut self, next: ListedEvents) {
-        let listed = &mut self.listed;
-        if next.start == listed.end && listed.end - listed.start < self.max_event_bytes {
-            listed.records.extend_from_slice(&next.records);
-            listed.end = next.end;
-        } else {
-            *listed = next;
+        if next.start != self.end || self.end - self.start >= self.max_event_bytes {
+            self.start = next.start;
+            self.piles = RecordPiles::default();
         }
+        self.piles.push(&next.records);
+        self.end = next.end;
     }
 
-    /// Returns the records of a file, if none of them is missing (J3).
-    pub(super) fn of(&self, span: FileSpan) -> Option<&[IndexRecord]> {
-        let is_complete = self.listed.start <= span.start.position && span.end.position <= self.listed.end;
-        is_complete.then(|| {
-            &self.listed.records[self.count_before(span.start.position)..self.count_before(span.end.position)]
-        })
+    /// Returns the piles of a file, if none of its records is missing (J3).
+    pub(super) fn of(&self, span: FileSpan) -> Option<Vec<&[IndexRecord]>> {
+        self.has_all_of(span).then(|| self.piles.within(span.start.position..span.end.position))
+    }
+
+    pub(super) fn has_all_of(&self, span: FileSpan) -> bool {
+        self.start <= span.start.position && span.end.position <= self.end
     }
 
     /// Drops the records of the events before `position`.
     pub(super) fn remove_before(&mut self, position: u64) {
-        self.listed.records.drain(..self.count_before(position));
-        self.listed.start = position.clamp(self.listed.start, self.listed.end);
-    }
-
-    fn count_before(&self, position: u64) -> usize {
-        self.listed.records.partition_point(|record| record.position() < position)
+        self.piles.remove_before(position);
+        self.start = position.clamp(self.start, self.end);
     }
 }
 
@@ -76,13 +78,13 @@ mod tests {
         let mut unindexed = UnindexedRecords::new(10);
         unindexed.push(listed(3, 12));
         unindexed.push(listed(12, 25));
-        assert_eq!(unindexed.of(file(10, 20)), Some(&listed(10, 20).records[..]));
-        assert_eq!([unindexed.of(file(0, 10)), unindexed.of(file(20, 30))], [None; 2]);
+        assert_eq!(unindexed.of(file(10, 20)), Some(vec![&listed(10, 20).records[..]]));
+        assert_eq!([unindexed.of(file(0, 10)), unindexed.of(file(20, 30))], [None, None]);
         unindexed.remove_before(20);
         assert_eq!(unindexed.of(file(10, 20)), None);
         unindexed.push(listed(26, 40));
         assert_eq!(unindexed.of(file(20, 30)), None, "one event is missing");
-        assert_eq!(unindexed.of(file(30, 40)), Some(&listed(30, 40).records[..]));
+        assert_eq!(unindexed.of(file(30, 40)), Some(vec![&listed(30, 40).records[..]]));
     }
 
     #[test]
@@ -90,7 +92,7 @@ mod tests {
         let mut unindexed = UnindexedRecords::new(10);
         for position in 0..1000 {
             unindexed.push(listed(position, position + 1));
-            assert!(unindexed.listed.records.len() as u64 <= 10 * MAX_FILES);
+            assert!(unindexed.piles.within(0..1000).concat().len() as u64 <= 10 * MAX_FILES);
         }
     }
 }

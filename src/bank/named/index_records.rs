@@ -72,10 +72,16 @@ impl IndexRecord {
         (self == IndexRecord::new(topic, self.position())).then(|| self.position())
     }
 
+    /// The number that distinguishes the topic from the others of its kind.
+    #[inline]
+    pub(crate) fn subject(self) -> u64 {
+        (self.0 >> IndexRecord::POSITION_BITS) as u64
+    }
+
     /// Returns the hash of the key, if the topic is a key.
     #[inline]
     pub(crate) fn key(self) -> Option<u64> {
-        (self.0 >> IndexRecord::KIND_SHIFT == 0).then_some((self.0 >> IndexRecord::POSITION_BITS) as u64)
+        (self.0 >> IndexRecord::KIND_SHIFT == 0).then_some(self.subject())
     }
 
     /// Returns the position of the account's row, if the topic is [`Topic::Account`].

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write};
-use std::sync::Arc;
 
 use shardpaxosbank::client::{AccountId, Error};
 use shardpaxosbank::internal::admin::command::{AdminCommand, AdminReport};
