@@ -113,7 +113,8 @@ impl Bank {
         let transport = &self.shared.transport;
         let mut scheduler = schedule(ops);
         let op_with_index = |number: usize| (number, ops[number].borrow().clone());
-        // The replies of several shards come in no useful order, so small results save cache misses.
+        // The replies of several shards come in no useful order, so small results save cache
+        // misses.
         let mut results: Vec<Option<Result<T, Box<Failure>>>> = ops.iter().map(|_| None).collect();
         let mut attempts = vec![AttemptHistory::default(); ops.len()];
         let mut unfinished = ops.len();

@@ -169,7 +169,7 @@ impl Error {
 fn unknown_outcome_error(op: &Op, obstacle: Option<Reason>, detail: Option<String>) -> Error {
     let key = match op {
         Op::Keyed { key, .. } => String::from_utf8_lossy(key).into_owned(),
-        Op::Ledger { request, .. } => request.decode().key.as_deref().unwrap_or_default().into(),
+        Op::Ledger { request, .. } => String::from_utf8_lossy(request.entry().key).into(),
         _ => String::new(),
     };
     Error::UnknownKey { key, refusal: detail.or(obstacle.map(|why| why.obstacle().into())) }

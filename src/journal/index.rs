@@ -16,7 +16,7 @@ use super::piles::{RecordPiles, sort_pile};
 use super::run::{self, DamagedRun, RunSummary, RunWriter, SortedRun};
 use super::unindexed::UnindexedRecords;
 use crate::bank::named::{Anchor, IndexRecord, JournalEvent};
-use crate::base::config::Stagger;
+use crate::base::config::{INDEXING_TIME, Stagger};
 use crate::base::types::Time;
 use crate::shard::Notice;
 use crate::wal::{Disk, DiskFile};
@@ -69,7 +69,8 @@ impl<F: DiskFile> Merge<F> {
             if heads[least] == IndexRecord::END {
                 break;
             }
-            // The inputs cover consecutive ranges, so no other input interrupts the records of a topic.
+            // The inputs cover consecutive ranges, so no other input interrupts the records of a
+            // topic.
             let topic_end = heads[least].last_of_topic();
             let mut head = heads[least];
             loop {
@@ -183,6 +184,8 @@ impl<D: Disk> JournalIndex<D> {
         self.remove_unused_files()?;
         let has_added = self.add_run(now, files)?;
         let has_merged = self.merge(now)?;
+        // Under heavy load, one step between two writes of events is too little.
+        while self.pace.is_behind() && self.merge(now)? {}
         Ok(has_added || has_merged)
     }
 
@@ -215,14 +218,15 @@ impl<D: Disk> JournalIndex<D> {
         let next = sealed.get(sealed.partition_point(|span| span.start.position < start.position));
         let next = next.copied().filter(|span| span.start == start && !span.is_damaged);
         let Some(span) = next.filter(|span| files.prepare_for_index(*span)) else {
-            self.stagger.cancel();
+            self.stagger.reset();
             return Ok(false);
         };
         let overdue_bytes = files.head().map_or(0, |head| head.position.saturating_sub(span.end.position));
-        if self.unindexed.has_all_of(span) && !self.stagger.may_begin(now, overdue_bytes, span.bytes()) {
+        if self.unindexed.has_all_of(span)
+            && !self.stagger.may_begin(now, overdue_bytes, span.bytes(), INDEXING_TIME)
+        {
             return Ok(false);
         }
-        self.stagger.cancel();
         let mut read_back = RecordPiles::default();
         let piles = match self.unindexed.of(span) {
             Some(piles) => piles,
@@ -244,6 +248,7 @@ impl<D: Disk> JournalIndex<D> {
         });
         let run = built.or_else(|e| self.abandon(summary, e))?;
         self.runs.push(Arc::new(run));
+        self.stagger.reset();
         self.unindexed.remove_before(span.end.position);
         match self.merges.iter().map(|merge| merge.summary.tier).max() {
             Some(tier) => self.pace.record_indexed(summary.records, tier),

@@ -70,6 +70,7 @@ enum WorkKind {
 /// The only writer of a server's journal and index.
 pub struct Keeper<D: Disk> {
     me: NodeId,
+    pub(super) stagger: Stagger,
     files: Files<D>,
     index: JournalIndex<D>,
     fetcher: Fetcher,
@@ -111,14 +112,12 @@ impl<D: Disk + Clone> Keeper<D> {
         // are missing.
         let sources = shard.topology().roster().peers_of(shard.id()).chain([shard.id()]).collect();
         files::remove_unfinished(disk)?;
+        let stagger = Stagger::of(shard.topology().roster(), shard.id());
         Ok(Keeper {
             me: shard.id(),
+            stagger,
             files: Files::open(disk.clone(), shard.limits().journal_file_bytes)?,
-            index: JournalIndex::open(
-                disk.clone(),
-                shard.limits().journal_file_bytes,
-                Stagger::of(shard.topology().roster(), shard.id()),
-            )?,
+            index: JournalIndex::open(disk.clone(), shard.limits().journal_file_bytes, stagger)?,
             fetcher: Fetcher::new(sources, shard.timeouts(), shard.limits()),
             mover: None,
             jobs,
@@ -351,6 +350,7 @@ impl<D: Disk + Clone> Keeper<D> {
     /// Verifies a file at which a reader has failed, or else the next file of the background check.
     /// Returns whether more read failures wait.
     fn check(&mut self, now: Time) -> io::Result<bool> {
+        let has_reader = !self.read_failures.is_empty();
         let span = match self.read_failures.pop_first() {
             Some(position) => {
                 let span = self.files.spans().rfind(|span| span.start.position <= position);
@@ -363,7 +363,9 @@ impl<D: Disk + Clone> Keeper<D> {
             self.read_failures
                 .retain(|position| !(span.start.position..span.end.position).contains(position));
             self.files.check(span)?;
-            self.files.evict(span);
+            if !has_reader {
+                self.files.evict(span);
+            }
         }
         Ok(!self.read_failures.is_empty())
     }

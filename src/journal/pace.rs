@@ -15,6 +15,9 @@ const CHECKED_BYTES_PER_SECOND: u64 = 256 * 1024;
 /// The time between two steps of a merge while the index does not grow.
 const MERGE_INTERVAL: Duration = Duration::from_millis(25);
 
+/// Merges are behind if they have more credit than this, which is that of about two files.
+const MAX_CREDIT: u64 = 1 << 20;
+
 /// Returns the delay after rechecking a file of `bytes` in a journal of `files` files. The first
 /// round after a start is faster, and does not use this.
 pub(super) fn delay_after_check(bytes: u64, files: usize) -> Duration {
@@ -22,8 +25,8 @@ pub(super) fn delay_after_check(bytes: u64, files: usize) -> Duration {
     Duration::from_secs(bytes / CHECKED_BYTES_PER_SECOND).min(share_of_round).max(CHECK_INTERVAL)
 }
 
-/// Lets merges advance in proportion to the growth of the index. At full speed, they would delay the
-/// syncs of the log.
+/// Lets merges advance in proportion to the growth of the index. At full speed, they would delay
+/// the syncs of the log.
 #[derive(Default)]
 pub(super) struct MergePace {
     /// The number of records that may be merged without waiting.
@@ -36,6 +39,10 @@ impl MergePace {
     /// that credit lets the merges catch up.
     pub(super) fn record_indexed(&mut self, records: u64, tiers: u32) {
         self.credit += 2 * records * u64::from(tiers);
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.credit > MAX_CREDIT
     }
 
     pub(super) fn next_step(&self) -> Time {

@@ -1,7 +1,7 @@
 //! Sorts index records in two passes, both of which stay within the CPU's cache.
 //!
-//! Records arrive in the order of their positions, and each goes at once to the *pile* for its range
-//! of topics. When a run is written, one pile after the other is sorted.
+//! Records arrive in the order of their positions, and each goes at once to the *pile* for its
+//! range of topics. When a run is written, one pile after the other is sorted.
 
 use std::ops::Range;
 

@@ -232,10 +232,10 @@ impl Shard {
         self.digest_comparison.confirmed().map_or(Slot::ZERO, |(slot, _)| slot)
     }
 
-    /// Records the digest of the state after `slot`, which was applied before this server started.
-    /// Must be called before the first step.
+    /// Records the digest of the state after an agreed `slot`, which was applied before this server
+    /// started. Must be called before the first step.
     pub(crate) fn remember_digest(&mut self, slot: Slot, digest: u64) {
-        self.digest_comparison.applied(slot, digest);
+        self.digest_comparison.report(slot, digest);
     }
 
     /// Returns the time at which the next [`Input::Timer`] is due. The driver calls this before

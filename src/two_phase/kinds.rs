@@ -5,8 +5,7 @@
 use smol_str::SmolStr;
 
 use crate::bank::VoteNote;
-use crate::bank::command::EncodedRequest;
-use crate::bank::command::Fingerprint;
+use crate::bank::command::{EncodedRequest, Fingerprint};
 use crate::bank::numbered::transaction::check_form;
 use crate::base::config::rules::Feature;
 use crate::base::config::{BucketMap, Limits, Timeouts};

@@ -96,7 +96,8 @@ impl Op {
         EncodedRequest::new(request.borrow()).into()
     }
 
-    /// Stands for an invalid request from a program. It is an empty transaction, which a gateway refuses.
+    /// Stands for an invalid request from a program. It is an empty transaction, which a gateway
+    /// refuses.
     pub(crate) fn malformed() -> Op {
         Op::Transaction { id: None, transfers: Transfers::new() }
     }

@@ -34,7 +34,9 @@ pub(crate) fn write_bulk(file: &File, bytes: &[u8], offset: u64) -> io::Result<(
     let (blocks, tail) = rest.split_at(rest.len() - rest.len() % BLOCK as usize);
     file.write_all_at(head, offset)?;
     // The file system allocates cached blocks only at their writeback. This keeps them in order.
-    os::begin_writeback(file, 0, blocks_offset);
+    if offset > 0 {
+        os::begin_writeback(file, 0, blocks_offset);
+    }
     if !write_direct(file, blocks, blocks_offset)? {
         write_cached(file, blocks, blocks_offset)?;
     }
@@ -64,7 +66,8 @@ fn write_direct(file: &File, blocks: &[u8], mut offset: u64) -> io::Result<bool>
 }
 
 /// Writes through the page cache, and begins the writeback of each portion that becomes complete.
-fn write_cached(file: &File, bytes: &[u8], mut offset: u64) -> io::Result<()> {
+/// This suits data that is read again soon.
+pub(crate) fn write_cached(file: &File, bytes: &[u8], mut offset: u64) -> io::Result<()> {
     for part in bytes.chunks(PORTION_BYTES) {
         file.write_all_at(part, offset)?;
         let portion_offset = offset - offset % PORTION_BYTES as u64;

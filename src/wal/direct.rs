@@ -47,8 +47,8 @@ pub(super) fn aligned(memory: &mut Vec<u8>, bytes: usize) -> &mut [u8] {
     &mut memory[..size.min(MAX_WRITE_BYTES)]
 }
 
-/// Whether a direct write has failed because the disk needs another alignment. Some disks have larger
-/// blocks, and report that only in this way.
+/// Whether a direct write has failed because the disk needs another alignment. Some disks have
+/// larger blocks, and report that only in this way.
 pub(super) fn means_unsupported(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }

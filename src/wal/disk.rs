@@ -86,8 +86,8 @@ pub trait DiskFile {
         self.write_at(buf, offset)
     }
 
-    /// Like [`DiskFile::write_at`], for much data that is unlikely to be read soon. It leaves little
-    /// to do for the next sync.
+    /// Like [`DiskFile::write_at`], for much data that is unlikely to be read soon. It leaves
+    /// little to do for the next sync.
     fn write_bulk(&mut self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.write_at(buf, offset)
     }

@@ -297,7 +297,9 @@ impl<F: DiskFile> SnapshotWriter<F> {
             let piece = self.source.piece(self.next)?;
             let header = [crc32c::crc32c(&piece), piece.len() as u32].map(U32::new);
             let bytes = [header.as_bytes(), &piece].concat();
-            file.write_bulk(&bytes, snapshot.piece_offset(self.next))?;
+            // A direct write would block the event loop.
+            file.write_at(&bytes, snapshot.piece_offset(self.next))?;
+            file.begin_writeback(snapshot.piece_offset(self.next), bytes.len() as u64);
             self.next += 1;
             self.unsynced += bytes.len() as u64;
             // Regular syncs limit the work of the last sync, and thus the stall that it causes.

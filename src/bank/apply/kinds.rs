@@ -1,6 +1,7 @@
 //! Joins the two kinds of accounts, numbered and named: passes each block and each lock to the kind
 //! that it concerns.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Bank, SlotEffects};
@@ -93,8 +94,8 @@ impl participant::Lock for Lock {
         either!(self, lock => lock.image_bytes(index))
     }
 
-    fn single(&self, index: usize) -> Lock {
-        either!(self, lock => lock.single(index).into())
+    fn part(&self, indices: Range<usize>) -> Lock {
+        either!(self, lock => lock.part(indices).into())
     }
 }
 
@@ -241,7 +242,7 @@ impl Bank {
                 participant.vote(&mut block, guards, session, tally);
             }
             Command::Ledger(ref block) if participant.rules.has(Feature::NamedAccounts) => {
-                named.defer_sealing(events);
+                events.defer_sealing();
                 let mut block = named.begin_block(block, participant.rules.excludes(), events, commits);
                 participant.vote(&mut block, guards, session, tally);
                 drop(block);
@@ -256,7 +257,7 @@ impl Bank {
                     ),
                     false => Decision::Abort,
                 };
-                named.defer_sealing(events);
+                events.defer_sealing();
                 let mut accounts = AnySettler {
                     numbered: transfers::NumberedSettler { accounts: numbered, commits: block_commits },
                     named: named::blocks::NamedSettler { ledger: named, events, commits },

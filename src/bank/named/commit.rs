@@ -301,20 +301,13 @@ impl Ledger {
         };
         let facts = EventHeader { stamp, shard_time: self.time, shard_settled: self.all_settled(), details };
         self.head.position = events.push(self.head.position, facts, entry, legs, line);
-        if !events.is_in_block {
+        if !events.is_sealing_deferred {
             self.seal_events(events);
         }
     }
 
-    /// Leaves the checksums and hashes of the next events to [`Ledger::seal_events`]. One pass over all
-    /// events of a block is much faster than reading each one just after it was written.
-    pub(in crate::bank) fn defer_sealing(&self, events: &mut EventBuffer) {
-        events.is_in_block = true;
-    }
-
     /// Completes the new events, and brings the hash of the journal up to date (J1).
     pub(in crate::bank) fn seal_events(&mut self, events: &mut EventBuffer) {
-        events.is_in_block = false;
         self.head.hash = events.seal(self.head.hash);
     }
 }

@@ -385,10 +385,11 @@ pub(super) struct EventHeader {
 pub struct EventBuffer {
     bytes: Vec<u8>,
     index_records: Vec<IndexRecord>,
-    /// The size of the last events, which have neither their checksums nor a place in the hash chain yet.
+    /// The size of the last events, which have neither their checksums nor a place in the hash
+    /// chain yet.
     unsealed_bytes: usize,
     /// Whether these events wait for the end of a block.
-    pub(super) is_in_block: bool,
+    pub(super) is_sealing_deferred: bool,
 }
 
 impl EventBuffer {
@@ -428,9 +429,16 @@ impl EventBuffer {
         end
     }
 
-    /// Fills in the checksums of the unsealed events. Returns the hash of the journal after them, given
-    /// the `hash` before them.
+    /// Leaves the checksums and hashes of the next events to [`EventBuffer::seal`]. One pass over
+    /// all events of a block is much faster than reading each one just after it was written.
+    pub(in crate::bank) fn defer_sealing(&mut self) {
+        self.is_sealing_deferred = true;
+    }
+
+    /// Fills in the checksums of the unsealed events. Returns the hash of the journal after them,
+    /// given the `hash` before them.
     pub(super) fn seal(&mut self, hash: [u8; 32]) -> [u8; 32] {
+        self.is_sealing_deferred = false;
         let start = self.bytes.len() - std::mem::take(&mut self.unsealed_bytes);
         let mut rest = &mut self.bytes[start..];
         while let Some(event) = JournalEvent::length(rest).and_then(|length| rest.split_off_mut(..length)) {
@@ -519,6 +527,7 @@ impl EventBuffer {
     }
 
     pub(in crate::bank) fn clear(&mut self) {
+        assert_eq!(self.unsealed_bytes, 0, "J1: every block seals its events");
         self.bytes.clear();
         self.index_records.clear();
     }

@@ -29,8 +29,8 @@ impl LockedKeys {
         index & self.cells.len().wrapping_sub(1)
     }
 
-    /// Returns the cell at which the search for `key` begins. Users can compute the hash of a key, so
-    /// it is hashed again with a secret seed.
+    /// Returns the cell at which the search for `key` begins. Users can compute the hash of a key,
+    /// so it is hashed again with a secret seed.
     #[inline]
     fn home(&self, key: u128) -> usize {
         self.wrapped(seeded_hash(&key.to_le_bytes()) as usize)
@@ -97,7 +97,8 @@ impl LockedKeys {
             return;
         }
         self.used_cells -= 1;
-        // The empty cell would end the search for the keys that follow it, so they are placed again.
+        // The empty cell would end the search for the keys that follow it, so they are placed
+        // again.
         loop {
             index = self.wrapped(index + 1);
             let Some(next) = self.cells[index].take() else { return };

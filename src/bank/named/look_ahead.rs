@@ -17,7 +17,8 @@ pub(crate) struct ResolvedEntry<'a> {
     /// The name and the row position of the entry's owner, and of the other account of its first
     /// transfer. An account without a position may still be in this shard.
     pub(super) accounts: [(&'a [u8], Option<u32>); 2],
-    /// The hash of the entry's key, unless the owner was not found in this shard.
+    /// The hash of the entry's key, which is always set if the owner is in this shard. Otherwise it
+    /// depends on the seed of the index, so nothing may follow from its presence (P4).
     pub(super) key: Option<u128>,
     /// Whether each of the two accounts is known to be in another participant.
     pub(super) is_foreign: [bool; 2],

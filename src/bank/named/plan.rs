@@ -105,8 +105,8 @@ struct Planning<'a> {
 }
 
 impl Ledger {
-    /// Overwrites `plan` with the effect of an entry, or returns the reason for refusing it. A plan is
-    /// too large to be passed around for every transfer.
+    /// Overwrites `plan` with the effect of an entry, or returns the reason for refusing it. A plan
+    /// is too large to be passed around for every transfer.
     #[inline(always)]
     pub(in crate::bank) fn plan(
         &self,

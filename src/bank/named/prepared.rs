@@ -5,6 +5,7 @@
 //! from front to back. The digest and an image see each lock separately, so they do not depend on
 //! which locks share a record.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -181,8 +182,14 @@ impl Lock for Arc<PreparedBlock> {
         )
     }
 
-    fn single(&self, index: usize) -> Arc<PreparedBlock> {
-        self.lock(index).to_record()
+    fn part(&self, indices: Range<usize>) -> Arc<PreparedBlock> {
+        let entry_bytes = self.start_of(indices.end).entries - self.start_of(indices.start).entries;
+        let mut part =
+            PreparedBlock::with_capacity(self.participants.clone(), indices.len(), entry_bytes as usize);
+        for lock in indices.map(|index| self.lock(index)) {
+            part.push(lock.vote, lock.entry, lock.legs, lock.key);
+        }
+        part.finish()
     }
 }
 

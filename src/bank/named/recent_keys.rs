@@ -64,7 +64,8 @@ impl KeyUseLog {
         }
     }
 
-    /// Drops the uses whose events are before `position`. Whole chunks are dropped without reading them.
+    /// Drops the uses whose events are before `position`. Whole chunks are dropped without reading
+    /// them.
     fn forget(&mut self, position: u64) {
         while self.full.front().is_some_and(|chunk| chunk[CHUNK - 1].event < position) {
             self.forgotten_sum = self.chunk_sums[0];

@@ -40,8 +40,8 @@ const INLINE_VOTES: usize = 5;
 /// Fills the unused places. It is later than every vote.
 const NO_VOTE: u64 = u64::MAX;
 
-/// The vote times of the locks on one account, in ascending order. Few accounts have so many that they
-/// need an allocation.
+/// The vote times of the locks on one account, in ascending order. Few accounts have so many that
+/// they need an allocation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct AccountVotes {
     earliest: [u64; INLINE_VOTES],

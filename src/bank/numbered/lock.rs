@@ -1,5 +1,6 @@
 //! The lock of an in-doubt transaction of numbered accounts.
 
+use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
 
@@ -136,7 +137,7 @@ impl Lock for NumberedLock {
         if let NumberedLock::Plain(record, _) = self { Some(record.hash()) } else { None }
     }
 
-    fn single(&self, _: usize) -> NumberedLock {
+    fn part(&self, _: Range<usize>) -> NumberedLock {
         self.clone()
     }
 

@@ -57,8 +57,8 @@ pub(crate) trait Block {
     }
 
     /// Returns the size of the plan's lock in an image, or `None` if the lock is exempt from the
-    /// capacity of the lock table. A plain lock is, because the window of its session already limits
-    /// the number of such locks.
+    /// capacity of the lock table. A plain lock is, because the window of its session already
+    /// limits the number of such locks.
     fn lock_bytes(&self, _index: usize, _plan: &Self::Plan) -> Option<u64> {
         None
     }
@@ -128,8 +128,8 @@ pub trait Lock: Clone + Eq + Hash + Debug + Send + Sync + 'static {
     /// The lock's size in a snapshot image, in bytes.
     fn image_bytes(&self, index: usize) -> u64;
 
-    /// Returns a record that has only the lock at `index`.
-    fn single(&self, index: usize) -> Self;
+    /// Returns a record that has only the locks at `indices`, of which there is at least one.
+    fn part(&self, indices: ops::Range<usize>) -> Self;
 }
 
 /// A lock for any kind of accounts, which may wrap a lock of the kind `K`.

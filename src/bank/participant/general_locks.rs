@@ -2,7 +2,8 @@
 //!
 //! A block leaves one lock record for all of its YES votes. The table lists the record under each
 //! range of consecutive transactions that are still in doubt, which is usually a single range. A
-//! record is freed with the outcome of its last transaction.
+//! record is freed with the outcome of its last transaction, or replaced by smaller ones once most
+//! of its locks have ended.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -27,10 +28,19 @@ pub(super) struct GeneralLocks<L> {
 struct LockedRange<L> {
     ids: TxnRange,
     record: L,
+    extent: RecordExtent,
     /// The index of the first transaction's lock in the record.
     first_index: usize,
-    /// The totals from the time of the vote. `None` once an outcome has divided the range.
-    totals: Option<LockTotals>,
+    totals: LockTotals,
+}
+
+/// The transactions that a record was made for.
+#[derive(Clone, Copy, PartialEq, Debug)]
+struct RecordExtent {
+    first: TxnId,
+    last: TxnId,
+    /// The size of all their locks in an image.
+    bytes: u64,
 }
 
 /// The contribution of some locks to the digest, and their size in an image.
@@ -50,6 +60,26 @@ fn last_of(ids: TxnRange) -> TxnId {
     ids.id(ids.first + u64::from(ids.count - 1))
 }
 
+impl LockTotals {
+    /// Computes the totals of `ids`, whose locks begin at `first_index` of `record`.
+    fn of(ids: TxnRange, record: &impl Lock, first_index: usize) -> LockTotals {
+        let mut totals = LockTotals::default();
+        for offset in 0..ids.count as usize {
+            totals
+                .digest_sum
+                .add(record.contribution(first_index + offset, ids.id(ids.first + offset as u64)));
+            totals.bytes += record.image_bytes(first_index + offset);
+        }
+        totals
+    }
+
+    fn without(mut self, part: LockTotals) -> LockTotals {
+        self.digest_sum.remove(part.digest_sum.sum());
+        self.bytes -= part.bytes;
+        self
+    }
+}
+
 impl<L: Lock> LockedRange<L> {
     #[inline]
     fn get(&self, id: TxnId) -> Option<LockRef<'_, L>> {
@@ -65,27 +95,20 @@ impl<L: Lock> LockedRange<L> {
         })
     }
 
-    fn compute_totals(&self) -> LockTotals {
-        let mut totals = LockTotals::default();
-        for (id, lock) in self.iter() {
-            totals.digest_sum.add(self.record.contribution(lock.index, id));
-            totals.bytes += self.record.image_bytes(lock.index);
-        }
-        totals
-    }
-
     /// Removes and returns the transactions from `seq` on.
     fn split_off(&mut self, seq: u64) -> LockedRange<L> {
         let kept = (seq - self.ids.first) as u32;
         let ids = TxnRange { first: seq, count: self.ids.count - kept, ..self.ids };
         self.ids.count = kept;
-        self.totals = None;
-        LockedRange {
-            ids,
-            record: self.record.clone(),
-            first_index: self.first_index + kept as usize,
-            totals: None,
-        }
+        let first_index = self.first_index + kept as usize;
+        // Outcomes may come one by one, so only the shorter part is visited.
+        let totals = if ids.count < kept {
+            LockTotals::of(ids, &self.record, first_index)
+        } else {
+            self.totals.without(LockTotals::of(self.ids, &self.record, self.first_index))
+        };
+        self.totals = self.totals.without(totals);
+        LockedRange { ids, record: self.record.clone(), extent: self.extent, first_index, totals }
     }
 }
 
@@ -141,16 +164,24 @@ impl<L: Lock> GeneralLocks<L> {
 
     /// Adds a record whose locks belong, in order, to the transactions of `ranges`.
     pub(super) fn insert(&mut self, ranges: &[TxnRange], record: &L) {
+        let count: u32 = ranges.iter().map(|ids| ids.count).sum();
+        let extent = RecordExtent {
+            first: ranges[0].id(ranges[0].first),
+            last: last_of(ranges[ranges.len() - 1]),
+            bytes: (0..count as usize).map(|index| record.image_bytes(index)).sum(),
+        };
         let mut first_index = 0;
         for &ids in ranges {
             assert!(self.first_overlap(ids).is_none(), "T1: a transaction gets one vote");
-            let range = LockedRange { ids, record: record.clone(), first_index, totals: None };
-            let totals = range.compute_totals();
+            let totals = LockTotals::of(ids, record, first_index);
             self.len += ids.count as usize;
             self.totals.digest_sum.add(totals.digest_sum.sum());
             self.totals.bytes += totals.bytes;
             *self.quota_bytes.entry(quota_key(record.participants())).or_default() += totals.bytes;
-            self.ranges.insert(last_of(ids), LockedRange { totals: Some(totals), ..range });
+            self.ranges.insert(
+                last_of(ids),
+                LockedRange { ids, record: record.clone(), extent, first_index, totals },
+            );
             first_index += ids.count as usize;
         }
     }
@@ -161,27 +192,58 @@ impl<L: Lock> GeneralLocks<L> {
         (range.ids.first <= last_of(ids).seq).then(|| last_of(range.ids))
     }
 
-    /// Removes the locks of those transactions of `ids` that have one.
-    pub(super) fn remove(&mut self, ids: TxnRange) {
-        while let Some(last) = self.first_overlap(ids) {
-            let mut range = self.ranges.remove(&last).expect("the range was just found");
-            if range.ids.first < ids.first {
-                let rest = range.split_off(ids.first);
-                self.ranges.insert(last_of(range.ids), range);
-                range = rest;
+    /// Removes the locks of those transactions of `ranges` that have one.
+    pub(super) fn remove(&mut self, ranges: &[TxnRange]) {
+        let mut shared_records = Vec::new();
+        for &ids in ranges {
+            while let Some(range) = self.take_first_of(ids) {
+                if range.totals.bytes < range.extent.bytes && shared_records.last() != Some(&range.extent) {
+                    shared_records.push(range.extent);
+                }
             }
-            if last > last_of(ids) {
-                self.ranges.insert(last, range.split_off(ids.seqs().end));
-            }
-            self.subtract(&range);
+        }
+        for extent in shared_records {
+            self.compact(extent);
+        }
+    }
+
+    /// Removes and returns the first consecutive locks of `ids` that share a record.
+    fn take_first_of(&mut self, ids: TxnRange) -> Option<LockedRange<L>> {
+        let last = self.first_overlap(ids)?;
+        let mut range = self.ranges.remove(&last)?;
+        if range.ids.first < ids.first {
+            let rest = range.split_off(ids.first);
+            self.ranges.insert(last_of(range.ids), range);
+            range = rest;
+        }
+        if last > last_of(ids) {
+            self.ranges.insert(last, range.split_off(ids.seqs().end));
+        }
+        self.subtract(&range);
+        Some(range)
+    }
+
+    /// Copies the remaining locks out of a record if they take less than half of it. Only these are
+    /// charged to their quota, which would otherwise not limit the memory (Q3).
+    fn compact(&mut self, extent: RecordExtent) {
+        let within = self.ranges.range_mut(extent.first..=extent.last).map(|(_, range)| range);
+        let remaining: Vec<_> = within.filter(|range| range.extent == extent).collect();
+        if 2 * remaining.iter().map(|range| range.totals.bytes).sum::<u64>() >= extent.bytes {
+            return;
+        }
+        for range in remaining {
+            let ids = range.ids;
+            range.record = range.record.part(range.first_index..range.first_index + ids.count as usize);
+            range.extent =
+                RecordExtent { first: ids.id(ids.first), last: last_of(ids), bytes: range.totals.bytes };
+            range.first_index = 0;
         }
     }
 
     fn subtract(&mut self, range: &LockedRange<L>) {
-        let totals = range.totals.unwrap_or_else(|| range.compute_totals());
+        let totals = range.totals;
         self.len -= range.ids.count as usize;
-        self.totals.digest_sum.remove(totals.digest_sum.sum());
-        self.totals.bytes -= totals.bytes;
+        self.totals = self.totals.without(totals);
         let key = quota_key(range.record.participants());
         let charged = self.quota_bytes.get_mut(&key).expect("Q3: every lock is charged to its quota");
         *charged -= totals.bytes;
@@ -193,12 +255,17 @@ impl<L: Lock> GeneralLocks<L> {
     /// Removes the first lock, and returns it as a record of its own.
     pub(super) fn pop_first(&mut self) -> Option<(TxnId, L)> {
         let (id, record) = self.single_records().next()?;
-        self.remove(TxnRange::one(id));
+        self.take_first_of(TxnRange::one(id));
         Some((id, record))
     }
 
+    /// Drops the first range from the clone that an image drains.
+    pub(super) fn free_first(&mut self) -> Option<()> {
+        self.ranges.pop_first().map(drop)
+    }
+
     fn single_records(&self) -> impl Iterator<Item = (TxnId, L)> {
-        self.iter().map(|(id, lock)| (id, lock.record.single(lock.index)))
+        self.iter().map(|(id, lock)| (id, lock.record.part(lock.index..lock.index + 1)))
     }
 }
 

@@ -130,7 +130,7 @@ impl<L: Lock> StateTable for LockTable<L> {
     }
 
     fn free_some(&mut self) -> Option<()> {
-        self.plain.pop_session().map(drop).or_else(|| self.general.pop_first().map(drop))
+        self.plain.pop_session().map(drop).or_else(|| self.general.free_first())
     }
 }
 
@@ -143,8 +143,8 @@ impl<K: 'static, L: Lock + WrapsLock<K>> LocksOfKind<K> for LockTable<L> {
 #[cfg(test)]
 impl<L: Lock> LockTable<L> {
     pub(crate) fn remove(&mut self, id: TxnId) -> Option<L> {
-        let general = self.general.cursor().get(id).map(|lock| lock.record.single(lock.index));
-        self.general.remove(TxnRange::one(id));
+        let general = self.general.cursor().get(id).map(|lock| lock.record.clone());
+        self.general.remove(&[TxnRange::one(id)]);
         self.plain.remove(id).or(general)
     }
 }

@@ -55,8 +55,8 @@ impl VoteNote {
     /// The timestamp before all others.
     pub(crate) const EARLIEST: VoteNote = VoteNote::Time { nanos: 0, shard: ShardId(0) };
 
-    /// Returns the note `offset` places later in a range that begins with this one: a timestamp that
-    /// many nanoseconds later, or the same cause.
+    /// Returns the note `offset` places later in a range that begins with this one: a timestamp
+    /// that many nanoseconds later, or the same cause.
     #[inline]
     pub(super) fn advanced(self, offset: u64) -> VoteNote {
         match self {
@@ -85,7 +85,7 @@ pub(crate) fn notes_contribution(session: Session, notes: &SessionNotes) -> u64 
 }
 
 /// The notes of the sequence numbers from `first` up to, but not including, `end`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct NoteRange {
     pub first: u64,
     pub end: u64,
@@ -196,6 +196,11 @@ impl Notes {
     /// Sets notes of `session`, and replaces any earlier notes of these transactions.
     pub(super) fn set_all(&mut self, session: Session, ranges: impl IntoIterator<Item = NoteRange>) {
         for range in ranges {
+            // The shard with the latest vote has the note of the commit already.
+            let stored = self.sessions.get(&session).and_then(|notes| notes.range_from(range.first));
+            if stored == Some(range) {
+                continue;
+            }
             self.remove(session, range.first..range.end);
             Arc::make_mut(self.sessions.entry(session).or_default()).insert(range);
             self.digest_sum.add(range.contribution(session));

@@ -231,9 +231,7 @@ impl<L: Lock> Participant<L> {
             };
             tally.statuses.push(status);
         }
-        for ids in released {
-            self.locks.general.remove(ids);
-        }
+        self.locks.general.remove(&released);
         self.notes.set_all(range.session, notes);
     }
 

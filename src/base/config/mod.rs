@@ -19,6 +19,6 @@ pub use placement::{Placement, Scope};
 pub use roster::Roster;
 pub use rules::{Locks, Rules};
 pub use settings::{Keep, Settings};
-pub(crate) use stagger::Stagger;
+pub(crate) use stagger::{INDEXING_TIME, Stagger};
 pub use timeouts::Timeouts;
 pub use topology::Topology;

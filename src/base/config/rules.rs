@@ -82,6 +82,9 @@ pub(crate) enum Feature {
     HeldTexts,
     /// A server reports to its peers that it cannot read its cold files (J9).
     ColdFileReports,
+    /// Servers compare their digests as the journal grows. Older servers keep too few reports for
+    /// that.
+    SteadyConfirmations,
 }
 
 impl Feature {
@@ -97,7 +100,12 @@ impl Feature {
             NamedAccounts | CancelledKeys | PostLists | NarrowBlocks | StoredUsers => LEVEL_OF_0_3,
             WholeEntries | DryRuns | LockQuota | Guards | Labels | Searches | ResumedStreams | KeyReads
             | Splits | Recoveries => LEVEL_OF_0_4,
-            AddedIssuers | Replays | ProlongedReservations | HeldTexts | ColdFileReports => 7,
+            AddedIssuers
+            | Replays
+            | ProlongedReservations
+            | HeldTexts
+            | ColdFileReports
+            | SteadyConfirmations => 7,
         }
     }
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use super::Roster;
 use crate::base::types::{NodeId, Time};
 
-/// The difference between the timeouts of consecutive ranks.
-const TIMEOUT_STEP: Duration = Duration::from_millis(100);
+/// An upper estimate of the time that indexing one file of the journal takes.
+pub(crate) const INDEXING_TIME: Duration = Duration::from_millis(100);
 
 /// One server's delay for one kind of job. The default is no delay.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Debug)]
@@ -34,17 +34,24 @@ impl Stagger {
         Stagger { rank: if servers > 1 { servers } else { 0 }, servers, deadline: None }
     }
 
-    /// Whether a job may begin that became due `overdue_bytes` ago, and recurs every
-    /// `interval_bytes`. All ranks begin within the first half of that interval. The first call
-    /// for a job starts its timeout.
-    pub(crate) fn may_begin(&mut self, now: Time, overdue_bytes: u64, interval_bytes: u64) -> bool {
-        let deadline = *self.deadline.get_or_insert(now + TIMEOUT_STEP * self.rank);
-        let may_begin = deadline <= now
-            || overdue_bytes >= interval_bytes / u64::from(2 * self.servers) * u64::from(self.rank);
-        if may_begin {
-            self.deadline = None;
-        }
-        may_begin
+    /// Whether a job may begin that became due `overdue_bytes` ago, recurs every `interval_bytes`,
+    /// and takes about `duration`. All ranks begin within the first half of that interval. The
+    /// first call since a [reset](Stagger::reset) starts the timeout.
+    pub(crate) fn may_begin(
+        &mut self,
+        now: Time,
+        overdue_bytes: u64,
+        interval_bytes: u64,
+        duration: Duration,
+    ) -> bool {
+        let deadline = *self.deadline.get_or_insert(now + self.timeout(duration));
+        deadline <= now
+            || overdue_bytes >= interval_bytes / u64::from(2 * self.servers) * u64::from(self.rank)
+    }
+
+    /// Returns the time that all lower ranks need for a job that takes `duration`.
+    pub(crate) fn timeout(&self, duration: Duration) -> Duration {
+        duration * self.rank
     }
 
     /// The time at which the waiting job may begin at the latest.
@@ -52,8 +59,8 @@ impl Stagger {
         self.deadline
     }
 
-    /// Ends the wait, because its job is no longer due.
-    pub(crate) fn cancel(&mut self) {
+    /// Ends the wait, because its job is done or no longer due.
+    pub(crate) fn reset(&mut self) {
         self.deadline = None;
     }
 }
@@ -68,9 +75,10 @@ mod tests {
         let servers = roster.cluster_of(NodeId(5)).map(|server| Stagger::of(roster, server));
         let mut beginnings = Vec::new();
         for mut stagger in servers.chain([Stagger::after_all(roster)]) {
-            let position = (0..600).find(|overdue| stagger.may_begin(Time(0), *overdue, 600));
-            let time =
-                (1000..2000).find(|ms| stagger.may_begin(Time(0) + Duration::from_millis(*ms), 0, 600));
+            let position = (0..600).find(|overdue| stagger.may_begin(Time(0), *overdue, 600, INDEXING_TIME));
+            stagger.reset();
+            let time = (1000..2000)
+                .find(|ms| stagger.may_begin(Time(0) + Duration::from_millis(*ms), 0, 600, INDEXING_TIME));
             beginnings.extend(position.zip(time));
         }
         assert_eq!(beginnings, [(0, 1000), (100, 1100), (200, 1200), (300, 1300)]);

@@ -65,8 +65,9 @@ pub(crate) fn of_each<'a, const PARTS: usize>(
     }
 }
 
-/// Extends a hash chain: each of `messages` is hashed after the previous hash, which is `hash` for the
-/// first. Returns the last hash. A message is padded while the CPU still works on the one before.
+/// Extends a hash chain: each of `messages` is hashed after the previous hash, which is `hash` for
+/// the first. Returns the last hash. A message is padded while the CPU still works on the one
+/// before.
 #[inline]
 pub(crate) fn chain<'a>(mut hash: [u8; 32], messages: impl Iterator<Item = &'a [u8]>) -> [u8; 32] {
     if lacks_sha_instructions() {

@@ -198,7 +198,8 @@ fn is_well_formed(op: &Op) -> bool {
                 && (1..=MAX_KEY_BYTES).contains(&key.len())
                 && grammar::check_numbered(*account, transfers, *intent == Intent::Post).is_ok()
         }
-
+        // The decoder has replaced an invalid request with `Op::malformed`.
+        Op::Ledger { .. } => true,
         Op::Query(query) => query.is_valid(),
         Op::History(_, count) => *count <= MAX_HISTORY,
         _ => true,

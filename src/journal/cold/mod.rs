@@ -72,7 +72,7 @@ pub(crate) fn attach<D: Disk + Clone>(
     let (excerpts, queued_excerpts) = bounded(MAX_QUEUED_EXCERPTS);
     journal.cold_events = Some(EventCache::new(reads.clone()));
     journal.volume = Some(volume.clone());
-    keeper.mover = Some(Mover::new(volume.clone(), files, reads));
+    keeper.mover = Some(Mover::new(volume.clone(), files, reads, keeper.stagger));
     reader.forwarder = Some(ColdForwarder { volume: volume.clone(), tasks, excerpts });
     let worker = |jobs| ColdWorker::new(journal.disk.clone(), volume.clone(), jobs, journal.jobs.clone());
     let reader = reader.sibling(queued_tasks, queued_excerpts);

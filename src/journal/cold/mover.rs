@@ -11,6 +11,7 @@ use crossbeam::channel::Sender;
 use super::Volume;
 use super::worker::{ColdJob, ColdJobResult};
 use crate::bank::named::Anchor;
+use crate::base::config::Stagger;
 use crate::base::types::{NodeId, Time};
 use crate::journal::census::Census;
 use crate::journal::fetch::RequestedChunk;
@@ -42,10 +43,17 @@ pub(in crate::journal) struct Mover {
     census: Census,
     /// The positions of the fetched files that are old, and have not moved yet.
     fetched: BTreeSet<u64>,
+    /// A file moves this much later than it could, so that the servers of a cluster take turns.
+    extra_age: Duration,
 }
 
 impl Mover {
-    pub(super) fn new(volume: Arc<Volume>, jobs: Sender<ColdJob>, reads: Sender<ColdJob>) -> Mover {
+    pub(super) fn new(
+        volume: Arc<Volume>,
+        jobs: Sender<ColdJob>,
+        reads: Sender<ColdJob>,
+        stagger: Stagger,
+    ) -> Mover {
         let now = Time::default();
         Mover {
             volume,
@@ -59,6 +67,7 @@ impl Mover {
             load_due: now,
             census: Census::default(),
             fetched: BTreeSet::new(),
+            extra_age: stagger.timeout(INTERVAL),
         }
     }
 
@@ -104,7 +113,7 @@ impl Mover {
         }
         for notice in &files.notices {
             if let Notice::Fetched { start, .. } = notice
-                && files.hot_span(*start).is_some_and(|span| self.is_old(files, span))
+                && files.hot_span(*start).is_some_and(|span| self.is_old(files, span, Duration::ZERO))
             {
                 self.fetched.insert(*start);
                 self.copy_due = self.copy_due.min(now);
@@ -203,15 +212,16 @@ impl Mover {
     /// keys does not depend on the volume (J9). Fetched files cannot wait for that, because they
     /// arrive backwards, and the index is built forwards.
     fn next_to_move<D: Disk>(&self, files: &Files<D>, indexed: u64) -> Option<FileSpan> {
-        let oldest =
-            files.oldest_hot_span().filter(|span| span.end.position <= indexed && self.is_old(files, *span));
+        let is_due =
+            |span: &FileSpan| span.end.position <= indexed && self.is_old(files, *span, self.extra_age);
+        let oldest = files.oldest_hot_span().filter(is_due);
         let fetched = self.fetched.last().and_then(|position| files.hot_span(*position));
         fetched.into_iter().chain(oldest).find(|span| files.has_chain_from(span.end))
     }
 
-    /// Whether a file is old enough to move. A file whose time cannot be read is treated as old,
-    /// and the attempt to move it finds its damage.
-    fn is_old<D: Disk>(&self, files: &Files<D>, span: FileSpan) -> bool {
-        self.volume.is_old(files.time_at_end(span).unwrap_or(0))
+    /// Whether a file has been old enough to move for `extra_age`. A file whose time cannot be read
+    /// is treated as old, and the attempt to move it finds its damage.
+    fn is_old<D: Disk>(&self, files: &Files<D>, span: FileSpan, extra_age: Duration) -> bool {
+        self.volume.is_old(files.time_at_end(span).unwrap_or(0), extra_age)
     }
 }

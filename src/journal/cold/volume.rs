@@ -173,8 +173,9 @@ impl Volume {
     }
 
     /// Whether a file whose last event has the shard's time `nanos` is old enough to move.
-    pub(super) fn is_old(&self, nanos: u64) -> bool {
-        Duration::from_nanos((self.clock)().saturating_sub(nanos)) >= self.options.after
+    pub(super) fn is_old(&self, nanos: u64, extra_age: Duration) -> bool {
+        Duration::from_nanos((self.clock)().saturating_sub(nanos))
+            >= self.options.after.saturating_add(extra_age)
     }
 
     // ---- calls that wait for the volume ----

@@ -286,7 +286,6 @@ impl<D: Disk> Files<D> {
             headers,
             spans,
             active: None,
-
             head: None,
             loads: stubs::Loads::default(),
             notices,
@@ -369,7 +368,6 @@ impl<D: Disk> Files<D> {
             None => {
                 self.seal()?;
                 self.reconcile(piece.start)?;
-
                 *self.head.insert(piece.start)
             }
         };
@@ -575,7 +573,7 @@ impl<D: Disk> Files<D> {
         } else {
             // The events are rewritten, because a failed sync may have left them only in the page
             // cache.
-            file.write_at(&bytes[..span.bytes() as usize], HEADER_BYTES)?;
+            file.write_bulk(&bytes[..span.bytes() as usize], HEADER_BYTES)?;
             self.store_seal(&mut file, span)?;
         }
         Ok(Some(span))

@@ -5,8 +5,8 @@
 
 use crate::bank::tables::prefetch::prefetch_all;
 
-/// Entries are prefetched this many requests ahead. Shards answer in different orders, which scatters
-/// the requests over the slab.
+/// Entries are prefetched this many requests ahead. Shards answer in different orders, which
+/// scatters the requests over the slab.
 pub(crate) const PREFETCH_DISTANCE: usize = 6;
 const INDEX_BITS: u32 = 26;
 const MAX_SERIAL: u64 = (u64::MAX >> INDEX_BITS) - 1;

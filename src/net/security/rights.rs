@@ -2,8 +2,7 @@
 
 use thiserror::Error;
 
-use crate::bank::command::Intent;
-use crate::bank::command::LedgerEntry;
+use crate::bank::command::{Intent, LedgerEntry};
 use crate::base::types::AccountId;
 use crate::ledger::{Account, Kind, Limit, Query, Subject, is_world};
 use crate::net::security::names::NamePatterns;

@@ -30,6 +30,7 @@ use crate::net::admin::connection::{AdminConnection, AskError};
 use crate::net::admin::status::Status;
 use crate::net::connections::Context;
 use crate::shard::EventChunk;
+use crate::wal::bulk::write_cached;
 use crate::wal::{FrozenDisk, FrozenFile};
 
 /// The time that a server may take for one answer.
@@ -235,7 +236,7 @@ impl BlockCache {
                 _ => return Err(unexpected_answer()),
             };
         let block = CachedBlock { at: self.length.get(), fingerprint: fingerprint(&bytes) };
-        if let Err(e) = self.file.write_all_at(&bytes, block.at) {
+        if let Err(e) = write_cached(&self.file, &bytes, block.at) {
             let kind = e.kind();
             self.failure.replace(Some(e));
             return Err(kind.into());

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use crate::base::codec;
 use crate::base::exit::{CommandError, ResultExt, cannot_be};
 use crate::base::hash::crc32c;
+use crate::wal::bulk::write_cached;
 
 /// The size of the chunks into which small items are batched before they are spooled.
 pub(super) const CHUNK_BYTES: usize = 512 * 1024;
@@ -55,7 +56,7 @@ impl Spool {
         let file = self.file.insert(file.or_failure(cannot_be("written", dir))?).clone();
         let mut bytes = Vec::new();
         codec::encode(&item, &mut bytes);
-        file.write_all_at(&bytes, offset).or_failure(cannot_be("written", dir))?;
+        write_cached(&file, &bytes, offset).or_failure(cannot_be("written", dir))?;
         Ok(Spooled::File { file, offset, length: bytes.len(), crc: crc32c::crc32c(&bytes) })
     }
 }

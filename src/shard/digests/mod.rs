@@ -4,7 +4,8 @@
 //! An *agreed slot* is one whose number is a multiple of
 //! [`Limits::digest_slots`](crate::base::config::Limits::digest_slots), or one that was the last
 //! applied slot of some server when it connected to a peer or needed a confirmation. The second
-//! kind lets an idle cluster compare its states, too. After applying an agreed slot, a server
+//! kind lets an idle cluster compare its states, too. A slot is also agreed if it completes a
+//! certain amount of events. After applying an agreed slot, a server
 //! *reports* its digest to the others.
 //!
 //! For each of the latest agreed slots, a server keeps a *view*: the digests that it knows, by

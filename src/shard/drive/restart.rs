@@ -4,6 +4,7 @@ use crate::bank::{Bank, ImageError, IncomingImage, SlotEffects, command};
 use crate::base::config::{Limits, Stagger, Timeouts, Topology, limits};
 use crate::base::types::{NodeId, ShardId, Slot, SnapshotInfo, Time};
 use crate::paxos::{DurableState, Membership, RejoinCodec, Replica};
+use crate::shard::named::journal::needs_confirmation;
 use crate::shard::{CommitList, JournalTail, ReplayedParts, Shard, SnapshotSchedule};
 use crate::wal::{RecoveredLog, StableLog, StorageError};
 
@@ -81,6 +82,9 @@ fn replay(
                     config.journal_stored,
                 );
                 last = agreed(bank).or(last);
+                if needs_confirmation(head, bank, &config.limits) {
+                    last = Some((slot, bank.digest()));
+                }
             }
         }
     }

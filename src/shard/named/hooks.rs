@@ -1,6 +1,6 @@
 //! Connects the journal, the wall clocks and the copier of a split to the core of a server.
 
-use super::journal::{ExcerptRequest, IndexReport, JournalProgress, JournalWork};
+use super::journal::{ExcerptRequest, IndexReport, JournalProgress, JournalWork, needs_confirmation};
 use crate::bank::command::{self, MAX_COPY_BYTES, SplitStep, ValueStats};
 use crate::bank::named::Anchor;
 use crate::bank::{Bank, SlotEffects};
@@ -18,11 +18,6 @@ use crate::two_phase::message::{ServerRefusal, ShardRequest, ShardResponse};
 /// The reason for stepping down when a leader cannot look up old idempotency keys or statements.
 pub(crate) const STEP_DOWN_FOR_INDEX: &str =
     "its journal is incomplete, and it transfers leadership to another server";
-
-/// Servers also compare their digests whenever the journal has grown by this many bytes. Only
-/// confirmed events are written, so full slots would otherwise reach the disk in bursts of tens of
-/// megabytes.
-const CONFIRMATION_BYTES: u64 = 512 * 1024;
 
 /// The end of the journal and the number of cuts (splits of the shard), before a slot is applied.
 pub(in crate::shard) struct BeforeSlot {
@@ -43,8 +38,7 @@ impl Hooks for Shard {
         // G4: the child receives the cut only after a majority has confirmed it.
         let has_cut = self.bank.ledger().map().cuts().len() > cuts;
         let end = self.bank.ledger().head();
-        let interval = self.settings.limits.journal_file_bytes.min(CONFIRMATION_BYTES);
-        if has_cut || end.position / interval > head.position / interval {
+        if has_cut || needs_confirmation(head, &self.bank, &self.settings.limits) {
             self.digest_comparison.report(slot, self.bank.digest());
         }
         self.services.journal.0.applied(slot, head, end, &effects.events);

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::bank::named::{Anchor, EventBuffer, IndexRecord, JournalEvent, Ledger};
 use crate::bank::{Bank, command};
 use crate::base::config::rules::Feature;
-use crate::base::config::{Limits, Stagger, Timeouts};
+use crate::base::config::{INDEXING_TIME, Limits, Stagger, Timeouts};
 use crate::base::types::{ClientId, NodeId, Slot, Time, Value};
 use crate::paxos::Replica;
 use crate::shard::leadership::LeaderStatus;
@@ -29,6 +29,18 @@ const REPORT_LIFETIME_IN_ELECTIONS: u32 = 3;
 /// A child in a split copies more of the journal only while its index lags by at most this number
 /// of files.
 const UNINDEXED_FILES: u64 = 3;
+
+/// Servers also compare their digests whenever the journal has grown by this many bytes. Only
+/// confirmed events are written, so full slots would otherwise reach the disk in bursts of tens of
+/// megabytes.
+const CONFIRMATION_BYTES: u64 = 512 * 1024;
+
+/// Whether the last slot of `bank`, whose events begin at `start`, is an agreed slot because of
+/// [`CONFIRMATION_BYTES`].
+pub(crate) fn needs_confirmation(start: Anchor, bank: &Bank, limits: &Limits) -> bool {
+    let interval = limits.journal_file_bytes.min(CONFIRMATION_BYTES);
+    bank.events_end() / interval > start.position / interval && bank.rules().has(Feature::SteadyConfirmations)
+}
 
 /// Consecutive events of the journal. An empty chunk only marks the position at which the journal
 /// continues.
@@ -45,7 +57,8 @@ impl EventChunk {
     }
 }
 
-/// The index records of all events between two positions of the journal, in the order of the events.
+/// The index records of all events between two positions of the journal, in the order of the
+/// events.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ListedEvents {
     pub start: u64,
@@ -386,7 +399,7 @@ impl JournalState {
             let file_bytes = settings.limits.journal_file_bytes;
             let overdue_bytes = ledger.head().position.saturating_sub(ledger.forgotten() + file_bytes);
             let delay = self.forget_delay.get_or_insert(Stagger::after_all(settings.topology.roster()));
-            if !delay.may_begin(now, overdue_bytes, file_bytes) {
+            if !delay.may_begin(now, overdue_bytes, file_bytes, INDEXING_TIME) {
                 return;
             }
             self.last_forget_proposal = (position, now + settings.timeouts.election());

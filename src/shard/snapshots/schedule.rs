@@ -8,6 +8,8 @@
 //! full size, because a restart takes just as long to apply them. The servers begin to write a
 //! snapshot [one after the other](Stagger).
 
+use std::time::Duration;
+
 use crate::bank::{Bank, StateImage, command};
 use crate::base::config::{Limits, Stagger};
 use crate::base::types::{Slot, Time, Value};
@@ -21,6 +23,10 @@ use crate::paxos::disk_space::record_bytes;
 /// accounts make the state grow as fast as the log, so by its current size no snapshot would ever
 /// be due.
 const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 4;
+
+/// An upper estimate of the time for writing one piece. The first piece is not counted, so a small
+/// snapshot never waits.
+const PIECE_TIME: Duration = Duration::from_millis(4);
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SnapshotSchedule {
@@ -81,7 +87,7 @@ impl SnapshotSchedule {
     pub(crate) fn skip_to_snapshot(&mut self, bank: &Bank) {
         self.begin(bank.image_bytes());
         self.waiting = None;
-        self.stagger.cancel();
+        self.stagger.reset();
     }
 
     /// Whether a snapshot waits to be written.
@@ -97,9 +103,12 @@ impl SnapshotSchedule {
     /// starts from the snapshot cannot recompute earlier events (J2).
     pub(crate) fn take_confirmed(&mut self, now: Time, confirmed: Slot, synced: u64) -> Option<StateImage> {
         self.needs_events(confirmed).filter(|needed| *needed <= synced)?;
-        if !self.stagger.may_begin(now, self.bytes, self.due_at_bytes) {
+        let (image, _) = self.waiting.as_ref()?;
+        let duration = PIECE_TIME * (image.info().pieces() - 1) as u32;
+        if !self.stagger.may_begin(now, self.bytes, self.due_at_bytes, duration) {
             return None;
         }
+        self.stagger.reset();
         self.waiting.take().map(|(image, _)| image)
     }
 
@@ -198,6 +207,7 @@ mod tests {
     fn the_servers_of_a_cluster_begin_to_write_a_snapshot_at_different_positions() {
         let beginnings = [1, 2, 3].map(|server| {
             let (mut bank, _, limits) = shard(10, 6_000);
+            let limits = Limits { piece_bytes: 8, ..limits };
             let roster =
                 Topology { clusters: 1, servers_per_cluster: 3, accounts: 10, initial_balance: 1 }.roster();
             let mut schedule = SnapshotSchedule::new(&limits, &bank, Stagger::of(roster, NodeId(server)));

@@ -349,9 +349,9 @@ impl<'a> LedgerEntry<'a> {
             && !is_world(self.account)
     }
 
-    /// Returns the only transfer, if the request would pass [`Request::check`], and [`put_entry`] would
-    /// write exactly these bytes for it without a user. `None` also for lists and reversals, which
-    /// this function does not examine.
+    /// Returns the only transfer, if the request would pass [`Request::check`], and [`put_entry`]
+    /// would write exactly these bytes for it without a user. `None` also for lists and for entries
+    /// with a link, which this function does not examine.
     #[inline]
     pub(super) fn checked_single_transfer(&self) -> Option<EntryTransfer<'a>> {
         let transfer = self.transfers().next()?;
@@ -360,7 +360,8 @@ impl<'a> LedgerEntry<'a> {
             || self.is_replayed
             || self.date.is_some()
             || matches!(self.kind, Kind::Hold { .. });
-        // Every other encoding is longer: a list, a user, a link, an explicit owner, a padded amount.
+        // Every other encoding is longer: a list, a user, a link, an explicit owner, a padded
+        // amount.
         let shortest = size_of::<EntryHeader>()
             + flag_if(has_extras, size_of::<Extras>())
             + self.key.len()

@@ -14,7 +14,8 @@ use crate::ledger::Request;
 /// keeps all of it in memory.
 const PACK_BYTES: usize = 2048;
 
-/// The entry of a request that has passed [`Request::check`], with all transfers and without a user.
+/// The entry of a request that has passed [`Request::check`], with all transfers and without a
+/// user.
 #[derive(Clone)]
 pub struct EncodedRequest {
     pack: Value,
@@ -30,6 +31,7 @@ struct EntrySummary {
 }
 
 impl EncodedRequest {
+    /// Encodes a request that has passed [`Request::check`], except that it may lack its key.
     pub fn new(request: &Request) -> EncodedRequest {
         let mut bytes = Vec::with_capacity(entry_bytes(request, ""));
         put_entry(&mut bytes, request, "", |_| true);

@@ -1,6 +1,9 @@
 //! Blocks of several transactions across shards, which share one lock record (T5, Q3).
 
+use std::sync::Arc;
+
 use super::*;
+use crate::bank::Lock;
 
 impl TestShard {
     /// Sends one block in which `a/EUR` pays each of `amounts` to D2. Returns its ids and results.
@@ -62,4 +65,18 @@ fn a_block_meets_the_quota_where_single_transactions_would() {
     });
     assert_eq!(together, one_by_one);
     assert_eq!([together[1], together[11]], [TxnStatus::Yes, TxnStatus::Contended]);
+}
+
+#[test]
+fn a_few_locks_do_not_keep_their_whole_block_in_memory() {
+    for second_amount in [1, 5000] {
+        let mut d1 = TestShard::after(&["OPEN a/EUR LIMIT 1000"]);
+        let (block, _) = d1.prepare(&[1, second_amount, 1, 1, 1, 1]);
+        let lock = d1.bank.locks().get(&block.id(block.first)).expect("a lock");
+        let Lock::Named(record) = lock.record else { panic!("{lock:?}") };
+        let record = Arc::downgrade(record);
+        let rest = TxnRange { first: block.first + 1, count: 5, ..block };
+        d1.apply(|out| command::put_stamped_outcome(out, rest, &[None; 5]));
+        assert_eq!((d1.bank.locks().len(), record.strong_count()), (1, 0));
+    }
 }
