@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam::channel::unbounded;
+use smallvec::SmallVec;
 
 use crate::base::types::{Reason, Transfer, TxnId};
 use crate::client::relay::{MAX_IN_FLIGHT, RelayReply};
@@ -128,7 +129,7 @@ impl Bank {
         let began = transport.now();
         while unfinished > 0 && last_attempt.is_none_or(|last| transport.wall_time() <= last) {
             let now = transport.now();
-            let ready: Vec<usize> = std::iter::from_fn(|| scheduler.next()).collect();
+            let ready: SmallVec<[usize; 4]> = std::iter::from_fn(|| scheduler.next()).collect();
             let mut due: Vec<_> = ready.into_iter().map(op_with_index).collect();
             if let Some(payments) = &payments {
                 payments.divert(&mut due, &to);

@@ -79,6 +79,7 @@ impl AccountRow {
     }
 }
 
+#[inline]
 fn balance_contribution(position: u32, balance: i128) -> u64 {
     halves(balance as u128).into_iter().fold(stem(NAMED_BALANCE, position.into()), contribution_of)
 }

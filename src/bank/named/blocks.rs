@@ -28,9 +28,9 @@ pub(in crate::bank) struct EntryBlock<'a, I> {
     rest: I,
     /// The current batch of decoded entries, by their index in the block modulo
     /// [`Ledger::LOOK_AHEAD`].
-    batch: SmallVec<[LedgerEntry<'a>; Ledger::LOOK_AHEAD]>,
+    batch: SmallVec<[LedgerEntry<'a>; 1]>,
     /// The results of the look-ahead for each entry of the batch.
-    resolved: [ResolvedEntry<'a>; Ledger::LOOK_AHEAD],
+    resolved: SmallVec<[ResolvedEntry<'a>; 1]>,
     /// The plan of the current transaction.
     plan: LedgerPlan,
     /// The locks of the block, from its first YES vote on.
@@ -49,7 +49,8 @@ impl Ledger {
         commits: &'a mut u64,
     ) -> EntryBlock<'a, impl Iterator<Item = LedgerEntry<'a>>> {
         self.end_overdue(block.wall, events);
-        let resolved = [ResolvedEntry::default(); Ledger::LOOK_AHEAD];
+        let batch_size = Ledger::LOOK_AHEAD.min(block.range.count as usize);
+        let resolved = SmallVec::from_elem(ResolvedEntry::default(), batch_size);
         EntryBlock {
             ledger: self,
             events,
@@ -57,7 +58,7 @@ impl Ledger {
             block,
             has_exclusive_locks,
             rest: block.entries(),
-            batch: SmallVec::new(),
+            batch: SmallVec::with_capacity(batch_size),
             resolved,
             plan: LedgerPlan::default(),
             record: None,

@@ -86,9 +86,11 @@ impl Ledger {
             self.claims.keys.prefetch(key);
         });
         owned.retain(|n| resolved[*n].is_foreign[1] && entries[*n].is_simple_transfer());
-        LedgerEntry::hash_simple_transfers(owned.iter().map(|n| &entries[*n]), |n, hash| {
-            resolved[owned[n]].request_hash = Some(hash)
-        });
+        if !owned.is_empty() {
+            LedgerEntry::hash_simple_transfers(owned.iter().map(|n| &entries[*n]), |n, hash| {
+                resolved[owned[n]].request_hash = Some(hash)
+            });
+        }
         for (name, position) in resolved.iter_mut().flat_map(|resolved| &mut resolved.accounts) {
             *position = position.filter(|position| self.accounts.is_at(name, *position));
             if let Some(position) = *position {

@@ -6,6 +6,7 @@
 //! [`Cause`] is reported.
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::Ledger;
 use super::accounts::OpeningLimit;
@@ -80,7 +81,7 @@ pub(crate) struct LedgerPlan {
     pub(super) key: Option<OwnKey>,
     /// The opening of a new account has no legs. A `HOLD` has the leg of its payer, then that of
     /// the key's owner, both without a change.
-    pub(super) legs: Vec<NamedLeg>,
+    pub(super) legs: SmallVec<[NamedLeg; 2]>,
 }
 
 /// The effect that a request is allowed to have on its key.
@@ -289,7 +290,11 @@ impl Planning<'_> {
     /// Computes and checks the legs of all transfers. `spent` is the leg of the reservation that
     /// the first transfer spends.
     #[inline(always)]
-    fn payment_legs(&self, spent: Option<NamedLeg>, legs: &mut Vec<NamedLeg>) -> Result<(), PlanRefusal> {
+    fn payment_legs(
+        &self,
+        spent: Option<NamedLeg>,
+        legs: &mut SmallVec<[NamedLeg; 2]>,
+    ) -> Result<(), PlanRefusal> {
         let mut first = None::<Decline>;
         if let Some(leg) = spent {
             legs.push(leg);
@@ -393,7 +398,7 @@ impl Planning<'_> {
 }
 
 /// Merges the legs into one for each account, in the order of the accounts' first mentions.
-fn merge_legs(legs: &mut Vec<NamedLeg>) {
+fn merge_legs(legs: &mut SmallVec<[NamedLeg; 2]>) {
     legs.sort_unstable_by_key(|leg| (leg.position, leg.mention));
     legs.dedup_by(|next, sum| {
         let is_same = next.position == sum.position;

@@ -24,12 +24,12 @@ use crate::ledger::Stamp;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct PreparedBlock {
     participants: SmallVec<[ShardId; 4]>,
-    txns: Vec<PreparedTxn>,
+    txns: SmallVec<[PreparedTxn; 1]>,
     /// The encoded entries, one after the other.
     entries: Vec<u8>,
-    legs: Vec<NamedLeg>,
+    legs: SmallVec<[NamedLeg; 1]>,
     /// The idempotency keys that belong to this shard.
-    keys: Vec<OwnKey>,
+    keys: SmallVec<[OwnKey; 1]>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -78,10 +78,10 @@ impl PreparedBlock {
     ) -> PreparedBlock {
         PreparedBlock {
             participants,
-            txns: Vec::with_capacity(count),
+            txns: SmallVec::with_capacity(count),
             entries: Vec::with_capacity(entry_bytes),
-            legs: Vec::with_capacity(count),
-            keys: Vec::new(),
+            legs: SmallVec::with_capacity(count),
+            keys: SmallVec::new(),
         }
     }
 
@@ -92,10 +92,14 @@ impl PreparedBlock {
         prefetch_beyond(&self.entries);
         prefetch_beyond(&self.legs);
         self.entries.extend_from_slice(entry);
-        self.legs.extend_from_slice(legs);
+        for leg in legs {
+            self.legs.push(*leg);
+        }
         if let Some(key) = key {
             // Many blocks have no key of this shard, so the first key reserves the space.
-            self.keys.reserve(self.txns.capacity() - self.txns.len());
+            if self.keys.is_empty() {
+                self.keys.reserve_exact(self.txns.capacity() - self.txns.len());
+            }
             self.keys.push(*key);
             prefetch_beyond(&self.keys);
         }

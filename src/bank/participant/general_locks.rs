@@ -145,7 +145,8 @@ impl<L: Lock> GeneralLocks<L> {
 
     /// Returns the first range of the session of `id` that does not end before `id`.
     fn range_from(&self, id: TxnId) -> Option<&LockedRange<L>> {
-        let (last, range) = self.ranges.range(id..).next()?;
+        // The range of a single transaction is found faster by its key.
+        let (last, range) = self.ranges.get_key_value(&id).or_else(|| self.ranges.range(id..).next())?;
         (last.session == id.session).then_some(range)
     }
 
@@ -199,6 +200,9 @@ impl<L: Lock> GeneralLocks<L> {
             while let Some(range) = self.take_first_of(ids) {
                 if range.totals.bytes < range.extent.bytes && shared_records.last() != Some(&range.extent) {
                     shared_records.push(range.extent);
+                }
+                if last_of(range.ids) == last_of(ids) {
+                    break;
                 }
             }
         }

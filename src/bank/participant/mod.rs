@@ -43,8 +43,8 @@ pub(crate) use accounts::{
 };
 pub(crate) use locks::{LockRef, LockTable};
 use noted_results::NotedResults;
-use notes::Notes;
 pub use notes::VoteNote;
+use notes::{NoteRange, Notes};
 pub(crate) use plain_locks::PlainLocks;
 pub use sessions::ShardSessions;
 pub use status::{BlockResult, KeyAnswer, TxnStatus};
@@ -90,6 +90,11 @@ pub struct SlotTally {
     statuses: Vec<TxnStatus>,
     /// Takes the place of `statuses` if the results have notes.
     noted: NotedResults,
+    /// The transactions of the current block whose locks enter or leave the table after the block,
+    /// as whole ranges.
+    lock_ranges: Vec<TxnRange>,
+    /// The notes of the commits of the current block.
+    commit_notes: Vec<NoteRange>,
 }
 
 impl SlotTally {

@@ -8,6 +8,7 @@ use std::fmt;
 use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeSeq;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
 
 use super::VoteNote;
 use super::notes::NoteRange;
@@ -16,7 +17,7 @@ use super::notes::NoteRange;
 type NotedResult = (u8, Option<VoteNote>);
 
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct NotedResults(Vec<ResultRange>);
+pub struct NotedResults(SmallVec<[ResultRange; 1]>);
 
 /// Consecutive transactions with the same status code and [consecutive](VoteNote::advanced) notes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

@@ -7,7 +7,7 @@
 //! The transactions of a block usually get consecutive timestamps, so their notes are kept as one
 //! range. The digest and an image see each note separately.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
 use std::sync::Arc;
@@ -138,7 +138,8 @@ impl NoteRanges {
 
     /// Returns the first range that does not end before `seq`.
     fn range_from(&self, seq: u64) -> Option<NoteRange> {
-        self.0.range(seq..).next().map(|(_, range)| *range)
+        let oldest = self.0.first_key_value().filter(|(last, _)| **last >= seq);
+        oldest.or_else(|| self.0.range(seq..).next()).map(|(_, range)| *range)
     }
 
     fn insert(&mut self, range: NoteRange) {
@@ -196,13 +197,21 @@ impl Notes {
     /// Sets notes of `session`, and replaces any earlier notes of these transactions.
     pub(super) fn set_all(&mut self, session: Session, ranges: impl IntoIterator<Item = NoteRange>) {
         for range in ranges {
-            // The shard with the latest vote has the note of the commit already.
-            let stored = self.sessions.get(&session).and_then(|notes| notes.range_from(range.first));
-            if stored == Some(range) {
-                continue;
+            let notes = Arc::make_mut(self.sessions.entry(session).or_default());
+            let is_latest = notes.0.last_key_value().is_none_or(|(last, _)| *last < range.first);
+            // Votes usually come in order, and their outcomes in the same ranges.
+            match notes.0.entry(range.end - 1) {
+                Entry::Vacant(vacant) if is_latest => _ = vacant.insert(range),
+                Entry::Occupied(stored) if *stored.get() == range => continue,
+                Entry::Occupied(mut stored) if stored.get().first == range.first => {
+                    self.digest_sum.remove(stored.insert(range).contribution(session));
+                    self.len -= range.len();
+                }
+                _ => {
+                    self.remove(session, range.first..range.end);
+                    Arc::make_mut(self.sessions.entry(session).or_default()).insert(range);
+                }
             }
-            self.remove(session, range.first..range.end);
-            Arc::make_mut(self.sessions.entry(session).or_default()).insert(range);
             self.digest_sum.add(range.contribution(session));
             self.len += range.len();
         }

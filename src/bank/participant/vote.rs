@@ -27,15 +27,6 @@ pub(super) struct TxnRef {
     pub fingerprint: Option<Fingerprint>,
 }
 
-/// The locks that a block has taken so far.
-#[derive(Default)]
-struct BlockLocks {
-    /// The transactions whose locks are in the block's record.
-    recorded: Vec<TxnRange>,
-    /// The bytes of the lock table that are left for the block, once a lock has needed any.
-    free_bytes: Option<u64>,
-}
-
 /// Returns the transactions of a fence or of a block of outcomes.
 fn transactions<'a>(range: TxnRange, command: &'a Command<'_>) -> impl Iterator<Item = TxnRef> + 'a {
     range.seqs().enumerate().map(move |(index, seq)| TxnRef {
@@ -65,14 +56,14 @@ impl<L: Lock> Participant<L> {
         {
             return self.vote_on_batch(block, success, guards.take(), session, tally);
         }
-        let mut locks = BlockLocks::default();
+        let mut free_bytes = None;
         for (index, seq) in range.seqs().enumerate() {
             block.prefetch_ahead_of(index);
             let txn = TxnRef { index, id: range.id(seq), fingerprint: block.fingerprint(index) };
             guards::put_off_if_guard_fails(guards, session, txn);
             let (status, note) = match existing_answer(session, txn, true) {
                 Some(status) => self.stored_vote(block, txn, status),
-                None => self.first_vote(block, txn, &mut locks, session, tally),
+                None => self.first_vote(block, txn, &mut free_bytes, session, tally),
             };
             if B::HAS_NOTES {
                 tally.noted.push(self.for_client(status).code(), note);
@@ -81,19 +72,21 @@ impl<L: Lock> Participant<L> {
             }
         }
         if let Some(record) = block.take_record() {
-            self.locks.general.insert(&locks.recorded, &record.into());
+            self.locks.general.insert(&tally.lock_ranges, &record.into());
+            tally.lock_ranges.clear();
         }
         self.notes.set_all(range.session, tally.noted.note_ranges(range.first));
     }
 
     /// Votes on a transaction whose register is empty, and writes the register, unless the response
-    /// is `Busy`.
+    /// is `Busy`. `free_bytes` is what the lock table has left for the block, once a lock has
+    /// needed any.
     #[inline(always)]
     fn first_vote<B: Block>(
         &mut self,
         block: &mut B,
         txn: TxnRef,
-        locks: &mut BlockLocks,
+        free_bytes: &mut Option<u64>,
         session: &mut ActiveSession,
         tally: &mut SlotTally,
     ) -> (TxnStatus, Option<VoteNote>)
@@ -112,8 +105,7 @@ impl<L: Lock> Participant<L> {
             return record(session, txn, vote);
         }
         if let Some(bytes) = block.lock_bytes(txn.index, &plan) {
-            let free =
-                locks.free_bytes.get_or_insert_with(|| self.free_lock_bytes(&block.charged_participants()));
+            let free = free_bytes.get_or_insert_with(|| self.free_lock_bytes(&block.charged_participants()));
             if bytes > *free {
                 // *Busy* makes a coordinator resend the transaction again and again, which delays
                 // others. Rules with a lock quota therefore vote NO (Q3).
@@ -128,7 +120,7 @@ impl<L: Lock> Participant<L> {
         let YesVote { lock, note } = block.lock(txn.index, plan);
         match lock {
             Some(lock) => self.locks.insert(txn.id, lock.into()),
-            None => TxnRange::extend(&mut locks.recorded, txn.id),
+            None => TxnRange::extend(&mut tally.lock_ranges, txn.id),
         }
         TxnRange::extend(&mut tally.prepared, txn.id);
         record(session, txn, ParticipantVote { register: Register::Yes, note })
@@ -183,10 +175,7 @@ impl<L: Lock> Participant<L> {
         session: &mut ActiveSession,
         tally: &mut SlotTally,
     ) {
-        let mut notes = Vec::new();
         let mut general_locks = self.locks.general.cursor();
-        // The general locks leave the table after the loop, as whole ranges.
-        let mut released = Vec::new();
         for txn in transactions(range, command) {
             accounts.prefetch_ahead_of(txn.index, &mut self.locks.plain);
             let status = match (existing_answer(session, txn, false), decision(txn.index)) {
@@ -204,9 +193,9 @@ impl<L: Lock> Participant<L> {
                         tally.add_general_commit(txn.id, lock.record.participants());
                     }
                     if let Some(note) = accounts.settle(txn.index, lock, decision) {
-                        NoteRange::extend(&mut notes, txn.id.seq, note);
+                        NoteRange::extend(&mut tally.commit_notes, txn.id.seq, note);
                     }
-                    TxnRange::extend(&mut released, txn.id);
+                    TxnRange::extend(&mut tally.lock_ranges, txn.id);
                     record_outcome(session, txn, decision, tally)
                 }
                 // The abort has overtaken the request for a vote, which will find this NO.
@@ -231,8 +220,9 @@ impl<L: Lock> Participant<L> {
             };
             tally.statuses.push(status);
         }
-        self.locks.general.remove(&released);
-        self.notes.set_all(range.session, notes);
+        self.locks.general.remove(&tally.lock_ranges);
+        tally.lock_ranges.clear();
+        self.notes.set_all(range.session, tally.commit_notes.drain(..));
     }
 
     /// Returns the number of bytes that further locks with these participants may take.

@@ -9,6 +9,7 @@
 //! One frame carries many calls or stamps. With a frame and a derived decoder for each, sending a
 //! transfer would cost more than applying it.
 
+use smallvec::SmallVec;
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -57,7 +58,7 @@ pub(crate) fn encode_sequence<'a>(requests: impl Iterator<Item = &'a EncodedRequ
 
 pub(crate) fn decode_calls(mut payload: &[u8]) -> Option<Vec<NamedCall>> {
     let mut packer = RequestPacker::default();
-    let mut tags = Vec::new();
+    let mut tags = SmallVec::<[_; 4]>::new();
     while !payload.is_empty() {
         let (tag, rest) = payload.split_first_chunk()?;
         let entry = LedgerEntry::decode(rest)?;

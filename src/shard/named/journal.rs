@@ -11,6 +11,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use smallvec::SmallVec;
+
 use crate::bank::named::{Anchor, EventBuffer, IndexRecord, JournalEvent, Ledger};
 use crate::bank::{Bank, command};
 use crate::base::config::rules::Feature;
@@ -63,7 +65,7 @@ impl EventChunk {
 pub(crate) struct ListedEvents {
     pub start: u64,
     pub end: u64,
-    pub records: Vec<IndexRecord>,
+    pub records: SmallVec<[IndexRecord; 4]>,
 }
 
 /// The positions of the journal that its files and its index have reached.
@@ -249,7 +251,7 @@ impl JournalState {
     pub(crate) fn applied(&mut self, slot: Slot, start: Anchor, end: Anchor, events: &EventBuffer) {
         self.tail.applied(slot, start, end, events.bytes());
         if end.position > start.position {
-            let records = events.index_records().to_vec();
+            let records = SmallVec::from_slice(events.index_records());
             self.listed.push_back((slot, ListedEvents { start: start.position, end: end.position, records }));
         }
     }

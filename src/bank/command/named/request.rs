@@ -6,6 +6,8 @@
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
+use smallvec::SmallVec;
+
 use super::entry::{LedgerEntry, entry_bytes, put_entry};
 use crate::base::types::Value;
 use crate::ledger::Request;
@@ -102,10 +104,10 @@ impl fmt::Debug for EncodedRequest {
 /// Builds many [`EncodedRequest`]s with few allocations.
 #[derive(Default)]
 pub(crate) struct RequestPacker {
-    finished: Vec<EncodedRequest>,
+    finished: SmallVec<[EncodedRequest; 1]>,
     /// The pack that is being filled, and its entries.
     pack: Vec<u8>,
-    summaries: Vec<EntrySummary>,
+    summaries: SmallVec<[EntrySummary; 4]>,
 }
 
 impl RequestPacker {
@@ -157,7 +159,7 @@ impl RequestPacker {
     }
 
     /// Returns the requests in the order in which they were added.
-    pub(crate) fn finish(mut self) -> Vec<EncodedRequest> {
+    pub(crate) fn finish(mut self) -> SmallVec<[EncodedRequest; 1]> {
         self.end_pack();
         self.finished
     }
