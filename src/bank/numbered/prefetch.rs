@@ -12,6 +12,8 @@ use crate::base::types::Transfer;
 
 const DISTANCE: usize = 32;
 const BATCH: usize = 16;
+/// Up to this many balances stay in the CPU's cache, so prefetching them only costs time.
+const CACHED_ACCOUNTS: usize = 32 * 1024;
 
 /// Returns the indices of the transactions whose accounts are prefetched before transaction `index`
 /// is executed, in a block of `count` transactions.
@@ -59,6 +61,9 @@ impl<'a> TransfersAhead<'a> {
     fn load(&mut self, accounts: &NumberedAccounts, later: std::ops::Range<usize>) {
         for index in later.clone() {
             self.next[index % (2 * DISTANCE)] = self.records.get(index);
+        }
+        if accounts.balances.accounts().len() <= CACHED_ACCOUNTS {
+            return;
         }
         for transfer in later.map(|index| &self.next[index % (2 * DISTANCE)]) {
             accounts.balances.prefetch(transfer.from);
