@@ -12,7 +12,8 @@ use crate::ConfigFlag;
 #[derive(Args)]
 pub struct Offline {
     /// Change only users.toml, and contact no server. The change takes effect when a server reads
-    /// the file, or with `bank user sync`.
+    /// the file, or with `bank user sync`. The latest change of a user wins, so this machine's
+    /// clock must be right.
     #[arg(long)]
     offline: bool,
 }
@@ -47,10 +48,13 @@ enum CertCommand {
         config: ConfigFlag,
     },
     /// Issue new certificates with new keys. Running servers notice the new files.
+    ///
+    /// The old certificates stay valid until they expire or are revoked.
     Renew {
         #[command(flatten)]
         config: ConfigFlag,
-        /// Servers and users, such as S1; all of them by default.
+        /// Servers and users, such as S1; by default, all whose certificates are on this machine.
+        /// Naming a user who has only a password gives it a certificate.
         names: Vec<String>,
         /// An additional name or IP address by which clients reach the servers, such as that of a
         /// load balancer. Can be repeated. Later renewals keep these names unless they specify
@@ -88,9 +92,14 @@ impl Cert {
 #[derive(Subcommand)]
 pub enum User {
     /// Add a user, or change one. A new user without a password gets a certificate.
+    ///
+    /// An existing user keeps its lists of accounts and the right treasury until a flag changes
+    /// them. To make a restricted user an operator, add --accounts all --names all. Changing a
+    /// user's rights closes its connections.
     Add {
         #[command(flatten)]
         config: ConfigFlag,
+        /// Up to 64 lower-case letters, digits, - and _.
         name: String,
         /// read: see balances and transfers. transfer: move money too. operator: send admin
         /// commands to servers too.
@@ -114,14 +123,18 @@ pub enum User {
         /// Withdraw the right that --treasury grants.
         #[arg(long, conflicts_with = "treasury")]
         no_treasury: bool,
-        /// Read a password from standard input, for clients of the Redis protocol and for the HTTP
-        /// pages.
+        /// Read a password of up to 256 bytes from standard input, for Redis and HTTP clients.
         #[arg(long)]
         password: bool,
         #[command(flatten)]
         offline: Offline,
     },
     /// Remove a user. Its connections end within seconds.
+    ///
+    /// Its certificates stay invalid even if you add the name again.
+    ///
+    /// Exits with 0 if every server has the change, or if the message says that only users.toml has
+    /// it. Exits with 1 if some servers lack the change, and with 2 if nothing was changed.
     Remove {
         #[command(flatten)]
         config: ConfigFlag,
@@ -131,6 +144,9 @@ pub enum User {
     },
     /// Send the changes in users.toml to the bank, update that file from the bank, and check that
     /// every server has all changes.
+    ///
+    /// Exits with 1 if some servers lack a change. An old users.toml is harmless once the bank
+    /// stores the users: it never brings back a removed user or a revoked certificate.
     Sync {
         #[command(flatten)]
         config: ConfigFlag,

@@ -38,6 +38,9 @@ pub const MORE_SESSIONS: usize = 65_536;
 /// Bytes of state, in the shard that issued a session, for which the session counts once more
 /// against [`MORE_SESSIONS`]. The limit on sessions with full windows, or with all ids used up, is
 /// then about the same as at level 0.
+///
+/// This is no strict bound on memory: outcomes in other shards do not count, and a session can grow
+/// after it was opened.
 pub(crate) const SESSION_UNIT_BYTES: usize = 2048;
 /// The largest configurable number of idempotency keys that a shard remembers.
 pub(crate) const MAX_KEYS: u32 = 100_000_000;
@@ -60,6 +63,9 @@ pub(crate) const UNVOTED_BYTES: usize = 3 * 1024 * 1024;
 /// thousands of transactions in doubt.
 pub(crate) const LOCK_BYTES: u64 = 64 * 1024 * 1024;
 /// Default number of connections of clients and operators at one server.
+///
+/// Their buffers take up to about 1 GB: 40 KiB of input and 64 KiB for TLS each, 128 MiB of grants
+/// (Q5), 64 MiB of names in requests, and 340 MB for unsent entries and replies.
 pub(crate) const CONNECTIONS: u32 = 4096;
 /// Smallest configurable number of connections.
 pub(crate) const MIN_CONNECTIONS: u32 = 16;

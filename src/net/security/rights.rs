@@ -1,4 +1,8 @@
 //! Decides whether a user may submit an operation.
+//!
+//! The decision uses no account's state, so a refusal does not reveal whether an account exists.
+//! Every account that pays needs the right, even if its net change is positive. So does the account
+//! of a key, because a stranger could otherwise use up its keys.
 
 use thiserror::Error;
 

@@ -66,6 +66,8 @@ named_enum! {
         /// Move money.
         Transfer => "transfer",
         /// Send admin commands to servers, and write to their logs as a coordinator.
+    /// Other users hand whole transfers to a gateway, because a coordinator that prepared only the
+    /// receiving half of a transfer could create money.
         Operator => "operator",
     }
 }

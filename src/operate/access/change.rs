@@ -19,7 +19,8 @@ use crate::wal::{FileDisk, read_identity};
 
 /// The total size of all user and revocation records up to which a command may add users. The
 /// servers accept more than this limit and [`REVOCATIONS_BYTES`]; the margin is for concurrent
-/// commands.
+/// commands. A bank whose users file is larger keeps reading files. A removed user permanently
+/// takes about 50 bytes, and a revocation about 90.
 pub(super) const USERS_BYTES: usize = 192 * 1024;
 /// The total size of all records up to which a command may revoke certificates.
 pub(super) const REVOCATIONS_BYTES: usize = 224 * 1024;
