@@ -96,7 +96,8 @@
 //! and with each result of an ordered call.
 //!
 //! The library deliberately has no futures, stale reads or admin commands. It never retries under
-//! another id, because only the program knows whether it still wants an aborted transfer.
+//! another id, because only the program knows whether it still wants an aborted transfer. A program
+//! that stored the first id would also find it aborted after a restart, and pay twice.
 
 mod books;
 mod call;

@@ -1,5 +1,5 @@
-//! The requests of `docs/reference/named-accounts.md`, and `TRANSACT` and `CANCEL` for numbered
-//! accounts, as Redis clients send them.
+//! The requests of `docs/reference/requests.md` for named accounts, and `TRANSACT` and `CANCEL` for
+//! numbered accounts, as Redis clients send them.
 
 use std::collections::BTreeMap;
 use std::io::Write;

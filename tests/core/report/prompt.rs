@@ -324,7 +324,7 @@ fn the_reference_has_the_words_of_the_prompt() {
     // The requests of the grammar have a list of their own.
     for usage in MANUAL.iter().map(ManualPage::usage) {
         assert!(
-            include_str!("../../../docs/reference/commands.md").contains(&format!("\n{usage}\n")),
+            include_str!("../../../docs/reference/requests.md").contains(&format!("\n{usage}\n")),
             "{usage}"
         );
         offered.retain(|row| !usage.starts_with(&row[0]));
