@@ -5,6 +5,12 @@
 //!
 //! Exit status: 0 if nothing is wrong, 1 if something is, 2 if the run failed or was too slow to
 //! prove anything.
+//!
+//! Besides the verdict, a run enforces these limits:
+//!
+//! * Everything works again within 40 s of each fault.
+//! * A dead leader stops commits for at most 0.5 s in the median, and 1.5 s at the 99th percentile.
+//! * With one server slowed down, 80 % of the throughput remains.
 
 mod faults;
 mod fuzz;

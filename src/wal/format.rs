@@ -13,6 +13,31 @@
 //! Every segment except the last one in use ends with an *End* record, for which space is always
 //! reserved. A group is therefore a gapless chain of valid records, over any number of segments,
 //! that ends with the record flagged [`LAST`]. No record can be missing from the middle unnoticed.
+//!
+//! # Layouts
+//!
+//! Fields have no gaps between them, and checksums are CRC-32C. Zeros fill a block to 4096 bytes.
+//!
+//! ```text
+//! block    magic "SPBwal\r\n", version u32, CRC of the rest of the block u32, cluster id u128,
+//!          incarnation u128, accounts u64, initial balance u64, segment bytes u64,
+//!          segment u32 (0 in `identity`), original clusters u16, servers per cluster u16,
+//!          server u16, origin u16 (0 founder, 1 replacement, 2 provisional)
+//!
+//! record    0  CRC of the other 52 bytes of the header u32
+//!           4  payload length u32
+//!           8  kind u8: 1 promise, 2 accept, 3 learn, 4 decided, 5 end, 6 history, 7 vouch
+//!           9  flags u8: 1 for the last record of a group
+//!          10  server of the ballot u16
+//!          12  segment u32
+//!          16  group u64, one more than the previous group
+//!          24  slot u64
+//!          32  round of the ballot u64
+//!          40  the promise in force: round u64, server u16
+//!          50  distance from the decided slot to this one u16, or 65535 if not stated
+//!          52  CRC of the payload u32
+//!          56  payload
+//! ```
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

@@ -5,6 +5,36 @@
 //! with zeros, or with the remains of the one group whose write a crash interrupted. Anything else
 //! is damage. Recovery continues after the damage, and reports to the replica which votes may have
 //! been lost, so that the replica does not vouch for these slots (see `scan.rs`).
+//!
+//! # Cases
+//!
+//! Recovery loses nothing in these cases:
+//!
+//! * Zeros follow the last whole group, which is at or above the sync point. They are written and
+//!   synced again, because they may exist only in the page cache.
+//! * A part of a group lies above the sync point, and no later group follows. It is zeroed, with a
+//!   warning.
+//! * One copy of the identity or of a slot of the sync point is missing. Both copies are rewritten.
+//! * One slot of the sync point is lost in both copies, but the log has one group more than the
+//!   other slot names. The server cannot have acknowledged anything newer.
+//!
+//! It reports damage and continues in these:
+//!
+//! * The chain ends below the sync point, or a record of a later group follows its end.
+//! * Anything but zeros follows an *End* record.
+//! * A segment is missing, short or foreign. It is recreated if the server has to write to it.
+//! * The log ends in a segment that is partly or wholly gone. After a power failure, the sync point
+//!   may be older than the lost records. Recovery therefore assumes that the missing part was full
+//!   of votes, and continues in the next segment.
+//! * A snapshot from a peer is lost, so the log does not reach the slot that the sync point names.
+//!   The server waits for the decided slots up to that one.
+//!
+//! It refuses the directory in these:
+//!
+//! * The identity or the sync point has no readable copy, except as described above.
+//! * The copies belong to different directories, or the sync point contradicts the log.
+//! * More than 4 million slots are in doubt.
+//! * Formatting was interrupted. It can be started again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;

@@ -9,6 +9,16 @@
 //! durable. An incomplete snapshot is therefore damage, never the result of a crash (W2). The disk
 //! keeps two snapshots, and the log from the older one on. If the newer one is damaged, the older
 //! one and the log give the same state.
+//!
+//! The block has these fields, and then zeros up to 4096 bytes:
+//!
+//! ```text
+//! magic "SPBsnap\n", version u32, CRC of the rest of the block u32, cluster id u128,
+//! incarnation u128, slot u64, digest u64, bytes of the state u64,
+//! where the log continues (offset u64, group u64, high-water slot u64), round of the promise u64,
+//! bytes of a piece u32, segment where the log continues u32, server of the promise u16,
+//! server u16, 1 if a peer sent the snapshot u16
+//! ```
 
 use std::fmt::Debug;
 use std::io;

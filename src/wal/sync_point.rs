@@ -5,6 +5,14 @@
 //! slots) that are written alternately, so a failed write leaves the previous sync point. Both
 //! slots also exist in [`SPARE`](super::metadata_copies::SPARE). Both files are written after each
 //! sync, so a bad sector in one of them loses nothing.
+//!
+//! The slots are 4096 bytes apart, and the group number modulo 2 selects one:
+//!
+//! ```text
+//! slot   CRC of the rest u32, segment u32, offset u64, group u64, promise (round u64, server u16),
+//!        incarnation u128, Paxos slot of the last snapshot received from a peer u64 (0: none),
+//!        last group when that snapshot was found to be lost u64 (0: not lost)
+//! ```
 
 use std::io;
 

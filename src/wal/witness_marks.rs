@@ -8,6 +8,14 @@
 //! A disk that turned out to be stale continues under a new incarnation (the random number that
 //! identifies a disk), which is stored here as well. The incarnation in its identity cannot change,
 //! because every other file repeats it.
+//!
+//! ```text
+//! file   CRC of the rest u32, length of the memory u32, number of the write u64,
+//!        incarnation of the directory u128, current incarnation u128, memory
+//! ```
+//!
+//! The memory is the `Memory` of `shard/witness/marks.rs`, encoded like a message. The intact file
+//! with the higher number is the valid one.
 
 use std::io;
 

@@ -1,4 +1,13 @@
 //! *Calls*: the operations that a program sends to the gateway of a server, and their answers.
+//!
+//! A call has a tag that its answer repeats. Up to 8192 calls are in progress on a connection, and
+//! their answers come in any order. An *ordered* call carries up to 256 KiB of entries of named
+//! accounts. Its answer lists their outcomes, and marks the retries among them.
+//!
+//! The gateway answers `Op::AwaitIdle` (`Settle` on the wire) itself, so clients use it as a ping.
+//! If the ping has the highest tag, the answer names the gateway's wire version and timeouts. A
+//! server of version 11 answers it like any other ping, and the library then refuses the calls that
+//! this server cannot decode. The answer to `Call::ROLE` includes the cuts that the gateway knows.
 
 pub(crate) mod named;
 

@@ -2,6 +2,16 @@
 //! without fields for labels (a reference, and a link to another entry) and for the mark of a
 //! replayed request. These values are packed into other fields, so that messages without them keep
 //! their bytes.
+//!
+//! ```text
+//! labels    the link as a stamp, a space, the reference
+//! request   in place of the account: [tab if replayed], name, [line break, labels]
+//! entry     after the indexes of its transfers: [0x8000 if replayed], [0x8001 or 0x8002 for a
+//!           freeze in or out], [0xffff, labels in UTF-16]
+//! ```
+//!
+//! The link is the stamp of a reversed transaction. In a `POST`, it may instead be the hash of the
+//! idempotency key, which lies beyond all stamps and is written with a leading `#`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use smallvec::SmallVec;

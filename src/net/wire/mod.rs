@@ -14,6 +14,44 @@
 //! Types inside the messages that have never changed derive their layouts. `tests/frames` has
 //! messages that the releases 0.3.0 and 0.4.0 have encoded, and the tests check all types against
 //! them.
+//!
+//! # Versions
+//!
+//! Version 11 is the oldest supported one, and hellos name it. Later versions add the following.
+//!
+//! * **12:** the findings in a status, and the admin command `Money`, which goes only to a server
+//!   whose status came with findings.
+//! * **13:** the frames 11 to 14, the calls for named accounts, `TRANSACT` and `CANCEL`, and the
+//!   admin commands `Absent`, `Audit` and `Backup`. A status gains figures of named accounts and
+//!   clocks. The console gains its counts, and the ids of named transactions in doubt. The other
+//!   messages of named accounts go only to shards of level 5.
+//! * **14:** ordered calls, splits, the admin commands `FullLog` and `Slot`, the server's newest
+//!   version in a status, a backup's queries of an opened log, and the locks in an audit. Dry runs,
+//!   references, reversals, searches, the request `Key` and `QueryRound::Resume` go only to shards
+//!   of level 6.
+//! * **15:** the admin commands `HandOver`, `Locks` and `Wal`, the ballots of a `FullLog`, and an
+//!   audit's `Verify`. Replays, `Subject::HeldTexts` and a peer's `IndexedWithoutColdFiles` need
+//!   level 7.
+//!
+//! # Splits
+//!
+//! The admin command `Split` reads the state of a split, or lets a leader propose a step. A child
+//! fetches its parent's journal with `Journal`. The reads `AccountIn` and `BooksIn` carry a range
+//! code, and a shard answers a wrong one with `Moved`. That response lists the shard's cuts, as
+//! `LeadingWithCuts` does for a probe. Once an added cluster has joined, shards refuse coordinators
+//! below version 14.
+//!
+//! # Optional messages
+//!
+//! Three messages travel as extra fields of a resent capabilities frame, which version 11 skips:
+//!
+//! 1. A witness's *testimony* (W4), followed by the sender's wall time as a u64. The time serves
+//!    only to warn of wrong clocks. A secured bank requires a certificate that names the sender.
+//! 2. After an empty testimony, the aborted and unknown transactions of `bank run` or the prompt.
+//!    They go to one server, at most ten times a second. A secured bank requires an operator.
+//! 3. After the byte 2, a `UsersNote`. From level 5, a secured server sends the digest of its users
+//!    to its witnesses every second, and all records to one whose digest differs. The note needs
+//!    TLS, and a certificate that names the sender.
 
 mod admin;
 mod calls;

@@ -1,5 +1,22 @@
 //! Injects and repairs faults, step by step, with the probabilities in the plan's
 //! [`Swarm`](crate::sim::plan::Swarm).
+//!
+//! * **Networks** lose up to 30 % of the messages, duplicate and reorder them, and delay them by up
+//!   to 3 s. Connections break inside a frame, flap or clog. Partitions may be one-way.
+//! * **Power** fails between any two writes or syncs, also during recovery. Unsynced writes survive
+//!   in part.
+//! * **Servers** crash with or without their page cache, pause, disconnect, or misread their log.
+//! * **Disks** fail, fill up, slow down, and lose or misplace writes. They are wiped, or replaced
+//!   by stale images.
+//! * **Files** of the log, the journal and the index get flipped bits and unreadable sectors, or
+//!   are truncated or deleted. The journal's threads lag or stall.
+//! * **Timers** run at half to double speed, and jump by up to 2 s in either direction.
+//! * **Wall clocks** are up to 3 s apart, drift by 10 %, and jump. One server may be wrong by
+//!   years, or a whole cluster 20 years ahead.
+//! * **Coordinators** crash or pause at any step, and their sessions expire early.
+//! * **Queues**, windows and lock tables are small, and gateways abandon requests.
+//!
+//! In half of the runs, a minority of each cluster stays down after the faults have ended.
 
 pub(crate) mod damage;
 pub(crate) mod helix;
