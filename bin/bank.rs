@@ -52,7 +52,7 @@ const CONFIG_HELP: &str = "The directory that `bank init` created, or the bank's
 const SET_FILE_HELP: &str = "\
 A set file has a row for each transaction, for example:
 
-  1,\"(100, 501, 8)\"         set 1 begins: account 100 pays 8 units to account 501
+  1,\"(100, 501, 8)\"         set 1 begins: account 100 pays 8 to account 501
   ,\"(501, 1650, 15)\"
   ,F(S3)                    server S3 fails; R(S3) brings it back
   ,\"CF (700, 2700, 8)\"      the coordinator dies between the two phases
@@ -158,7 +158,7 @@ enum Command {
     Log {
         /// A server's data directory, or a directory that contains several.
         dir: PathBuf,
-        /// Print one JSON object per line.
+        /// Print one JSON object per line. A key that is not UTF-8 has its bytes in `key_hex`.
         #[arg(long)]
         json: bool,
         /// List only the transactions of the account with this number.
@@ -278,7 +278,8 @@ struct RunFlags {
     /// Servers in each cluster; an odd number, by default 3.
     #[arg(long, conflicts_with = "config")]
     servers: Option<u16>,
-    /// Accounts 1 to N, divided among the shards by range; by default 3000.
+    /// Accounts 1 to N, divided among the shards by range; by default 3000. If there is a
+    /// remainder, the first shards get one more account each.
     #[arg(long, conflicts_with = "config")]
     accounts: Option<u64>,
     /// Initial balance of every account.
@@ -316,7 +317,9 @@ struct RunFlags {
     /// Remove the servers' directories in the data directory first.
     #[arg(long, requires = "data_dir")]
     fresh: bool,
-    /// Use the running servers of this bank instead of starting servers.
+    /// Use the running servers of this bank instead of starting servers. They must have allow_admin
+    /// set. A server that cannot be reached counts as down. A bank with added clusters needs this
+    /// flag, and a set file cannot name their servers.
     #[arg(long, value_name = "BANK", value_parser = config_file())]
     config: Option<PathBuf>,
     #[command(flatten)]

@@ -287,7 +287,8 @@ static LOOK: &[Spec] = &[
         "Shows the committed transactions of every server in log order, with the clusters side by side. A slot \
          is a position in the log, whose content a cluster decides by Paxos. Long logs show both ends, unless --all \
          follows, which also adds ballots, and both phases of each transfer across shards. PrintDatastore \
-         includes --all. The log of one server comes with ids and keys.",
+         includes --all. The log of one server comes with ids and keys. Payments between named accounts \
+         follow the slots, and come from the last MiB of each server's journal.",
     )
     .with_aliases(&["PrintLog", DATASTORE])
     .with_examples(&["log", "log S1", "log C1 C2 --all"]),
@@ -299,7 +300,8 @@ static LOOK: &[Spec] = &[
          row for each server. Only the time in which your transactions ran is measured, unless other clients are at \
          work: then the rates are those of the whole bank. A transfer across shards commits on \
          the servers of both clusters. With --all, it shows the reasons of aborts, more percentiles, and the \
-         logs and network traffic of the servers.",
+         logs and network traffic of the servers. There, the latency of `all rows` includes reads and the pauses \
+         between retries, and `dropped` counts messages lost to a full buffer or a disconnection.",
     )
     .with_aliases(&["PrintPerformance"]),
     spec(
@@ -307,7 +309,8 @@ static LOOK: &[Spec] = &[
         Takes::Nothing(PromptCommand::Total),
         "all money, on each server",
         "Adds up the money on every server, reserved money included, and compares the sum over all shards with \
-         the money that the bank began with.",
+         the money that the bank began with. The total is unknown if a whole cluster does not answer, or if \
+         transfers keep changing the shards for about two seconds.",
     ),
     spec(
         "db",
@@ -344,7 +347,8 @@ static LOOK: &[Spec] = &[
         Takes::Wal,
         "the write-ahead log",
         "Shows the newest records in the write-ahead log of servers, with their slots, ballots, accounts and \
-         amounts. `bank wal dump DIR` prints all records of a directory.",
+         amounts. One sync makes one group of records durable. The command also works on a server after `crash`. \
+         `bank wal dump DIR` prints all records of a directory.",
     )
     .with_examples(&["wal S1", "wal C2"]),
     spec(
@@ -404,7 +408,8 @@ static PROMPT: &[Spec] = &[
         "quit",
         Takes::Nothing(PromptCommand::Quit),
         "leave, as Ctrl-D does",
-        "Leaves the prompt. So do Ctrl-D, and Ctrl-C on an empty line.",
+        "Leaves the prompt. So do Ctrl-D, and Ctrl-C on an empty line. The command history is kept in \
+         ~/.local/state/shardpaxosbank/history.",
     )
     .with_aliases(&["q", "exit"]),
 ];
