@@ -18,9 +18,18 @@ const HELP: &str = "\
 The first form copies a running bank over the network. It needs an operator and
 allow_admin. Repeat it with the same directory: it fetches only the new part of
 the journal, and replaces the previous backup when the new one is complete.
+Meanwhile it needs memory for the state of each shard. The directory needs room
+for three more copies of the states, for all fetched data, and for two copies of
+the newest journal entries. Only one backup can write there at a time, but you
+can verify or restore the previous one.
 
-The second form reads data directories, whether their servers run or not. The
-third checks a backup without restoring it. For example:
+The second form reads data directories, whether their servers run or not. It
+includes cluster.toml if that is next to them. It does not clear the alert
+BankBackupOld.
+
+The third form checks a backup without restoring it. It exits with 1 if the
+backup is damaged or was salvaged. Do not edit or remove files in a backup.
+For example:
 
   bank backup --config mybank --to copy
   bank backup verify copy
@@ -39,7 +48,7 @@ pub struct Backup {
     #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
     /// Write a backup even if acknowledged transfers are missing from it because of damage. The
-    /// exit code is still 1.
+    /// exit code is still 1. It never replaces an earlier backup.
     #[arg(long, requires = "to")]
     salvage: bool,
 }
@@ -70,7 +79,9 @@ pub struct Restore {
     /// server.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// The new bank's cluster id, 32 hexadecimal digits; random by default.
+    /// The new bank's cluster id, 32 hexadecimal digits; random by default. If you reuse the old
+    /// id, stop all old servers first, and never start them again. If one was still running when
+    /// the new ones started, restore again.
     #[arg(long, value_name = "HEX", value_parser = cluster_id)]
     cluster_id: Option<u128>,
     /// The certificates of the copied bank, if it is secured. Without them, the new bank gets a new
@@ -78,7 +89,8 @@ pub struct Restore {
     #[arg(long, value_name = "DIR", env = CERTIFICATES)]
     certificates: Option<PathBuf>,
     /// The number of servers in each cluster of the new bank: 1, 3, 5, 7 or 9. By default, it is
-    /// that of the copied bank.
+    /// that of the copied bank. Another number renumbers the servers, so they get new certificates,
+    /// and the directory of --certificates must contain ca.key.
     #[arg(long, value_name = "N")]
     servers: Option<u16>,
 }

@@ -79,8 +79,8 @@ impl Add {
 #[command(override_usage = "bank split [OPTIONS] [BANK] <CLUSTER> <NEW_CLUSTER>")]
 #[command(
     after_help = "The new cluster copies the journal of the old one while the bank keeps serving, and then takes \
-                        over at a cut, which is final. After Ctrl-C, the same command continues. The \
-                        configuration must set allow_admin."
+                        over at a cutover, which is final. After Ctrl-C, the same command continues. The \
+                        configuration must set allow_admin. A split frees no disk space or memory."
 )]
 pub struct Split {
     #[command(flatten)]
@@ -89,7 +89,8 @@ pub struct Split {
     #[arg(long)]
     yes: bool,
     /// Split even if the copy does not fit into the new data directories. Use it if their old files
-    /// move to cold directories.
+    /// move to cold directories. The data directories still need room for the recent files, the
+    /// index and the log.
     #[arg(long)]
     no_space_check: bool,
     /// Give up after this many seconds without progress.

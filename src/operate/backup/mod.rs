@@ -8,6 +8,9 @@
 //! cluster.toml      the configuration and the users, where they are known
 //! users.toml
 //! ```
+//!
+//! A backup that is updated in place also has a `lock` file, and may have the directories that
+//! `place` describes.
 
 pub mod copy;
 pub(crate) mod currencies;
