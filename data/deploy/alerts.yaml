@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "No server of the bank answers."
           runbook: docs/runbooks.md#bankdown
-      # A server that stops for good ends its process, so it shows here, too.
+      # A server that stops permanently exits, so it shows here, too.
       - alert: BankServerDown
         expr: up{job="bank"} == 0
         for: 1m
@@ -20,7 +20,7 @@ groups:
           summary: "{{ $labels.instance }} does not answer; see its log. Its cluster works while a majority of its servers is up."
           runbook: docs/runbooks.md#bankserverdown
       # Every server names all shards, so this also finds a shard of which no server is left. A disconnected server keeps
-      # its role, but is not ready. One that mends its journal is not ready either, but leads.
+      # its role, but is not ready. One that repairs its journal is not ready either, but leads.
       - alert: BankWithoutLeader
         expr: |
           group by (shard) (
@@ -67,7 +67,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The event loop of {{ $labels.server }} stands still."
+          summary: "The event loop of {{ $labels.server }} is stalled."
           runbook: docs/runbooks.md#bankserverstalled
       - alert: BankServerLags
         expr: shardpaxosbank_lag_slots > 1000
@@ -80,7 +80,7 @@ groups:
         expr: sum by (shard) (increase(shardpaxosbank_elections_won_total[10m])) > 3
         labels: {severity: warning}
         annotations:
-          summary: "The leader of {{ $labels.shard }} changes often. Look for a slow disk, processor or network."
+          summary: "The leader of {{ $labels.shard }} changes often. Look for a slow disk, CPU or network."
           runbook: docs/runbooks.md#bankelectsoften
 
       # ---- findings: every kind that has no rule of its own ----
@@ -154,7 +154,7 @@ groups:
           or shardpaxosbank_digest_mismatches_total > 0 and shardpaxosbank_uptime_seconds < 3600
         labels: {severity: critical}
         annotations:
-          summary: "Another server of {{ $labels.shard }} had another state than {{ $labels.server }} after the same slot."
+          summary: "Another server of {{ $labels.shard }} had a different state from {{ $labels.server }} after the same slot."
           runbook: docs/runbooks.md#bankstatesdiffer
 
       # ---- journals: a repair may take hours, and is a problem only if it does not advance ----
@@ -203,7 +203,7 @@ groups:
         expr: max by (shard) (shardpaxosbank_transaction_keys / (shardpaxosbank_transaction_keys_limit > 0)) > 0.9
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.shard }} remembers {{ $value | humanizePercentage }} of the keys that it may. Raise `keys`."
+          summary: "{{ $labels.shard }} remembers {{ $value | humanizePercentage }} of the maximum number of keys. Raise `keys`."
           runbook: docs/runbooks.md#bankkeysnearlyfull
 
       # ---- backups ----

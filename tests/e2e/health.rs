@@ -402,7 +402,7 @@ fn bank_up_names_a_server_that_is_disconnected() {
 }
 
 #[test]
-fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
+fn every_alert_has_a_test() {
     let tests = [
         include_str!("health.rs"),
         include_str!("health/backups.rs"),
@@ -417,8 +417,24 @@ fn every_alert_has_a_test_and_every_kind_of_finding_is_documented() {
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tests.iter().any(|test| test.contains(&format!("fires(\"{alert}\""))), "{alert}");
     }
-    for (name, severity) in FindingKind::ALL.iter().map(|kind| (kind.name(), kind.severity())) {
-        let row = format!("| `{name}` | {} |", severity.name());
-        assert!(include_str!("../../docs/operating/monitoring.md").contains(&row), "{row}");
+}
+
+/// The severity decides whether an alert wakes somebody, so it must not change by accident.
+#[test]
+fn findings_keep_their_severity_and_all_but_notes_have_a_runbook() {
+    let runbooks = include_str!("../../docs/runbooks.md");
+    for kind in FindingKind::ALL {
+        let name = kind.name();
+        let expected = match name {
+            "journal-unchecked" | "short-history" | "timeouts-differ" => Severity::Note,
+            "users-file-behind" | "users-unconfirmed" => Severity::Note,
+            "certificate-expires" | "clock-differs" | "cold-slow" => Severity::Warning,
+            "disk-filling" | "restart-needed" | "users-file-ignored" => Severity::Warning,
+            _ => Severity::Fault,
+        };
+        assert_eq!(kind.severity(), expected, "{name}");
+        if expected != Severity::Note {
+            assert!(runbooks.contains(&format!("`{name}`")), "no runbook names {name}");
+        }
     }
 }

@@ -87,7 +87,7 @@ impl Completeness {
             let text = format!(
                 "{missing_bytes} bytes of its journal are missing or damaged, and it asks the other servers of its \
                  cluster for them; if none of those has them, copy the journal's files from a backup, as \
-                 docs/operating/operations.md describes"
+                 docs/operating/backups.md describes"
             );
             (FindingKind::JournalIncomplete, text)
         } else if indexed < forgotten && written > 0 {

@@ -3,6 +3,13 @@
 //! The series of the server begin with `shardpaxosbank_` and have the labels `server` and `shard`.
 //! The series of the process have the names that Prometheus' own client libraries use, without
 //! labels.
+//!
+//! Counters start with the process. Transactions are counted when the log is applied, which omits
+//! those that arrive in a snapshot, those that abort before they reach a log, and duplicates of an
+//! id. Each retry under a new id counts. A shard that voted YES counts an abort as `other-shard`.
+//!
+//! `named_accounts` omits `world`. `named_keys` counts a key twice once its reservation has ended.
+//! After a split, both shards count the earlier keys.
 
 use std::time::Duration;
 use std::{fmt, fs};

@@ -2,6 +2,17 @@
 //!
 //! A chart is divided into *steps* of equal length. A transaction is *in doubt* while a shard has
 //! voted YES and does not know the outcome.
+//!
+//! Commits come from the logs. A transaction counts once, however many shards and transfers it has.
+//! Retries do not count, nor do requests that move no money, such as `HOLD`, `VOID` and `OPEN`.
+//!
+//! Aborts and unknown outcomes count once for each request, as its client saw them, even if they
+//! reach no log. Reads, a coordinator's own retries, and requests that are refused as busy or
+//! forbidden do not count. An unknown outcome that commits later also counts as a commit.
+//!
+//! Each server counts the aborts of its gateway, and those that `bank run` and the prompt report to
+//! it. The console therefore misses those of `bank bench`, of a client that reaches no server or is
+//! killed before it reports, and of a server that stopped while the page was closed.
 
 use std::collections::BTreeMap;
 
