@@ -7,6 +7,8 @@ CARGO   ?= cargo
 MUTANT      ?=
 MUTANT_ARGS ?=
 
+# `make perf` runs `bank bench` twice: on numbered accounts with PERF_BANK and PERF_ARGS, and on named accounts with PERF_NAMED,
+# unless that is empty. PERF_SECONDS is the length of each run, or of the recording with PID.
 PERF_DIR     := target/perf
 PERF_BANK    ?= --clusters 3 --accounts 1000000
 PERF_ARGS    ?= --cross 0.1

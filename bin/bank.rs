@@ -90,7 +90,8 @@ enum Command {
     Down(Local),
     /// Restart the servers of `bank up` one by one, without an outage.
     #[command(after_help = "The servers start with this executable, this environment and the current \
-        configuration. A server is stopped only while the others of its cluster are a majority and ready.")]
+        configuration. A server is stopped only while the others of its cluster are a majority and ready. \
+        The configuration must set allow_admin, or have admin addresses.")]
     Restart {
         #[command(flatten)]
         local: Local,
@@ -106,7 +107,7 @@ enum Command {
     User(access::User),
     /// Show the state of every server, and what is wrong.
     #[command(after_help = "The configuration must set allow_admin. The exit code is 1 if a server does \
-        not answer or is not ready.")]
+        not answer, is not ready, or reports a fault.")]
     Status {
         #[command(flatten)]
         bank: BankOperand,

@@ -26,8 +26,8 @@ pub struct Bench {
     /// Start the servers as processes instead of threads.
     #[arg(long, conflicts_with = "config")]
     processes: bool,
-    /// Pin each server's thread to a core. Only for machines that do nothing else; short turns get
-    /// faster, long ones slower.
+    /// Pin each server's thread to a core. Only for machines that do nothing else; single
+    /// transfers may get faster, and large batches get slower.
     #[arg(long, conflicts_with_all = ["config", "processes"])]
     pin: bool,
     #[arg(long, help = LOCKS_HELP, default_value_t = Locks::default(), conflicts_with = "config")]

@@ -1,7 +1,8 @@
 """Compares this project's bank with PostgreSQL, etcd and TigerBeetle: the same transfers on the same machine and disk.
 
 The variable TIGERBEETLE names TigerBeetle's executable, and BANK an executable of the bank to use instead of a new
-build. A system that is missing is left out, and the output says so.
+build. A system that is missing is left out, and the output says so. The script needs Python 3.9, and TigerBeetle needs
+io_uring and several gigabytes of memory for each replica.
 
 Exit status: 0 if all available systems were measured, 1 if a system failed or its balances do not add up, 2 if nothing
 can be measured, 130 after Ctrl-C.
