@@ -8,7 +8,7 @@ use shardpaxosbank::internal::operate::audit::{AuditArgs, AuditSubject};
 use crate::BankOperand;
 
 const HELP: &str = "\
-The audit reads the journal of every server, and may run beside any load. The
+The audit reads the journal of every server, and is safe to run under load. The
 configuration must set allow_admin. The exit code is 1 if anything differs, or
 if a server cannot be read. For example:
 

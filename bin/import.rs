@@ -12,9 +12,8 @@ use crate::ConfigFlag;
 
 const FILE_HELP: &str = "\
 The header names the columns key, from, to and amount, and may name account,
-currency, date and memo. Amounts are whole minor units, unless --decimals is
-given. For a file with other columns, the error proposes the flags. The running
-balances of a statement are checked, unless --column balance= is given.
+currency, date, memo, ref and leg. Amounts are whole minor units, unless
+--decimals is given. For a file with other columns, the error proposes flags.
 
   key,from,to,amount,date,memo
   pay-11,world/EUR,alice/EUR,250000,2026-11-02,Salary
@@ -22,7 +21,12 @@ balances of a statement are checked, unless --column balance= is given.
 
 Adjacent rows with one account and key are one transaction. The whole file is
 checked first. The import then follows its order, stops at a refusal, and is
-safe to repeat. It also reads the output of `bank export --json`.";
+safe to run again. It keeps a copy of the file in $TMPDIR.
+
+A statement may have the columns debit, credit, direction and balance. Its
+running balances are checked, unless --column balance= is given. Fees are read
+only with --column fee=NAME. Without a column named key, references are read
+only with --column ref=NAME.";
 
 const LAYOUT: &str = "Layout of a CSV file";
 
@@ -46,7 +50,8 @@ pub struct Import {
     open_missing: Option<Limit>,
     #[command(flatten)]
     config: ConfigFlag,
-    /// Read a column under another name, as in from=Payer. An empty name ignores the column.
+    /// Read a column under another name, as in from=Payer. Payer#2 is the second column of that
+    /// name, and #4 the fourth of the file. An empty name ignores the column.
     #[arg(long, value_name = "COLUMN=NAME", help_heading = LAYOUT)]
     column: Vec<Renamed>,
     /// Read major units: with 2, 10.50 is 1050 and 7 is 700. Write exceptions as in 2,JPY=0.
@@ -74,7 +79,8 @@ pub struct Import {
     /// Skip rows with the amount 0, or with the same account on both sides.
     #[arg(long, conflicts_with = "accounts", help_heading = LAYOUT)]
     skip_no_ops: bool,
-    /// Leave out the rows with this value in a column of the file, as in Status=Pending.
+    /// Leave out the rows with this value in a column of the file, as in Status=Pending. Case is
+    /// ignored, and an empty value matches empty cells. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", help_heading = LAYOUT)]
     skip_rows: Vec<SkippedRows>,
     /// Read 03/04/2026 as 3 April.

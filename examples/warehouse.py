@@ -1,6 +1,13 @@
 """Copies the journal of a bank into SQLite, each entry exactly once. docs/guides/books.md explains it.
 
 BANK_URLS=redis://127.0.0.1:7101,redis://127.0.0.1:7104 python3 warehouse.py books.db [--follow]
+
+To reconcile, compare this query with `bank export --accounts --at CURSOR`. The query includes world, and
+omits accounts without transfers.
+
+    SELECT account, sum(amount) FROM (
+        SELECT payee AS account, amount FROM transfers UNION ALL SELECT payer, -amount FROM transfers
+    ) GROUP BY account;
 """
 
 import argparse
@@ -58,7 +65,7 @@ class Journal:
 
 
 def store(db: sqlite3.Connection, entries: list[Entry]) -> str:
-    """Inserts entries, and returns the stamp behind which the next read begins."""
+    """Inserts entries, and returns the stamp after which the next read begins."""
     for stamp, fields in entries:
         if fields["type"] == "restore" and rewind(db, stamp, fields["backup"]):
             return fields["backup"]
@@ -73,7 +80,7 @@ def store(db: sqlite3.Connection, entries: list[Entry]) -> str:
 
 
 def rewind(db: sqlite3.Connection, restore: str, backup: str) -> bool:
-    """Drops everything behind a backup, unless that was done: the second reading meets the restore again."""
+    """Deletes all rows after the backup's stamp. Does so only once, because the restore is read again."""
     if db.execute("INSERT OR IGNORE INTO restores VALUES (?)", [restore]).rowcount == 0:
         return False
     db.execute("DELETE FROM entries WHERE stamp > ?", [backup])
@@ -85,7 +92,7 @@ def rewind(db: sqlite3.Connection, restore: str, backup: str) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description="Copies the journal of the bank at $BANK_URLS into SQLite.")
     parser.add_argument("database", help="the file, which is created if it is missing")
-    parser.add_argument("--follow", action="store_true", help="wait for new entries instead of ending")
+    parser.add_argument("--follow", action="store_true", help="wait for new entries instead of exiting")
     arguments = parser.parse_args()
 
     journal = Journal(os.environ.get("BANK_URLS", "redis://127.0.0.1:7101").split(","))

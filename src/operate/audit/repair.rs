@@ -1,5 +1,8 @@
 //! Reports damaged journal files to their running servers, so that these repair them immediately
 //! (J10).
+//!
+//! If a server sets an altered file aside during an audit, that audit may pass. The next one finds
+//! the `*.rejected` file.
 
 use std::collections::BTreeSet;
 use std::path::Path;

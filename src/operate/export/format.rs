@@ -1,4 +1,7 @@
 //! Formats entries and accounts as the CSV or JSON rows of an export.
+//!
+//! In JSON, a post that had an `Idempotency-Key` has its hash in `post_key`, so that a copy of the
+//! bank can still tell a retry from a second capture.
 
 use serde_json::Value;
 

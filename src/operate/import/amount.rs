@@ -3,6 +3,9 @@
 //!
 //! A *mark* is a point or a comma. *Major units* are euros or dollars, for example, and *minor
 //! units* are cents.
+//!
+//! `1 500`, `1'500`, `1500.0` and `1.500E+03` all mean 1500. So does `1.500`, but only if the other
+//! cells or `--decimal-mark` show that the point separates thousands.
 
 use smallvec::SmallVec;
 

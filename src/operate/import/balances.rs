@@ -3,6 +3,9 @@
 //! The file may begin with its oldest or its newest row, so each interpretation is tried, and one
 //! of them has to explain all balances. The amount of a row without a balance is included in the
 //! next balance.
+//!
+//! The oldest balance cannot be checked. The check also restarts after a repeated header, and after
+//! a row with a balance that `--skip-rows` leaves out.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,8 @@
 //! Parses dates as spreadsheets spell them. A spelling is accepted only if it has exactly one
 //! meaning.
+//!
+//! Examples are `2026/11/30`, `20261130`, `30 Nov 2026` and `November 30, 2026`, each with an
+//! optional time. `03/04/2026` follows the order of the file's unambiguous dates.
 
 use crate::base::types::digits;
 use crate::ledger::Date;

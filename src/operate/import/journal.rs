@@ -8,6 +8,10 @@
 //! can retry it in the importing bank. The exceptions are that an expiry becomes a `VOID`, a second
 //! `OPEN` becomes a `LIMIT`, and a partially recovered transaction may get a new key. Requests that
 //! a limit, a freeze or the end of a reservation could stop are marked as replays (L9).
+//!
+//! An account change without a key gets one from its old stamp, so that it takes effect once. An
+//! open reservation whose deadline has passed lasts for one second. An account that a recovery has
+//! reopened counts as opened with the limit 0, so a retry of its first `OPEN` may get `EXISTS`.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};

@@ -1,6 +1,8 @@
 //! The second pass over a CSV file, which turns its rows into requests.
 //!
 //! In a file, a *leg* is one row of a transaction, that is, one transfer.
+//!
+//! A row that repeats a numbered leg has no effect, so concatenated exports may overlap.
 
 use std::collections::{BTreeSet, HashMap};
 
