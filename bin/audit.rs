@@ -30,7 +30,8 @@ pub struct Audit {
     /// Read this backup instead of asking servers.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["bank", "config"])]
     backup: Option<PathBuf>,
-    /// Print JSON.
+    /// Print JSON with the fields `ok`, `shards`, `in_doubt`, `settlements`, `key_sample`,
+    /// `earlier_hashes`, `difference_count` and `differences`.
     #[arg(long)]
     json: bool,
 }

@@ -17,7 +17,10 @@ begins with '('. For example:
   bank export --date-from 2019-01-01 --date-to 2019-12-31 > 2019.csv
   bank export --accounts --at 2026-11-30 > balances.csv
   bank export --accounts --date-to 2026-11-30 > by-value-date.csv
-  bank export --json --follow --from '(1798236286123-145600000002'";
+  bank export --json --follow --from '(1798236286123-145600000002'
+
+The exit code is 1 if the export fails partway, for example on a full disk, and
+130 after Ctrl-C or kill. A second signal stops it even if output is blocked.";
 
 #[derive(Args)]
 #[command(after_help = TIME_HELP)]

@@ -21,6 +21,9 @@ use crate::two_phase::{Found, Op, Outcome};
 /// valid for half of the servers' `session_idle_timeout_ms`, that is for five minutes by default.
 /// It may expire sooner if clients open more sessions than the bank keeps. A replaced session is
 /// left to expire on its own, so the outcomes of its transfers stay known until then.
+///
+/// Remembering these outcomes limits a bank of three shards to a sustained 240,000 transfers with
+/// ids per second. Beyond that, programs wait for sessions to expire.
 #[derive(Clone)]
 pub struct Session {
     bank: Bank,
