@@ -25,7 +25,7 @@ can verify or restore the previous one.
 
 The second form reads data directories, whether their servers run or not. It
 includes cluster.toml if that is next to them. It does not clear the alert
-BankBackupOld.
+BankBackupOld. Its temporary files need room on the volume of --to.
 
 The third form checks a backup without restoring it. It exits with 1 if the
 backup is damaged or was salvaged. Do not edit or remove files in a backup.
