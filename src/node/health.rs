@@ -297,11 +297,11 @@ pub(crate) fn growth_lines(clusters: &[ClusterHealth]) -> impl Iterator<Item = S
         let total = parent.map_or(copy.parent.position, |parent| parent.position);
         let percent = (100 * own.position).checked_div(total).map_or(100, |percent| percent.min(100));
         let next = match parent.and_then(|parent| parent.map.cut_for(cluster.shard)) {
-            Some(_) => "the cut is made, and its accounts wait for the rest",
+            Some(_) => "the cutover is done, and its accounts wait for the rest",
             None if cluster.has_joined && own.clusters < child => {
                 "only some clusters know that it has joined, so sessions may not expire until `bank split` continues"
             }
-            None => "`bank split` makes the cut",
+            None => "`bank split` starts the cutover",
         };
         let line =
             format!("C{child} has copied {percent} % of the journal of C{}; {next}", copy.parent.shard.0);

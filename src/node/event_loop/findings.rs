@@ -118,7 +118,9 @@ impl<D: SharedDisk> Node<D> {
             let parent = cut.parent.0;
             let child = cut.child.0;
             let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_nanos(cut.nanos));
-            log::info!("{me}: C{parent} gave half of its named accounts to C{child} in the cut of {time}");
+            log::info!(
+                "{me}: C{parent} gave half of its named accounts to C{child} in the cutover at {time}"
+            );
             self.logged_cuts += 1;
         }
     }

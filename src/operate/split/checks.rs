@@ -159,7 +159,7 @@ pub(super) fn check_space(
         let needed = (missing * COPY_PERCENT / 100 + reserve_bytes) * sharing.len() as u64;
         if disk.1.free < needed {
             return Err(CommandError::failure(format!(
-                "the disk of {} has {} free, and needs about {} for the copy and the work after the cut; make \
+                "the disk of {} has {} free, and needs about {} for the copy and the work after the cutover; make \
                  room there and repeat this command, or add --no-space-check if old files move to a cold \
                  directory with room",
                 list(&sharing),

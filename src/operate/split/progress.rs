@@ -83,7 +83,10 @@ impl SplitProgress {
             self.furthest = stage;
             self.last_gain = now;
             if stage == SplitStage::Cutting {
-                print::note(format_args!("{} has caught up, and {} makes the cut", self.child, self.parent));
+                print::note(format_args!(
+                    "{} has caught up, and {} starts the cutover",
+                    self.child, self.parent
+                ));
             }
         }
     }

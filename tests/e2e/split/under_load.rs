@@ -111,7 +111,7 @@ impl Growing {
         self.says(&format!("add C4 --base-port {}", base_port(3)), 0, "Added C4");
         self.says("restart", 0, "6 servers have been restarted");
         self.start_all();
-        let split = self.split_until("C1", "C3", "makes the cut");
+        let split = self.split_until("C1", "C3", "starts the cutover");
         self.kill_leader(1);
         self.kill_leader(3);
         split.finish().with_code(0);
@@ -121,7 +121,7 @@ impl Growing {
         split.interrupt();
         split.finish().with_code(130);
         eventually("the copy shows", || self.run("status", &[]).out.contains("C4 has copied").then_some(()));
-        self.split_until("C2", "C4", "makes the cut").kill();
+        self.split_until("C2", "C4", "starts the cutover").kill();
         self.kill_leader(2);
         self.says("split C2 C4 --yes", 0, "C2 has 25 % of the names, and C4 has 25 %");
         self.start_all();
