@@ -6,7 +6,7 @@
 #   SECONDS] [NAME...]
 #
 #   sim       the simulator on these seeds; each failure must also explain itself
-#   tests     the unit tests, the golden scripts and the tests of the log
+#   tests     the unit tests, the golden scripts, and the tests of the log and of copying a bank
 #   model     the model checker within its usual bounds, where a rule must break
 #   compiler  only checks that each bug fits and builds, which takes seconds
 #
@@ -114,6 +114,7 @@ look_with_tests() {
     if [ "$with" = model ]; then look_with_model && return; fi
     try "$limit" --lib || status=$?
     [ $status != 0 ] || try "$limit" --test core -- golden:: wal:: || status=$?
+    [ $status != 0 ] || try_copies || status=$?
     case $status in
         0) verdict=SURVIVED && return ;;
         124) said='caught: hangs' && return ;;
@@ -122,6 +123,13 @@ look_with_tests() {
     [ -n "$failed" ] || { tail -n 5 "$log" >&2 && fail "the tests ended with status $status"; }
     said="caught: $(head -n 1 <<<"$failed")"
     [ "$(wc -l <<<"$failed")" = 1 ] || said+=", $(($(wc -l <<<"$failed") - 1)) more"
+}
+
+# Few bugs get this far, so these tests are built only now. The compiler and real servers reserve
+# more address space than `try` allows.
+try_copies() {
+    local cargo=(env -C "$tree" "CARGO_TARGET_DIR=$scratch/build" cargo "${build[@]}" --test e2e)
+    "${cargo[@]}" --no-run >"$log" 2>&1 && timeout "$limit" "${cargo[@]}" -- copy:: --skip ::interop_ >"$log" 2>&1
 }
 
 # Runs one configuration after the other until one reports a violated rule. Missing events or a
