@@ -42,10 +42,11 @@ fn anchor(heading: &str) -> String {
     kept.collect::<String>().to_lowercase().replace(' ', "-")
 }
 
-fn anchors(text: &str) -> Vec<String> {
+/// The empty anchor is the top of the page.
+fn has_anchor(text: &str, wanted: &str) -> bool {
     let (prose, _) = split(text);
-    let headings = prose.lines().filter(|line| line.starts_with('#'));
-    headings.map(|line| anchor(line.trim_start_matches('#').trim())).collect()
+    let mut headings = prose.lines().filter(|line| line.starts_with('#'));
+    wanted.is_empty() || headings.any(|line| anchor(line.trim_start_matches('#').trim()) == wanted)
 }
 
 /// The path from the root of the repository to the `file` that a link in `page` names.
@@ -76,7 +77,7 @@ fn check_links(page: &str, pages: &BTreeMap<String, String>, exists: impl Fn(&st
         let (file, heading) = target.split_once('#').unwrap_or((target, ""));
         let path = resolve(page, file);
         let leads = match pages.get(&path) {
-            Some(text) => heading.is_empty() || anchors(text).iter().any(|anchor| anchor == heading),
+            Some(text) => has_anchor(text, heading),
             None => heading.is_empty() && exists(&path),
         };
         if !leads {
@@ -91,6 +92,39 @@ fn links_lead_somewhere() {
     let pages = pages();
     let exists = |path: &str| root().join(path).exists();
     assert_clean(pages.keys().flat_map(|page| check_links(page, &pages, exists)).collect());
+}
+
+/// Messages, comments and deployment files name pages by their paths.
+#[test]
+fn pages_that_the_product_names_exist() {
+    let pages = pages();
+    let mut complaints = Vec::new();
+    for file in ["src", "bin", "data/deploy"].iter().flat_map(|place| files(&root().join(place))) {
+        let bytes = fs::read(&file).expect("a file");
+        let text = String::from_utf8_lossy(&bytes);
+        for (at, _) in text.match_indices("docs/") {
+            let mut words = text[at..].split(|c: char| !c.is_alphanumeric() && !"/.#-".contains(c));
+            let target = words.next().unwrap_or_default().trim_end_matches('.');
+            let (page, heading) = target.split_once('#').unwrap_or((target, ""));
+            if page.ends_with(".md") && !pages.get(page).is_some_and(|text| has_anchor(text, heading)) {
+                complaints.push(format!("{}: {target} does not exist", relative(&file)));
+            }
+        }
+    }
+    assert_clean(complaints);
+}
+
+/// Spellings and corner cases belong in `--help`, in errors or in comments.
+#[test]
+fn the_manual_is_short() {
+    let mut for_users = 0;
+    let mut internals = 0;
+    for (page, text) in pages() {
+        let words = if page.starts_with("docs/internals/") { &mut internals } else { &mut for_users };
+        *words += text.split_whitespace().count();
+    }
+    assert!(for_users <= 30_000, "the pages for users have {for_users} words");
+    assert!(internals <= 22_000, "the internals have {internals} words");
 }
 
 /// An index is a `README.md` in a folder above the page.
