@@ -100,7 +100,7 @@ fn mistakes_on_the_way_to_a_split_are_named() {
     bank.says("add C3", 0, "Added C3 with S3");
     bank.stop_and_start();
     bank.says("split C1 C3 --yes", 2, "split into that cluster first");
-    bank.says("split C1 C2", 2, "The cut is final");
+    bank.says("split C1 C2", 2, "A split is final");
     bank.says("split C1 C2", 2, "C2 has nothing left to copy from C1");
     bank.says("status", 0, "C2 has no accounts yet");
 

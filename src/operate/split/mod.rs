@@ -106,7 +106,7 @@ fn confirm(args: &SplitArgs, missing: u64) -> Result<(), CommandError> {
         _ => format!("will copy {} of journal from {parent}, and then", bytes(missing)),
     };
     print::note(fold(&format!(
-        "{child} {copy} take half of its named accounts. The cut is final: clusters never merge, and once \
+        "{child} {copy} take half of its named accounts. A split is final: clusters never merge, and once \
          the copy is nearly complete, the bank needs {child} permanently."
     )));
     if args.is_confirmed

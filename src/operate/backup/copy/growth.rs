@@ -20,7 +20,7 @@ pub(super) struct GrowthStage {
 /// A step that one state needs, and that another one lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum MissingStep {
-    #[error("{shard} lacks the cut by which {} gave accounts to {}", cut.parent, cut.child)]
+    #[error("{shard} lacks the split by which {} gave accounts to {}", cut.parent, cut.child)]
     Cut { shard: ShardId, cut: Cut },
     #[error("{shard} has not recorded the joining of {child}, which has accounts")]
     Count { shard: ShardId, child: ShardId },

@@ -64,7 +64,7 @@ fn one_side_of_a_cut_in_a_snapshot_gives_no_copy() {
     let [parent, other, child] = split();
     let logs = [log(1, &parent[..5]), log(2, &other), compacted(&TOPOLOGY, &log(3, &child))];
     let refused = consistent(&TOPOLOGY, &logs).expect_err("two owners");
-    assert!(refused.message.starts_with("D1 lacks the cut by which D1 gave accounts to D3"), "{refused}");
+    assert!(refused.message.starts_with("D1 lacks the split by which D1 gave accounts to D3"), "{refused}");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn a_copy_has_exactly_the_clusters_that_any_state_counts() {
     // The founders are from before the split.
     let left_out = copy_of(&disks(&[&parent[..1], &other[..1], &child])).left_out.concat();
     assert!(
-        left_out.contains("D3: a copy lacks slot 4") && left_out.contains("D1 lacks the cut"),
+        left_out.contains("D3: a copy lacks slot 4") && left_out.contains("D1 lacks the split"),
         "{left_out}"
     );
 }
