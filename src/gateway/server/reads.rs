@@ -421,7 +421,13 @@ impl Gateway {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::config::{Settings, Timeouts, Topology};
+    use crate::ledger::Amount;
     use crate::ledger::grammar::{self, Command};
+    use crate::two_phase::{Input, Output};
+
+    const TOPOLOGY: Topology =
+        Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
 
     fn read(line: &str) -> Read {
         match grammar::parse(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()) {
@@ -468,13 +474,29 @@ mod tests {
     }
 
     #[test]
-    fn no_write_runs_behind_a_dropped_reversal() {
-        use crate::base::config::{Timeouts, Topology};
-        use crate::two_phase::{Input, Output};
-
-        let topology = Topology { clusters: 1, servers_per_cluster: 1, accounts: 2, initial_balance: 1 };
+    fn later_requests_wait_for_the_write_of_a_reversal() {
         let now = Time::default();
-        let mut coordinator = Coordinator::hosted(topology, Timeouts::default(), now);
+        let coordinator = Coordinator::hosted(TOPOLOGY, Timeouts::default(), now);
+        let mut gateway = Gateway::new(coordinator, TOPOLOGY, Settings::default());
+        let account = "a/EUR".parse().expect("a name");
+        let reversal = RequestId { token: 1, number: 0 };
+        let read = read("REVERSE 1798236286123-145600000001");
+        assert!(gateway.queue_read_as(reversal, read, Login::Open).is_none());
+        let close = gateway.pending.next_tag();
+        let next = OutcomeRecipient::Resp(RequestId { number: 1, ..reversal });
+        gateway.begin(now, next, Op::ledger(Request::close(&account)), ReplyShape::Single);
+
+        let write = Request::withdraw("undo", &account, Amount(1));
+        assert!(gateway.begin_follow_up(now, reversal, &Login::Open, write).is_ok());
+        assert!(gateway.coordinator.has_unanswered_predecessors(close), "O1");
+        gateway.pop_read(reversal.token);
+        assert!(!gateway.coordinator.has_unanswered_predecessors(close));
+    }
+
+    #[test]
+    fn no_write_runs_behind_a_dropped_reversal() {
+        let now = Time::default();
+        let mut coordinator = Coordinator::hosted(TOPOLOGY, Timeouts::default(), now);
         let pipeline = RequestId { token: 1, number: 0 }.pipeline();
         let read = read("REVERSE 1798236286123-145600000001");
         let position = Some(coordinator.reserve(pipeline, &Op::Query(Arc::new(read.query().clone()))));
