@@ -13,6 +13,10 @@ use crate::paxos::output::{Event, Output};
 use crate::paxos::repair::choose;
 use crate::paxos::replica::{Replica, Role};
 
+/// The limit of a backoff in election timeouts, before jitter. The servers that it makes room for
+/// may fail, and then this one must campaign again.
+const MAX_BACKOFF: u32 = 32;
+
 /// A server's view of who leads its cluster, and its election timer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Election {
@@ -60,6 +64,13 @@ impl Election {
     /// Sets the deadline to between one and two times `delay` from now.
     pub(crate) fn wait(&mut self, now: Time, delay: Duration) {
         self.deadline = now + delay + self.jitter(delay);
+    }
+
+    /// Waits about as long as the search for a leader has lasted, so that the pauses of one search
+    /// grow exponentially from `timeout`.
+    fn back_off(&mut self, now: Time, timeout: Duration) {
+        let searched = now.since(self.search_since.unwrap_or(now));
+        self.wait(now, searched.clamp(timeout, timeout * MAX_BACKOFF));
     }
 
     pub(crate) fn postpone(&mut self, by: Duration) {
@@ -348,6 +359,9 @@ impl Replica {
             return self.try_to_found_bank(now, out);
         }
         if !valid.contains_key(&me) {
+            // Only another server can lead. Each prepare restarts their timers, and their timeouts
+            // may be longer than this server's.
+            self.election.back_off(now, self.timeouts.election());
             return;
         }
         let (votes, unvouched) = choose(&valid, decided, majority);

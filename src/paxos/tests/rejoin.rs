@@ -295,3 +295,29 @@ fn a_leader_whose_disk_is_replaced_leads_no_more() {
     step(&mut s1, now, |r, out| r.message(now, S2, Message::Accepted(accepted), out));
     assert_eq!((s1.decided(), s1.is_leader(), s1.is_voter()), (Slot(4), false, false));
 }
+
+/// Each prepare restarts the timers of the other servers, whose timeouts may be much longer.
+#[test]
+fn a_candidate_whose_disk_may_be_replaced_lets_the_others_campaign() {
+    let mut s1 = replica(true, &[S1, S2, S3]);
+    let mut pause = Duration::ZERO;
+    for attempt in 1..=12 {
+        let now = campaign(&mut s1, attempt, Ballot::new(1, S2), &[S2]);
+        let ballot = s1.promised();
+        for from in [S2, S3] {
+            let votes = vec![(Ballot::new(1, S2), Value::from_slice(&[1, 1]))];
+            let promise =
+                Promise { ballot, decided: Slot(3), votes, loss: None, incarnation: DISK, voter: true };
+            step(&mut s1, now, |r, out| r.message(now, from, Message::Promise(promise), out));
+        }
+        assert!(!s1.is_leader());
+        pause = s1.next_deadline().since(now);
+    }
+    let timeout = Timeouts::default().election();
+    assert!((timeout * 32..=timeout * 64).contains(&pause), "W3: {pause:?}");
+
+    let now = s1.next_deadline();
+    let prepare = Prepare { ballot: Ballot::new(99, S2), decided: Slot(3) };
+    step(&mut s1, now, |r, out| r.message(now, S2, Message::Prepare(prepare), out));
+    assert!(s1.next_deadline().since(now) <= timeout * 2);
+}

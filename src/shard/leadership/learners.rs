@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::bank::command;
-use crate::base::types::{NodeId, Time};
+use crate::base::types::{Incarnation, NodeId, Slot, Time};
 use crate::paxos::Replica;
 use crate::paxos::message::Learner;
 use crate::shard::proposing::requests::ProposalQueue;
@@ -13,8 +13,16 @@ use crate::shard::settings::CoreSettings;
 /// The readmissions that a leader has proposed.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Readmissions {
-    /// The time at which the leader last proposed to readmit each server.
-    proposed_at: BTreeMap<NodeId, Time>,
+    /// The latest proposal for each server.
+    proposed: BTreeMap<NodeId, ProposedRejoin>,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct ProposedRejoin {
+    at: Time,
+    incarnation: Incarnation,
+    /// The leader's decided slot at that time. The `Rejoin` gets a later one.
+    decided: Slot,
 }
 
 impl Readmissions {
@@ -36,20 +44,30 @@ impl Readmissions {
         let is_excluded = replica.membership().lacks_rejoin(from, learner.incarnation);
         let is_in_cluster =
             settings.topology.roster().servers_of(settings.shard).any(|server| server == from);
+        let last = self.proposed.get(&from);
         let was_proposed_recently =
-            self.proposed_at.get(&from).is_some_and(|at| now.since(*at) < settings.timeouts.election());
+            last.is_some_and(|last| now.since(last.at) < settings.timeouts.election());
         // A late message from an older disk must not replace the disk that was readmitted since.
         let is_admitted_disk_alive = replica.hears(now, from);
+        // That disk may be silent for a while. A learner that really runs in its place soon reports
+        // a slot that was decided after the proposal.
+        let may_be_late = last.is_some_and(|last| {
+            let took_effect = !replica.membership().lacks_rejoin(from, last.incarnation);
+            took_effect && learner.decided <= last.decided
+        });
         if !leads
             || !is_nearly_caught_up
             || !is_excluded
             || !is_in_cluster
             || was_proposed_recently
             || is_admitted_disk_alive
+            || may_be_late
         {
             return;
         }
-        self.proposed_at.insert(from, now);
+        let proposal =
+            ProposedRejoin { at: now, incarnation: learner.incarnation, decided: replica.decided() };
+        self.proposed.insert(from, proposal);
         let mut bytes = Vec::new();
         command::put_rejoin(&mut bytes, from, learner.incarnation, learner.ballot);
         queue.push_own(bytes);

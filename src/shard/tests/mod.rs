@@ -5,6 +5,7 @@ mod drain;
 mod handover;
 mod journal;
 mod keys;
+mod learners;
 mod pace;
 mod queue;
 mod rollback_detection;

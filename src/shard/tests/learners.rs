@@ -1,0 +1,30 @@
+//! Tests when a leader readmits a server with a new disk (W3).
+
+use super::*;
+use crate::base::types::Origin;
+use crate::paxos::message::Learner;
+use crate::paxos::{Membership, RejoinCodec};
+
+/// If the leader readmitted a disk that is gone, the present one would lose its vote.
+#[test]
+fn a_late_message_of_an_earlier_disk_does_not_replace_a_silent_one() {
+    let (mut shard, mut now) = leader_of_three();
+    let codec = RejoinCodec { read: command::rejoined, write: |_| unreachable!() };
+    shard.replica = shard.replica.with_membership(Membership::new(S1, DISK, Origin::Founder, codec), []);
+    let ballot = Ballot::new(1, S1);
+    let s3 = NodeId(3);
+    // The disk keeps asking for two election timeouts, while S2 accepts every proposal.
+    let mut is_readmitted = |incarnation, decided| {
+        for _ in 0..4 {
+            now = now + Timeouts::default().election() / 2;
+            let learner = Learner { ballot, decided, incarnation };
+            turn(&mut shard, now, Input::Peer { from: s3, message: Message::Learner(learner).into() });
+            let last = shard.replica().position();
+            decide(&mut shard, now, last.0);
+        }
+        !shard.replica().membership().lacks_rejoin(s3, incarnation)
+    };
+    assert!(is_readmitted(Incarnation(7), Slot::ZERO));
+    assert!(!is_readmitted(Incarnation(6), Slot::ZERO), "W3");
+    assert!(is_readmitted(Incarnation(8), Slot(1)), "this disk has run since the last readmission");
+}
