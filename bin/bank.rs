@@ -21,6 +21,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use shardpaxosbank::config::{Keep, Locks, Topology};
+use shardpaxosbank::internal::cli::bank_choice::BankFlags;
 use shardpaxosbank::internal::cli::client::{self, ClientRequest};
 use shardpaxosbank::internal::cli::inspect::{self, Inspection};
 use shardpaxosbank::internal::cli::local;
@@ -272,8 +273,8 @@ fn slots(text: &str) -> Result<(u64, u64), BadValue> {
 struct RunFlags {
     /// The set file; see below, and docs/start/set-files.md. Without one, a short tour runs.
     file: Option<PathBuf>,
-    /// Number of clusters; each holds one shard. By default 3. If --clusters, --servers and
-    /// --accounts are all omitted, the data directory or the set file may determine them.
+    /// Number of clusters; each holds one shard. By default 3, unless the data directory or the set
+    /// file has another number. This also holds for --servers and --accounts.
     #[arg(long, conflicts_with = "config")]
     clusters: Option<u16>,
     /// Servers in each cluster; an odd number, by default 3.
@@ -294,9 +295,16 @@ struct RunFlags {
     race: bool,
     #[arg(long, help = LOCKS_HELP, default_value_t = Locks::default(), conflicts_with = "config")]
     locks: Locks,
-    /// Start each set on fresh data directories.
+    /// Start each set on fresh data directories. This is the default for a file whose servers are
+    /// n1 to n9, which also gets 9000 accounts.
     #[arg(long)]
     reset_each_set: bool,
+    /// Guess nothing from the set file: the bank is the default one, or that of the other flags.
+    #[arg(long)]
+    no_guess: bool,
+    /// Begin with set N, and leave out the sets above it.
+    #[arg(long, value_name = "N")]
+    from_set: Option<u64>,
     /// Read transfers with commas between them in one cell as separate rows, instead of as one
     /// transaction.
     #[arg(long)]
@@ -362,18 +370,18 @@ impl RunMode {
 
 impl RunFlags {
     fn into_args(self) -> RunArgs {
-        let defaults = Topology::default();
         RunArgs {
             file: self.file,
             load: false,
             commas: if self.split_commas { Commas::Split } else { Commas::Join },
-            topology: Topology {
-                clusters: self.clusters.unwrap_or(defaults.clusters),
-                servers_per_cluster: self.servers.unwrap_or(defaults.servers_per_cluster),
-                accounts: self.accounts.unwrap_or(defaults.accounts),
-                initial_balance: self.balance,
+            bank: BankFlags {
+                clusters: self.clusters,
+                servers: self.servers,
+                accounts: self.accounts,
+                balance: Some(self.balance),
+                no_guess: self.no_guess,
             },
-            is_shape_open: (self.clusters, self.servers, self.accounts) == (None, None, None),
+            from_set: self.from_set,
             options: RunOptions {
                 in_flight: self.in_flight as usize,
                 race: self.race,

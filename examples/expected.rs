@@ -2,13 +2,14 @@
 //! table of balances.
 //!
 //! `cargo run --example expected -- FILE [ACCOUNTS [reset]]` prints JSON as in the files next to
-//! the set files in `data/`. `reset` starts each set with fresh balances, like `bank run
-//! --reset-each-set`.
+//! the set files in `data/`. Without `ACCOUNTS`, it guesses the bank as `bank run` does. `reset`
+//! starts each set with fresh balances, like `bank run --reset-each-set`.
 
 use std::process::ExitCode;
 
+use serde_json::Value;
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{self, model, parse};
+use shardpaxosbank::testset::{self, Commas, model, parse, shape};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -16,19 +17,7 @@ fn main() -> ExitCode {
         eprintln!("usage: expected FILE [ACCOUNTS [reset]]");
         return ExitCode::from(2);
     };
-    let accounts = arguments.get(1).map_or(Ok(3000), |a| a.parse());
-    let outcome = accounts.map_err(|e| format!("ACCOUNTS: {e}")).and_then(|accounts| {
-        let topology = Topology { accounts, ..Topology::default() };
-        topology.validate()?;
-        let bytes = testset::read(name.as_ref()).map_err(|e| format!("{name}: {e}"))?;
-        let file = parse(name, &bytes, &topology).map_err(|e| e.to_string())?;
-        for warning in &file.warnings {
-            eprintln!("warning: {name}:{warning}");
-        }
-        let reset = arguments.get(2).is_some_and(|a| a == "reset");
-        Ok(model::to_json(&file, &model::run(&topology, &file, reset)))
-    });
-    match outcome {
+    match expected(name, &arguments[1..]) {
         Ok(expected) => {
             println!("{expected:#}");
             ExitCode::SUCCESS
@@ -38,4 +27,22 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+fn expected(name: &str, bank: &[String]) -> Result<Value, String> {
+    let bytes = testset::read(name.as_ref()).map_err(|e| format!("{name}: {e}"))?;
+    let mut topology = Topology::default();
+    let mut reset = bank.get(1).is_some_and(|word| word == "reset");
+    if let Some(accounts) = bank.first() {
+        topology.accounts = accounts.parse().map_err(|e| format!("ACCOUNTS: {e}"))?;
+    } else if let Some(guess) = shape::guess(&bytes, &topology, Commas::default()) {
+        topology = guess.topology;
+        reset = guess.resets_each_set;
+    }
+    topology.validate()?;
+    let file = parse(name, &bytes, &topology).map_err(|e| e.to_string())?;
+    for warning in &file.warnings {
+        eprintln!("warning: {name}:{warning}");
+    }
+    Ok(model::to_json(&file, &model::run(&topology, &file, reset)))
 }

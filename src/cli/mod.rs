@@ -14,6 +14,7 @@
 //! `answer`. `queries` fetches from the servers the data that the prompt and the tour show.
 
 mod answer;
+pub mod bank_choice;
 pub(crate) mod build;
 mod burst;
 pub mod client;

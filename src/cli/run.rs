@@ -10,21 +10,22 @@ use crate::base::config::{Keep, Locks, Settings, Topology};
 use crate::base::exit::{CommandError, Exit, ResultExt, after_output};
 use crate::base::print::layout;
 use crate::base::{os, print, signals};
+use crate::cli::bank_choice::{BankChoice, BankFlags, stored_identities};
 use crate::cli::demo;
 use crate::cli::output::tables;
-use crate::cli::prompt::{EarlyExit, comment, interact};
+use crate::cli::prompt::{EarlyExit, SKIPPED_TRANSFERS, comment, interact};
 use crate::cli::run_warnings::{note_lock_flags, warn_of_absent_clusters, warn_of_unknown_accounts};
 use crate::cli::tour::{self, FigureSource, PageDir};
 use crate::client::config_file::ClusterConfig;
 use crate::operate::configuration::{self, advise_start};
-use crate::operate::data_dirs;
 use crate::runner::capacity::shared_timeouts;
 use crate::runner::cluster::{DataDir, Fleet, Processes, ThreadFleet, remove_server_dirs};
 use crate::runner::json::SetJson;
 use crate::runner::report::{RowOutcome, RowReport, ServerState, SetReport};
-use crate::runner::set_file::{self, Commas, ParseError, ReportNote, RowMistake, SetFile, parse_sets, shape};
+use crate::runner::set_file::{
+    self, Commas, LeftOutSet, MistakeAtLine, ParseError, ReportNote, RowMistake, SetFile, parse_sets,
+};
 use crate::runner::{Factory, RunOptions, Runner, tracing};
-use crate::wal::{DirectoryIdentity, FileDisk, read_identity};
 
 /// The default limit on the number of concurrent transactions.
 pub const IN_FLIGHT: u32 = 8192;
@@ -35,10 +36,9 @@ pub struct RunArgs {
     /// The set file. `None` runs the demo.
     pub file: Option<PathBuf>,
     pub commas: Commas,
-    pub topology: Topology,
-    /// Whether no flag sets the number of clusters, servers or accounts, so that the data directory
-    /// or the set file may determine them.
-    pub is_shape_open: bool,
+    pub bank: BankFlags,
+    /// The number of the first set to run.
+    pub from_set: Option<u64>,
     pub options: RunOptions,
     pub keep: Keep,
     pub locks: Locks,
@@ -64,14 +64,15 @@ impl RunArgs {
 
 /// Runs a set file or the tour, either to its end or at a prompt.
 pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
-    let PreparedRun { mut runner, file, figures, _page_dir } = prepare_run(&args, signals::interrupt()?)?;
+    let PreparedRun { mut runner, file, first_set, figures, _page_dir } =
+        prepare_run(&args, signals::interrupt()?)?;
     let shows_addresses = args.file.is_none() && args.config.is_none() && (args.interactive || args.load);
     let _load = shows_addresses.then(|| demo::start_services(&mut runner, &file, args.load)).transpose()?;
     if args.interactive {
-        let result = interact(&mut runner, &file, figures);
-        return conclude(&runner, result);
+        let result = interact(&mut runner, &file, first_set, figures);
+        return conclude(&runner, &file, result);
     }
-    let result = run_all(&mut runner, &file, figures, args.json);
+    let result = run_all(&mut runner, &file, first_set, figures, args.json);
     // If a set has failed, the page shows the sets before that one.
     let written = match runner.write_trace() {
         Err(e) => Err(EarlyExit::Failed(e)),
@@ -87,7 +88,7 @@ pub fn run(args: RunArgs) -> Result<Exit, CommandError> {
     if let Some(note) = runner.servers.exit_warning() {
         print::note(note);
     }
-    conclude(&runner, result.and(written))
+    conclude(&runner, &file, result.and(written))
 }
 
 /// Runs a prompt for servers that run elsewhere, and does not change their state on attaching or on
@@ -98,8 +99,9 @@ pub fn prompt(path: &Path) -> Result<Exit, CommandError> {
     let factory: Factory = Box::new(move || require_reachable(Processes::attach(&config.context)?, &path));
     let mut runner =
         create_runner(factory, RunOptions { in_flight: 1, ..RunOptions::default() }, signals::interrupt()?)?;
-    let result = interact(&mut runner, &SetFile::default(), FigureSource::OfRun);
-    conclude(&runner, result)
+    let file = SetFile::default();
+    let result = interact(&mut runner, &file, 0, FigureSource::OfRun);
+    conclude(&runner, &file, result)
 }
 
 /// Creates a runner. Every failure is a usage error, because nothing has run yet.
@@ -112,7 +114,7 @@ fn create_runner(
 }
 
 /// Converts the result of a run into the exit code or the error of the command.
-fn conclude(runner: &Runner, result: Result<(), EarlyExit>) -> Result<Exit, CommandError> {
+fn conclude(runner: &Runner, file: &SetFile, result: Result<(), EarlyExit>) -> Result<Exit, CommandError> {
     let written = match result {
         Ok(()) => Ok(()),
         Err(EarlyExit::Output(e)) => Err(e),
@@ -120,6 +122,12 @@ fn conclude(runner: &Runner, result: Result<(), EarlyExit>) -> Result<Exit, Comm
         // Transactions may have run, so this is no usage error, whatever caused it.
         Err(EarlyExit::Failed(e)) => return Err(CommandError::failure(e)),
     };
+    if !file.left_out.is_empty() {
+        let sets = layout::joined(file.left_out.iter().map(|set| format!("set {}", set.number)));
+        return Err(CommandError::failure(format!(
+            "the run has left out {sets}, for servers that the bank lacks"
+        )));
+    }
     Ok(after_output(written, if runner.has_unknown() { Exit::Unknown } else { Exit::Success }))
 }
 
@@ -127,6 +135,8 @@ fn conclude(runner: &Runner, result: Result<(), EarlyExit>) -> Result<Exit, Comm
 struct PreparedRun {
     runner: Runner,
     file: SetFile,
+    /// The index of the first set to run.
+    first_set: usize,
     figures: FigureSource,
     _page_dir: Option<PageDir>,
 }
@@ -143,34 +153,28 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
     let bytes = bytes.or_usage(format_args!("{name}: cannot be read"))?;
     let is_tour = bytes == tour::FILE.as_bytes();
     let needs_page_dir = is_tour && args.trace.is_none() && config.is_none();
-    let (topology, reason) = choose_topology(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
+    let choice = BankChoice::new(args, &bytes, config.as_ref().map(|c| c.context.topology))?;
+    let topology = choice.topology;
+    let options = RunOptions { reset_each_set: choice.resets_each_set, ..args.options };
     let file = if is_tour { tour::parse(&topology) } else { parse_sets(&bytes, &topology, args.commas) };
-    let file = file.map_err(|fault| {
-        let advice = match (&fault, &config) {
-            ((_, RowMistake::UnknownServer { .. }), None) => "; --clusters and --servers choose another bank",
-            ((_, RowMistake::UnknownServer { .. }), Some(config))
-                if config.context.roster() != topology.roster() =>
-            {
-                "; set files cannot name the servers of added clusters"
-            }
-            _ => "",
-        };
-        CommandError::usage(format!("{}{advice}", ParseError::new(&name, fault)))
-    })?;
+    let mut file =
+        file.map_err(|fault| CommandError::usage(describe_fault(&name, fault, &topology, config.as_ref())))?;
     for warning in &file.warnings {
         print::note(format_args!("warning: {name}:{warning}"));
     }
-    if let Some(why) = &reason {
-        announce_bank(&name, &topology, why);
+    choice.announce(&name);
+    let mut first_set = 0;
+    if let Some(number) = args.from_set {
+        first_set = file.find_set(number, 0).or_usage("--from-set")?;
+        let first_line = file.sets[first_set].line;
+        file.left_out.retain(|set| set.fault.0 > first_line);
     }
-    if matches!(&reason, Some(TopologyReason::Guessed(guess)) if guess.expects_reset())
-        && file.sets.len() > 1
-        && !args.options.reset_each_set
-    {
-        print::note(format_args!(
-            "warning: {name}: balances carry over from set to set; files for this bank often expect each set to \
-             start afresh, which --reset-each-set does"
-        ));
+    for LeftOutSet { number, fault } in &file.left_out {
+        let why = describe_fault(&name, fault.clone(), &topology, config.as_ref());
+        print::note(format_args!("error: set {number} is left out: {why}"));
+    }
+    if first_set > 0 && !options.reset_each_set {
+        print::note(format_args!("warning: {name}: {SKIPPED_TRANSFERS}"));
     }
     warn_of_absent_clusters(&name, &file, &topology);
     args.keep.validate().map_err(|e| CommandError::usage(format!("--{}", e.replacen('_', "-", 1))))?;
@@ -189,13 +193,13 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
         let prepared = if args.fresh { remove_server_dirs(dir) } else { check_founders_only(dir) };
         prepared.map_err(|e| e.about("--data-dir"))?;
     }
-    let mut runner = create_runner(factory(args, config, topology), args.options, interrupt)?;
+    let mut runner = create_runner(factory(args, config, topology), options, interrupt)?;
     runner.letters = file.letters;
     warn_of_unknown_accounts(&name, &file, &mut runner);
     // The tour demonstrates a lock conflict itself, and with `--config` the configuration sets the
     // lock mode.
     if !is_tour && args.config.is_none() {
-        note_lock_flags(&name, &file, &topology, args.options, args.locks);
+        note_lock_flags(&name, &file, &topology, options, args.locks);
     }
     let page_dir = needs_page_dir.then(PageDir::create).transpose()?;
     if let Some(dir) = args.trace.as_deref().or(page_dir.as_ref().map(PageDir::path)) {
@@ -208,7 +212,27 @@ fn prepare_run(args: &RunArgs, interrupt: Receiver<()>) -> Result<PreparedRun, C
         && topology == Topology::default();
     let figures =
         if is_tour && is_default_bank && !args.load { FigureSource::UnderLoad } else { FigureSource::OfRun };
-    Ok(PreparedRun { runner, file, figures, _page_dir: page_dir })
+    Ok(PreparedRun { runner, file, first_set, figures, _page_dir: page_dir })
+}
+
+/// Describes a mistake in the file `name`. For an unknown server, it adds how to get a bank that
+/// has one.
+fn describe_fault(
+    name: &str,
+    fault: MistakeAtLine,
+    topology: &Topology,
+    config: Option<&ClusterConfig>,
+) -> String {
+    let advice = match (&fault, config) {
+        ((_, RowMistake::UnknownServer { .. }), None) => "; --clusters and --servers choose another bank",
+        ((_, RowMistake::UnknownServer { .. }), Some(config))
+            if config.context.roster() != topology.roster() =>
+        {
+            "; set files cannot name the servers of added clusters"
+        }
+        _ => "",
+    };
+    format!("{}{advice}", ParseError::new(name, fault))
 }
 
 /// Returns a factory that connects to the servers of `config`, or else starts servers in this
@@ -227,64 +251,6 @@ fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) ->
         print::note(format_args!("data directory: {description}"));
         Ok(Box::new(cluster))
     })
-}
-
-/// The reason why a run uses a topology other than the default one, although no flag chose it.
-enum TopologyReason {
-    /// The data directory holds a bank with this topology.
-    Stored,
-    Guessed(shape::Guess),
-}
-
-/// Returns the topology that the configuration or the flags specify. If they leave it open, returns
-/// the topology stored in the data directory or else the one guessed from the set file, with the
-/// reason for that choice.
-fn choose_topology(
-    args: &RunArgs,
-    bytes: &[u8],
-    configured: Option<Topology>,
-) -> Result<(Topology, Option<TopologyReason>), CommandError> {
-    let given = configured.unwrap_or(args.topology);
-    given.validate().map_err(CommandError::usage)?;
-    if !args.is_shape_open || configured.is_some() {
-        return Ok((given, None));
-    }
-    let stored = match &args.data_dir {
-        Some(dir) if !args.fresh => stored_topology(dir),
-        _ => None,
-    };
-    let (found, why) = if let Some(stored) = stored {
-        (stored, TopologyReason::Stored)
-    } else if let Some(guess) = shape::guess(bytes, &given, args.commas) {
-        (guess.topology, TopologyReason::Guessed(guess))
-    } else {
-        return Ok((given, None));
-    };
-    let found = Topology { initial_balance: given.initial_balance, ..found };
-    found.validate().map_err(CommandError::usage)?;
-    Ok((found, (found != given).then_some(why)))
-}
-
-fn announce_bank(name: &str, topology: &Topology, reason: &TopologyReason) {
-    let why = match reason {
-        TopologyReason::Stored => "the data directory holds it",
-        TopologyReason::Guessed(guess) => &guess.evidence,
-    };
-    let Topology { clusters, servers_per_cluster: servers, accounts, .. } = topology;
-    let flags = format!("--clusters {clusters} --servers {servers} --accounts {accounts}");
-    let bank = layout::shape(topology);
-    print::note(format_args!("{name} runs on {bank} with {accounts} accounts, because {why} ({flags})"));
-}
-
-/// The identities of the servers in a data directory.
-fn stored_identities(data: &Path) -> impl Iterator<Item = DirectoryIdentity> {
-    let dirs = data_dirs::servers(data).into_iter().flatten();
-    dirs.filter_map(|dir| Some(read_identity(&FileDisk::open_read_only(&dir)).ok()?.0))
-}
-
-/// The topology of the bank in a data directory, if it holds one.
-fn stored_topology(data: &Path) -> Option<Topology> {
-    stored_identities(data).next().map(|identity| identity.topology)
 }
 
 /// Refuses a data directory that contains added clusters. A run starts only the founding clusters,
@@ -322,10 +288,12 @@ fn describe_data_dir(data: &DataDir) -> String {
 fn run_all(
     runner: &mut Runner,
     file: &SetFile,
+    first_set: usize,
     figures: FigureSource,
     as_json: bool,
 ) -> Result<(), EarlyExit> {
-    for (done, set) in file.sets.iter().enumerate() {
+    let sets = &file.sets[first_set..];
+    for (done, set) in sets.iter().enumerate() {
         if !as_json && done > 0 {
             print::line("")?;
         }
@@ -345,7 +313,7 @@ fn run_all(
         }
         let has_db = file.requested_reports(set).any(|note| note == ReportNote::Db);
         print::line(after_set(&report, !has_db))?;
-        let is_last = done + 1 == file.sets.len();
+        let is_last = done + 1 == sets.len();
         for note in file.requested_reports(set).filter(|note| !(is_last && *note == ReportNote::Performance))
         {
             print::line(tour::requested_report(runner, file, note, &report, figures)?)?;

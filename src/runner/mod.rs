@@ -203,6 +203,11 @@ impl Runner {
         self.servers.topology()
     }
 
+    /// Whether each set begins on a new bank.
+    pub(crate) fn resets_each_set(&self) -> bool {
+        self.options.reset_each_set
+    }
+
     /// The figures of all sets so far.
     pub fn whole_run(&self) -> &Performance {
         &self.whole

@@ -82,7 +82,7 @@ impl SetFileFormat {
     fn server(self, number: u16) -> String {
         match self {
             SetFileFormat::Contacts => format!("S{number}"),
-            SetFileFormat::Header | SetFileFormat::Tabs => format!("n{number}"),
+            SetFileFormat::Header | SetFileFormat::Tabs => format!("s{number}"),
         }
     }
 

@@ -16,6 +16,7 @@ pub(super) fn waits_for_recovery(command: &PromptCommand) -> bool {
         command,
         PromptCommand::Next
             | PromptCommand::Skip
+            | PromptCommand::SkipTo(_)
             | PromptCommand::Transaction(_)
             | PromptCommand::Keyed(..)
             | PromptCommand::Request(_)

@@ -33,6 +33,8 @@ use crate::runner::set_file::{RowKey, Set, SetCommand, SetFile, SetRow};
 const DEFAULT_TRACE: &str = "bank-trace";
 /// The line number of a row that was typed at the prompt, and so is in no file.
 const TYPED_LINE: usize = 0;
+pub(super) const SKIPPED_TRANSFERS: &str =
+    "the skipped sets move no money, although balances carry over from set to set";
 const NO_SET_LEFT: &str = "no set is left; `quit` ends, `transfer A B X` runs one more transaction";
 
 /// Why a run ended early.
@@ -55,8 +57,13 @@ pub(super) fn comment(file: &SetFile, set: &Set) -> String {
     fold(&file.comment(set).chars().filter(is_visible).collect::<String>())
 }
 
-/// Runs the prompt until the user leaves it.
-pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: FigureSource) -> Result<(), EarlyExit> {
+/// Runs the prompt until the user leaves it. `next_index` is the index of the first set to run.
+pub(super) fn interact(
+    runner: &mut Runner,
+    file: &SetFile,
+    next_index: usize,
+    figures: FigureSource,
+) -> Result<(), EarlyExit> {
     let language = Language {
         topology: *runner.topology(),
         roster: runner.servers.roster(),
@@ -66,7 +73,7 @@ pub(super) fn interact(runner: &mut Runner, file: &SetFile, figures: FigureSourc
     let has_user = at_terminal();
     let mut prompt = Prompt::new(language, has_user)?;
     let mut session =
-        PromptSession { runner, file, figures, has_user, next_index: 0, last: None, pager: Pager::default() };
+        PromptSession { runner, file, figures, has_user, next_index, last: None, pager: Pager::default() };
     print::line(stack([session.greeting(), session.introduction()]))?;
     loop {
         let command = match prompt.read(&session.prompt_text(), session.runner.interrupt()) {
@@ -139,7 +146,7 @@ impl PromptSession<'_> {
 
     /// Returns the opening text, with examples of first commands. A script gets only one line.
     fn greeting(&mut self) -> String {
-        let sets = self.file.sets.len();
+        let sets = self.file.sets.len() - self.next_index;
         let all = count(sets as u64, "set");
         if !self.has_user {
             return match sets {
@@ -180,6 +187,7 @@ impl PromptSession<'_> {
             PromptCommand::Next if !self.pager.is_empty() => self.pager.take_screen(),
             PromptCommand::Next => self.run_next()?,
             PromptCommand::Skip => self.skip(),
+            PromptCommand::SkipTo(number) => self.skip_to(number)?,
             PromptCommand::Transfer(transfer) => self.transact(vec![transfer], None)?,
             PromptCommand::Transaction(transfers) => self.transact(transfers, None)?,
             PromptCommand::Keyed(transfers, keyed) => self.transact(transfers, Some(keyed))?,
@@ -303,6 +311,16 @@ impl PromptSession<'_> {
         self.pager = Pager::default();
         let has_ended = self.next_set().is_none() && self.last.is_some();
         stack([skipped, if has_ended { self.ending() } else { self.introduction() }])
+    }
+
+    /// Makes the set with this number the next one.
+    fn skip_to(&mut self, number: u64) -> Result<String, CommandError> {
+        let index = self.file.find_set(number, self.next_index).map_err(CommandError::usage)?;
+        let misses_transfers = index > self.next_index && !self.runner.resets_each_set();
+        self.next_index = index;
+        self.pager = Pager::default();
+        let caveat = if misses_transfers { format!("; {SKIPPED_TRANSFERS}") } else { String::new() };
+        Ok(stack([fold(&format!("set {number} is next{caveat}")), self.introduction()]))
     }
 
     /// Runs a transaction as a set of its own.

@@ -15,6 +15,11 @@ pub(super) const COMMANDS: &str = "\"(from, to, amount)\", (account), F(server),
                                    in a file without set numbers, also exactly three whole numbers a line";
 const LIST: &str = "a list such as \"[S1, S2, n3]\"";
 
+/// A bank with every server that a file may name, for code that reads a cell before it matters
+/// whether its servers exist.
+pub(super) const ANY_BANK: Topology =
+    Topology { clusters: 1000, servers_per_cluster: 3, accounts: 3000, initial_balance: 10 };
+
 /// The consistency levels that a read or a transfer may name, in files for banks that offer a
 /// choice. They are ignored, because every answer of this bank satisfies the strictest one.
 const CONSISTENCY_LEVELS: &[&str] = &["linearizable", "quorum", "ryw", "eventual"];

@@ -6,13 +6,14 @@
 
 use std::borrow::Cow;
 
-use super::cell::{excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction};
+use super::cell::{
+    ANY_BANK, excerpt, is_formula_error, looks_like_data, looks_like_number, set_number, transaction,
+};
 use super::cell_rows::{self, begins_row};
 use super::columns::Columns;
 use super::rows::{RawRow, RawRows, is_comment};
 use super::triples::{self, ColumnOrder};
 use super::{Commas, MistakeAtLine, WarningKind, Warnings, invalid, spaced};
-use crate::base::config::Topology;
 
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 /// The characters that may precede the text of a comment.
@@ -26,7 +27,6 @@ pub(super) struct DataRows<'a> {
     rows: RawRows<'a>,
     /// All rows from the start of the file.
     all_rows: RawRows<'a>,
-    topology: &'a Topology,
     /// The header, if there is one. Rows above it are titles.
     header: Option<RawRow<'a>>,
     /// The structure of the rows, known once the first data row has been read.
@@ -111,10 +111,10 @@ impl DataRow<'_> {
 }
 
 impl<'a> DataRows<'a> {
-    pub(crate) fn new(text: &'a str, topology: &'a Topology) -> DataRows<'a> {
-        let separator = find_separator(text, topology);
+    pub(crate) fn new(text: &'a str) -> DataRows<'a> {
+        let separator = find_separator(text);
         let rows = RawRows::new(text, separator);
-        DataRows { all_rows: rows.clone(), rows, topology, header: None, structure: None }
+        DataRows { all_rows: rows.clone(), rows, header: None, structure: None }
     }
 
     /// Whether only spaces separate the columns.
@@ -191,7 +191,7 @@ impl<'a> DataRows<'a> {
     fn is_disabled(&self, comment: &RawRow<'_>) -> bool {
         let [number, command, ..] = &comment.fields[..] else { return false };
         let number = number.trim_start_matches(MARKS);
-        are_transactions(command, self.topology) && (number.is_empty() || looks_like_number(number))
+        are_transactions(command) && (number.is_empty() || looks_like_number(number))
     }
 
     /// Returns the set number in `comment`, if the comment is a disabled row that has one.
@@ -199,7 +199,7 @@ impl<'a> DataRows<'a> {
         let number = comment.fields.first()?;
         let command = comment.fields.get(1)?;
         let (number, _) = set_number(number.trim_start_matches(MARKS)).ok()?;
-        are_transactions(command, self.topology).then_some(number)
+        are_transactions(command).then_some(number)
     }
 }
 
@@ -232,9 +232,9 @@ impl Comment {
     }
 }
 
-fn are_transactions(cell: &str, topology: &Topology) -> bool {
+fn are_transactions(cell: &str) -> bool {
     let are_valid =
-        |commas| cell_rows::split(cell, commas).into_iter().all(|text| transaction(text, topology).is_ok());
+        |commas| cell_rows::split(cell, commas).into_iter().all(|text| transaction(text, &ANY_BANK).is_ok());
     are_valid(Commas::Join) || are_valid(Commas::Split)
 }
 
@@ -257,7 +257,7 @@ fn is_separator_hint(row: &RawRow<'_>) -> bool {
 /// into the second column; spaces, if they separate a set number from a transaction; the separator
 /// that puts a set number into the first column; the one that puts a list after a transaction; or a
 /// comma. If several separators fit one rule, the one that does so on the earliest line wins.
-fn find_separator(text: &str, topology: &Topology) -> char {
+fn find_separator(text: &str) -> char {
     let first = |separators: &[char], fits: &dyn Fn(&RawRow<'_>) -> bool| {
         let found = separators.iter().filter_map(|separator| {
             let rows = RawRows::new(text, *separator).map_while(Result::ok).filter(|row| !row.is_comment);
@@ -267,13 +267,10 @@ fn find_separator(text: &str, topology: &Topology) -> char {
         found.min()
     };
     let has_transaction = |row: &RawRow<'_>| {
-        !row.fields[0].contains('(')
-            && !begins_row(&row.fields[0])
-            && are_transactions(&row.fields[1], topology)
+        !row.fields[0].contains('(') && !begins_row(&row.fields[0]) && are_transactions(&row.fields[1])
     };
     let has_number = |row: &RawRow<'_>| looks_like_number(&row.fields[0]);
-    let has_list =
-        |row: &RawRow<'_>| are_transactions(&row.fields[0], topology) && row.fields[1].starts_with('[');
+    let has_list = |row: &RawRow<'_>| are_transactions(&row.fields[0]) && row.fields[1].starts_with('[');
     // A malformed transaction is accepted too, so that the error names it, unless its line has
     // tabs.
     let is_spaced = |row: &RawRow<'_>| {

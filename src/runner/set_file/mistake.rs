@@ -27,7 +27,7 @@ pub enum RowMistake {
 }
 
 /// A mistake with its line number.
-pub(crate) type MistakeAtLine = (usize, RowMistake);
+pub type MistakeAtLine = (usize, RowMistake);
 
 pub(super) fn malformed(kind: &str, text: &str, accepted: impl Display) -> RowMistake {
     RowMistake::Malformed { kind: kind.into(), text: text.into(), accepted: accepted.to_string() }

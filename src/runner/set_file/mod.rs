@@ -53,12 +53,10 @@ pub use conflicts::Conflict;
 pub use keyed::{Action, RowKey};
 pub(crate) use leaders::cluster_of;
 pub use letters::Letters;
-pub(crate) use mistake::MistakeAtLine;
-pub use mistake::RowMistake;
+pub use mistake::{MistakeAtLine, RowMistake};
 use mistake::{invalid, malformed};
 pub use notes::ReportNote;
-pub(crate) use parse::parse_sets;
-pub use parse::{ParseError, parse, parse_with};
+pub use parse::{ParseError, parse, parse_sets, parse_with};
 pub use text::read;
 pub use transaction::transfer;
 pub(crate) use warnings::Warning;
@@ -99,6 +97,25 @@ pub struct SetFile {
     /// The reports that the file asks for after each set, by the line of the set's first row.
     pub notes: BTreeMap<usize, BTreeSet<ReportNote>>,
     pub letters: Letters,
+    /// The sets that are not in `sets`, because they name servers that the bank lacks.
+    pub left_out: Vec<LeftOutSet>,
+}
+
+/// A set that was written for a bank with other servers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LeftOutSet {
+    pub number: u64,
+    /// The first unknown server of the set.
+    pub fault: MistakeAtLine,
+}
+
+/// The reason why a run cannot go to a set.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum NoSuchSet {
+    #[error("the file has no set {number}; it begins with set {first}, and ends with set {last}")]
+    Missing { number: u64, first: u64, last: u64 },
+    #[error("set {0} is left out, because it names servers that the bank lacks")]
+    LeftOut(u64),
 }
 
 /// Adjacent rows with one set number. They finish before the next set begins.
@@ -209,6 +226,19 @@ impl SetFile {
             }
         }
         needed
+    }
+
+    /// Returns the index of a set with this number: the first one from the index `from` on, or else
+    /// the first one of the file.
+    pub(crate) fn find_set(&self, number: u64, from: usize) -> Result<usize, NoSuchSet> {
+        let mut indexes = (from..self.sets.len()).chain(0..from);
+        indexes.find(|index| self.sets[*index].number == number).ok_or_else(|| {
+            if self.left_out.iter().any(|set| set.number == number) {
+                return NoSuchSet::LeftOut(number);
+            }
+            let [first, last] = [self.sets.first(), self.sets.last()].map(|set| set.map_or(0, |s| s.number));
+            NoSuchSet::Missing { number, first, last }
+        })
     }
 
     /// Returns the comment above a set, or an empty string.

@@ -7,7 +7,8 @@
 //!
 //! No field is dropped silently, because a lost row would make every later balance wrong. The
 //! parser skips titles and unused columns, and repairs unambiguous mistakes, each with a warning.
-//! Anything else that it does not understand is an error.
+//! Anything else that it does not understand is an error. `bank run` alone tolerates a few sets
+//! that name servers of another bank, and reports them as [`SetFile::left_out`].
 
 use std::collections::BTreeSet;
 
@@ -16,8 +17,8 @@ use super::layout::{DataRow, DataRows};
 use super::live::LiveServers;
 use super::notes::{VIEW, is_note};
 use super::{
-    Commas, Letters, MistakeAtLine, ReportNote, RowMistake, Set, SetCommand, SetFile, SetRow, WarningKind,
-    Warnings, cell_rows, coordinator, invalid, leaders, numbers, spaced, text,
+    Commas, LeftOutSet, Letters, MistakeAtLine, ReportNote, RowMistake, Set, SetCommand, SetFile, SetRow,
+    WarningKind, Warnings, cell_rows, coordinator, invalid, leaders, numbers, spaced, text,
 };
 use crate::base::config::Topology;
 use crate::base::types::{NodeId, Transfer};
@@ -52,24 +53,31 @@ pub fn parse_with(
     topology: &Topology,
     commas: Commas,
 ) -> Result<SetFile, ParseError> {
-    parse_sets(bytes, topology, commas).map_err(|fault| ParseError::new(file_name, fault))
+    let file = parse_sets(bytes, topology, commas).map_err(|fault| ParseError::new(file_name, fault))?;
+    match file.left_out.first() {
+        Some(set) => Err(ParseError::new(file_name, set.fault.clone())),
+        None => Ok(file),
+    }
 }
 
-/// Like [`parse_with`], for callers that need to know the kind of a mistake.
-pub(crate) fn parse_sets(
-    bytes: &[u8],
-    topology: &Topology,
-    commas: Commas,
-) -> Result<SetFile, MistakeAtLine> {
+/// Like [`parse_with`], but returns the kind of a mistake, and leaves out the sets that name
+/// unknown servers if most sets do not.
+pub fn parse_sets(bytes: &[u8], topology: &Topology, commas: Commas) -> Result<SetFile, MistakeAtLine> {
     let text = text::decode(bytes).map_err(|mistake| (1, mistake))?;
-    let mut layout = DataRows::new(&text, topology);
+    let mut layout = DataRows::new(&text);
     let mut sets =
         SetsBuilder { topology: *topology, commas, is_spaced: layout.is_spaced(), ..SetsBuilder::default() };
     while let Some(row) = layout.next_row(&mut sets.warnings)? {
+        if sets.is_left_out(&row) {
+            continue;
+        }
         sets.check_comments(&row)?;
-        let is_spaced = sets.is_spaced;
-        sets.add_row(&row)
-            .map_err(|mistake| (row.line, if is_spaced { spaced::explain(mistake) } else { mistake }))?;
+        match sets.add_row(&row) {
+            Ok(()) => {}
+            Err(mistake @ RowMistake::UnknownServer { .. }) => sets.leave_out(&row, mistake)?,
+            Err(mistake) if sets.is_spaced => return Err((row.line, spaced::explain(mistake))),
+            Err(mistake) => return Err((row.line, mistake)),
+        }
     }
     sets.finish()
 }
@@ -92,9 +100,37 @@ struct SetsBuilder {
     warnings: Warnings,
     /// The [`SetRow::line`] of the last row.
     last_line: usize,
+    /// Whether the last row belongs to a set that is left out. No set is open then.
+    is_leaving_out: bool,
 }
 
 impl SetsBuilder {
+    /// Whether a row with this set number, or without one, belongs to the open set.
+    fn continues_set(&self, number: Option<u64>) -> bool {
+        let open = self.file.sets.last().filter(|_| !self.is_leaving_out);
+        open.is_some_and(|set| number.is_none_or(|number| number == set.number))
+    }
+
+    /// Leaves out the set of `row`, which names a server that the bank lacks.
+    fn leave_out(&mut self, row: &DataRow<'_>, mistake: RowMistake) -> Result<(), MistakeAtLine> {
+        let number = cell::set_number(row.field(0)).ok().map(|(number, _)| number);
+        let begun = if self.continues_set(number) { self.file.sets.pop() } else { None };
+        self.without_list.remove(&self.file.sets.len());
+        let fault = (row.line, mistake);
+        let Some(number) = begun.map(|set| set.number).or(number) else { return Err(fault) };
+        self.file.left_out.push(LeftOutSet { number, fault });
+        self.is_leaving_out = true;
+        Ok(())
+    }
+
+    /// Whether `row` is a further row of a set that is left out.
+    fn is_left_out(&self, row: &DataRow<'_>) -> bool {
+        let has_its_number = |set: &LeftOutSet| {
+            row.field(0).is_empty() || cell::set_number(row.field(0)).is_ok_and(|(n, _)| n == set.number)
+        };
+        self.is_leaving_out && self.file.left_out.last().is_some_and(has_its_number)
+    }
+
     /// Refuses a comment that hides the first row of a set, because the set's other rows would join
     /// the previous set.
     fn check_comments(&self, row: &DataRow<'_>) -> Result<(), MistakeAtLine> {
@@ -127,10 +163,8 @@ impl SetsBuilder {
         let contacts = if has_contact_list { row.field(3) } else { "" };
         let contacts = cell::servers(contacts, "contact servers", &self.topology)?;
         self.check_contacts(contacts.as_deref().unwrap_or_default())?;
-        let continues_set =
-            self.file.sets.last().is_some_and(|set| number.is_none_or(|number| number == set.number));
         match number {
-            _ if continues_set => {
+            _ if self.continues_set(number) => {
                 let live = match live {
                     Some(list) if self.take_late_list(&list) => None,
                     live => live,
@@ -139,6 +173,7 @@ impl SetsBuilder {
                 self.continue_set(row.line, number, live.is_some(), contacts)?;
             }
             Some(number) => {
+                self.is_leaving_out = false;
                 if live.is_none() {
                     self.without_list.insert(self.file.sets.len());
                 }
@@ -368,6 +403,11 @@ impl SetsBuilder {
     }
 
     fn finish(mut self) -> Result<SetFile, MistakeAtLine> {
+        if let Some(set) = self.file.left_out.first()
+            && self.file.left_out.len() >= self.file.sets.len()
+        {
+            return Err(set.fault.clone());
+        }
         let Some(first) = self.file.sets.first() else {
             let example = "rows such as 1,\"(100, 501, 8)\",\"[S1, S2, S3]\"";
             return Err((1, invalid("no set in this file", example)));

@@ -1,13 +1,14 @@
-//! Guesses the topology of the bank for which a set file was written, if no flag specifies one.
+//! Guesses the bank for which a set file was written.
 //!
 //! A wrong guess changes outcomes, so each guess needs clear evidence. A file that tests a few
-//! unknown accounts, or that has a typing error in a list, keeps the default bank. Files that write
-//! their servers as `n1` are usually for the bank with 9,000 accounts, so for them one high account
-//! is enough evidence.
+//! unknown accounts, or that has a typing error in a list, keeps the default bank.
+//!
+//! One course writes its servers as `n1` to `n9`, has 9,000 accounts, and begins each set afresh.
+//! These three go together, so the names are enough evidence for the other two.
 
 use std::collections::BTreeSet;
 
-use super::cell::{self, ParsedCell};
+use super::cell::{self, ANY_BANK, ParsedCell};
 use super::layout::DataRows;
 use super::text::{decode, plain};
 use super::{Commas, SetCommand, Warnings, cell_rows};
@@ -22,48 +23,51 @@ const MORE_ACCOUNTS: u64 = 9000;
 /// In a file that writes its servers as `n1`, this many accounts just above the default bank's
 /// range are taken as tests of `unknown-account`, not as evidence of a larger bank.
 const JUST_BEYOND: u64 = 10;
+/// No file tests `unknown-account` with this many different accounts.
+const DOZENS: usize = 24;
 
-/// A topology that fits a file better than the default one.
+/// A bank that fits a file better than the default one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Guess {
     pub topology: Topology,
+    /// Whether each set begins on a new bank.
+    pub resets_each_set: bool,
     /// A description of the evidence in the file, for the user.
     pub evidence: String,
-}
-
-impl Guess {
-    /// Whether files for this bank usually expect each set to begin with fresh balances.
-    pub(crate) fn expects_reset(&self) -> bool {
-        self.topology.accounts == MORE_ACCOUNTS
-    }
 }
 
 /// A survey of the servers and accounts that a file mentions.
 #[derive(Default)]
 struct Mentions {
     servers: BTreeSet<NodeId>,
-    /// Whether a list writes its servers as `n1`, `n2`, ….
+    /// The number of the highest server in each set, or 0.
+    highest_of_sets: Vec<u16>,
+    /// Whether some server is written as `n1`, and whether some is written as `S1`.
     has_n_names: bool,
+    has_s_names: bool,
     /// The number of rows with accounts.
     rows: usize,
     /// The number of those rows that write accounts as letters.
-    with_letters: usize,
-    /// The number of rows with an account that only the larger bank has.
-    beyond: usize,
-    /// The highest mentioned account that only the larger bank has, or 0.
-    highest: u64,
+    rows_with_letters: usize,
+    /// The accounts that only the larger bank has, and the number of rows with one of them.
+    high_accounts: BTreeSet<u64>,
+    rows_with_high_accounts: usize,
 }
 
-/// Returns the topology that fits the file, if that differs from `usual`.
+/// Returns the bank that fits the file, if that differs from `usual`.
 pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
     let mentions = Mentions::read(&decode(bytes).ok()?, usual, commas);
+    if mentions.has_nine_nodes(usual) {
+        let topology = Topology { accounts: MORE_ACCOUNTS, ..*usual };
+        return Some(Guess { topology, resets_each_set: true, evidence: "its servers are n1 to n9".into() });
+    }
     let mut topology = *usual;
     let mut evidence = Vec::new();
     let servers = mentions.servers.last().map_or(0, |server| server.0);
     // The division into clusters of three must be unambiguous: fifteen servers could also be three
     // clusters of five.
     let has_one_division = servers.is_multiple_of(3) && [5, 7, 9].iter().all(|n| !servers.is_multiple_of(*n));
-    if 2 * mentions.with_letters > mentions.rows && servers <= LETTER_SERVERS {
+    if mentions.has_letters() && servers <= LETTER_SERVERS {
         topology.clusters = 1;
         topology.servers_per_cluster = LETTER_SERVERS;
         evidence.push(format!("its accounts are letters and it names no server beyond S{LETTER_SERVERS}"));
@@ -75,33 +79,34 @@ pub fn guess(bytes: &[u8], usual: &Topology, commas: Commas) -> Option<Guess> {
         topology.servers_per_cluster = 3;
         evidence.push(format!("it names {servers} servers"));
     }
-    // The first account beyond the bank is no evidence, because it is the usual test of
-    // `unknown-account`.
-    if 2 * mentions.beyond > mentions.rows && mentions.highest > usual.accounts + 1 {
+    let more_accounts = mentions.evidence_of_more_accounts(usual);
+    let resets_each_set = more_accounts.is_some() && mentions.writes_n1();
+    if let Some(why) = more_accounts {
         topology.accounts = MORE_ACCOUNTS;
-        evidence
-            .push(format!("most of its rows name accounts from {} to {MORE_ACCOUNTS}", usual.accounts + 1));
-    } else if mentions.has_n_names && mentions.highest > usual.accounts + JUST_BEYOND {
-        topology.accounts = MORE_ACCOUNTS;
-        evidence.push(format!("it names account {} and writes servers as n1", mentions.highest));
+        evidence.push(why);
     }
-    (topology != *usual).then(|| Guess { topology, evidence: evidence.join(", and ") })
+    (topology != *usual).then(|| Guess { topology, resets_each_set, evidence: evidence.join(", and ") })
 }
 
 impl Mentions {
     /// Surveys `text`. Malformed input is skipped, because the parser reports it later.
     fn read(text: &str, usual: &Topology, commas: Commas) -> Mentions {
-        let any = Topology { clusters: 1000, servers_per_cluster: 3, ..*usual };
         let mut mentions = Mentions::default();
-        let mut layout = DataRows::new(text, &any);
+        let mut layout = DataRows::new(text);
+        let mut open_set = None;
         while let Ok(Some(row)) = layout.next_row(&mut Warnings::default()) {
+            let number = cell::set_number(row.field(0)).ok().map(|(number, _)| number);
+            if mentions.highest_of_sets.is_empty() || number.is_some() && number != open_set {
+                mentions.highest_of_sets.push(0);
+                open_set = number;
+            }
             for list in [row.field(2), row.field(3)] {
-                let Ok(Some(servers)) = cell::servers(list, "servers", &any) else { continue };
-                mentions.servers.extend(servers);
-                mentions.has_n_names |= plain(list).contains(['n', 'N']);
+                if let Ok(Some(servers)) = cell::servers(list, "servers", &ANY_BANK) {
+                    mentions.add_servers(list, &servers);
+                }
             }
             for text in cell_rows::split(row.field(1), commas) {
-                let commands = match cell::transaction(text, &any) {
+                let commands = match cell::transaction(text, &ANY_BANK) {
                     Ok(ParsedCell::Command(command) | ParsedCell::Grouped(command)) => vec![command],
                     Ok(
                         ParsedCell::Transaction(all)
@@ -111,24 +116,69 @@ impl Mentions {
                     Ok(ParsedCell::Negated(account)) => vec![SetCommand::Balance(account)],
                     Ok(ParsedCell::LeaderFails) | Err(_) => continue,
                 };
-                mentions.add(text, &commands, usual);
+                match commands[..] {
+                    [SetCommand::Fail(server) | SetCommand::Recover(server)] => {
+                        mentions.add_servers(text, &[server])
+                    }
+                    _ => mentions.add_accounts(text, &commands, usual),
+                }
             }
         }
         mentions
     }
 
-    fn add(&mut self, text: &str, commands: &[SetCommand], usual: &Topology) {
-        if let [SetCommand::Fail(server) | SetCommand::Recover(server)] = commands {
-            self.servers.insert(*server);
-            return;
+    /// Notes the `servers` that `text` names in the last set.
+    fn add_servers(&mut self, text: &str, servers: &[NodeId]) {
+        self.servers.extend(servers);
+        self.has_n_names |= plain(text).contains(['n', 'N']);
+        self.has_s_names |= plain(text).contains(['s', 'S']);
+        if let (Some(highest), Some(last)) = (self.highest_of_sets.last_mut(), servers.last()) {
+            *highest = last.0.max(*highest);
         }
+    }
+
+    fn add_accounts(&mut self, text: &str, commands: &[SetCommand], usual: &Topology) {
         let is_letter = |inside: &str| inside.trim_start().starts_with(|c: char| c.is_ascii_alphabetic());
         let accounts = commands.iter().flat_map(SetCommand::accounts).map(|account| account.0);
-        let beyond = accounts.filter(|account| (usual.accounts + 1..=MORE_ACCOUNTS).contains(account)).max();
+        let high: Vec<u64> = accounts.filter(|n| (usual.accounts + 1..=MORE_ACCOUNTS).contains(n)).collect();
         self.rows += 1;
-        self.with_letters +=
+        self.rows_with_letters +=
             usize::from(plain(text).split_once('(').is_some_and(|(_, inside)| is_letter(inside)));
-        self.beyond += usize::from(beyond.is_some());
-        self.highest = self.highest.max(beyond.unwrap_or(0));
+        self.rows_with_high_accounts += usize::from(!high.is_empty());
+        self.high_accounts.extend(high);
+    }
+
+    fn has_letters(&self) -> bool {
+        2 * self.rows_with_letters > self.rows
+    }
+
+    fn writes_n1(&self) -> bool {
+        self.has_n_names && !self.has_s_names
+    }
+
+    /// Whether most sets are for the servers `n1` to `n9`. The last server may be down throughout.
+    /// A file that ends at `n7` may instead be for one cluster of seven.
+    fn has_nine_nodes(&self, usual: &Topology) -> bool {
+        let nine = usual.roster().server_count() as u16;
+        let fitting: Vec<u16> = self.highest_of_sets.iter().copied().filter(|n| *n <= nine).collect();
+        self.writes_n1()
+            && 2 * fitting.len() > self.highest_of_sets.len()
+            && fitting.iter().any(|highest| highest + 1 >= nine)
+    }
+
+    fn evidence_of_more_accounts(&self, usual: &Topology) -> Option<String> {
+        let highest = *self.high_accounts.last()?;
+        let range = format!("from {} to {MORE_ACCOUNTS}", usual.accounts + 1);
+        // The first account beyond the bank is no evidence, because it is the usual test of
+        // `unknown-account`.
+        if 2 * self.rows_with_high_accounts > self.rows && highest > usual.accounts + 1 {
+            Some(format!("most of its rows name accounts {range}"))
+        } else if self.high_accounts.len() >= DOZENS {
+            Some(format!("it names {} accounts {range}", self.high_accounts.len()))
+        } else if self.has_n_names && highest > usual.accounts + JUST_BEYOND {
+            Some(format!("it names account {highest} and writes servers as n1"))
+        } else {
+            None
+        }
     }
 }

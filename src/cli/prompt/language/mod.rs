@@ -33,6 +33,8 @@ pub enum PromptCommand {
     Next,
     /// Skip the next set.
     Skip,
+    /// Make the set with this number the next one.
+    SkipTo(u64),
     /// Show the balances of accounts on each server of their clusters.
     Balance(Vec<AccountId>),
     /// Show the most recent transfers of accounts.
@@ -211,6 +213,15 @@ impl Language {
             Takes::Slot => match argument.trim_matches(is_separator).parse() {
                 Ok(slot @ 1..) => Ok(PromptCommand::Slot(Slot(slot))),
                 _ => Err(unexpected("N is the number of a slot, from 1, as `log` lists them", argument)),
+            },
+            Takes::Set => match words(&argument.to_lowercase())[..] {
+                [] => Ok(PromptCommand::Skip),
+                [number] | ["to" | "set", number] | ["to", "set", number]
+                    if let Ok(number) = number.parse() =>
+                {
+                    Ok(PromptCommand::SkipTo(number))
+                }
+                _ => Err(unexpected("N is the number of the set to go to", argument)),
             },
             Takes::Performance => match words(argument)[..] {
                 [] => Ok(PromptCommand::Performance),

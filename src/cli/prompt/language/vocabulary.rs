@@ -32,6 +32,8 @@ pub(crate) enum Takes {
     /// The servers whose write-ahead logs to show.
     Wal,
     Slot,
+    /// Nothing, or the number of a set.
+    Set,
     /// Nothing, or [`ALL`].
     Performance,
     Transfer,
@@ -108,6 +110,7 @@ impl Spec {
             Takes::Servers(_) | Takes::Wal => &["S…"],
             Takes::Log => &["[S…]", "[--all]"],
             Takes::Slot => &["N"],
+            Takes::Set => &["[N]"],
             Takes::Performance => &["[--all]"],
             Takes::Transfer | Takes::CoordinatorFailure => &["A", "B", "X"],
             Takes::Pending(arguments) => arguments,
@@ -173,8 +176,13 @@ static MONEY: &[Spec] = &[
          line does the same.",
     )
     .only(Availability::Sets),
-    spec("skip", Takes::Nothing(PromptCommand::Skip), "skip the next set", "Leaves out the next set of the file.")
-        .only(Availability::Sets),
+    spec(
+        "skip",
+        Takes::Set,
+        "skip a set, or go to N",
+        "Leaves out the next set of the file. With a number, it makes set N the next one, even if that has run before.",
+    )
+    .only(Availability::Sets),
     spec(
         "transfer",
         Takes::Transfer,
