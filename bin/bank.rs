@@ -57,6 +57,7 @@ A set file has a row for each transaction, for example:
   ,\"(501, 1650, 15)\"
   ,F(S3)                    server S3 fails; R(S3) brings it back
   ,\"CF (700, 2700, 8)\"      the coordinator dies between the two phases
+  ,\"CF1 (800, 2800, 8)\"     it dies after it has asked only one shard
   2,(1650)                  set 2 begins: the balance of account 1650
 
 A third column may list the servers that are up in a set, such as
@@ -299,6 +300,9 @@ struct RunFlags {
     /// n1 to n9, which also gets 9000 accounts.
     #[arg(long)]
     reset_each_set: bool,
+    /// Let `performance` and `views` cover all sets, although each starts afresh.
+    #[arg(long)]
+    whole_run: bool,
     /// Guess nothing from the set file: the bank is the default one, or that of the other flags.
     #[arg(long)]
     no_guess: bool,
@@ -386,6 +390,7 @@ impl RunFlags {
                 in_flight: self.in_flight as usize,
                 race: self.race,
                 reset_each_set: self.reset_each_set,
+                whole_run: self.whole_run,
                 progress: !self.mode.json,
             },
             keep: Keep {

@@ -7,7 +7,9 @@ use clap::Args;
 
 use crate::{BadValue, LOCKS_HELP, config_file};
 use shardpaxosbank::config::{Locks, Topology};
-use shardpaxosbank::internal::bench::{BenchArgs, Deployment, EndCondition, Interface, Load, MAX_BATCH, Mix};
+use shardpaxosbank::internal::bench::{
+    BenchArgs, Deployment, EndCondition, Interface, Load, MAX_BATCH, Mix, SMALL_BANK_READS,
+};
 
 #[derive(Args)]
 pub struct Bench {
@@ -57,15 +59,16 @@ pub struct Bench {
     /// Share of transfers that go across shards, 0 to 1.
     #[arg(long, default_value_t = 0.0, value_parser = share)]
     cross: f64,
-    /// Share of operations that are linearizable reads, 0 to 1.
-    #[arg(long, default_value_t = 0.0, value_parser = share)]
-    reads: f64,
+    /// Share of operations that are linearizable reads, 0 to 1; by default 0. With --mix smallbank,
+    /// it is the share of transactions that read a customer's two balances, by default 0.15.
+    #[arg(long, value_parser = share)]
+    reads: Option<f64>,
     /// Skew of the accounts, from 0 (all alike) to 1 (one account is in every transfer): Zipf with
     /// the exponent SKEW / (1 - SKEW).
     #[arg(long, default_value_t = 0.0, value_parser = share)]
     skew: f64,
     /// Kind of load: transfers, or the transactions of SmallBank.
-    #[arg(long, value_enum, default_value_t = Kind::Transfers, conflicts_with_all = ["reads"])]
+    #[arg(long, value_enum, default_value_t = Kind::Transfers)]
     mix: Kind,
     /// Make transfers with random keys between named accounts, through the client library. The
     /// servers then write their journals and indexes, too. A journal is permanent, so this cannot
@@ -178,8 +181,10 @@ impl Bench {
                 end: self.transfers.map_or(EndCondition::After(span), EndCondition::Operations),
             },
             mix: match self.mix {
-                Kind::Transfers => Mix::Plain { cross: self.cross, reads: self.reads },
-                Kind::Smallbank => Mix::SmallBank { cross: self.cross },
+                Kind::Transfers => Mix::Plain { cross: self.cross, reads: self.reads.unwrap_or(0.0) },
+                Kind::Smallbank => {
+                    Mix::SmallBank { cross: self.cross, reads: self.reads.unwrap_or(SMALL_BANK_READS) }
+                }
             },
             named: self.named,
             interface: match (self.resp, self.http) {

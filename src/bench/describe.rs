@@ -35,7 +35,7 @@ fn load(args: &BenchArgs, topology: &Topology) -> String {
     let Load { clients, in_flight, batch, rate, .. } = args.load;
     let (what, cross, reads) = match args.mix {
         Mix::Plain { cross, reads } => ("transfers", cross, reads),
-        Mix::SmallBank { cross } => ("SmallBank transactions", cross, 0.0),
+        Mix::SmallBank { cross, reads } => ("SmallBank transactions", cross, reads),
     };
     let senders = match clients {
         1 => "1 client sends".to_string(),
@@ -57,7 +57,8 @@ fn load(args: &BenchArgs, topology: &Topology) -> String {
         text += &format!("; {} % of the transfers go across shards", percent(cross));
     }
     if reads > 0.0 {
-        text += &format!("; {} % of the operations are reads", percent(reads));
+        let whole = if matches!(args.mix, Mix::Plain { .. }) { "operations" } else { "transactions" };
+        text += &format!("; {} % of the {whole} are reads", percent(reads));
     }
     text + "."
 }

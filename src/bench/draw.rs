@@ -12,6 +12,7 @@ use std::hint::select_unpredictable;
 use std::ops::RangeInclusive;
 
 use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_distr::{Distribution, Zipf};
 
@@ -45,9 +46,10 @@ enum SmallBank {
     SendPayment,
 }
 
-/// The weights of the transactions, in percent, as in the OLTP-Bench suite.
-const SMALL_BANK: [(SmallBank, u64); 6] = [
-    (SmallBank::Balance, 15),
+/// The share of [`SmallBank::Balance`] in the OLTP-Bench suite.
+pub const SMALL_BANK_READS: f64 = 0.15;
+/// The weights of the other transactions in that suite.
+const SMALL_BANK_WRITES: [(SmallBank, u64); 5] = [
     (SmallBank::DepositChecking, 15),
     (SmallBank::TransactSavings, 15),
     (SmallBank::Amalgamate, 15),
@@ -62,8 +64,8 @@ pub enum Mix {
     /// the share `reads` of all operations. Shares are between 0 and 1.
     Plain { cross: f64, reads: f64 },
     /// SmallBank. Of the transactions that have a second customer, the share `cross` has this
-    /// customer in another shard.
-    SmallBank { cross: f64 },
+    /// customer in another shard. The share `reads` of the transactions reads balances.
+    SmallBank { cross: f64, reads: f64 },
 }
 
 /// The kinds of operations whose latencies are measured separately.
@@ -159,7 +161,7 @@ impl OpGenerator {
                     select_unpredictable(self.rng.next_u32() & 1 == 0, (first, second), (second, first));
                 out.push(self.transfer(shard, from, to));
             }
-            Mix::SmallBank { cross } => self.draw_small_bank(cross, out),
+            Mix::SmallBank { cross, reads } => self.draw_small_bank(cross, reads, out),
         }
     }
 
@@ -225,15 +227,15 @@ impl OpGenerator {
         drawn + u64::from(drawn >= first)
     }
 
-    fn draw_small_bank(&mut self, cross: f64, out: &mut Vec<Submitted>) {
+    fn draw_small_bank(&mut self, cross: f64, reads: f64, out: &mut Vec<Submitted>) {
         let (shard, first) = self.first();
-        let mut dice = self.rng.random_range(0..100);
-        let kind = SMALL_BANK.iter().find(|(_, share)| {
-            let here = dice < *share;
-            dice = dice.wrapping_sub(*share);
-            here
-        });
-        let kind = kind.map_or(SmallBank::SendPayment, |(kind, _)| *kind);
+        let kind = match self.rng.random_bool(reads) {
+            true => SmallBank::Balance,
+            false => {
+                let drawn = SMALL_BANK_WRITES.choose_weighted(&mut self.rng, |(_, weight)| *weight);
+                drawn.expect("the weights are positive").0
+            }
+        };
         let (savings, checking) = self.customer(shard, first);
         let desk = *self.shards[shard].end();
         match kind {
@@ -307,16 +309,23 @@ mod tests {
     #[test]
     fn shares_are_kept_and_no_transfer_is_senseless() {
         let shard = |account| TOPOLOGY.placement().first_home_of(account).expect("an account of the bank");
+        let near = |count: usize, of: usize, share: f64| (count as f64 / of as f64 - share).abs() < 0.02;
         for (cross, reads) in [(0.0, 0.0), (0.3, 0.2), (1.0, 0.0)] {
             let ops = drawn(Mix::Plain { cross, reads }, 0.4, 20_000);
             let transfers = transfers(&ops);
             assert!(transfers.iter().all(|t| t.from != t.to && (1..=MAX_AMOUNT.into()).contains(&t.amount)));
             let across = transfers.iter().filter(|t| shard(t.from) != shard(t.to)).count();
-            let near = |count: usize, of: usize, share: f64| (count as f64 / of as f64 - share).abs() < 0.02;
             assert!(near(across, transfers.len(), cross), "{across} of {}", transfers.len());
             assert!(near(ops.len() - transfers.len(), ops.len(), reads));
         }
-        for t in transfers(&drawn(Mix::SmallBank { cross: 0.5 }, 0.0, 20_000)) {
+        for reads in [0.0, SMALL_BANK_READS, 0.6, 1.0] {
+            let ops = drawn(Mix::SmallBank { cross: 0.0, reads }, 0.0, 20_000);
+            let writes = transfers(&ops).len();
+            // A read takes two operations, and 15 of 85 writes take two transfers.
+            let transactions = (ops.len() - writes) / 2 + writes * 85 / 100;
+            assert!(near((ops.len() - writes) / 2, transactions, reads), "{reads}");
+        }
+        for t in transfers(&drawn(Mix::SmallBank { cross: 0.5, reads: SMALL_BANK_READS }, 0.0, 20_000)) {
             assert!(
                 t.from != t.to
                     && TOPOLOGY.placement().first_home_of(t.from).is_some()
@@ -348,7 +357,7 @@ mod tests {
 
     #[test]
     fn small_batches_have_their_size_and_lose_nothing() {
-        let mix = Mix::SmallBank { cross: 0.5 };
+        let mix = Mix::SmallBank { cross: 0.5, reads: SMALL_BANK_READS };
         let mut source = OpGenerator::new(&TOPOLOGY, mix, 0.0, 7);
         for expected in drawn(mix, 0.0, 100) {
             let mut batch = Vec::new();

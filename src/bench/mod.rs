@@ -32,7 +32,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 pub use callers::Interface;
-pub use draw::Mix;
+pub use draw::{Mix, SMALL_BANK_READS};
 pub use drive::{EndCondition, Load, MAX_BATCH};
 
 use crate::base::config::{Locks, Settings, Topology};
@@ -351,7 +351,7 @@ fn settings(args: &BenchArgs, topology: &Topology) -> Value {
     let Load { clients, in_flight, batch, rate, warm_up, end } = args.load;
     let (mix, cross, reads) = match args.mix {
         Mix::Plain { cross, reads } => ("transfers", cross, reads),
-        Mix::SmallBank { cross } => ("smallbank", cross, 0.0),
+        Mix::SmallBank { cross, reads } => ("smallbank", cross, reads),
     };
     let place = match &args.deployment {
         Deployment::Threads => "threads".to_string(),

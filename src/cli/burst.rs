@@ -13,6 +13,7 @@ use crate::base::exit::CommandError;
 use crate::base::types::{AccountId, Transfer};
 use crate::cli::output::performance::Overview;
 use crate::runner::cluster::{DataDir, ThreadFleet};
+use crate::runner::reset::Period;
 use crate::runner::set_file::{Set, SetCommand, SetFile, SetRow};
 use crate::runner::{Factory, RunOptions, Runner};
 
@@ -29,17 +30,24 @@ pub(super) fn measure(topology: Topology, interrupt: Receiver<()>) -> Result<Str
         Runner::new(factory, RunOptions { in_flight: IN_FLIGHT, ..RunOptions::default() }, Some(interrupt))?;
     let mut accounts: Vec<AccountId> = (1..=topology.accounts).map(AccountId).collect();
     accounts.shuffle(&mut rand::rng());
-    while runner.whole_run().span < DURATION {
+    while runner.figures().span < DURATION {
         if runner.run_set_of(&SetFile::default(), &pairs(&topology, &accounts))?.performance.committed == 0 {
             break;
         }
         // The next set pays the money back.
         accounts.reverse();
     }
-    let whole_run = runner.whole_run();
-    let servers = &whole_run.servers;
-    Ok(Overview { whole_run, last_set: None, servers, all_commits: whole_run.committed, others: None }
-        .text_of_load())
+    let figures = runner.figures();
+    let servers = &figures.servers;
+    Ok(Overview {
+        period: Period::OnlyBank,
+        figures,
+        last_set: None,
+        servers,
+        all_commits: figures.committed,
+        others: None,
+    }
+    .text_of_load())
 }
 
 /// Builds a set that pairs up the accounts: the first of each pair pays one unit to the second. No

@@ -9,7 +9,7 @@ use crate::base::print::layout::{Tone, fold, stack};
 use crate::base::types::{AccountId, NodeId, ShardId, Slot, Transfer, TxnId};
 use crate::cli::output::locks::{self, ServerLocks};
 use crate::cli::output::logs::{self, ClusterLog, ReplicaLog};
-use crate::cli::output::performance::Overview;
+use crate::cli::output::performance::{self, Overview};
 use crate::cli::output::slot::{self, SlotCopy};
 use crate::cli::output::tables::{self, RowLimit};
 use crate::cli::output::total::{Holding, ShardMoney, Total};
@@ -18,6 +18,7 @@ use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::net::admin::status::Status;
 use crate::runner::cluster::unexpected;
 use crate::runner::report::{Performance, ServerRole, ServerRow, ServerState};
+use crate::runner::reset::Period;
 use crate::runner::set_file::SetFile;
 use crate::runner::{RunServers, Runner};
 
@@ -37,6 +38,7 @@ const LAG_POLL: Duration = Duration::from_millis(10);
 /// Formats the balances of `accounts` on each of their servers.
 pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<String, CommandError> {
     runner.catch_up()?;
+    let notation = runner.notation();
     let servers = &mut runner.servers;
     let last = servers.count_accounts();
     let mut missing = accounts.iter().filter(|account| servers.shard_of(**account).is_none());
@@ -45,7 +47,7 @@ pub(crate) fn balances(runner: &mut Runner, accounts: &[AccountId]) -> Result<St
         n => format!("there is no account {first}, nor {n} more of these; the accounts are 1 to {last}"),
     });
     let balances = servers.balances(accounts.iter().copied())?;
-    let table = tables::balances(&balances, &servers.server_rows(), RowLimit::All, runner.letters);
+    let table = tables::balances(&balances, &servers.server_rows(), RowLimit::All, notation);
     Ok(stack([table, fold(&note.unwrap_or_default())]))
 }
 
@@ -217,21 +219,51 @@ fn highest<T: Ord + Copy>(rows: &[ServerRow], figure: impl Fn(&ServerRow) -> T) 
     highest
 }
 
-/// Formats the overview of the whole run's throughput and latency.
-pub(crate) fn performance(runner: &mut Runner) -> Result<String, CommandError> {
-    overview(runner, None)
+/// Formats the elections of the present bank, or of the banks of all sets.
+pub(crate) fn views(runner: &mut Runner, wants_whole_run: bool) -> String {
+    if runner.period(wants_whole_run) != Period::AllBanks {
+        return tables::views(&runner.servers.views());
+    }
+    let titled = |(set, elections): (u64, Vec<_>)| {
+        stack([Tone::Title.paint(format_args!("Set {set}")), tables::views(&elections)])
+    };
+    stack(runner.views_of_all_banks().into_iter().map(titled))
 }
 
-/// Formats the overview of the whole run, with the throughput of `last_set` if that is given. If
-/// other clients seem to be active, it first measures their load for [`SAMPLE_DURATION`].
-pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> Result<String, CommandError> {
+/// Formats the overview of throughput and latency that a run gives unasked.
+pub(crate) fn performance(runner: &mut Runner) -> Result<String, CommandError> {
+    overview(runner, runner.period(false), None)
+}
+
+/// Formats all figures of `period`. If that has several sets, those of `last_set` stand beside
+/// them.
+pub(crate) fn details(runner: &mut Runner, period: Period, last_set: Option<&Performance>) -> String {
+    let mut servers = runner.servers.server_rows();
+    runner.add_earlier_work(period, &mut servers);
+    let figures = runner.figures_of(period);
+    match period {
+        Period::Set(_) => performance::details(&Performance { servers, ..figures }, None),
+        Period::OnlyBank | Period::AllBanks => {
+            let last_set = Performance { servers, ..last_set.cloned().unwrap_or_default() };
+            performance::details(&last_set, Some(&figures))
+        }
+    }
+}
+
+/// Formats the overview of `period`, with the throughput of `last_set` if that is given. If other
+/// clients seem to be active, it first measures their load for [`SAMPLE_DURATION`].
+pub(crate) fn overview(
+    runner: &mut Runner,
+    period: Period,
+    last_set: Option<&Performance>,
+) -> Result<String, CommandError> {
     runner.catch_up()?;
     let commits = |rows: &[ServerRow]| rows.iter().map(|row| row.metrics.counts.committed).sum::<u64>();
     let mut servers = runner.servers.server_rows();
     let mut half_commits = runner.servers.half_commits();
     let mut others = None;
     // Commits since the last set come from other clients, or from a server that has caught up.
-    if commits(&servers) != commits(&runner.whole_run().servers) {
+    if commits(&servers) != commits(&runner.figures().servers) {
         let begun = Instant::now();
         let before = runner.servers.begin_measuring();
         let half_commits_before = runner.servers.half_commits();
@@ -251,8 +283,11 @@ pub(crate) fn overview(runner: &mut Runner, last_set: Option<&Performance>) -> R
         others = (watched.committed > 0).then_some(watched);
     }
     let all_commits = highest(&servers, |row| half_commits[&row.server]).values().sum::<u64>().div_ceil(2);
-    let whole_run = runner.whole_run();
-    Ok(Overview { whole_run, last_set, servers: &servers, all_commits, others: others.as_ref() }.text())
+    let figures = runner.figures_of(period);
+    let all_commits = all_commits + figures.committed - runner.figures().committed;
+    runner.add_earlier_work(period, &mut servers);
+    let others = others.as_ref();
+    Ok(Overview { period, figures: &figures, last_set, servers: &servers, all_commits, others }.text())
 }
 
 /// Formats the sum of all numbered accounts on every server.

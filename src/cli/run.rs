@@ -1,5 +1,6 @@
 //! `bank run`, which executes a set file, and the entry point of the prompt of `bank client`.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -244,11 +245,14 @@ fn factory(args: &RunArgs, config: Option<ClusterConfig>, topology: Topology) ->
     let timeouts = shared_timeouts(&topology);
     let data_dir = args.data_dir.clone();
     let settings = Settings { keep: args.keep, locks: args.locks, timeouts, ..Settings::default() };
+    let is_first = Cell::new(true);
     Box::new(move || {
         let data = data_dir.clone().map_or_else(DataDir::temporary, |dir| Ok(DataDir::Kept(dir)))?;
         let description = describe_data_dir(&data);
         let cluster = ThreadFleet::start(topology, settings, data)?;
-        print::note(format_args!("data directory: {description}"));
+        if is_first.replace(false) {
+            print::note(format_args!("data directory: {description}"));
+        }
         Ok(Box::new(cluster))
     })
 }
@@ -309,6 +313,10 @@ fn run_all(
             let mut out = print::buffered();
             print::json_line(&mut out, &SetJson(&report))?;
             out.flush()?;
+            let order = tables::order_note(&report);
+            if !order.is_empty() {
+                print::note(format_args!("note: {order}"));
+            }
             continue;
         }
         let has_db = file.requested_reports(set).any(|note| note == ReportNote::Db);
@@ -340,7 +348,7 @@ fn after_set(report: &SetReport, with_balances: bool) -> String {
             &changed,
             &report.performance.servers,
             tables::RowLimit::Abridged,
-            report.letters,
+            report.notation,
         );
         parts.push(format!("\n{}\n{table}", layout::Tone::Title.paint("Changed balances:")));
     }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::bank::LockTable;
+use crate::bank::{LockTable, command};
 use crate::base::clock::uptime;
-use crate::base::metrics::{Counts, Served, ServerMetrics};
+use crate::base::metrics::{Counts, Latencies, Served, ServerMetrics};
 use crate::base::os;
 use crate::base::types::{NodeId, Slot, Time, TxnId};
 use crate::gateway::failure::ErrorCounts;
@@ -158,6 +158,29 @@ impl InDoubtTimer {
     }
 }
 
+/// Finds the end of a server's start, which is the first transaction in its log. Until then, its
+/// syncs and slots serve only elections and bookkeeping.
+#[derive(Default)]
+struct StartPhase {
+    is_over: bool,
+    /// The last slot that was applied at the end of the previous turn.
+    applied: Option<Slot>,
+}
+
+impl StartPhase {
+    fn is_over(&mut self, shard: &Shard) -> bool {
+        let applied = shard.bank().applied();
+        let mut slot = self.applied.replace(applied).unwrap_or(applied).next();
+        while !self.is_over
+            && let Some((_, value)) = shard.replica().entry(slot)
+        {
+            self.is_over = command::blocks(&value.0).flatten().any(|block| block.range().is_some());
+            slot = slot.next();
+        }
+        self.is_over
+    }
+}
+
 /// Publishes a server's status at the end of each turn.
 #[derive(Default)]
 pub(crate) struct StatusPublisher {
@@ -171,6 +194,7 @@ pub(crate) struct StatusPublisher {
     samples: Samples,
     failures: Failures,
     in_doubt: InDoubtTimer,
+    start: StartPhase,
     /// The role that the name of the thread shows.
     role_in_name: Option<ServerRole>,
 }
@@ -296,6 +320,7 @@ impl StatusPublisher {
         let log_bytes = wal.segments_bytes();
         let syncs = wal.disk().syncs();
         let in_doubt_for = self.in_doubt.age(now, bank.locks());
+        let is_starting = !self.start.is_over(shard);
 
         let mut status = self.status.lock();
         status.uptime = state.uptime;
@@ -341,6 +366,10 @@ impl StatusPublisher {
         metrics.syncs = syncs;
         self.failures = state.failures;
         self.turn.publish(metrics, now);
+        if is_starting {
+            metrics.sync_latency = Latencies::default();
+            metrics.led_latency = Latencies::default();
+        }
         self.samples.observe(state.uptime, || sample(&status, self.turn.half_commits, self.failures));
     }
 }

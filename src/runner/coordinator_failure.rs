@@ -1,122 +1,234 @@
-//! Simulates the death of the coordinator between the phases of a transfer, which leaves the
-//! recovery to the shards (T4).
+//! Kills the coordinator during the two-phase commit of a row, which leaves the recovery to the
+//! shards (T4).
+//!
+//! The transaction is then an *orphan*. The servers pause their recovery at first, so that further
+//! rows, failures and commands find its locks however slow the machine is. Once the pause has
+//! ended, the runner waits until the shards have finished the orphan. If a missing majority
+//! prevents that, the locks stay, and the runner waits again when that majority returns.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::{BARRIER_TIMEOUT, CoordinatorCommand, Runner, SetRun, start_coordinator};
-use crate::base::exit::CommandError;
-use crate::base::types::{AccountId, Reason};
-use crate::runner::report::{CoordinatorFailure, Scope};
-use crate::two_phase::{Detail, Op, Outcome};
+use crossbeam::channel::after;
+use crossbeam::select;
 
-/// A transaction whose coordinator has died.
+use super::{BARRIER_TIMEOUT, CoordinatorCommand, Runner, SetRun, start_coordinator};
+use crate::base::exit::{CommandError, Exit};
+use crate::base::types::{AccountId, ShardId, TxnId};
+use crate::net::admin::command::{AdminCommand, AdminReport};
+use crate::runner::coordinator_thread::PlannedCrash;
+use crate::runner::report::{CoordinatorFailure, RowOutcome, RowRefusal, Scope};
+use crate::runner::set_file::{CrashPoint, accounts_of};
+use crate::two_phase::ShardReach;
+
+/// The interval at which the runner asks the leaders whether they still hold an orphan's locks.
+const POLL: Duration = Duration::from_millis(10);
+
+/// A transaction whose coordinator has died, and whose locks some shard may hold.
 pub(super) struct Orphan {
-    accounts: Vec<AccountId>,
+    id: TxnId,
+    /// The tag of its row.
+    tag: u64,
+    participants: Vec<ShardId>,
     death: Instant,
+    /// Whether the servers have paused their recovery for it.
+    is_paused: bool,
+    state: CoordinatorFailure,
+}
+
+impl Orphan {
+    fn report(&self) -> CoordinatorFailure {
+        CoordinatorFailure { locked: self.death.elapsed(), ..self.state.clone() }
+    }
+
+    /// Whether a shard can release its locks now. It needs a majority of its own, and must reach
+    /// all other participants, or one that has no YES in doubt.
+    fn can_advance(&self) -> bool {
+        let CoordinatorFailure { holders, missing, .. } = &self.state;
+        let reachable = || self.participants.iter().filter(|shard| !missing.contains(shard));
+        let is_outcome_known = missing.is_empty() || reachable().any(|shard| !holders.contains(shard));
+        is_outcome_known && reachable().any(|shard| holders.contains(shard))
+    }
 }
 
 impl Runner {
-    /// The accounts of a transaction whose coordinator has died, until the runner has waited for
-    /// its recovery.
-    pub(crate) fn orphaned_accounts(&self) -> Option<&[AccountId]> {
-        self.orphan.as_ref().map(|orphan| &orphan.accounts[..])
+    /// The transaction of a dead coordinator for which the servers have paused their recovery.
+    pub(crate) fn paused_orphan(&self) -> Option<&CoordinatorFailure> {
+        self.orphans.iter().find(|orphan| orphan.is_paused).map(|orphan| &orphan.state)
     }
 
-    /// Finishes a row from the prompt whose coordinator has died: waits for its recovery, and ends
-    /// the trace recording.
-    pub(crate) fn await_recovery(&mut self) -> Result<(), CommandError> {
-        let result = self.recover_orphan();
-        self.end_recording();
-        result.map(drop)
+    /// The transactions of dead coordinators that the shards have not finished.
+    pub(crate) fn orphans(&self) -> impl Iterator<Item = CoordinatorFailure> {
+        self.orphans.iter().map(Orphan::report)
     }
 
-    /// Lets the shards finish the transaction of a dead coordinator, and waits for that. Returns
-    /// the time from the coordinator's death until the locks were released.
-    fn recover_orphan(&mut self) -> Result<Duration, CommandError> {
-        self.servers.fleet.pause_recovery(false);
-        let Some(orphan) = self.orphan.take() else { return Ok(Duration::ZERO) };
-        for account in orphan.accounts {
-            self.await_release(account)?;
+    /// Returns what has become of the transactions of dead coordinators since the last call.
+    pub(crate) fn take_orphan_reports(&mut self) -> Vec<CoordinatorFailure> {
+        if self.orphans.is_empty() {
+            self.end_recording();
         }
-        let locked = orphan.death.elapsed();
-        self.barrier(false)?;
-        Ok(locked)
+        std::mem::take(&mut self.orphan_reports)
     }
 
-    /// Runs the next row, whose coordinator dies, and then the rows that are meant to run against
-    /// its locks. Unless [`SetRun::keeps_locks`] is set, this also waits until the shards have
-    /// released the locks.
-    pub(super) fn fail_coordinator(&mut self, run: &mut SetRun<'_>) -> Result<(), CommandError> {
-        let mut accounts = run.file.accounts(&run.rest()[0]);
-        let n = run.results.len() + 1;
+    /// Runs the next row, whose coordinator dies at `point` unless it refuses the row without a
+    /// vote.
+    pub(super) fn fail_coordinator(
+        &mut self,
+        run: &mut SetRun<'_>,
+        point: CrashPoint,
+    ) -> Result<(), CommandError> {
         // Earlier transfers finish first, so that they do not lose their coordinator as well.
         self.barrier(false)?;
         self.servers.fleet.pause_recovery(true);
-        let death = self.run_without_recovery(run);
-        let Ok(Some(death)) = death else {
-            self.servers.fleet.pause_recovery(false);
-            return death.map(drop);
-        };
-        self.orphan = Some(Orphan { accounts: accounts.clone(), death });
-        if run.keeps_locks {
-            return Ok(());
-        }
-        let begun = Instant::now();
-        let locked = self.recover_orphan()?;
-        // Finds the rows that had to wait for the locks. The search ends at the next coordinator
-        // failure, which causes a separate wait.
-        let next_death = run.rest().iter().position(|row| run.file.coordinator_failures.contains(&row.line));
-        let rows = (run.results.len() + 1..).zip(run.rest()).take(next_death.map_or(usize::MAX, |at| at + 1));
-        let mut waiting = Vec::new();
-        for (n, row) in rows {
-            let needed = run.file.accounts(row);
-            if accounts.extract_if(.., |account| needed.contains(account)).count() > 0 {
-                waiting.push(n);
-            }
-        }
-        let failure = CoordinatorFailure { n, locked, waiting, waited: begun.elapsed() };
-        run.performance.coordinator_failures.push(failure);
-        Ok(())
+        let result = self.run_until_crash(run, point);
+        self.servers.fleet.pause_recovery(self.paused_orphan().is_some());
+        result
     }
 
-    /// Runs the next row and, if the coordinator dies with it, the rows that run against its locks.
-    /// Returns the time of death, or `None` if the coordinator survived because it refused the row
-    /// without a vote.
-    fn run_without_recovery(&mut self, run: &mut SetRun<'_>) -> Result<Option<Instant>, CommandError> {
+    fn run_until_crash(&mut self, run: &mut SetRun<'_>, point: CrashPoint) -> Result<(), CommandError> {
+        let row = self.pending_row(run.results.len() + 1, &run.rest()[0], run.file);
+        let transfers = row.transfers().expect("only transfers have a coordinator that dies");
+        let only_shard =
+            self.servers.shard_of(transfers[0].from).filter(|_| point == CrashPoint::AfterOneVote);
+        let tag = self.next_tag;
         // The scope is checked again here: only the servers know the accounts that were added to
         // the bank later, so the parser accepted those unchecked.
-        if self.pending_row(0, &run.rest()[0], run.file).scope == Some(Scope::CrossShard) {
-            self.coordinator.send(CoordinatorCommand::DieAfter(self.next_tag));
+        if row.scope == Some(Scope::CrossShard) {
+            self.coordinator.send(CoordinatorCommand::Crash(PlannedCrash::new(tag, only_shard)));
         }
-        // `run_rows` returns whether the coordinator has died.
-        if !self.run_rows(1, run)? {
-            return Ok(None);
-        }
+        let Some(id) = self.run_rows(1, run)? else { return Ok(()) };
         let death = Instant::now();
+        run.results[row.n - 1].crash = Some(point);
         self.coordinator_number += 1;
         self.coordinator = start_coordinator(self.servers.fleet.as_ref(), self.coordinator_number)?;
         self.send_server_hints(run.set);
         // The new coordinator has to find out which clusters have no majority, or their transfers
         // would end as unknown.
         self.barrier(true)?;
-        let meeting = run.file.rows_meeting_locks(run.rest());
-        if meeting > 0 {
-            self.run_rows(meeting, run)?;
-        }
-        Ok(Some(death))
+
+        let homes: BTreeSet<ShardId> =
+            accounts_of(&transfers).filter_map(|a| self.servers.shard_of(a)).collect();
+        let participants = Vec::from_iter(homes);
+        let is_unasked = |shard: &ShardId| only_shard.is_some_and(|only| only != *shard);
+        let state = CoordinatorFailure {
+            set: run.set.number,
+            n: row.n,
+            transfers,
+            unasked: participants.iter().copied().filter(is_unasked).collect(),
+            voted_yes: Vec::new(),
+            holders: participants.clone(),
+            missing: Vec::new(),
+            locked: Duration::ZERO,
+            waiting: Vec::new(),
+            waited: Duration::ZERO,
+        };
+        self.orphans.push(Orphan { id, tag, participants, death, is_paused: true, state });
+        self.observe_orphans()?;
+        let state = &mut self.orphans.last_mut().expect("it was just added").state;
+        state.voted_yes.clone_from(&state.holders);
+        Ok(())
     }
 
-    /// Waits until `account` is unlocked. It does so by reading the account, because a read waits
-    /// for the locks to be released (T6).
-    fn await_release(&mut self, account: AccountId) -> Result<(), CommandError> {
+    /// Like [`Runner::end_pause`], before the next row of a set. Notes which rows had to wait.
+    pub(super) fn end_pause_in_set(&mut self, run: &SetRun<'_>) -> Result<(), CommandError> {
         let begun = Instant::now();
-        while self.execute_op(Op::Read(account, Detail::Balance))? == Outcome::Aborted(Reason::LockContention)
-        {
-            if begun.elapsed() > BARRIER_TIMEOUT {
-                let seconds = BARRIER_TIMEOUT.as_secs();
-                let what =
-                    format!("account {account} is still locked {seconds} s after its coordinator died");
+        let earlier = self.orphan_reports.len();
+        self.end_pause()?;
+        for report in self.orphan_reports[earlier..].iter_mut().filter(|report| report.holders.is_empty()) {
+            report.waited = begun.elapsed();
+            let mut accounts: Vec<AccountId> = accounts_of(&report.transfers).collect();
+            for (n, row) in (run.results.len() + 1..).zip(run.rest()) {
+                let needed = run.file.accounts(row);
+                if accounts.extract_if(.., |account| needed.contains(account)).count() > 0 {
+                    report.waiting.push(n);
+                }
+                // The next coordinator failure causes a separate wait.
+                if run.file.coordinator_failures.contains_key(&row.line) {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the pause of recovery, if there is one, and waits until the shards have released all
+    /// locks that they can.
+    pub(crate) fn end_pause(&mut self) -> Result<(), CommandError> {
+        if self.paused_orphan().is_some() { self.recover_orphans() } else { Ok(()) }
+    }
+
+    /// Continues a recovery that has waited for a majority, if a change of servers allows that.
+    pub(super) fn resume_recovery(&mut self) -> Result<(), CommandError> {
+        self.observe_orphans()?;
+        let is_due = |orphan: &Orphan| orphan.can_advance() || orphan.state.holders.is_empty();
+        if self.orphans.iter().any(|orphan| !orphan.is_paused && is_due(orphan)) {
+            self.recover_orphans()?;
+        }
+        Ok(())
+    }
+
+    /// Lets the shards recover the orphans, and reports those that have ended or were paused.
+    fn recover_orphans(&mut self) -> Result<(), CommandError> {
+        self.servers.fleet.pause_recovery(false);
+        let begun = Instant::now();
+        // A leader begins to recover within two timeouts. An orphan that lacks a majority gets that
+        // time as well, so that the report and the trace show locks that have outlasted it.
+        let first_attempt = 2 * self.servers.context().timeouts.in_doubt();
+        loop {
+            self.observe_orphans()?;
+            let is_untried = |orphan: &Orphan| {
+                orphan.is_paused && !orphan.state.holders.is_empty() && begun.elapsed() < first_attempt
+            };
+            let Some(orphan) = self.orphans.iter().find(|orphan| orphan.can_advance() || is_untried(orphan))
+            else {
+                break;
+            };
+            if begun.elapsed() > first_attempt + BARRIER_TIMEOUT {
+                let seconds = orphan.death.elapsed().as_secs();
+                let what = format!("{} is still in doubt {seconds} s after its coordinator died", orphan.id);
+                self.orphans.clear();
                 return Err(CommandError::failure(format!("{what}; giving up")));
+            }
+            select! {
+                recv(self.interrupt) -> _ => return Err(CommandError::new(Exit::Interrupted, "interrupted")),
+                recv(after(POLL)) -> _ => {}
+            }
+        }
+        for mut orphan in std::mem::take(&mut self.orphans) {
+            let has_ended = orphan.state.holders.is_empty();
+            if std::mem::take(&mut orphan.is_paused) || has_ended {
+                self.orphan_reports.push(orphan.report());
+            }
+            if !has_ended {
+                self.orphans.push(orphan);
+            } else if !orphan.state.unasked.is_empty() {
+                // T2: a shard that was never asked has not voted YES.
+                self.resolve_row(orphan.tag, RowOutcome::Refused(RowRefusal::CoordinatorDied));
+            }
+        }
+        self.barrier(false)
+    }
+
+    /// Finds out which participants of each orphan have no majority, and asks the leaders of the
+    /// others whether they hold its locks.
+    fn observe_orphans(&mut self) -> Result<(), CommandError> {
+        if self.orphans.is_empty() {
+            return Ok(());
+        }
+        let reaches = self.shard_reaches()?;
+        for Orphan { id, participants, state, .. } in &mut self.orphans {
+            state.missing.clear();
+            for shard in participants.iter().copied() {
+                let ShardReach::Leader { server, .. } = reaches[shard.index()] else {
+                    state.missing.push(shard);
+                    continue;
+                };
+                let question = AdminCommand::Activity { after: Some(Duration::MAX) };
+                if let Some(AdminReport::Activity(activity)) = self.servers.ask(server, question)?
+                    && activity.in_doubt.iter().all(|(other, _)| other != id)
+                {
+                    state.holders.retain(|holder| *holder != shard);
+                }
             }
         }
         Ok(())

@@ -78,7 +78,7 @@ pub(crate) fn row(row: &RowReport) -> Value {
 
 fn resolved(late: &Resolved) -> Value {
     let what = transfers(&late.transfers, late.scope);
-    merge([json!({"set": late.set, "n": late.n}), what, outcome(late.row_outcome())])
+    merge([json!({"set": late.set, "n": late.n}), what, outcome(late.outcome)])
 }
 
 /// Merges the fields of `objects` into one object. Later values replace earlier ones, and `null`

@@ -16,6 +16,7 @@ mod failover;
 pub mod json;
 pub mod report;
 pub(crate) mod requests;
+pub mod reset;
 pub mod reshard;
 mod rows;
 mod servers;
@@ -35,13 +36,14 @@ use crate::bank::numbered::statement::Statement;
 use crate::base::config::Topology;
 use crate::base::exit::{CommandError, Exit, ResultExt};
 use crate::base::print::progress::row_bar;
-use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer};
+use crate::base::types::{AccountId, NodeId, ShardId, Time, Transfer, TxnId};
 use crate::gateway::failure::Failure;
 use crate::net::admin::command::{AdminCommand, AdminReport};
 use crate::runner::cluster::{ChangeResult, Fleet};
 use crate::runner::coordinator_thread::{CoordinatorCommand, CoordinatorThread, CoordinatorUpdate};
 use crate::runner::report::{
-    Performance, Resolved, RowOutcome, RowReport, Scope, ServerChange, ServerState, SetReport,
+    CoordinatorFailure, Notation, Performance, Resolved, RowOutcome, RowReport, Scope, ServerChange,
+    ServerState, SetReport,
 };
 use crate::runner::reshard::ReshardPlan;
 use crate::runner::set_file::{Letters, RowKey, Set, SetCommand, SetFile, SetRow, accounts_of, cluster_of};
@@ -53,6 +55,7 @@ use crate::two_phase::{Op, Outcome, Retries, ShardReach};
 use coordinator_failure::Orphan;
 use failover::Stopwatch;
 use requests::UnknownRequests;
+use reset::EarlierBanks;
 use rows::{add_measurements, for_coordinator, outcome_of};
 pub(crate) use servers::RunServers;
 
@@ -72,6 +75,8 @@ pub struct RunOptions {
     pub race: bool,
     /// Start each set on fresh directories.
     pub reset_each_set: bool,
+    /// Let reports cover all sets, although each has a bank of its own.
+    pub whole_run: bool,
     /// Show a progress bar during long sets.
     pub progress: bool,
 }
@@ -92,8 +97,6 @@ struct UnknownTransfer {
 struct SetRun<'a> {
     file: &'a SetFile,
     set: &'a Set,
-    /// Whether the set may end while a dead coordinator's locks are held.
-    keeps_locks: bool,
     /// One report for each row that has begun.
     results: Vec<RowReport>,
     performance: Performance,
@@ -107,11 +110,13 @@ impl<'a> SetRun<'a> {
     }
 
     /// Counts the upcoming rows that may run concurrently: those before the next failure or
-    /// recovery of a server or of the coordinator.
-    fn count_concurrent(&self) -> usize {
+    /// recovery of a server or of the coordinator. While recovery `is_paused`, the rows also end
+    /// before the first that waits for it.
+    fn count_concurrent(&self, is_paused: bool) -> usize {
         let is_concurrent = |row: &&SetRow| {
             matches!(row.command, SetCommand::Transfer(_) | SetCommand::Balance(_))
-                && !self.file.coordinator_failures.contains(&row.line)
+                && !self.file.coordinator_failures.contains_key(&row.line)
+                && (!is_paused || self.file.runs_in_doubt(row))
         };
         self.rest().iter().take_while(is_concurrent).count()
     }
@@ -127,14 +132,19 @@ pub struct Runner {
     /// The number of the current coordinator, from 1. It increases with each simulated coordinator
     /// failure.
     coordinator_number: u32,
-    /// The transaction of a coordinator that has died, while the shards hold its locks.
-    orphan: Option<Orphan>,
+    /// The transactions of coordinators that have died, while the shards hold their locks.
+    orphans: Vec<Orphan>,
+    orphan_reports: Vec<CoordinatorFailure>,
     /// The servers that the coordinator contacts first in the current set, at most one per cluster.
     first_choices: Vec<NodeId>,
     options: RunOptions,
     interrupt: Receiver<()>,
     next_tag: u64,
-    sets_run: usize,
+    /// Whether a row, a request or a change of servers has run on the present bank.
+    is_bank_used: bool,
+    /// The number of the set for which the present bank was started, if each set has its own.
+    set_of_bank: Option<u64>,
+    earlier: EarlierBanks,
     /// Whether servers have been started, reconnected or disconnected for a set since the last
     /// [`Runner::catch_up`].
     needs_catch_up: bool,
@@ -142,7 +152,8 @@ pub struct Runner {
     unknown_transfers: BTreeMap<u64, UnknownTransfer>,
     resolved: Vec<Resolved>,
     unknown_requests: UnknownRequests,
-    whole: Performance,
+    /// The figures since the present bank started.
+    figures: Performance,
     tracing: Option<Tracing>,
     /// For each row of the current set, which recorded events the trace page shows under it.
     subjects: Vec<RowSubject>,
@@ -162,17 +173,20 @@ impl Runner {
             factory,
             coordinator,
             coordinator_number: 1,
-            orphan: None,
+            orphans: Vec::new(),
+            orphan_reports: Vec::new(),
             first_choices: Vec::new(),
             options,
             interrupt: interrupt.unwrap_or_else(never),
             next_tag: 0,
-            sets_run: 0,
+            is_bank_used: false,
+            set_of_bank: None,
+            earlier: EarlierBanks::default(),
             needs_catch_up: true,
             unknown_transfers: BTreeMap::new(),
             resolved: Vec::new(),
             unknown_requests: UnknownRequests::default(),
-            whole: Performance::default(),
+            figures: Performance::default(),
             tracing: None,
             subjects: Vec::new(),
         })
@@ -190,8 +204,14 @@ impl Runner {
         title: &str,
         file: &SetFile,
     ) -> Result<(), CommandError> {
+        self.end_recording();
         self.tracing = Some(Tracing::new(dir, title, file, self.servers.fleet.as_ref())?);
         Ok(())
+    }
+
+    /// Whether a recording is still open, for a typed transfer whose coordinator has died.
+    pub(crate) fn is_recording(&self) -> bool {
+        self.tracing.as_ref().is_some_and(Tracing::is_open)
     }
 
     /// Writes the page with the sets so far, if this run is traced. Returns its path.
@@ -203,14 +223,9 @@ impl Runner {
         self.servers.topology()
     }
 
-    /// Whether each set begins on a new bank.
-    pub(crate) fn resets_each_set(&self) -> bool {
-        self.options.reset_each_set
-    }
-
-    /// The figures of all sets so far.
-    pub fn whole_run(&self) -> &Performance {
-        &self.whole
+    /// How tables write the accounts and balances of this run.
+    pub(crate) fn notation(&self) -> Notation {
+        Notation { letters: self.letters, has_node_lines: self.options.reset_each_set }
     }
 
     /// Whether the outcome of a transaction is still unknown.
@@ -220,20 +235,19 @@ impl Runner {
 
     /// Runs `set`. `file` supplies the extras of its rows, such as keys and coordinator failures.
     pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
+        self.end_recording();
+        self.reset_for(set)?;
         self.run_traced(file, set, false)
     }
 
     /// Runs a row that was typed at the prompt, without resetting the bank. If its coordinator
-    /// dies, the locks stay until [`Runner::await_recovery`], so that the user can look at them.
+    /// dies, the locks stay until [`Runner::end_pause`], so that the user can look at them.
     pub(crate) fn run_typed(&mut self, file: &SetFile, set: &Set) -> Result<SetReport, CommandError> {
         self.run_traced(file, set, true)
     }
 
     fn run_traced(&mut self, file: &SetFile, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
-        if self.options.reset_each_set && self.sets_run > 0 && !is_typed {
-            self.reset()?;
-        }
-        self.sets_run += 1;
+        self.is_bank_used = true;
         self.subjects.clear();
         if let Some(recorder) = self.servers.fleet.recorder()
             && let Some(tracing) = &mut self.tracing
@@ -248,14 +262,14 @@ impl Runner {
         {
             tracing.add_rows(report, std::mem::take(&mut self.subjects));
         }
-        // If the coordinator has died, the recording continues until its transfer is recovered.
-        if self.orphan.is_none() {
+        // A typed transfer whose coordinator has died is recorded until its recovery.
+        if !is_typed || self.orphans.is_empty() {
             self.end_recording();
         }
         report
     }
 
-    fn end_recording(&mut self) {
+    pub(crate) fn end_recording(&mut self) {
         if let Some(recorder) = self.servers.fleet.recorder()
             && let Some(tracing) = &mut self.tracing
         {
@@ -263,29 +277,31 @@ impl Runner {
         }
     }
 
-    fn run_to_end(
-        &mut self,
-        file: &SetFile,
-        set: &Set,
-        keeps_locks: bool,
-    ) -> Result<SetReport, CommandError> {
-        let earlier_failovers = self.whole.failovers.len();
+    fn run_to_end(&mut self, file: &SetFile, set: &Set, is_typed: bool) -> Result<SetReport, CommandError> {
+        let earlier_failovers = self.figures.failovers.len();
         let stopwatch = Stopwatch::start(&self.servers.changes(&set.live), &mut self.servers)?;
         self.needs_catch_up |= self.servers.set_live_servers(&set.live)?;
         self.send_server_hints(set);
         self.catch_up()?;
-        self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
+        self.figures.failovers.extend(stopwatch.stop(&mut self.servers)?);
+        self.resume_recovery()?;
         let takeovers = self.hand_over_to_contacts(&set.contacts)?;
         let before = self.servers.begin_measuring();
         let bar = row_bar(if self.options.progress { set.rows.len() } else { 0 }, set.number);
         let results = Vec::with_capacity(set.rows.len());
-        let mut run = SetRun { file, set, keeps_locks, results, performance: Performance::default(), bar };
+        let mut run = SetRun { file, set, results, performance: Performance::default(), bar };
         while let Some(row) = run.rest().first() {
-            match row.command {
-                SetCommand::Fail(_) | SetCommand::Recover(_) => self.change_servers(&mut run)?,
-                _ if file.coordinator_failures.contains(&row.line) => self.fail_coordinator(&mut run)?,
-                _ => _ = self.run_rows(run.count_concurrent(), &mut run)?,
+            if !file.runs_in_doubt(row) {
+                self.end_pause_in_set(&run)?;
             }
+            match (row.command, file.coordinator_failures.get(&row.line)) {
+                (SetCommand::Fail(_) | SetCommand::Recover(_), _) => self.change_servers(&mut run)?,
+                (_, Some(point)) => self.fail_coordinator(&mut run, *point)?,
+                _ => _ = self.run_rows(run.count_concurrent(self.paused_orphan().is_some()), &mut run)?,
+            }
+        }
+        if !is_typed {
+            self.end_pause()?;
         }
         let SetRun { results, mut performance, bar, .. } = run;
         bar.finish_and_clear();
@@ -295,22 +311,28 @@ impl Runner {
             performance.count_row(row);
         }
         self.servers.measure(&before, &mut performance);
-        performance.failovers = self.whole.failovers.split_off(earlier_failovers);
-        self.whole.merge(&performance);
-        for late in &self.resolved {
-            self.whole.resolve(late);
-        }
+        performance.failovers = self.figures.failovers.split_off(earlier_failovers);
+        performance.coordinator_failures = std::mem::take(&mut self.orphan_reports);
+        self.figures.merge(&performance);
         Ok(SetReport {
             reshard: None,
-            letters: self.letters,
+            notation: self.notation(),
             set: set.number,
             live: set.live.clone(),
             takeovers,
             results,
-            resolved: std::mem::take(&mut self.resolved),
+            resolved: self.take_resolved(),
             modified: self.servers.balances(file.all_transfer_accounts(set))?,
             performance,
         })
+    }
+
+    /// Returns the outcomes that have become known since the last call, and counts them.
+    pub(crate) fn take_resolved(&mut self) -> Vec<Resolved> {
+        for late in &self.resolved {
+            self.figures.resolve(late);
+        }
+        std::mem::take(&mut self.resolved)
     }
 
     /// Chooses the server of each cluster that the coordinator should contact first, and tells the
@@ -367,6 +389,7 @@ impl Runner {
             command,
             transaction,
             keyed,
+            crash: None,
             scope: None,
             outcome: RowOutcome::Unknown,
             latency: None,
@@ -385,9 +408,9 @@ impl Runner {
     }
 
     /// Passes the next `count` rows to the coordinator, and waits until each has an answer, which
-    /// may be that its outcome is unknown. Returns `true` if the coordinator died while it ran
-    /// them.
-    fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<bool, CommandError> {
+    /// may be that its outcome is unknown. Returns the transaction with which the coordinator died,
+    /// if it did.
+    fn run_rows(&mut self, count: usize, run: &mut SetRun<'_>) -> Result<Option<TxnId>, CommandError> {
         let set = run.set.number;
         let from = run.results.len();
         for (row, n) in run.rest()[..count].iter().zip(from + 1..) {
@@ -426,7 +449,7 @@ impl Runner {
                 }
                 CoordinatorUpdate::RowsDone(measurements) => {
                     add_measurements(&mut run.performance, &measurements);
-                    return Ok(measurements.has_died);
+                    return Ok(measurements.died_with);
                 }
                 CoordinatorUpdate::Op(_) | CoordinatorUpdate::TurnedAway(_) => {}
                 CoordinatorUpdate::Resolved { tag, outcome } => self.resolve(tag, outcome),
@@ -443,27 +466,27 @@ impl Runner {
         let same: Vec<u64> =
             self.unknown_transfers.iter().filter(|(_, o)| is_same(o)).map(|(tag, _)| *tag).collect();
         for tag in same {
-            self.resolve(tag, Outcome::Committed);
+            self.resolve_row(tag, RowOutcome::Committed);
         }
     }
 
     /// Records the late outcome of the row or request with this tag.
     fn resolve(&mut self, tag: u64, outcome: Outcome) {
-        let Some(unknown) = self.unknown_transfers.remove(&tag) else {
-            self.unknown_requests.resolve(tag, &outcome);
-            return;
-        };
-        let outcome = match outcome {
-            Outcome::Committed => Ok(()),
-            Outcome::Aborted(reason) => Err(reason),
-            other => {
-                log::error!(
-                    "{} ended as {other:?}, which is not an outcome",
-                    self.letters.written(&unknown.transfers)
-                );
-                return;
+        match (self.unknown_transfers.get(&tag), outcome) {
+            (None, outcome) => self.unknown_requests.resolve(tag, &outcome),
+            (Some(_), Outcome::Committed) => self.resolve_row(tag, RowOutcome::Committed),
+            (Some(_), Outcome::Aborted(reason)) => self.resolve_row(tag, RowOutcome::Aborted(reason)),
+            (Some(unknown), other) => {
+                let transfers = self.letters.written(&unknown.transfers);
+                log::error!("{transfers} ended as {other:?}, which is not an outcome");
+                self.unknown_transfers.remove(&tag);
             }
-        };
+        }
+    }
+
+    /// Records the outcome of a row, if that was reported as unknown.
+    fn resolve_row(&mut self, tag: u64, outcome: RowOutcome) {
+        let Some(unknown) = self.unknown_transfers.remove(&tag) else { return };
         let scope = self.scope_of(&unknown.transfers);
         self.resolved.push(Resolved {
             set: unknown.set,
@@ -559,22 +582,6 @@ impl Runner {
         }
     }
 
-    /// Replaces the servers and the coordinator with new ones from the factory.
-    fn reset(&mut self) -> Result<(), CommandError> {
-        self.servers.collect_elections();
-        // Unknown outcomes stay unknown, because the servers that knew them are gone. Dropping the
-        // keys stops later rows from resolving them.
-        for unknown in self.unknown_transfers.values_mut() {
-            unknown.keyed = None;
-        }
-        let fleet = (self.factory)()?;
-        let client = start_coordinator(fleet.as_ref(), self.coordinator_number)?;
-        self.servers.fleet = fleet;
-        self.coordinator = client;
-        self.needs_catch_up = true;
-        Ok(())
-    }
-
     /// Fails the leader of a cluster, and returns that server. A cluster without a majority has no
     /// leader; then this returns a server that is already down.
     pub fn fail_leader(&mut self, cluster: ShardId) -> Result<NodeId, CommandError> {
@@ -598,6 +605,7 @@ impl Runner {
         servers: &[NodeId],
         change: ServerChange,
     ) -> Result<Vec<ChangeResult>, CommandError> {
+        self.is_bank_used = true;
         let comes_up = !matches!(change, ServerChange::Fail | ServerChange::Crash);
         // The elections are collected first, because a server that crashes loses its record of
         // them.
@@ -606,7 +614,8 @@ impl Runner {
         let stopwatch = Stopwatch::start(&changes, &mut self.servers)?;
         let changed = servers.iter().map(|server| self.servers.fleet.change(*server, change)).collect();
         self.barrier(true)?;
-        self.whole.failovers.extend(stopwatch.stop(&mut self.servers)?);
+        self.figures.failovers.extend(stopwatch.stop(&mut self.servers)?);
+        self.resume_recovery()?;
         Ok(changed)
     }
 }

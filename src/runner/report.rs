@@ -11,7 +11,7 @@ use crate::base::metrics::{Latencies, ServerMetrics, per_second};
 use crate::base::types::{AccountId, Ballot, NodeId, Reason, ShardId, Slot, Transfer, TxnId};
 use crate::ledger::NamedTransfer;
 pub use crate::net::admin::status::ServerRole;
-use crate::runner::set_file::{Letters, RowKey, SetCommand};
+use crate::runner::set_file::{CrashPoint, Letters, RowKey, SetCommand};
 use crate::shard::history::committed_log::PhaseEntry;
 use crate::two_phase::Retries;
 use crate::wal::Ballots;
@@ -41,7 +41,16 @@ pub struct SetReport {
     pub performance: Performance,
     /// The proposal of accounts to move to other shards, if the set file asks for one.
     pub reshard: Option<crate::runner::reshard::ReshardPlan>,
+    pub notation: Notation,
+}
+
+/// How tables write accounts and balances, to match the set file.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Notation {
+    /// The accounts that are written as letters.
     pub letters: Letters,
+    /// Whether balances are also written as `n4 : 8, n5 : 8, n6 : 10`.
+    pub has_node_lines: bool,
 }
 
 /// A handover of leadership to a contact server.
@@ -63,6 +72,8 @@ pub struct RowReport {
     pub transaction: Option<Arc<[Transfer]>>,
     /// The idempotency key of the row, and the action that the row performs under it.
     pub keyed: Option<RowKey>,
+    /// The moment at which the row's coordinator died, if it did.
+    pub crash: Option<CrashPoint>,
     /// Whether the row crosses shards. It is set only for transfers between existing accounts.
     pub scope: Option<Scope>,
     pub outcome: RowOutcome,
@@ -95,6 +106,8 @@ pub enum RowRefusal {
     KeysFull,
     /// A shard runs at a level (a version of the rules) that predates this kind of transaction.
     OlderRules,
+    /// The coordinator died before it had asked all shards to vote.
+    CoordinatorDied,
 }
 
 /// An outcome that became known after the transfer had been reported as unknown.
@@ -106,8 +119,8 @@ pub struct Resolved {
     /// The transfers of the row, at least one.
     pub transfers: Arc<[Transfer]>,
     pub scope: Option<Scope>,
-    /// `Err` means that the transfer aborted.
-    pub outcome: Result<(), Reason>,
+    /// `Committed`, `Aborted` or `Refused`.
+    pub outcome: RowOutcome,
 }
 
 /// Outcomes and speed of the transactions in a set, or in a whole run.
@@ -135,6 +148,8 @@ pub struct Performance {
     pub span: Duration,
     /// The time in which all rows in progress were backing off between two attempts.
     pub paused: Duration,
+    /// The time in which most unanswered rows waited for earlier rows with the same account.
+    pub held_up: Duration,
     /// The number of attempts after the first, over all transfers.
     pub retries: u64,
     /// The total backoff time of each transfer that was retried.
@@ -167,12 +182,21 @@ pub struct Failover {
     pub took: Duration,
 }
 
-/// The simulated death of a coordinator between the phases of a transfer.
+/// The state of a transaction whose coordinator has died, after the shards have tried to finish it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoordinatorFailure {
-    /// The row of the transfer in its set.
+    /// The number of the transaction's set. `n` is its row in that set, from 1.
+    pub set: u64,
     pub n: usize,
-    /// The time from the coordinator's death until the shards had released their locks.
+    pub transfers: Arc<[Transfer]>,
+    /// The participants that the coordinator never asked to vote.
+    pub unasked: Vec<ShardId>,
+    /// The participants that voted YES, and so took locks.
+    pub voted_yes: Vec<ShardId>,
+    /// The participants that still hold their locks, because those in `missing` have no majority.
+    pub holders: Vec<ShardId>,
+    pub missing: Vec<ShardId>,
+    /// The time from the coordinator's death until this report.
     pub locked: Duration,
     /// The rows that needed the locked accounts next, in ascending order. They waited for `waited`.
     pub waiting: Vec<usize>,
@@ -293,6 +317,7 @@ impl RowOutcome {
             RowOutcome::Refused(RowRefusal::NotReserved) => "not-reserved",
             RowOutcome::Refused(RowRefusal::KeysFull) => "keys-full",
             RowOutcome::Refused(RowRefusal::OlderRules) => "older-rules",
+            RowOutcome::Refused(RowRefusal::CoordinatorDied) => "coordinator-died",
             RowOutcome::Unknown => "unknown",
             RowOutcome::Balance(_) => "balance",
             RowOutcome::Done => "done",
@@ -326,12 +351,6 @@ impl ServerWork {
             (Some(commits), Some(syncs)) => ServerWork { commits, syncs },
             _ => self,
         }
-    }
-}
-
-impl Resolved {
-    pub(crate) fn row_outcome(&self) -> RowOutcome {
-        self.outcome.map_or_else(RowOutcome::Aborted, |()| RowOutcome::Committed)
     }
 }
 
@@ -405,6 +424,7 @@ impl Performance {
         self.syncs += later.syncs;
         self.span += later.span;
         self.paused += later.paused;
+        self.held_up += later.held_up;
         self.retries += later.retries;
         self.pauses.merge(&later.pauses);
         self.servers.clone_from(&later.servers);
@@ -422,7 +442,7 @@ impl Performance {
         if let Some(tally) = self.tally(late.scope) {
             tally.unknown = tally.unknown.saturating_sub(1);
         }
-        self.count_outcome(late.scope, late.row_outcome());
+        self.count_outcome(late.scope, late.outcome);
     }
 }
 

@@ -38,6 +38,7 @@ impl Runner {
     /// outcome later.
     pub(crate) fn request(&mut self, op: &Op) -> Result<Outcome, CommandError> {
         self.catch_up()?;
+        self.is_bank_used = true;
         // The operation is sent as a row, because only rows have tags, and a tag distinguishes a
         // late outcome from the answer to a later operation.
         let tag = self.next_tag;

@@ -53,6 +53,7 @@ pub(super) fn outcome_of(outcome: &Outcome) -> RowOutcome {
 pub(super) fn add_measurements(performance: &mut Performance, measurements: &BatchMeasurements) {
     performance.span += measurements.span;
     performance.paused += measurements.paused;
+    performance.held_up += measurements.held_up;
     performance.latency.merge(&measurements.latency);
     performance.deferred.merge(&measurements.deferred);
     performance.peak_in_flight = performance.peak_in_flight.max(measurements.peak_in_flight);

@@ -35,12 +35,21 @@ pub struct RunServers {
     /// The largest number of accounts that the servers have reported.
     accounts: u64,
     elections: BTreeMap<(u64, NodeId), ElectionReport>,
+    /// The keys of the `elections` that precede the bank's beginning; see
+    /// [`RunServers::begin_with`].
+    early_elections: BTreeSet<(u64, NodeId)>,
 }
 
 impl RunServers {
     pub(super) fn new(fleet: Box<dyn Fleet>) -> RunServers {
         let topology = fleet.context().topology;
-        RunServers { topology, accounts: topology.accounts, fleet, elections: BTreeMap::new() }
+        RunServers {
+            topology,
+            accounts: topology.accounts,
+            fleet,
+            elections: BTreeMap::new(),
+            early_elections: BTreeSet::new(),
+        }
     }
 
     pub fn topology(&self) -> &Topology {
@@ -99,6 +108,16 @@ impl RunServers {
         Ok(!changes.is_empty())
     }
 
+    /// Like [`RunServers::set_live_servers`], for a bank that has done nothing yet. The other
+    /// servers count as down from its beginning, so an election that one has won is not listed.
+    pub(super) fn begin_with(&mut self, live: &[NodeId]) -> Result<bool, CommandError> {
+        let has_changed = self.set_live_servers(live)?;
+        self.collect_elections();
+        self.early_elections =
+            self.elections.keys().filter(|(_, winner)| !live.contains(winner)).copied().collect();
+        Ok(has_changed)
+    }
+
     /// Returns the servers to contact first: for each cluster, the set's contact server if that is
     /// live, or else the first live server.
     pub(super) fn first_choices(&self, set: &Set) -> Vec<NodeId> {
@@ -125,7 +144,7 @@ impl RunServers {
     /// Returns the address of the page that shows the bank live. For servers that are threads, the
     /// first call starts serving it.
     pub fn console(&mut self) -> Result<String, CommandError> {
-        self.fleet.console()
+        self.fleet.console(0)
     }
 
     // ---- reports ----
@@ -405,7 +424,8 @@ impl RunServers {
     /// Returns all elections so far, oldest first.
     pub fn views(&mut self) -> Vec<ElectionReport> {
         self.collect_elections();
-        self.elections.values().copied().collect()
+        let listed = self.elections.iter().filter(|(key, _)| !self.early_elections.contains(key));
+        listed.map(|(_, election)| *election).collect()
     }
 }
 

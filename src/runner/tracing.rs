@@ -68,6 +68,10 @@ impl Tracing {
         }
     }
 
+    pub(crate) fn is_open(&self) -> bool {
+        self.current.is_some()
+    }
+
     /// Adds the rows of `report` to the recording. `subjects` has one entry per row.
     pub(crate) fn add_rows(&mut self, report: &SetReport, subjects: Vec<RowSubject>) {
         if let Some(set) = &mut self.current {

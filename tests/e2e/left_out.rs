@@ -68,7 +68,7 @@ impl Kept {
             let cluster = ThreadFleet::start(SMALL, Settings::default(), DataDir::Kept(kept.clone()))?;
             Ok(Box::new(cluster) as Box<dyn Fleet>)
         };
-        let options = RunOptions { in_flight: 1, race: false, reset_each_set: false, progress: false };
+        let options = RunOptions { in_flight: 1, ..RunOptions::default() };
         Runner::new(Box::new(start), options, None).expect("it starts")
     }
 }

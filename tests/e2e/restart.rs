@@ -56,7 +56,7 @@ impl Shared {
     fn runner(&self, in_flight: usize) -> Runner {
         let fleet = self.clone();
         let factory = Box::new(move || Ok(Box::new(fleet.clone()) as Box<dyn Fleet>));
-        let options = RunOptions { in_flight, race: false, reset_each_set: false, progress: false };
+        let options = RunOptions { in_flight, ..RunOptions::default() };
         Runner::new(factory, options, None).unwrap_or_else(|e| panic!("{e:?}"))
     }
 

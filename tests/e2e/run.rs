@@ -2,6 +2,7 @@
 //! one by one.
 
 mod contacts;
+mod course;
 mod failures;
 mod locks;
 mod output;
@@ -65,6 +66,8 @@ files! {
     failures: "failures.csv",
     #[test]
     first: "first.csv",
+    #[cfg_attr(feature = "full", test)]
+    in_doubt: "in-doubt.csv",
     #[cfg_attr(feature = "full", test)]
     intra: "intra.csv",
     #[test]

@@ -227,6 +227,21 @@ fn interop_the_shards_finish_the_transfer_of_a_dead_coordinator_whose_lock_is_in
     assert!(text(1).matches("Attempt ").count() <= 2, "{}", text(1));
 }
 
+#[cfg_attr(feature = "full", test)]
+fn interop_locks_outlast_a_leader_and_a_majority_and_a_fence_writes_no() {
+    let dir = temp();
+    let rows = ["CF (700, 2700, 8)", "LF", "F(S8)", "F(S9)", "(1)", "R(S8)", "CF1 (900, 2900, 8)"];
+    let rows = looks(dir.path(), &page_of(dir.path(), &rows));
+    assert_arrows(&rows[0]["labels"], &["2PC VOTE YES", "Reply", "Promise (", "2PC QUERY", "2PC COMMIT"]);
+    assert_says(&rows[0], &["of D1, and held the same lock", "D3 lost its majority", "S8 came back"]);
+    assert_arrows(
+        &rows[6]["labels"],
+        &["2PC PREPARE", "2PC VOTE YES", "2PC QUERY", "2PC VOTE NO", "2PC ABORT"],
+    );
+    assert!(!rows[6]["labels"].to_string().contains("Reply"), "the client gets no answer");
+    assert_says(&rows[6], &["finds no vote, and writes NO", "before it had asked D3", "available again"]);
+}
+
 /// Each kind of row, and what the page has to say about it.
 const KINDS: [(&str, &[&str]); 9] = [
     ("HOLD (200, 501, 5) KEY t TTL 60", &["Reserve 5 units", "Account 200 had 10 units", "200: 10 → 5"]),

@@ -65,9 +65,9 @@ pub struct ServerMetrics {
     pub dropped_messages: u64,
     /// All syncs of the disk, including those that prepare and finish segments.
     pub syncs: u64,
-    /// Times to make one turn's records durable.
+    /// Times to make one turn's records durable, from the server's first transaction on.
     pub sync_latency: Latencies,
-    /// The times of `sync_latency` in fixed ranges.
+    /// The times of all such syncs in fixed ranges.
     pub sync_durations: Durations,
     /// Bytes appended to the write-ahead log.
     pub wal_bytes: u64,
@@ -78,9 +78,10 @@ pub struct ServerMetrics {
     pub damage_found: u64,
     /// Transactions in decided slots that this server had proposed.
     pub led_transactions: u64,
-    /// Times from proposing a slot to its decision, once per slot.
+    /// Times from proposing a slot to its decision, once per slot from the server's first
+    /// transaction on.
     pub led_latency: Latencies,
-    /// The times of `led_latency` in fixed ranges.
+    /// The times of all such slots in fixed ranges.
     pub led_durations: Durations,
     /// Time from the first proposal to the last decision. Only clients of release 0.2.0 show it.
     pub led_span: Duration,
@@ -113,6 +114,21 @@ impl ServerMetrics {
         if self.damage.len() < Self::MAX_DAMAGE_REPORTS {
             self.damage.push(what.to_string());
         }
+    }
+
+    /// Adds the commits, proposals, syncs and traffic of `other`, with their latencies.
+    pub(crate) fn add_work(&mut self, other: &ServerMetrics) {
+        self.counts.committed += other.counts.committed;
+        self.messages_in += other.messages_in;
+        self.messages_out += other.messages_out;
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+        self.dropped_messages += other.dropped_messages;
+        self.syncs += other.syncs;
+        self.sync_latency.merge(&other.sync_latency);
+        self.wal_bytes += other.wal_bytes;
+        self.led_transactions += other.led_transactions;
+        self.led_latency.merge(&other.led_latency);
     }
 
     /// Records how long it took to make one turn's records durable.

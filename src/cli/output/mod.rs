@@ -10,6 +10,7 @@ pub(crate) mod blocks;
 pub(crate) mod locks;
 mod log_rows;
 pub mod logs;
+pub(crate) mod orphans;
 pub mod performance;
 pub(crate) mod slot;
 pub mod tables;

@@ -12,6 +12,7 @@ use crate::base::print::layout::{
     Grid, GridCell, NONE, Tone, bytes, cluster, count, duration, fold, joined, micros, stack,
 };
 use crate::runner::report::{Failover, Performance, RowOutcome, ScopeTally, ServerRow, ServerState};
+use crate::runner::reset::Period;
 
 /// The bar characters in the histogram: for transfers inside a shard, and for transfers across
 /// shards.
@@ -30,8 +31,9 @@ decision. sync: a write forced to disk.";
 /// The figures of an overview.
 #[derive(Clone, Copy)]
 pub struct Overview<'a> {
-    /// The figures of all transactions that this program has sent.
-    pub whole_run: &'a Performance,
+    pub period: Period,
+    /// The figures of all transactions that this program has sent in that period.
+    pub figures: &'a Performance,
     pub last_set: Option<&'a Performance>,
     /// The servers as they are now.
     pub servers: &'a [ServerRow],
@@ -44,9 +46,9 @@ pub struct Overview<'a> {
 
 impl Overview<'_> {
     /// Formats the overview. It takes at most 22 lines for nine servers, so it fits a terminal of
-    /// 24 rows together with two prompts.
+    /// 24 rows together with two prompts. One more line names a period of only one set.
     pub fn text(&self) -> String {
-        let whole = self.whole_run;
+        let whole = self.figures;
         let own = match self.has_run() {
             true => stack([
                 scopes("your transfers", whole, !self.has_other_clients()),
@@ -62,12 +64,18 @@ impl Overview<'_> {
             self.caption(),
             self.servers(),
             format!("{LEGEND} `performance --all` has the rest."),
+            match self.period {
+                Period::Set(set) => {
+                    format!("This covers set {set}, which began afresh. --whole-run covers all sets.")
+                }
+                Period::OnlyBank | Period::AllBanks => String::new(),
+            },
         ])
     }
 
     /// Formats the overview of a burst of load whose bank has already stopped.
     pub(crate) fn text_of_load(&self) -> String {
-        let whole = self.whole_run;
+        let whole = self.figures;
         stack([
             self.headline(),
             scopes("transfers", whole, true),
@@ -80,32 +88,31 @@ impl Overview<'_> {
     }
 
     fn has_run(&self) -> bool {
-        let whole = self.whole_run;
+        let whole = self.figures;
         whole.committed + whole.aborted_total() + whole.unknown > 0
     }
 
     /// The largest number of commits that this program's transfers can account for: the committed
     /// ones, and those whose outcome is unknown.
     fn max_own_commits(&self) -> u64 {
-        self.whole_run.committed + self.whole_run.unknown
+        self.figures.committed + self.figures.unknown
     }
 
     /// Whether other clients are active, or were during the sets. If so, the duration of the sets
     /// is no measure of the bank's rate.
     fn has_other_clients(&self) -> bool {
-        self.others.is_some()
-            || self.whole_run.work.values().any(|work| work.commits > self.max_own_commits())
+        self.others.is_some() || self.figures.work.values().any(|work| work.commits > self.max_own_commits())
     }
 
     fn has_restarted(&self, row: &ServerRow) -> bool {
-        let in_sets = self.whole_run.work.get(&row.server).map_or(0, |work| work.commits);
+        let in_sets = self.figures.work.get(&row.server).map_or(0, |work| work.commits);
         row.up != ServerState::Crashed && row.metrics.counts.committed < in_sets
     }
 
     fn headline(&self) -> String {
         let title =
             |commits, span| Tone::Title.paint(format_args!("{} commits a second", rate(commits, span)));
-        let Performance { committed, span, .. } = *self.whole_run;
+        let Performance { committed, span, .. } = *self.figures;
         let whose = if self.has_run() { " Latencies are of your own transfers." } else { "" };
         let all = count(self.all_commits, "commit");
         match self.others {
@@ -136,6 +143,8 @@ impl Overview<'_> {
             Tone::Bad.paint("Servers found damage on their disks; `performance --all` names it.")
         } else if self.servers.iter().any(|row| self.has_restarted(row)) {
             "Servers since their last start (* restarted). Paxos times only if one has led:".into()
+        } else if self.period == Period::AllBanks {
+            "Servers over all sets. Only current and past leaders have Paxos times:".into()
         } else {
             "Servers since their start. Only current and past leaders have Paxos times:".into()
         }
@@ -163,7 +172,7 @@ impl Overview<'_> {
         let metrics = &row.metrics;
         let commits =
             format!("{}{}", metrics.counts.committed, if self.has_restarted(row) { "*" } else { "" });
-        let period = if self.has_other_clients() { self.others } else { Some(self.whole_run) };
+        let period = if self.has_other_clients() { self.others } else { Some(self.figures) };
         let rate = period.map_or(NONE.into(), |period| {
             rate(period.work.get(&row.server).map_or(0, |work| work.commits), period.span)
         });

@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
-use super::performance;
+use super::{orphans, performance};
 use crate::bank::numbered::statement::{End, Statement};
 use crate::base::print::layout::{
     Grid, GridCell, NONE, SEPARATOR, Tone, cluster, cluster_title, count, duration, fold, joined, key_text,
     side_by_side, stack,
 };
 use crate::runner::report::{
-    CoordinatorFailure, ElectionReport, Failover, Performance, RowOutcome, RowReport, Scope, ServerBalances,
-    ServerRole, ServerRow, ServerState, SetReport, Takeover,
+    CoordinatorFailure, ElectionReport, Failover, Notation, Performance, Resolved, RowOutcome, RowReport,
+    Scope, ServerBalances, ServerRole, ServerRow, ServerState, SetReport, Takeover,
 };
 use crate::runner::set_file::{Letters, SetCommand};
 
@@ -27,13 +27,15 @@ pub enum RowLimit {
 
 const MAX_UNABRIDGED: usize = 60;
 const AT_EACH_END: usize = 20;
+/// A shorter wait is not worth a note.
+const NOTICEABLE: Duration = Duration::from_millis(100);
 
 /// Formats the complete report of a set without colours, as `save` writes it.
 pub fn everything(report: &SetReport) -> String {
     let parts = [
         summary(report),
         results(report, RowLimit::All),
-        resolved(report),
+        resolved(&report.resolved, report.notation.letters),
         modified(report, RowLimit::All),
         performance::details(&report.performance, None),
     ];
@@ -44,7 +46,21 @@ pub fn everything(report: &SetReport) -> String {
 /// Formats the summary of a set, the outcomes of its rows, and the outcomes of earlier rows that
 /// have since become known.
 pub(crate) fn outcomes(report: &SetReport) -> String {
-    stack([fold(&summary(report)), results(report, RowLimit::Abridged), resolved(report)])
+    let late = resolved(&report.resolved, report.notation.letters);
+    stack([fold(&summary(report)), results(report, RowLimit::Abridged), late, order_note(report)])
+}
+
+/// Returns a line that names `--race` if the order of rows has cost most of a set's time, and
+/// otherwise an empty string.
+pub(crate) fn order_note(report: &SetReport) -> String {
+    let Performance { held_up, span, paused, .. } = report.performance;
+    match 2 * held_up > span + paused && held_up >= NOTICEABLE {
+        true => format!(
+            "Set {} mostly waited for rows that share accounts; --race gives up their order.",
+            report.set
+        ),
+        false => String::new(),
+    }
 }
 
 /// Summarizes a set in one line, such as `set 3: 4 committed, 1 aborted (insufficient-balance 1), 2
@@ -93,9 +109,8 @@ pub fn results(report: &SetReport, rows: RowLimit) -> String {
     for part in abridge(&report.results, rows) {
         match part {
             AbridgedLine::Item(row) => {
-                let has_died = coordinator_failures.iter().any(|failure| failure.n == row.n);
-                let what =
-                    format!("{}{}", if has_died { "CF " } else { "" }, transaction(row, report.letters));
+                let word = row.crash.map_or(String::new(), |point| format!("{} ", point.word()));
+                let what = format!("{word}{}", transaction(row, report.notation.letters));
                 let latency = row.latency_without_backoff().map_or(NONE.to_string(), duration);
                 table.add([
                     row.n.into(),
@@ -114,7 +129,7 @@ pub fn results(report: &SetReport, rows: RowLimit) -> String {
     let mut parts = vec![table.to_string()];
     parts.extend(report.takeovers.iter().map(takeover));
     parts.extend(failovers.iter().map(failover));
-    parts.extend(coordinator_failures.iter().map(coordinator_failure));
+    parts.extend(coordinator_failures.iter().map(|failure| orphans::in_set(failure, report.set)));
     stack(parts)
 }
 
@@ -147,15 +162,6 @@ pub(crate) fn failover(failover: &Failover) -> String {
     format!("Failover in {name}: {cause}, and {to} was elected {took} later.")
 }
 
-fn coordinator_failure(failure: &CoordinatorFailure) -> String {
-    fold(&format!(
-        "The coordinator of row {} died between the phases. The shards kept their locks for {}, and then \
-         finished the transfer by themselves.",
-        failure.n,
-        duration(failure.locked)
-    ))
-}
-
 fn outcome(outcome: RowOutcome) -> GridCell {
     let tone = match outcome {
         RowOutcome::Committed => Tone::Good,
@@ -168,14 +174,14 @@ fn outcome(outcome: RowOutcome) -> GridCell {
 
 /// Formats the late outcomes of transfers that were first reported as unknown, or returns an empty
 /// string if there are none.
-pub(crate) fn resolved(report: &SetReport) -> String {
-    if report.resolved.is_empty() {
+pub(crate) fn resolved(all: &[Resolved], letters: Letters) -> String {
+    if all.is_empty() {
         return String::new();
     }
     let mut table = Grid::new(["set", "n", "transaction", "scope", "outcome"]).right([0, 1]).wrapping();
-    for late in &report.resolved {
-        let what = report.letters.written(&late.transfers).into();
-        table.add([late.set.into(), late.n.into(), what, scope(late.scope), outcome(late.row_outcome())]);
+    for late in all {
+        let what = letters.written(&late.transfers).into();
+        table.add([late.set.into(), late.n.into(), what, scope(late.scope), outcome(late.outcome)]);
     }
     format!("Unknown before, known now:\n{table}")
 }
@@ -187,7 +193,7 @@ pub fn modified(report: &SetReport, rows: RowLimit) -> String {
         let why = if has_transfers { "No transfer names an account of this bank." } else { "No transfers." };
         return why.to_string();
     }
-    balances(&report.modified, &report.performance.servers, rows, report.letters)
+    balances(&report.modified, &report.performance.servers, rows, report.notation)
 }
 
 /// Formats the balances on each server, with the clusters side by side. `servers` must have a row
@@ -196,7 +202,7 @@ pub fn balances(
     balances: &ServerBalances,
     servers: &[ServerRow],
     rows: RowLimit,
-    letters: Letters,
+    Notation { letters, has_node_lines }: Notation,
 ) -> String {
     let mut tables = Vec::new();
     let mut states = Vec::new();
@@ -221,7 +227,23 @@ pub fn balances(
         tables.push(format!("{}\n{table}", cluster_title(cluster[0].shard)));
         states.extend(cluster.iter().map(|row| row.up));
     }
-    stack([side_by_side(&tables, SEPARATOR), legend(&states)])
+    let lines = if has_node_lines { node_lines(balances, rows, letters) } else { String::new() };
+    stack([side_by_side(&tables, SEPARATOR), legend(&states), lines])
+}
+
+/// Formats the balances of each account as `n4 : 8, n5 : 8, n6 : 10`. With several accounts, each
+/// line begins with its account.
+fn node_lines(balances: &ServerBalances, rows: RowLimit, letters: Letters) -> String {
+    let accounts = Vec::from_iter(balances);
+    stack(abridge(&accounts, rows).map(|part| match part {
+        AbridgedLine::Item((account, on)) => {
+            let shown = |balance: &Option<u64>| balance.map_or(NONE.to_string(), |units| units.to_string());
+            let line =
+                joined(on.iter().map(|(server, balance)| format!("n{} : {}", server.0, shown(balance))));
+            if accounts.len() == 1 { line } else { format!("account {}: {line}", letters.account(**account)) }
+        }
+        AbridgedLine::LeftOut(more) => format!("… {more} more"),
+    }))
 }
 
 /// Formats a table of the most recent transfers of an account.

@@ -9,7 +9,7 @@ use crate::wal::StoredRecord;
 /// Explains the tables, which list the oldest record first.
 pub(crate) const LEGEND: &str = "Each sync makes one group of records durable. A server writes `promise` in phase 1 \
     of Paxos, `accept` before it votes for a slot, and `learn` when it catches up. `prepare` and `outcome` are the \
-    phases of two-phase commit, and a `fence` reads a vote during a recovery. The other contents set the shard's rules, \
+    phases of two-phase commit, and a `fence` reads a vote during a recovery, or writes NO if there is none. The other contents set the shard's rules, \
     and keep the sessions of coordinators and the order of their rows.";
 
 /// Formats a heading, and a row for each record.

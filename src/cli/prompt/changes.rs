@@ -16,7 +16,7 @@ pub(crate) fn apply(
     change: ServerChange,
     servers: &[NodeId],
 ) -> Result<String, CommandError> {
-    let failovers = runner.whole_run().failovers.len();
+    let failovers = runner.figures().failovers.len();
     let mut wanted = Vec::new();
     let mut unchanged = Vec::new();
     for &server in servers {
@@ -59,7 +59,7 @@ pub(crate) fn apply(
 
 /// Disconnects the leader of a cluster, and describes the result.
 pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<String, CommandError> {
-    let failovers = runner.whole_run().failovers.len();
+    let failovers = runner.figures().failovers.len();
     let before = runner.servers.with_state(ServerState::Live);
     let server = runner.fail_leader(cluster)?;
     let text = match before.contains(&server) {
@@ -72,7 +72,7 @@ pub(crate) fn fail_leader(runner: &mut Runner, cluster: ShardId) -> Result<Strin
 /// Appends to `text` the failovers after the first `known` ones, and the clusters that are
 /// unavailable now.
 fn with_consequences(runner: &mut Runner, text: String, known: usize) -> String {
-    let failovers = stack(runner.whole_run().failovers[known..].iter().map(tables::failover));
+    let failovers = stack(runner.figures().failovers[known..].iter().map(tables::failover));
     fold(&stack([text, failovers, stack(runner.servers.health().outages())]))
 }
 

@@ -15,7 +15,6 @@ use crate::cli::hints;
 use crate::cli::queries::total;
 use pager::Pager;
 
-use crate::cli::output::performance::details;
 use crate::cli::output::tables;
 use crate::cli::prompt::editor::Prompt;
 use crate::cli::prompt::language::{Language, PromptCommand};
@@ -27,7 +26,7 @@ use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
 use crate::cli::tour::{self, FigureSource};
 use crate::runner::Runner;
 use crate::runner::report::{RowOutcome, ServerState, SetReport};
-use crate::runner::set_file::{RowKey, Set, SetCommand, SetFile, SetRow};
+use crate::runner::set_file::{CrashPoint, RowKey, Set, SetCommand, SetFile, SetRow};
 
 /// The directory that `trace` uses if it has no argument.
 const DEFAULT_TRACE: &str = "bank-trace";
@@ -100,16 +99,20 @@ pub(super) fn interact(
                 Err(ended) => return Err(ended),
             },
         }
-        let late = requests::late_outcomes(session.runner);
+        let late = stack([dead_coordinator::news(session.runner)?, requests::late_outcomes(session.runner)]);
         if !late.is_empty() {
             print::line(late)?;
         }
     }
-    if let Some(recovered) = dead_coordinator::await_recovery(session.runner)? {
+    let recovered = dead_coordinator::await_recovery(session.runner)?;
+    if !recovered.is_empty() {
         print::line(recovered)?;
     }
-    // The path of the trace page may be among the parts that were never shown.
-    let unseen = if session.pager.is_empty() { String::new() } else { write_trace_page(session.runner) };
+    // The path of the trace page may be among the parts that were never shown, and the page lacks
+    // a transfer that is still in doubt.
+    let is_page_due = !session.pager.is_empty() || session.runner.is_recording();
+    session.runner.end_recording();
+    let unseen = if is_page_due { write_trace_page(session.runner) } else { String::new() };
     if !unseen.is_empty() {
         print::line(unseen)?;
     }
@@ -141,7 +144,7 @@ impl PromptSession<'_> {
     /// Whether the shards hold the locks of a dead coordinator, which they do until the user
     /// continues.
     fn has_dead_coordinator(&self) -> bool {
-        self.runner.orphaned_accounts().is_some()
+        self.runner.paused_orphan().is_some()
     }
 
     /// Returns the opening text, with examples of first commands. A script gets only one line.
@@ -173,10 +176,11 @@ impl PromptSession<'_> {
     /// Executes a command, and returns its output. If the command has to wait for the recovery of a
     /// dead coordinator's transfer, that happens first.
     fn execute(&mut self, command: PromptCommand) -> Result<String, EarlyExit> {
-        if dead_coordinator::waits_for_recovery(&command)
-            && let Some(recovered) = dead_coordinator::await_recovery(self.runner)?
-        {
-            print::line(recovered)?;
+        if dead_coordinator::waits_for_recovery(&command) {
+            let recovered = dead_coordinator::await_recovery(self.runner)?;
+            if !recovered.is_empty() {
+                print::line(recovered)?;
+            }
         }
         Ok(self.dispatch(command)?)
     }
@@ -192,14 +196,12 @@ impl PromptSession<'_> {
             PromptCommand::Transaction(transfers) => self.transact(transfers, None)?,
             PromptCommand::Keyed(transfers, keyed) => self.transact(transfers, Some(keyed))?,
             PromptCommand::Request(typed) => requests::execute(runner, &typed)?,
-            PromptCommand::FailCoordinator(transfers) => self.fail_coordinator(transfers)?,
-            PromptCommand::Wait => dead_coordinator::await_recovery(runner)?.unwrap_or_else(|| {
-                "no transfer waits for its recovery; `help CF` shows how to leave one".into()
-            }),
+            PromptCommand::FailCoordinator(point, transfers) => self.fail_coordinator(point, transfers)?,
+            PromptCommand::Wait => dead_coordinator::wait(runner)?,
             PromptCommand::Balance(accounts) => {
                 let table = super::queries::balances(runner, &accounts)?;
-                let note = "The transfer of the dead coordinator changes no balance until `wait`.";
-                if self.has_dead_coordinator() { stack([table, note.into()]) } else { table }
+                let note = "The transfer of the dead coordinator changes no balance while it is in doubt.";
+                if runner.orphans().next().is_some() { stack([table, note.into()]) } else { table }
             }
             PromptCommand::Locks => super::queries::locks(runner)?,
             PromptCommand::Wal(servers) => super::queries::wal(runner, &servers)?,
@@ -217,16 +219,16 @@ impl PromptSession<'_> {
                 report.performance.servers = runner.servers.server_rows();
                 tables::modified(report, tables::RowLimit::All)
             }
-            PromptCommand::Performance => {
-                super::queries::overview(runner, self.last.as_ref().map(|set| &set.performance))?
-            }
-            PromptCommand::AllPerformance => {
-                let mut set = self.last.as_ref().map(|set| set.performance.clone()).unwrap_or_default();
-                set.servers = runner.servers.server_rows();
-                details(&set, Some(runner.whole_run()))
+            PromptCommand::Performance { has_details, wants_whole_run } => {
+                let period = runner.period(wants_whole_run);
+                let last_set = self.last.as_ref().map(|set| &set.performance);
+                match has_details {
+                    true => super::queries::details(runner, period, last_set),
+                    false => super::queries::overview(runner, period, last_set)?,
+                }
             }
             PromptCommand::Console => format!("open {} in a browser", runner.servers.console()?),
-            PromptCommand::Views => tables::views(&runner.servers.views()),
+            PromptCommand::Views { wants_whole_run } => super::queries::views(runner, wants_whole_run),
             PromptCommand::Reshard if let Some(report) = &self.last => runner.plan_reshard(report).text(),
             PromptCommand::Save(path) if let Some(report) = &self.last => {
                 std::fs::write(&path, tables::everything(report) + "\n")
@@ -238,9 +240,13 @@ impl PromptSession<'_> {
             }
             PromptCommand::Trace(dir) => self.trace(&dir)?,
             PromptCommand::FailLeader => {
-                changes::fail_leader(runner, last_cluster(runner, self.last.as_ref()))?
+                let text = changes::fail_leader(runner, last_cluster(runner, self.last.as_ref()))?;
+                dead_coordinator::with_locks(runner, text)?
             }
-            PromptCommand::Change(change, servers) => changes::apply(runner, change, &servers)?,
+            PromptCommand::Change(change, servers) => {
+                let text = changes::apply(runner, change, &servers)?;
+                dead_coordinator::with_locks(runner, text)?
+            }
             PromptCommand::Help(text) => text,
             PromptCommand::Clear if print::out_is_terminal() => print::CLEAR.into(),
             PromptCommand::Clear | PromptCommand::Quit => String::new(),
@@ -250,7 +256,10 @@ impl PromptSession<'_> {
     fn run_next(&mut self) -> Result<String, CommandError> {
         let Some(set) = self.file.sets.get(self.next_index) else { return Ok(NO_SET_LEFT.into()) };
         self.next_index += 1;
-        let changed = describe_changes(&self.runner.servers.changes(&set.live));
+        let changed = match self.runner.resets_each_set() {
+            true => describe_new_bank(self.runner, set),
+            false => describe_changes(&self.runner.servers.changes(&set.live)),
+        };
         let report = self.runner.run_set_of(self.file, set)?;
         let mut shown = vec![changed, tables::outcomes(&report)];
         if report.performance.aborted.contains_key(&RowOutcome::Aborted(Reason::NoQuorum)) {
@@ -332,9 +341,13 @@ impl PromptSession<'_> {
         Ok(stack([self.run_typed(transfers, file)?, write_trace_page(self.runner)]))
     }
 
-    fn fail_coordinator(&mut self, transfers: Vec<Transfer>) -> Result<String, CommandError> {
+    fn fail_coordinator(
+        &mut self,
+        point: CrashPoint,
+        transfers: Vec<Transfer>,
+    ) -> Result<String, CommandError> {
         let mut file = SetFile::default();
-        file.coordinator_failures.insert(TYPED_LINE);
+        file.coordinator_failures.insert(TYPED_LINE, point);
         let outcome = self.run_typed(transfers, file)?;
         Ok(stack([outcome, dead_coordinator::announce(self.runner)?]))
     }
@@ -354,8 +367,9 @@ impl PromptSession<'_> {
             _ => None,
         };
         let table = tables::results(&report, tables::RowLimit::All);
+        let late = tables::resolved(&report.resolved, self.runner.letters);
         self.last = Some(report);
-        Ok(stack([why.unwrap_or_default(), table]))
+        Ok(stack([why.unwrap_or_default(), table, late]))
     }
 
     fn explain(&mut self, transfer: &Transfer, reason: Reason, report: &SetReport) -> Option<String> {
@@ -379,7 +393,7 @@ impl PromptSession<'_> {
 /// While the transfer of a dead coordinator awaits recovery, this does nothing: that transfer, and
 /// those that conflicted with its locks, are added to the page only afterwards.
 fn write_trace_page(runner: &Runner) -> String {
-    if runner.orphaned_accounts().is_some() {
+    if runner.is_recording() {
         return String::new();
     }
     match runner.write_trace() {
@@ -387,6 +401,13 @@ fn write_trace_page(runner: &Runner) -> String {
         Ok(Some(page)) => format!("trace: {}", page.display()),
         Err(e) => format!("error: {e}"),
     }
+}
+
+/// Describes the new bank on which `set` begins.
+fn describe_new_bank(runner: &Runner, set: &Set) -> String {
+    let down = joined(runner.topology().roster().servers().filter(|server| !set.live.contains(server)));
+    let without = if down.is_empty() { down } else { format!(", and disconnects {down}") };
+    fold(&format!("The set begins on a new bank{without}."))
 }
 
 /// Describes which servers a set reconnects (`true`) and disconnects (`false`) before it begins.

@@ -32,17 +32,18 @@ impl CoordinatorIo {
     /// answers. If a request cannot be sent, `out` may hold further answers, and the caller runs
     /// another turn.
     pub(crate) fn end_turn(&mut self, now: Time, out: &mut Output) -> Vec<OpAnswer> {
-        self.end_turn_observed(now, out, |_, _| {})
+        self.end_turn_screened(now, out, |_, _| {})
     }
 
-    /// Like [`CoordinatorIo::end_turn`], and passes the requests to `observe` before they are sent.
-    pub(crate) fn end_turn_observed(
+    /// Like [`CoordinatorIo::end_turn`], but first passes the requests to `screen`, which may
+    /// remove some.
+    pub(crate) fn end_turn_screened(
         &mut self,
         now: Time,
         out: &mut Output,
-        observe: impl FnOnce(&Coordinator, &[(NodeId, ShardRequest)]),
+        screen: impl FnOnce(&Coordinator, &mut Vec<(NodeId, ShardRequest)>),
     ) -> Vec<OpAnswer> {
-        end_turn(now, &mut self.coordinator, &mut self.conns, out, observe)
+        end_turn(now, &mut self.coordinator, &mut self.conns, out, screen)
     }
 }
 
@@ -77,17 +78,17 @@ pub(crate) fn input_of(item: ReceivedItem) -> Option<Input> {
     }
 }
 
-/// Like [`CoordinatorIo::end_turn_observed`], on any `links`.
+/// Like [`CoordinatorIo::end_turn_screened`], on any `links`.
 pub(crate) fn end_turn(
     now: Time,
     coordinator: &mut Coordinator,
     links: &mut dyn CoordinatorLinks,
     out: &mut Output,
-    observe: impl FnOnce(&Coordinator, &[(NodeId, ShardRequest)]),
+    screen: impl FnOnce(&Coordinator, &mut Vec<(NodeId, ShardRequest)>),
 ) -> Vec<OpAnswer> {
     coordinator.step(now, Input::TurnEnd, out);
-    let turn = std::mem::take(out);
-    observe(coordinator, &turn.send);
+    let mut turn = std::mem::take(out);
+    screen(coordinator, &mut turn.send);
     for event in &turn.events {
         log::debug!("coordinator: {event:?}");
     }

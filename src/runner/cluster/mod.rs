@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -53,8 +53,6 @@ use directories::{BankLogs, OpenedWal, open_logs, set_aside};
 pub use port::Port;
 pub(crate) use processes::Processes;
 
-/// The loopback address, with a port that the system chooses.
-const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// How long to wait for a server's answer to any admin command. The slowest ones wait for the
 /// server to catch up, which takes less.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,9 +92,15 @@ pub trait Fleet {
     /// never pause.
     fn pause_recovery(&mut self, _is_paused: bool) {}
 
-    /// Returns the address of the console, a page that shows the bank live.
-    fn console(&mut self) -> Result<String, CommandError> {
+    /// Returns the address of the console, a page that shows the bank live. If this has to start
+    /// it, it listens on `port`, or on any port if that is 0.
+    fn console(&mut self, _port: u16) -> Result<String, CommandError> {
         Err(CommandError::failure("these servers have no console"))
+    }
+
+    /// The port of the console, if this process serves it.
+    fn console_port(&self) -> Option<u16> {
+        None
     }
 
     /// The trace recorder of the servers, if they run in this process.
@@ -279,6 +283,8 @@ pub struct ThreadFleet {
     recorder: Recorder,
     /// The HTTP server of the console, which starts when the console is first requested.
     console: Option<Http>,
+    /// See [`Fleet::pause_recovery`]. The pause also holds for servers that start meanwhile.
+    is_recovery_paused: bool,
 }
 
 impl ThreadFleet {
@@ -317,8 +323,17 @@ impl ThreadFleet {
         let excluded = excluded.into_keys().collect();
         let clock = Clock::start();
         let recorder = Recorder::default();
-        let mut fleet =
-            ThreadFleet { context, settings, data, servers, excluded, clock, recorder, console: None };
+        let mut fleet = ThreadFleet {
+            context,
+            settings,
+            data,
+            servers,
+            excluded,
+            clock,
+            recorder,
+            console: None,
+            is_recovery_paused: false,
+        };
         for (server, log) in logs {
             let listener = listeners.remove(&server).expect("every server has one");
             fleet.spawn(server, listener, log)?;
@@ -328,6 +343,7 @@ impl ThreadFleet {
 
     fn spawn(&mut self, server: NodeId, listener: TcpListener, log: OpenedWal) -> Result<(), CommandError> {
         let (control, commands) = unbounded();
+        control.send(Control::PauseRecovery(self.is_recovery_paused)).expect("the receiver is here");
         let (poll, waker) = poll_and_waker().or_usage(format_args!("{server}: no event loop"))?;
         let status = self.servers[&server].status.clone();
         *status.lock() = Status::new(server);
@@ -519,17 +535,23 @@ impl Fleet for ThreadFleet {
     }
 
     fn pause_recovery(&mut self, is_paused: bool) {
+        self.is_recovery_paused = is_paused;
         for running in self.servers.values().filter_map(|server| server.running.as_ref()) {
             // If the server has stopped, the next command reports that.
             running.send(Control::PauseRecovery(is_paused));
         }
     }
 
-    fn console(&mut self) -> Result<String, CommandError> {
+    fn console_port(&self) -> Option<u16> {
+        self.console.as_ref().map(|console| console.address().port())
+    }
+
+    fn console(&mut self, port: u16) -> Result<String, CommandError> {
         if self.console.is_none() {
             let (_, first) = self.servers.first_key_value().expect("a bank has servers");
             let pages = ServerPages::new(first.status.clone(), self.context.clone(), self.clock);
-            self.console = Some(http::serve(ANY_PORT, pages).map_err(CommandError::failure)?);
+            self.console =
+                Some(http::serve((Ipv4Addr::LOCALHOST, port).into(), pages).map_err(CommandError::failure)?);
         }
         let address = self.console.as_ref().map(Http::address).expect("it was just opened");
         Ok(format!("http://{address}/"))

@@ -88,7 +88,7 @@ impl Fleet for Processes {
         })
     }
 
-    fn console(&mut self) -> Result<String, CommandError> {
+    fn console(&mut self, _port: u16) -> Result<String, CommandError> {
         let servers = self.context.roster().servers();
         let mut reachable = servers.filter(|server| self.states[server] != ServerState::Crashed);
         let page = reachable.find_map(|server| self.context.console(server));

@@ -1,6 +1,7 @@
 //! The coordinator thread of `bank run` and its prompt: an event loop around the pure coordinator.
 //! It submits the rows of a set as a pipeline, drives two-phase commits, and records latencies.
 
+mod crash;
 mod reporter;
 
 use std::io;
@@ -8,10 +9,11 @@ use std::time::Duration;
 
 use crossbeam::channel::{Receiver, Sender, TryRecvError, unbounded};
 
+pub use self::crash::PlannedCrash;
 use self::reporter::Reporter;
 use crate::base::clock::until;
 use crate::base::metrics::Latencies;
-use crate::base::types::{NodeId, Time};
+use crate::base::types::{NodeId, Time, TxnId};
 use crate::net::connections::client_loop::{ClientThread, Poller};
 use crate::net::connections::coordinator_io::CoordinatorIo;
 use crate::net::connections::{ConnectionRole, Context, Received};
@@ -26,6 +28,9 @@ const FIRST_OP_TAG: u64 = 1 << 63;
 /// People read the logs and traces of batches with up to this many rows, so those batches use a
 /// pipeline mode that avoids needless attempts.
 const FEW_ROWS: usize = 1000;
+
+/// A batch counts as held up by its order only while at least this many rows wait for earlier ones.
+const MANY_WAITING: usize = 32;
 
 /// The longest time between two turns (iterations) of the event loop.
 const IDLE_TICK: Duration = Duration::from_secs(1);
@@ -42,9 +47,9 @@ pub enum CoordinatorCommand {
     /// Run these rows, at most `in_flight` at a time. With `race`, rows that share an account are
     /// not kept in order. [`CoordinatorUpdate::RowsDone`] follows when all have an outcome.
     Rows { rows: Vec<TaggedOp>, in_flight: usize, race: bool },
-    /// End the thread between the phases of the row with this tag: when its votes are known, and
-    /// before any shard receives the outcome. The row is answered first (T3).
-    DieAfter(u64),
+    /// End the thread during the two-phase commit of a row in the next batch, before any shard
+    /// receives the outcome. The row is answered first (T3), as unknown if a vote is missing.
+    Crash(PlannedCrash),
     /// Execute an operation that is not a row. It is answered with [`CoordinatorUpdate::Op`].
     Op(Op),
     /// The servers to contact first.
@@ -83,8 +88,10 @@ pub struct BatchMeasurements {
     pub span: Duration,
     /// The time in which all rows in progress were backing off between two attempts.
     pub paused: Duration,
-    /// Whether the thread has ended with this batch; see [`CoordinatorCommand::DieAfter`].
-    pub has_died: bool,
+    /// The time in which most unanswered rows, and many, waited for earlier rows.
+    pub held_up: Duration,
+    /// The transaction with which the thread has ended; see [`CoordinatorCommand::Crash`].
+    pub died_with: Option<TxnId>,
 }
 
 /// A handle for a running coordinator thread. Dropping it stops the thread.
@@ -152,6 +159,8 @@ struct RowBatch {
     last_done: Time,
     /// The time of the last turn, if all rows in progress were backing off at its end.
     paused_at: Option<Time>,
+    /// The time of the last turn, if the rows were held up at its end.
+    held_up_at: Option<Time>,
     measurements: BatchMeasurements,
 }
 
@@ -178,8 +187,7 @@ struct CoordinatorLoop {
     next_op: u64,
     tap: Option<Tap>,
     reporter: Reporter,
-    /// See [`CoordinatorCommand::DieAfter`].
-    dies_after: Option<u64>,
+    crash: Option<PlannedCrash>,
 }
 
 impl CoordinatorLoop {
@@ -198,7 +206,7 @@ impl CoordinatorLoop {
             next_op: FIRST_OP_TAG,
             tap,
             reporter,
-            dies_after: None,
+            crash: None,
         }
     }
 
@@ -214,17 +222,19 @@ impl CoordinatorLoop {
         let deadline = self.io.coordinator.next_deadline();
         let timeout = deadline.map_or(IDLE_TICK, |deadline| until(poller.now(), deadline)).min(IDLE_TICK);
         let Some((now, received)) = poller.receive(&mut self.io.conns, timeout) else { return false };
-        if let Some(batch) = &mut self.batch
-            && let Some(start) = batch.paused_at.take()
-        {
-            batch.measurements.paused += now.since(start);
+        if let Some(batch) = &mut self.batch {
+            batch.measurements.paused += now.since(batch.paused_at.take().unwrap_or(now));
+            batch.measurements.held_up += now.since(batch.held_up_at.take().unwrap_or(now));
         }
         let mut out = Output::default();
+        let mut has_only_vote = false;
         for item in received {
             if let (ConnectionRole::Dialled(server), Received::Response(response)) =
                 (item.role, &item.received)
             {
                 self.reporter.last_responder = Some(server);
+                has_only_vote |=
+                    self.crash.as_ref().is_some_and(|crash| crash.is_only_vote(server, response));
                 let packet = || TracePacket::Response(response.clone());
                 record(&self.tap, || TraceEventKind::Received {
                     from: Actor::Server(server),
@@ -236,8 +246,8 @@ impl CoordinatorLoop {
             }
         }
         // Requests are sent only at the end of a turn, so no outcome has been sent yet.
-        if self.dies_after.is_some_and(|tag| out.answers.iter().any(|answer| answer.tag == tag)) {
-            self.die(now, out);
+        if let Some(crash) = self.crash.take_if(|crash| has_only_vote || crash.is_decided(&out.answers)) {
+            self.die(now, &crash, out);
             return false;
         }
         if !self.execute_commands(now, &mut out) {
@@ -245,7 +255,9 @@ impl CoordinatorLoop {
         }
         self.submit_and_send(now, out);
         if let Some(batch) = &mut self.batch {
-            let in_flight = batch.submitted_unanswered() - self.io.coordinator.waiting_in_pipelines();
+            let waiting = self.io.coordinator.waiting_in_pipelines();
+            let in_flight = batch.submitted_unanswered() - waiting;
+            batch.held_up_at = (waiting >= MANY_WAITING.max(in_flight)).then_some(now);
             batch.measurements.peak_in_flight = batch.measurements.peak_in_flight.max(in_flight);
             batch.paused_at = self.io.coordinator.has_backing_off(now, in_flight).then_some(now);
         }
@@ -255,13 +267,17 @@ impl CoordinatorLoop {
     }
 
     /// Delivers the last answers, and drops the requests that would have followed them.
-    fn die(&mut self, now: Time, out: Output) {
+    fn die(&mut self, now: Time, crash: &PlannedCrash, out: Output) {
         for answer in out.answers {
             self.answer(now, answer);
         }
         record(&self.tap, || TraceEventKind::Down);
-        if let Some(batch) = &mut self.batch {
-            batch.measurements.has_died = true;
+        let Some(batch) = &mut self.batch else { return };
+        batch.measurements.died_with = crash.id;
+        if std::mem::take(&mut batch.left) > 0 {
+            let outcome = Outcome::Unknown;
+            let retries = Retries::default();
+            self.emit(CoordinatorUpdate::RowAnswered { tag: crash.tag, outcome, latency: None, retries });
         }
         self.finish_batch();
     }
@@ -287,10 +303,11 @@ impl CoordinatorLoop {
                         first_sent: None,
                         last_done: now,
                         paused_at: None,
+                        held_up_at: None,
                         measurements: BatchMeasurements::default(),
                     });
                 }
-                Ok(CoordinatorCommand::DieAfter(tag)) => self.dies_after = Some(tag),
+                Ok(CoordinatorCommand::Crash(crash)) => self.crash = Some(crash),
                 Ok(CoordinatorCommand::Op(op)) => {
                     // The operation may be a barrier after which servers are disconnected, so
                     // failed transactions are reported now.
@@ -341,12 +358,15 @@ impl CoordinatorLoop {
                     }
                 }
             }
-            let answers = match recording(&self.tap) {
-                None => self.io.end_turn(now, &mut out),
-                Some((recorder, me)) => self.io.end_turn_observed(now, &mut out, |coordinator, sends| {
+            let roster = self.io.conns.context.roster();
+            let answers = self.io.end_turn_screened(now, &mut out, |coordinator, sends| {
+                if let Some(crash) = &mut self.crash {
+                    crash.screen(coordinator, roster, sends);
+                }
+                if let Some((recorder, me)) = recording(&self.tap) {
                     recorder.add(coordinator_sends(recorder.now(), *me, coordinator, sends));
-                }),
-            };
+                }
+            });
             // A failed send may also have produced answers.
             if answers.is_empty() && out.answers.is_empty() {
                 return;
@@ -391,6 +411,7 @@ impl CoordinatorLoop {
         if self.batch.as_ref().is_some_and(|batch| batch.left == 0)
             && let Some(mut batch) = self.batch.take()
         {
+            self.crash = None;
             let span = batch.first_sent.map_or(Duration::ZERO, |first| batch.last_done.since(first));
             batch.measurements.span = span.saturating_sub(batch.measurements.paused);
             self.emit(CoordinatorUpdate::RowsDone(Box::new(batch.measurements)));

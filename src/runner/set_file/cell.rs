@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 
 use super::numbers::{is_digits, without_point};
 use super::text::plain;
-use super::{RowKey, RowMistake, SetCommand, coordinator, invalid, keyed, malformed, transaction};
+use super::{
+    CrashPoint, RowKey, RowMistake, SetCommand, coordinator, invalid, keyed, malformed, transaction,
+};
 use crate::base::config::{Roster, Topology};
 use crate::base::types::{AccountId, NodeId, Transfer};
 use crate::ledger::grammar;
 
 pub(super) const COMMANDS: &str = "\"(from, to, amount)\", (account), F(server), R(server), LF, \
-                                   \"CF (from, to, amount)\", and transfers with KEY, HOLD, POST or VOID; \
+                                   \"CF (from, to, amount)\", the same with CF1, and transfers with KEY, HOLD, POST or VOID; \
                                    in a file without set numbers, also exactly three whole numbers a line";
 const LIST: &str = "a list such as \"[S1, S2, n3]\"";
 
@@ -34,8 +36,8 @@ pub(super) enum ParsedCell {
     Keyed(Vec<Transfer>, RowKey),
     /// `LF`: fail the leader.
     LeaderFails,
-    /// `CF (100, 1501, 8)`: transfers whose coordinator dies between the phases.
-    CoordinatorFails(Vec<Transfer>),
+    /// `CF (100, 1501, 8)`: transfers whose coordinator dies.
+    CoordinatorFails(CrashPoint, Vec<Transfer>),
     /// `-100`, the form in which a spreadsheet saves `(100)`.
     Negated(AccountId),
     /// `(1,234,567)`, which is read as a transfer, but may be meant as one number with thousands
@@ -63,15 +65,17 @@ fn named_account_error(text: &str) -> Option<RowMistake> {
 fn parse_numbered(text: &str, topology: &Topology) -> Result<ParsedCell, RowMistake> {
     let cleaned = plain(text);
     let cleaned = cleaned.trim_matches(['\'', '"']);
-    let Some(rest) = coordinator::strip_word(cleaned) else { return parse_without_cf(text, topology) };
+    let Some((point, rest)) = coordinator::split_word(cleaned) else {
+        return parse_without_cf(text, topology);
+    };
     if !rest.starts_with('(') {
         return Err(coordinator::misplaced(cleaned));
     }
     match parse_without_cf(rest, topology)? {
         ParsedCell::Command(SetCommand::Transfer(one)) | ParsedCell::Grouped(SetCommand::Transfer(one)) => {
-            Ok(ParsedCell::CoordinatorFails(vec![one]))
+            Ok(ParsedCell::CoordinatorFails(point, vec![one]))
         }
-        ParsedCell::Transaction(transfers) => Ok(ParsedCell::CoordinatorFails(transfers)),
+        ParsedCell::Transaction(transfers) => Ok(ParsedCell::CoordinatorFails(point, transfers)),
         _ => Err(coordinator::misplaced(cleaned)),
     }
 }

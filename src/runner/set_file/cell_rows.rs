@@ -25,7 +25,7 @@ pub(super) fn begins_row(text: &str) -> bool {
     match name.trim_end() {
         "" | "F" | "f" | "R" | "r" => has_parenthesis,
         name if name.eq_ignore_ascii_case("LF") => !has_parenthesis,
-        name if coordinator::strip_word(name) == Some("") => true,
+        name if matches!(coordinator::split_word(name), Some((_, ""))) => true,
         _ => keyed::split_verb(&start).is_some_and(|(_, rest)| rest.starts_with('(')),
     }
 }

@@ -44,11 +44,11 @@ impl SetFile {
         while let Some(row) = set.rows.get(next) {
             let at = next;
             next += 1;
-            let coordinator_dies = self.coordinator_failures.contains(&row.line);
+            let coordinator_dies = self.coordinator_failures.contains_key(&row.line);
             if coordinator_dies {
                 // These rows run against the dead coordinator's locks even without `--race`, so
                 // they are skipped.
-                next += self.rows_meeting_locks(&set.rows[next..]);
+                next += set.rows[next..].iter().take_while(|row| self.runs_in_doubt(row)).count();
             }
             if coordinator_dies || matches!(row.command, SetCommand::Fail(_) | SetCommand::Recover(_)) {
                 locked_by.clear();

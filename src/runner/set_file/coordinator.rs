@@ -1,4 +1,5 @@
-//! Rows whose coordinator dies between the phases of two-phase commit: `CF (100, 1501, 8)`.
+//! Rows whose coordinator dies during two-phase commit: `CF (100, 1501, 8)` and `CF1 (100, 1501,
+//! 8)`.
 
 use std::collections::BTreeSet;
 
@@ -7,13 +8,38 @@ use super::{RowMistake, SetCommand, SetFile, SetRow, accounts_of, invalid};
 use crate::base::config::Topology;
 use crate::base::types::{ShardId, Transfer};
 
-const ACCEPTED: &str = "CF before transfers across shards that have no key, such as \"CF (1, 3000, 8)\"";
+const ACCEPTED: &str =
+    "CF or CF1 before transfers across shards that have no key, such as \"CF (1, 3000, 8)\"";
 
-/// Returns the text after the word `CF`, if `text` begins with that word.
-pub(super) fn strip_word(text: &str) -> Option<&str> {
-    let (word, rest) = text.split_at_checked(2)?;
-    let is_word = word.eq_ignore_ascii_case("CF") && !rest.starts_with(char::is_alphanumeric);
-    is_word.then(|| rest.trim_start())
+/// The moment at which the coordinator of a row dies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CrashPoint {
+    /// All shards have voted, and the client has its answer. No shard has the outcome.
+    AfterAllVotes,
+    /// The shard of the first payer has voted. The other shards were never asked, and the client
+    /// has no answer.
+    AfterOneVote,
+}
+
+impl CrashPoint {
+    const ALL: [CrashPoint; 2] = [CrashPoint::AfterAllVotes, CrashPoint::AfterOneVote];
+
+    /// The word that selects this moment in a file and at the prompt.
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            CrashPoint::AfterAllVotes => "CF",
+            CrashPoint::AfterOneVote => "CF1",
+        }
+    }
+}
+
+/// Splits `text` after the word of a crash point, if it begins with one.
+pub(crate) fn split_word(text: &str) -> Option<(CrashPoint, &str)> {
+    CrashPoint::ALL.into_iter().find_map(|point| {
+        let (word, rest) = text.split_at_checked(point.word().len())?;
+        let is_word = word.eq_ignore_ascii_case(point.word()) && !rest.starts_with(char::is_alphanumeric);
+        is_word.then(|| (point, rest.trim_start()))
+    })
 }
 
 /// Returns the error for a cell in which `CF` precedes anything but transfers without a key.
@@ -36,15 +62,13 @@ pub(crate) fn check_crosses_shards(transfers: &[Transfer], topology: &Topology) 
 }
 
 impl SetFile {
-    /// Counts the rows that run while the locks of a dead coordinator are held. `below` holds the
-    /// rows after the `CF` row. The count covers its leading single transfers without a key.
-    pub(crate) fn rows_meeting_locks(&self, below: &[SetRow]) -> usize {
-        let is_plain = |row: &&SetRow| {
-            matches!(row.command, SetCommand::Transfer(_))
-                && !self.transactions.contains_key(&row.line)
-                && !self.keyed.contains_key(&row.line)
-                && !self.coordinator_failures.contains(&row.line)
-        };
-        below.iter().take_while(is_plain).count()
+    /// Whether `row` runs while the shards still keep the locks of a dead coordinator. Single
+    /// transfers without a key do, and so do failures and recoveries. Any other row first lets the
+    /// shards finish.
+    pub(crate) fn runs_in_doubt(&self, row: &SetRow) -> bool {
+        !matches!(row.command, SetCommand::Balance(_))
+            && !self.transactions.contains_key(&row.line)
+            && !self.keyed.contains_key(&row.line)
+            && !self.coordinator_failures.contains_key(&row.line)
     }
 }

@@ -76,8 +76,10 @@ impl SetFileModel {
             (Action::Pay | Action::Post, Some(KeyState::Done(before))) if before == transfers => {
                 (ExpectedOutcome::Committed, None)
             }
-            (Action::Hold { .. }, None) if self.balance(first.from) < first.amount.unsigned_abs() => {
-                (ExpectedOutcome::Aborted(Reason::InsufficientBalance), None)
+            (Action::Hold { .. }, None)
+                if let Some(why) = self.shortage(first.from, (-first.amount).into()) =>
+            {
+                (ExpectedOutcome::Aborted(why), None)
             }
             (Action::Hold { .. }, None) => {
                 self.add(first.from, -first.amount);

@@ -50,6 +50,7 @@ use std::sync::Arc;
 
 pub use cell_rows::Commas;
 pub use conflicts::Conflict;
+pub use coordinator::CrashPoint;
 pub use keyed::{Action, RowKey};
 pub(crate) use leaders::cluster_of;
 pub use letters::Letters;
@@ -80,9 +81,8 @@ pub struct SetFile {
     /// The rows that fail a leader, each with its cluster. The command of such a row names the
     /// expected leader.
     pub leader_failures: BTreeMap<usize, ShardId>,
-    /// The rows whose coordinator dies between the phases. The command of such a row is its
-    /// transfer.
-    pub coordinator_failures: BTreeSet<usize>,
+    /// The rows whose coordinator dies. The command of such a row is its transfer.
+    pub coordinator_failures: BTreeMap<usize, CrashPoint>,
     /// All transfers of the rows that have several. The command of such a row is its first
     /// transfer.
     pub transactions: BTreeMap<usize, Arc<[Transfer]>>,

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::keys::KeyTable;
+use super::locks::InDoubt;
 use super::{Action, Set, SetCommand, SetFile, SetRow, accounts_of};
 use crate::base::config::Topology;
 use crate::base::types::{AccountId, NodeId, Reason, ShardId, Transfer};
@@ -34,7 +35,8 @@ pub enum ExpectedOutcome {
     Balance(u64),
     /// A `POST` or `VOID` that finds no reserved money.
     NotReserved,
-    /// A row with a key whose shards have no majority. An earlier attempt might still take effect.
+    /// A row with a key whose shards have no majority, so that an earlier attempt might still take
+    /// effect, or a row whose coordinator dies before it answers.
     Unknown,
     /// A failure or recovery. It always succeeds.
     Done,
@@ -59,6 +61,7 @@ pub struct SetFileModel {
     /// The balances of the accounts that have been changed. All others have the initial balance.
     changed: BTreeMap<AccountId, u64>,
     pub(super) keys: KeyTable,
+    pub(super) in_doubt: Vec<InDoubt>,
 }
 
 /// Runs a whole file on a new bank, or each set on a bank of its own.
@@ -77,7 +80,13 @@ impl SetFileModel {
     /// Creates a bank with all servers up.
     pub fn new(topology: Topology) -> SetFileModel {
         let up = topology.roster().servers().collect();
-        SetFileModel { topology, up, changed: BTreeMap::new(), keys: KeyTable::default() }
+        SetFileModel {
+            topology,
+            up,
+            changed: BTreeMap::new(),
+            keys: KeyTable::default(),
+            in_doubt: Vec::new(),
+        }
     }
 
     pub fn run_set(&mut self, set: &Set) -> SetOutcome {
@@ -87,24 +96,25 @@ impl SetFileModel {
     /// Runs `set`. `file` supplies the extras of its rows, such as further transfers and keys.
     pub fn run_set_of(&mut self, file: &SetFile, set: &Set) -> SetOutcome {
         self.up = set.live.iter().copied().collect();
-        let mut rows = Vec::new();
-        while let Some((row, below)) = set.rows[rows.len()..].split_first() {
-            let SetCommand::Transfer(first) = &row.command else {
-                rows.push(self.run_command(&row.command));
-                continue;
-            };
-            let transfers = file.transactions.get(&row.line).map_or(std::slice::from_ref(first), |all| all);
-            match file.keyed.get(&row.line) {
-                Some(keyed) => rows.push(self.run_keyed(keyed, transfers)),
-                None if file.coordinator_failures.contains(&row.line) => {
-                    rows.extend(self.run_in_doubt(transfers, &below[..file.rows_meeting_locks(below)]));
-                }
-                None => rows.push(self.run_transfers(transfers)),
-            }
-        }
+        self.resume_recovery();
+        let rows = set.rows.iter().map(|row| self.run_row(file, row)).collect();
+        self.recover_in_doubt();
         let accounts = file.transfer_accounts(set, &self.topology);
         let balances = accounts.into_iter().map(|a| (a, self.balance(a))).collect();
         SetOutcome { number: set.number, rows, balances }
+    }
+
+    fn run_row(&mut self, file: &SetFile, row: &SetRow) -> ExpectedOutcome {
+        if !file.runs_in_doubt(row) {
+            self.recover_in_doubt();
+        }
+        let SetCommand::Transfer(first) = &row.command else { return self.run_command(&row.command) };
+        let transfers = file.transactions.get(&row.line).map_or(std::slice::from_ref(first), |all| all);
+        match (file.keyed.get(&row.line), file.coordinator_failures.get(&row.line)) {
+            (Some(keyed), _) => self.run_keyed(keyed, transfers),
+            (None, Some(point)) => self.run_until_crash(transfers, *point),
+            (None, None) => self.run_transfers(transfers),
+        }
     }
 
     pub fn run_command(&mut self, command: &SetCommand) -> ExpectedOutcome {
@@ -113,6 +123,7 @@ impl SetFileModel {
             SetCommand::Balance(account) => match self.home_of(account) {
                 None => ExpectedOutcome::Aborted(Reason::UnknownAccount),
                 Some(shard) if !self.has_quorum(shard) => ExpectedOutcome::Aborted(Reason::NoQuorum),
+                Some(_) if self.is_locked(account) => ExpectedOutcome::Aborted(Reason::LockContention),
                 Some(_) => ExpectedOutcome::Balance(self.balance(account)),
             },
             SetCommand::Fail(server) => {
@@ -121,6 +132,7 @@ impl SetFileModel {
             }
             SetCommand::Recover(server) => {
                 self.up.insert(server);
+                self.resume_recovery();
                 ExpectedOutcome::Done
             }
         }
@@ -169,9 +181,9 @@ impl SetFileModel {
         accounts.iter().filter_map(|account| self.home_of(*account)).all(|shard| self.has_quorum(shard))
     }
 
-    pub(super) fn add(&mut self, account: AccountId, amount: i64) {
-        let balance = self.balance(account).checked_add_signed(amount).expect("the money is there");
-        self.changed.insert(account, balance);
+    pub(super) fn add(&mut self, account: AccountId, amount: impl Into<i128>) {
+        let balance = i128::from(self.balance(account)) + amount.into();
+        self.changed.insert(account, balance.try_into().expect("the money is there"));
     }
 
     /// Applies `transfers` atomically.
@@ -180,12 +192,14 @@ impl SetFileModel {
             return Err(Reason::NoQuorum);
         }
         let changes = net_changes(transfers);
-        let after = |(account, change): (&AccountId, &i128)| {
-            let balance = u64::try_from(i128::from(self.balance(*account)) + change);
-            balance.map(|balance| (*account, balance)).map_err(|_| Reason::InsufficientBalance)
-        };
-        let after: Vec<(AccountId, u64)> = changes.iter().map(after).collect::<Result<_, _>>()?;
-        self.changed.extend(after);
+        let shortages = changes.iter().filter_map(|(account, change)| self.shortage(*account, *change));
+        // A lack of money is final, whereas a lock conflict might pass.
+        if let Some(reason) = shortages.max_by_key(|reason| *reason == Reason::InsufficientBalance) {
+            return Err(reason);
+        }
+        for (account, change) in changes {
+            self.add(account, change);
+        }
         Ok(())
     }
 }

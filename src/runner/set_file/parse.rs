@@ -356,9 +356,9 @@ impl SetsBuilder {
                 self.file.keyed.insert(self.last_line, keyed);
                 self.transfers(transfers)
             }
-            ParsedCell::CoordinatorFails(transfers) => {
+            ParsedCell::CoordinatorFails(point, transfers) => {
                 coordinator::check_crosses_shards(&transfers, &self.topology)?;
-                self.file.coordinator_failures.insert(self.last_line);
+                self.file.coordinator_failures.insert(self.last_line, point);
                 self.transfers(transfers)
             }
             ParsedCell::LeaderFails => {

@@ -151,8 +151,9 @@ fn field(text: &str, separator: char) -> Result<Field<'_>, QuoteError<'_>> {
     if let Some((open, close)) = QUOTES.iter().find(|(open, _)| start.starts_with(*open)) {
         return quoted(&start[open.len_utf8()..], close, separator);
     }
-    let after_word =
-        keyed::split_verb(start).map(|(_, rest)| rest).or_else(|| coordinator::strip_word(start));
+    let after_word = keyed::split_verb(start)
+        .map(|(_, rest)| rest)
+        .or_else(|| coordinator::split_word(start).map(|(_, rest)| rest));
     // Separators inside a transaction or list belong to the field. If the closing bracket is
     // missing, the field takes the rest of the line.
     let mut from = match start.as_bytes().first() {

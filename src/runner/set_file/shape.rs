@@ -111,7 +111,7 @@ impl Mentions {
                     Ok(
                         ParsedCell::Transaction(all)
                         | ParsedCell::Keyed(all, _)
-                        | ParsedCell::CoordinatorFails(all),
+                        | ParsedCell::CoordinatorFails(_, all),
                     ) => all.into_iter().map(SetCommand::Transfer).collect(),
                     Ok(ParsedCell::Negated(account)) => vec![SetCommand::Balance(account)],
                     Ok(ParsedCell::LeaderFails) | Err(_) => continue,

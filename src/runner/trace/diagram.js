@@ -70,6 +70,8 @@ function transaction(about, set, index) {
   tx.parts = parts;
   tx.waited = (parts.find((part) => part.role === "Request")?.at ?? submitted) - submitted;
   tx.death = parts.find((part) => part.role === "Down" && part.from < 0);
+  // The shards that a dead coordinator never asked to vote. Their first word about the row is a fence.
+  tx.unasked = tx.death && answered === null ? about.partiesOf(row).filter((shard) => !tx.votes[shard]) : [];
   tx.recoverers = [...new Set(parts.filter((part) => part.role === "Recovering").map((part) => tx.name(part.from)))];
   // Retries look alike, so the overview shows only the first and the last attempt.
   const hidden = EXPANDED ? [] : attempts.slice(1, -1);
@@ -194,7 +196,7 @@ function lanesOf(tx) {
   if (used.has(CLIENT)) lanes.push({ place: CLIENT, name: "Client", short: "Client" });
   const coordinators = [...used].filter((place) => place < 0).sort((a, b) => b - a);
   for (const place of coordinators) lanes.push({ place, name: "Coordinator", short: "Coord." });
-  const needed = tx.row.reason === "no-quorum" ? tx.about.partiesOf(tx.row) : [];
+  const needed = tx.row.reason === "no-quorum" ? tx.about.partiesOf(tx.row) : tx.unasked;
   const shards = new Set([...tx.shards, ...needed, ...[...used].filter((place) => place > 0).map(tx.about.shardOfServer)]);
   for (const shard of [...shards].sort((a, b) => a - b)) {
     for (const server of tx.about.serversOf(shard)) lanes.push({ place: server, name: `S${server}`, short: `S${server}`, shard });

@@ -148,7 +148,7 @@ function card(title, children) {
 
 function summary() {
   const { row } = tx;
-  const verbs = { committed: "Why it committed", aborted: "Why it aborted", unknown: "Why nobody knows" };
+  const verbs = { committed: "Why it committed", aborted: "Why it aborted", unknown: tx.unasked.length ? "Why the client got no answer" : "Why nobody knows" };
   const cards = [];
   const bullets = (texts) => element("ul", {}, ...texts.map((text) => element("li", {}, text)));
   const recovery = recoveryText(tx);

@@ -238,7 +238,10 @@ function endText(tx) {
     if (act?.answer) said.push(`Shard ${tx.shardName(shard)} voted ${act.answer === "yes" ? "YES" : "NO"}: ${voteReason(tx, act)}.`);
   }
   if (tx.isRepeated) said.push(repeated);
-  else if (row.outcome === "committed") {
+  else if (tx.unasked.length) {
+    said.push(`The coordinator died before it had asked ${list(tx.unasked.map(tx.shardName))}, so the client got no answer.`);
+    said.push("A commit needs a YES from every shard. No money moved.");
+  } else if (row.outcome === "committed") {
     said.push(`Every shard that takes part voted YES. This alone is what commits a ${noun(row)}.`);
     said.push(tx.about.servers > 1 ? `Each vote was on the disks of at least ${tx.majority} of ${tx.about.servers} servers, so no single failure could erase it.` : "Each vote was on disk, so no crash could erase it.");
     said.push("The shards moved the money at different moments. Nobody could read an account before its shard had done so, so the money was never seen twice or not at all.");
@@ -278,17 +281,46 @@ function changeText(tx) {
   return [`${row.server} was disconnected from everybody else.`, ...leads, ...carriedOn];
 }
 
+/** Whether a fence of `act` found no vote, and wrote NO. */
+const isFencedOut = (tx, act) => act?.purpose === "fence" && isNo(act) && !tx.votes[act.shard];
+
+/** Whether the shard of `server` has this row in doubt at the time `at`. */
+function isInDoubt(tx, server, at) {
+  const locks = tx.locks.filter((lock) => tx.about.shardOfServer(lock.server) === tx.about.shardOfServer(server));
+  return locks.some((lock) => lock.begun <= at) && locks.every((lock) => at < lock.ended);
+}
+
+/** Describes the elections, returns and lost majorities that the locks of a row have outlasted. */
+function outlastedText(tx) {
+  const said = tx.parts.filter(({ from, at }) => from > 0 && isInDoubt(tx, from, at)).flatMap(({ role, from, at }) => {
+    const shard = tx.about.shardOfServer(from);
+    const down = tx.about.serversOf(shard).filter((server) => tx.isDown(server, at));
+    if (role === "Leads") return [`${tx.name(from)} became the leader of ${tx.shardName(shard)}, and held the same lock, because the vote is in the log.`];
+    if (role === "Up") return [`${tx.name(from)} came back, and had the lock again from its log.`];
+    if (role !== "Down" || down.length !== tx.about.servers - tx.majority + 1) return [];
+    return [`${tx.shardName(shard)} lost its majority, so nobody could read its vote. No timeout releases a lock.`];
+  });
+  return [...new Set(said)];
+}
+
 /** Describes how the shards finished a transfer without its coordinator (T4). */
 function recoveryText(tx) {
-  const begun = tx.parts.find((part) => part.role === "Recovering");
-  if (!begun) return tx.death && tx.locks.some((lock) => lock.until === Infinity) ? ["The coordinator died, and the recording ended before the shards had finished."] : [];
   const outcome = tx.parts.findLast(({ role, from, act }) => role === "Request" && from > 0 && isOutcome(act))?.act.purpose;
+  if (tx.death && !outcome && tx.locks.some((lock) => lock.until === Infinity)) {
+    return ["The coordinator died, and the recording ended before the shards had finished.", ...outlastedText(tx)];
+  }
+  const begun = tx.parts.find((part) => part.role === "Recovering");
+  if (!begun) return [];
   const askers = tx.recoverers.filter((name) => tx.parts.some((part) => part.role === "Request" && tx.name(part.from) === name));
   const locked = [...new Set(tx.locks.flatMap((lock) => accountsIn(tx, tx.about.shardOfServer(lock.server))))];
+  const fenced = tx.acts.filter((act) => isFencedOut(tx, act)).map((act) => tx.shardName(act.shard));
+  const cause = tx.unasked.length ? "The coordinator died before it had asked every shard" : tx.death ? "The coordinator died before every shard had the outcome" : "The outcome did not reach every shard";
   return [
-    `${tx.death ? "The coordinator died before every shard had the outcome" : "The outcome did not reach every shard"}${locked.length ? `, so ${named(locked)} stayed locked` : ""}. If all votes are YES, textbook two-phase commit now blocks until the coordinator returns.`,
+    `${cause}${locked.length ? `, so ${named(locked)} stayed locked` : ""}. If all votes are YES, textbook two-phase commit now blocks until the coordinator returns.`,
+    ...outlastedText(tx),
     `Here the votes are the decision, and Paxos keeps each of them in the log of its shard. ${time(begun.at - tx.origin)} after the request, ${list(askers.length ? askers : tx.recoverers)} began to ask for them (2PC QUERY).`,
-    ...(outcome ? [outcome === "commit" ? "Every vote was YES, so the shards committed among themselves (2PC COMMIT)." : "Not every vote was YES, so the shards aborted among themselves (2PC ABORT)."] : []),
+    ...(fenced.length ? [`${list(fenced)} had no vote, so this query, the fence, wrote NO. A late request would find that NO.`] : []),
+    ...(outcome ? [outcome === "commit" ? "Every vote was YES, so the shards committed among themselves (2PC COMMIT)." : "Not every vote was YES, so the shards aborted among themselves (2PC ABORT), and the locked money was available again."] : []),
   ];
 }
 
@@ -307,7 +339,7 @@ function partsText(tx) {
   const { row } = tx;
   const who = [];
   if (row.kind === "balance" && tx.shards.length > 0) who.push(["Coordinator", "passed the request on to the leader."]);
-  else if (tx.death && tx.isCross) who.push(["Coordinator", "is a part of the client’s program. It asked the shards to vote, and died. It stores nothing itself, so nothing was lost with it."]);
+  else if (tx.death && tx.isCross) who.push(["Coordinator", `is a part of the client’s program. It asked ${tx.unasked.length ? "only one shard" : "the shards"} to vote, and died. It stores nothing itself, so nothing was lost with it.`]);
   else if (tx.shards.length > 0) {
     who.push(["Coordinator", tx.isCross
       ? `is a part of the client’s program. It asked ${every(tx)} shards to vote, told the client the result, and passed the result on to ${every(tx)} shards. It stores nothing itself.`
@@ -319,7 +351,7 @@ function partsText(tx) {
     const others = tx.about.serversOf(shard).filter((s) => s !== leader);
     const stored = others.filter((s) => tx.items.some((item) => item.members.some((m) => m.from === s && (m.role === "Accepted" || m.role === "Disk"))));
     const kept = named(accountsIn(tx, shard));
-    const did = row.kind === "balance" ? "looked up the balance" : tx.isCross ? `checked ${kept}, cast the vote of its shard, and had every step copied` : `checked ${kept}, ${executedText(tx)}, and had this copied`;
+    const did = row.kind === "balance" ? "looked up the balance" : tx.unasked.includes(shard) ? "was never asked to vote, and logged a NO when the query came" : tx.isCross ? `checked ${kept}, cast the vote of its shard, and had every step copied` : `checked ${kept}, ${executedText(tx)}, and had this copied`;
     who.push([tx.name(leader), `leads shard ${tx.shardName(shard)}. It ${did}.`]);
     if (stored.length) who.push([list(stored.map(tx.name)), `${verb(stored, "keeps a copy", "keep copies")} of the shard. ${verb(stored, "It wrote", "They wrote")} each entry to disk, confirmed it, and came to the same result.`]);
     const silent = others.filter((s) => !stored.includes(s));
@@ -440,7 +472,7 @@ function appliedCaption(tx, item) {
     execute: executes,
     commit: `move${s} the money`,
     abort: `end${s} the ${noun(tx.row)} and its locks`,
-    fence: `look${s} up the vote`,
+    fence: item.members.every(({ act }) => isFencedOut(tx, act)) ? `find${s} no vote, and write${s} NO` : `look${s} up the vote`,
   }[item.purpose]}`;
 }
 
@@ -509,10 +541,12 @@ function explain(tx, item) {
     case "Promise": return [`${from} ${verb(froms(tx, item), "writes its promise", "write their promises")} to disk and ${verb(froms(tx, item), "reports", "report")} the accepted entries that may still be undecided. The candidate fetches the decided ones that it lacks, so it misses nothing that was chosen before.`, "P1"];
     case "Refuse": return [`${from} has promised a higher ballot, so it ignores this one.`, "P1"];
     case "Resign": return [`${from} steps down in favour of ${to}, which can take over without waiting.`, null];
-    case "Leads": return [`A majority has promised to follow ${from}. It first completes what earlier leaders left unfinished.`, "P2"];
+    case "Leads": if (isInDoubt(tx, item.members[0].from, item.members[0].at)) return [`A majority has promised to follow ${from}. The vote is in the log, so ${from} holds the same lock as the leader before.`, "T5"];
+      return [`A majority has promised to follow ${from}. It first completes what earlier leaders left unfinished.`, "P2"];
     case "Down": if (item.members[0].from < 0) return ["The coordinator stops permanently. A shard that voted YES and lacks the outcome may neither commit nor abort on its own, so it keeps its locks until it learns the other votes.", "T4"];
       return [`${from} reaches nobody any more. Its shard works as long as ${majority} servers are up.`, null];
-    case "Up": return [`${from} is connected again, and fetches what it has missed.`, null];
+    case "Up": if (isInDoubt(tx, item.members[0].from, item.members[0].at)) return [`${from} is back. The vote is in its write-ahead log, so it holds the lock even after a restart.`, "T5"];
+      return [`${from} is connected again, and fetches what it has missed.`, null];
     default: return ["", null];
   }
 }

@@ -20,7 +20,7 @@ use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::*;
 use shardpaxosbank::internal::runner::reshard::ReshardPlan;
 use shardpaxosbank::internal::two_phase::Retries;
-use shardpaxosbank::testset::{Action, Letters, RowKey, SetCommand};
+use shardpaxosbank::testset::{Action, CrashPoint, RowKey, SetCommand};
 use shardpaxosbank::types::*;
 
 fn us(us: u64) -> Duration {
@@ -44,6 +44,7 @@ fn row(n: usize, command: SetCommand, outcome: RowOutcome, latency_us: u64) -> R
         command,
         transaction: None,
         keyed: None,
+        crash: None,
         scope,
         outcome,
         latency: (latency_us > 0).then(|| us(latency_us)),
@@ -132,14 +133,14 @@ fn report() -> SetReport {
     };
     SetReport {
         reshard: None,
-        letters: Letters::default(),
+        notation: Notation::default(),
         set: 3,
         live: [1, 2, 3, 4].map(NodeId).to_vec(),
         results,
         takeovers: Vec::new(),
         resolved: vec![
-            resolved(9, transfer(5, 6, 1), Some(Scope::IntraShard), Ok(())),
-            resolved(10, transfer(5, 1500, 1), None, Err(Reason::NoQuorum)),
+            resolved(9, transfer(5, 6, 1), Some(Scope::IntraShard), RowOutcome::Committed),
+            resolved(10, transfer(5, 1500, 1), None, RowOutcome::Aborted(Reason::NoQuorum)),
         ],
         modified: BTreeMap::from([
             (AccountId(100), on([1, 2, 3], [Some(2), Some(10), None])),
@@ -153,7 +154,7 @@ fn report() -> SetReport {
 fn empty_report() -> SetReport {
     SetReport {
         reshard: None,
-        letters: Letters::default(),
+        notation: Notation::default(),
         set: 0,
         live: vec![],
         results: vec![],
@@ -394,7 +395,7 @@ fn balances_of_live_servers_need_no_legend() {
     let mut report = report();
     report.modified.retain(|account, _| account.0 == 1501);
     assert_text(
-        &tables::balances(&report.modified, &report.performance.servers, RowLimit::All, report.letters),
+        &tables::balances(&report.modified, &report.performance.servers, RowLimit::All, report.notation),
         "Cluster C2 (shard D2)\naccount  S4  S5  S6\n   1501  10  10  10",
     );
 }
@@ -404,8 +405,19 @@ fn failovers_and_dead_coordinators_are_named_with_their_times() {
     let mut report = report();
     let failover = |from, ms: u64| Failover { shard: ShardId(1), from, to: NodeId(2), took: us(ms * 1000) };
     report.performance.failovers = vec![failover(Some(NodeId(1)), 312), failover(None, 100)];
-    report.performance.coordinator_failures =
-        vec![CoordinatorFailure { n: 4, locked: us(1_420_000), waiting: vec![], waited: us(0) }];
+    report.performance.coordinator_failures = vec![CoordinatorFailure {
+        set: report.set,
+        n: 4,
+        transfers: report.results[3].transfers().expect("a transfer"),
+        unasked: vec![],
+        voted_yes: vec![ShardId(1), ShardId(3)],
+        holders: vec![],
+        missing: vec![],
+        locked: us(1_420_000),
+        waiting: vec![],
+        waited: us(0),
+    }];
+    report.results[3].crash = Some(CrashPoint::AfterAllVotes);
     assert!(tables::summary(&report).ends_with(", 12.0 ms, plus 412 ms for 2 failovers"));
     let text = plain(&tables::results(&report, RowLimit::All));
     for part in [

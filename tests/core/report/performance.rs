@@ -7,6 +7,7 @@ use shardpaxosbank::internal::cli::output::performance::{Overview, details};
 use shardpaxosbank::internal::runner::report::{
     Failover, Performance, RowOutcome, ServerRow, ServerState, ServerWork,
 };
+use shardpaxosbank::internal::runner::reset::Period;
 use shardpaxosbank::testset::SetCommand;
 use shardpaxosbank::types::{NodeId, ShardId};
 
@@ -14,7 +15,8 @@ use super::{assert_fits, assert_text, plain, report, row, server, transfer, us};
 
 fn overview(run: &Performance) -> Overview<'_> {
     Overview {
-        whole_run: run,
+        period: Period::OnlyBank,
+        figures: run,
         last_set: None,
         servers: &run.servers,
         all_commits: run.committed,

@@ -82,8 +82,14 @@ fn every_spelling_of_a_command_is_understood() {
         (History(accounts(&[100])), &["history 100", "History(100)"]),
         (Db, &["db", "PrintDB", "PrintDB()"]),
         (Status, &["status", "STATUS()"]),
-        (Performance, &["performance", "Performance", "PrintPerformance"]),
-        (Views, &["views", "PrintView", "printviews"]),
+        (
+            Performance { has_details: false, wants_whole_run: false },
+            &["performance", "Performance", "PrintPerformance"],
+        ),
+        (Performance { has_details: true, wants_whole_run: true }, &["performance --whole-run --all"]),
+        (Views { wants_whole_run: false }, &["views", "PrintView", "printviews"]),
+        (Views { wants_whole_run: true }, &["views --whole-run", "PrintView(whole-run)"]),
+        (PromptCommand::SkipTo(7), &["skip 7", "skip(7)", "SKIP to set 7"]),
         (
             change(Fail, &[9]),
             &["fail S9", "fail n9", "F(n9)", "f 9", "F(n_9)", "fail N-9", "fail s 9", "F( S 9 )", "F('S9')"],
@@ -117,7 +123,7 @@ fn every_spelling_of_a_command_is_understood() {
 
 #[test]
 fn lists_are_understood_as_people_type_them() {
-    use PromptCommand::{AllPerformance, Balance, Clear, Log, Total};
+    use PromptCommand::{Balance, Clear, Log, Performance, Total};
     let all: Vec<u16> = (1..=9).collect();
     assert_understood(vec![
         (
@@ -173,7 +179,10 @@ fn lists_are_understood_as_people_type_them() {
             &["slot 4", "PrintStatus(4)", "printstatus ( 4 )"],
         ),
         (Log(servers(&[1, 4]), RowLimit::All), &["log S1 S4 --all", "log --all [1, 4]"]),
-        (AllPerformance, &["performance --all", "Performance ALL", "PrintPerformance(all)"]),
+        (
+            Performance { has_details: true, wants_whole_run: false },
+            &["performance --all", "Performance ALL", "PrintPerformance(all)"],
+        ),
         (Total, &["total", "Total()"]),
         (Clear, &["clear"]),
     ]);
@@ -237,7 +246,7 @@ fn errors_say_what_is_accepted() {
         ("restart --rejoin", "restart S… [--rejoin]: S is a server, S1 to S9"),
         ("restart S3 --format", "got `--format`"),
         ("fail S3 --rejoin", "got `--rejoin`"),
-        ("performance S1", "only --all may follow it, got `S1`"),
+        ("performance S1", "only --all or --whole-run may follow it, got `S1`"),
         ("help totl", "did you mean `total`?"),
         ("crash 65537", "S1 to S9"),
         ("transfer 1 2", "transfer A B X: three numbers are needed"),

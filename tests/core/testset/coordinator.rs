@@ -1,6 +1,7 @@
 //! Rows whose coordinator dies between the phases.
 
 use shardpaxosbank::config::Topology;
+use shardpaxosbank::testset::CrashPoint::{AfterAllVotes, AfterOneVote};
 use shardpaxosbank::testset::model::{self, ExpectedOutcome};
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::{AccountId, Reason};
@@ -22,11 +23,15 @@ fn the_word_may_be_written_in_many_ways() {
     ] {
         let file = parse_text(row).unwrap_or_else(|e| panic!("{row}: {e}"));
         assert_eq!(commands(&file.sets[0]), [transfer(700, 2700, 8)], "{row}");
-        assert_eq!(file.coordinator_failures, [file.sets[0].rows[0].line].into(), "{row}");
+        assert_eq!(file.coordinator_failures, [(file.sets[0].rows[0].line, AfterAllVotes)].into(), "{row}");
+        let row = row.replace("CF", "CF1").replace("cf", "cf1").replace("Cf", "Cf1");
+        let file = parse_text(&row).unwrap_or_else(|e| panic!("{row}: {e}"));
+        assert_eq!(commands(&file.sets[0]), [transfer(700, 2700, 8)], "{row}");
+        assert_eq!(file.coordinator_failures, [(file.sets[0].rows[0].line, AfterOneVote)].into(), "{row}");
     }
     let file = parse_text("1,(1, 2, 3); CF (1, 2, 3) (1, 2700, 1); LF,[S1]").expect("three rows");
     assert_eq!((file.sets[0].rows.len(), file.transactions[&2].len()), (3, 2));
-    assert_eq!(file.coordinator_failures, [2].into());
+    assert_eq!(file.coordinator_failures, [(2, AfterAllVotes)].into());
 }
 
 #[test]
@@ -37,6 +42,8 @@ fn a_row_without_two_phases_is_refused() {
         ("CF", "cannot die between two phases in \"CF\""),
         ("(1, 2700, 3); CF", "cannot die between two phases in \"CF\""),
         ("CF (700)", "cannot die"),
+        ("CF1 (1, 2, 3)", "in shard D1"),
+        ("CF2 (1, 2700, 3)", "the same with CF1"),
         ("CF CF (1, 2700, 3)", "cannot die"),
         ("CF (1, 2700, 3) KEY rent", "that have no key"),
         ("CF HOLD (1, 2700, 3) KEY rent TTL 5", "that have no key"),

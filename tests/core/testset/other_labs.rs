@@ -2,7 +2,7 @@
 //! another shape.
 
 use shardpaxosbank::config::Topology;
-use shardpaxosbank::testset::{SetCommand, SetFile, model, shape};
+use shardpaxosbank::testset::{SetCommand, SetFile, model, parse_sets, shape};
 use shardpaxosbank::types::{AccountId, NodeId};
 
 use super::{commands, parse_text, refusal, servers, transfer};
@@ -98,28 +98,67 @@ fn a_bare_list_is_one_set() {
 }
 
 #[test]
-fn only_clear_evidence_changes_the_shape() {
+fn only_clear_evidence_changes_the_bank() {
     let guessed = |text: &str| {
-        let guess = shape::guess(text.as_bytes(), &Topology::default(), Default::default());
-        guess.map(|shape::Guess { topology: t, .. }| (t.clusters, t.servers_per_cluster, t.accounts))
+        let guess = shape::guess(text.as_bytes(), &Topology::default(), Default::default())?;
+        let Topology { clusters, servers_per_cluster, accounts, .. } = guess.topology;
+        Some((clusters, servers_per_cluster, accounts, guess.resets_each_set))
     };
     let list = |count: u16| (1..=count).map(|n| format!("n{n}")).collect::<Vec<_>>().join(", ");
+    let nine = list(9);
+    let high = |count: u64| (0..count).map(|n| format!("(1)\n(2)\n({})\n", 5000 + n)).collect::<String>();
+    let course = Some((3, 3, 9000, true));
     for (text, expected) in [
-        ("1,(D, E, 2),[n1, n3, n4]\n,(e)".to_string(), Some((1, 5, 3000))),
+        ("1,(D, E, 2),[n1, n3, n4]\n,(e)".to_string(), Some((1, 5, 3000, false))),
         ("1,(D, E, 2),[n1, n3, n4]\n,R(n6)".into(), None),
         ("1,(4, 5, 2),[n1, n2, n3, n4, n5]".into(), None),
-        ("(1, 6001, 2)\n(3001, 3002, 1)\n(5)".into(), Some((3, 3, 9000))),
+        ("(1, 6001, 2)\n(3001, 3002, 1)\n(5)".into(), Some((3, 3, 9000, false))),
         ("(1, 6001, 2)\n(5)".into(), None),
-        ("1,(1, 6001, 2),[n1, n2]\n,(5)\n,(6)".into(), Some((3, 3, 9000))),
+        ("1,(1, 6001, 2),[n1, n2]\n,(5)\n,(6)".into(), course),
         ("1,(1, 6001, 2),[S1, S2]\n,(5)\n,(6)".into(), None),
         ("1,(3001, 3005, 2),[n1, n2]\n,(9999)\n,(6)".into(), None),
         ("(1, 3001, 2)".into(), None),
         ("(1, 9001, 2)".into(), None),
-        (format!("1,(1),[{}]\n,F(n12)", list(11)), Some((4, 3, 3000))),
-        (format!("1,(8000),[{}]", list(12)), Some((4, 3, 9000))),
+        (high(23), None),
+        (high(24), Some((3, 3, 9000, false))),
+        (format!("F(S9)\n{}", high(24)), Some((3, 3, 9000, false))),
+        (format!("1,(1, 2, 3),[{nine}]"), course),
+        (format!("1,(1, 3001, 3),[{}]\n,(1)\n,(2)", nine.to_uppercase()), course),
+        ("1,(1, 2, 3),[n1, n2, n4, n5, n7, n8]".into(), course),
+        ("(1, 2, 3)\nF(n9)".into(), course),
+        (format!("1,(1, 2, 3),[{}]", list(7)), None),
+        (format!("1,(1, 2, 3),[{}]", nine.replace('n', "S")), None),
+        (format!("1,(1, 2, 3),[{nine}]\n,F(S1)"), None),
+        (format!("1,(1),[{nine}]\n2,(1),[{}]\n3,(1),[{nine}]", list(12)), course),
+        (format!("1,(1),[{nine}]\n2,(1),[{}]", list(12)), Some((4, 3, 3000, false))),
+        (format!("1,(1),[{}]\n,F(n12)", list(11)), Some((4, 3, 3000, false))),
+        (format!("1,(8000),[{}]", list(12)), Some((4, 3, 9000, true))),
         (format!("1,(1),[{}]", list(15)), None),
-        (format!("1,(1),[{}, n12]", list(9)), None),
+        (format!("1,(1),[{nine}, n12]"), None),
     ] {
         assert_eq!(guessed(&text), expected, "{text}");
     }
+}
+
+#[test]
+fn a_set_for_other_servers_is_left_out_whole_if_most_sets_fit() {
+    let sets_of = |text: &str| {
+        let file = parse_sets(text.as_bytes(), &Topology::default(), Default::default()).map_err(|f| f.0)?;
+        let kept = file.sets.iter().map(|set| (set.number, set.rows.len())).collect();
+        Ok((kept, file.left_out.iter().map(|set| (set.number, set.fault.0)).collect()))
+    };
+    type Sets = Vec<(u64, usize)>;
+    let cases: [(&str, Result<(Sets, Sets), usize>); 7] = [
+        ("1,(1),[S1]\n2,(1),[S21]\n,(2)\n2,(x)\n3,(1),[S1]", Ok((vec![(1, 1), (3, 1)], vec![(2, 2)]))),
+        ("1,(1),[S1]\n2,(1),[S1]\n,F(S21)\n,(2)\n3,(1),[S1]", Ok((vec![(1, 1), (3, 1)], vec![(2, 3)]))),
+        ("1,(1),[S1]\n2,(1),[S1],[S21]\n1,(1),[S2]", Ok((vec![(1, 1), (1, 1)], vec![(2, 2)]))),
+        ("1,F(S21)\n,(1)\n2,(1)\n,(2)\n3,(1)", Ok((vec![(2, 2), (3, 1)], vec![(1, 1)]))),
+        ("1,(1),[S1]\n2,(1),[S1]\n3,(1)\n,R(S21)", Ok((vec![(1, 1), (2, 1)], vec![(3, 4)]))),
+        ("1,(1),[S1]\n2,(1),[S21]", Err(2)),
+        ("1,(1),[S1]\n2,(1),[S21]\n3,(1),[S1]\n4,(x),[S1]", Err(4)),
+    ];
+    for (text, expected) in cases {
+        assert_eq!(sets_of(text), expected, "{text}");
+    }
+    assert!(refusal("1,(1),[S1]\n2,(1),[S21]\n3,(1),[S1]").starts_with("2: unknown server"));
 }

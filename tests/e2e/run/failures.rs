@@ -2,8 +2,10 @@
 
 use shardpaxosbank::config::{Settings, Timeouts, Topology};
 use shardpaxosbank::internal::runner::cluster::{DataDir, Fleet, ThreadFleet};
+use shardpaxosbank::internal::runner::json::SetJson;
 use shardpaxosbank::internal::runner::report::{RowOutcome, SetReport};
 use shardpaxosbank::internal::runner::{Factory, RunOptions, Runner};
+use shardpaxosbank::lab::workload::SplitMix64;
 use shardpaxosbank::testset::parse;
 use shardpaxosbank::types::{AccountId, NodeId, Reason, ShardId};
 
@@ -16,7 +18,7 @@ pub(super) fn run_with(timeouts: Timeouts, text: &str) -> (Runner, Vec<SetReport
         Ok(Box::new(ThreadFleet::start(Topology::default(), settings, DataDir::temporary()?)?)
             as Box<dyn Fleet>)
     });
-    let options = RunOptions { in_flight: 64, race: false, reset_each_set: false, progress: false };
+    let options = RunOptions { in_flight: 64, ..RunOptions::default() };
     let mut runner = Runner::new(factory, options, None).expect("a bank");
     let file = parse("sets", text.as_bytes(), &Topology::default()).expect("a good file");
     let reports = file.sets.iter().map(|set| runner.run_set_of(&file, set).expect("it runs")).collect();
@@ -59,6 +61,50 @@ fn dying_coordinators_leave_the_outcomes_of_the_model() {
     assert_as_model("dies.csv", &ran.sets(), &model_of(&parsed, &topology, false), &topology);
 }
 
+/// Draws a row for a few accounts of each shard, so that rows meet the locks of dead coordinators
+/// while servers fail and return.
+fn random_row(numbers: &mut SplitMix64) -> String {
+    let from = numbers.below(3);
+    let to = (from + 1 + numbers.below(2)) % 3;
+    let [a, b, c] = [from, to, 3 - from - to].map(|shard| 1000 * shard + 1 + numbers.below(2));
+    let amount = 1 + numbers.below(12);
+    let server = 1 + numbers.below(9);
+    let word = if numbers.one_in(3) { "CF1" } else { "CF" };
+    match numbers.below(16) {
+        0..=1 => format!("{word} ({a}, {b}, {amount})"),
+        2 => format!("{word} ({a}, {b}, {amount}) ({c}, {a}, 2)"),
+        3 => format!("{word} ({a}, {b}, {amount}); F(S{}); F(S{})", 3 * to + 1, 3 * to + 2),
+        4 => format!("F(S{server})"),
+        5..=8 => format!("R(S{}); R(S{})", 3 * from + 1, 3 * from + 2),
+        9 => format!("({a})"),
+        10 => format!("({a}, {b}, {amount}) ({b}, {c}, 9)"),
+        11..=12 => format!("({a}, {}, {amount})", a + 2),
+        _ => format!("({a}, {b}, {amount})"),
+    }
+}
+
+#[cfg_attr(feature = "full", test)]
+fn failures_while_transfers_are_in_doubt_leave_the_outcomes_of_the_model() {
+    let timeouts = Timeouts { in_doubt_timeout_ms: 20, read_timeout_ms: 200, ..Timeouts::default() };
+    let topology = Topology::default();
+    let mut stuck = 0;
+    for seed in 0..6 {
+        let mut numbers = SplitMix64::new(seed);
+        let mut text = String::new();
+        for set in 1..=3 {
+            let rows: Vec<String> = (0..15).map(|_| random_row(&mut numbers)).collect();
+            text += &format!("{set},\"{}\"\n", rows.join("; "));
+        }
+        let (_runner, sets) = run_with(timeouts, &text);
+        let failures = sets.iter().flat_map(|set| &set.performance.coordinator_failures);
+        stuck += failures.filter(|failure| !failure.holders.is_empty()).count();
+        let sets: Vec<_> = sets.iter().map(|set| serde_json::to_value(SetJson(set)).expect("JSON")).collect();
+        let parsed = parse("random", text.as_bytes(), &topology).expect("a good file");
+        assert_as_model(&text, &sets, &model_of(&parsed, &topology, false), &topology);
+    }
+    assert!(stuck >= 5, "only {stuck} transfers stayed in doubt for lack of a majority");
+}
+
 /// The timeouts last an hour, so the run ends only if nobody waits for one. Leaders fail in a row
 /// and between sets, and a leader and a follower each lose their majority and get it back.
 #[cfg_attr(feature = "full", test)]
@@ -76,7 +122,7 @@ fn nobody_waits_for_a_server_that_the_runner_has_disconnected() {
     assert_eq!(outcomes, [done, done, refused, done, done, refused, RowOutcome::Balance(10)]);
 
     // Each new leader has won an election, in a higher ballot than the one before.
-    let failovers = runner.whole_run().failovers.clone();
+    let failovers = runner.figures().failovers.clone();
     let views = runner.servers.views();
     assert_eq!(failovers.iter().map(|failover| failover.shard.0).collect::<Vec<_>>(), [1, 1, 2, 3]);
     for (shard, elections) in [(1, 3), (2, 2), (3, 2)] {
@@ -102,6 +148,6 @@ fn each_failover_is_timed() {
     );
 
     let leader = runner.fail_leader(ShardId(3)).expect("C3 has a leader");
-    let whole = &runner.whole_run().failovers;
+    let whole = &runner.figures().failovers;
     assert_eq!((&whole[..2], whole[2].from, whole.len()), (&[lost, back][..], Some(leader), 3));
 }

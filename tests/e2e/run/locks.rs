@@ -35,7 +35,7 @@ fn a_lock_is_watched_from_its_vote_to_its_recovery() {
             "700  10  10  10",
             "Total: 30000",
             "held by",
-            "have finished the transfer",
+            "then finished the transfer",
             "700   2   2   2",
             "No account is locked",
             "S8: the last",
@@ -56,6 +56,75 @@ fn a_lock_is_watched_from_its_vote_to_its_recovery() {
     let [debit, credit] = &locks[..] else { panic!("{locks:?}") };
     assert!(debit.starts_with("700 -8 D") && debit.ends_with("(700, 2700, 8) C1: S1, S2, S3"), "{debit}");
     assert!(credit.starts_with("2700 +8 D") && credit.ends_with("(700, 2700, 8) C3: S7, S8, S9"), "{credit}");
+}
+
+/// The servers that hold the lock of account 700, in each table of locks.
+fn holders_of_700(said: &str) -> Vec<String> {
+    let rows = said.lines().filter(|line| line.contains(" 700 ┆") && line.contains(" -8 ┆"));
+    rows.map(|row| row.rsplit('┆').next().expect("a cell").trim_matches([' ', '│']).to_string()).collect()
+}
+
+// The test above and the next three type the cases of "What happens if…" in the code walk.
+
+/// The whole cluster then crashes, so S1 has only its own disk to get the lock from.
+#[test]
+fn a_new_leader_and_a_restarted_server_hold_the_lock_of_a_decided_vote() {
+    let commands = "CF (700, 2700, 8)\nLF\ntransfer 700 701 5\nrecover C1\ncrash C1\nrestart S1\nrestart S2\n\
+                    transfer 700 701 5\nwait\n";
+    let said = at_prompt(&[], commands);
+    let parts = [
+        "Failover in C1: the leader",
+        "aborted: lock-contention",
+        "S1 has restarted from its disk",
+        "S2 has restarted from its disk",
+        "aborted: lock-contention",
+        "then finished the transfer",
+        "700   2   2   —",
+    ];
+    assert_in_order(&said, &parts);
+    let holders = holders_of_700(&said);
+    assert_eq!(holders[0].replace('*', ""), "C1: S1, S2, S3");
+    assert_eq!(holders[1..], ["C1: S1, S2, S3", "C1: S1", "C1: S1, S2"], "{said}");
+}
+
+#[test]
+fn a_fence_writes_no_if_the_coordinator_dies_after_asking_one_shard() {
+    let commands =
+        "CF1 (700, 2700, 8)\nlocks\nwal S8\ntransfer 700 701 5\nwait\nwal S8\ntransfer 700 701 10\n";
+    let said = at_prompt(&[], commands);
+    let parts = [
+        " unknown ",
+        "died before it had asked C3",
+        "aborted: lock-contention",
+        "wrote NO",
+        "aborted: coordinator-died",
+        "S8: the last",
+        "fence D",
+        ": abort",
+        "┆ committed",
+    ];
+    assert_in_order(&said, &parts);
+    assert_eq!(rows_after(&said, "locked on").len(), 1, "{said}");
+    assert!(!said.contains("prepare D"), "C3 was never asked:\n{said}");
+}
+
+#[test]
+fn a_shard_keeps_its_lock_until_the_other_one_has_a_majority_again() {
+    let commands =
+        "CF (700, 2700, 8)\nfail S8 S9\nwait\nlocks\ntransfer 700 701 5\nwait\nrecover S9\nlocks\n";
+    let said = at_prompt(&[], commands);
+    let stuck = "C3 has no majority, so the transfer is still in doubt";
+    let parts = [
+        stuck,
+        "aborted: lock-contention",
+        stuck,
+        "S9 is back",
+        "then finished the transfer",
+        "700   2   2   2",
+        "* failed",
+    ];
+    assert_in_order(&said, &parts);
+    assert_eq!(holders_of_700(&said), ["C1: S1, S2, S3"; 2], "{said}");
 }
 
 #[cfg_attr(feature = "full", test)]
@@ -80,11 +149,11 @@ fn other_changes_wait_for_the_recovery_as_in_a_file() {
         at_prompt(&[], "cf 700 2700 8\nnext\nCF (1, 2, 3)\nCF (1, 2700, 0)\nCF (1, 2700, 1) (2, 1700, 1)\n");
     let parts = [
         "The coordinator died",
-        "have finished the transfer",
+        "then finished the transfer",
         "set 1: 1 committed",
         "is alive",
         "The coordinator died",
-        "have finished the transfer",
+        "then finished the transfer",
         "1700  11  11  11",
     ];
     assert_in_order(&said, &parts);

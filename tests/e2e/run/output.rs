@@ -47,8 +47,8 @@ fn a_file_for_another_bank_gets_the_flags_that_fit_it() {
     let file = put(dir.path(), "other.csv", "1,(3500, 6500, 1),[n1]\n2,(3500),[n1]\n");
     let warnings = |flags: &[&str]| run(&[&["run", &file, "--interactive"], flags].concat()).with_code(0).err;
     let parts =
-        ["balances carry over", "--reset-each-set", "C2 and C3 are never live", "--accounts and --clusters"];
+        ["begins each set afresh", "--no-guess", "C2 and C3 are never live", "--accounts and --clusters"];
     assert_in_order(&warnings(&[]), &parts);
-    assert!(!warnings(&["--reset-each-set"]).contains(parts[0]));
+    assert!(!warnings(&["--no-guess"]).contains(parts[0]));
     assert!(!warnings(&["--clusters", "1", "--accounts", "9000"]).contains("warning"));
 }

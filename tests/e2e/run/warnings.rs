@@ -55,3 +55,23 @@ fn the_tour_and_files_without_contact_servers_do_not_name_the_flags_of_locks() {
         assert!(notes.is_empty(), "{notes:?}");
     }
 }
+
+/// Each row of the chain pays with the money of the row before, in another shard.
+#[cfg_attr(feature = "full", test)]
+fn one_line_names_race_if_a_set_mostly_waits_for_its_own_order() {
+    let dir = temp();
+    let chain: String =
+        (0..1000).map(|n| format!("({}, {}, 15)\n", 1 + n % 2 * 1000, 1001 - n % 2 * 1000)).collect();
+    let chain = put(dir.path(), "chain.csv", &format!("(2, 1, 5)\n{chain}"));
+    let apart: String = (1..=1000).map(|n| format!("({n}, {}, 1)\n", n + 1000)).collect();
+    let apart = put(dir.path(), "apart.csv", &apart);
+    for (arguments, lines) in [
+        (&[chain.as_str()][..], 1),
+        (&[&chain, "--json"], 1),
+        (&[&chain, "--race"], 0),
+        (&[&apart, "--in-flight", "2"], 0),
+    ] {
+        let ran = run(&[&["run", "--servers", "1"], arguments].concat()).with_code(0);
+        assert_eq!((ran.out + &ran.err).matches("--race").count(), lines, "{arguments:?}");
+    }
+}

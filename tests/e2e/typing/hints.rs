@@ -48,7 +48,7 @@ fn follow(screen: &mut Screen, command: &str) -> Vec<String> {
         ["CF", ..] => &[" committed ", "The coordinator died"],
         ["locks"] => &["held by", " -1 ", " +1 "],
         ["wal", _] => &["accept", "prepare"],
-        ["wait"] => &["have finished the transfer"],
+        ["wait"] => &["then finished the transfer"],
         ["crash" | "fail", _] if is_outdated => &[],
         ["crash" | "fail", _] => &["was elected"],
         ["recover", "all"] => &[" back"],

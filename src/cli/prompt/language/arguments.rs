@@ -150,6 +150,19 @@ pub(crate) fn option(argument: &str, option: &str) -> (String, bool) {
     }
 }
 
+/// Parses an argument that has only some of the `known` flags, whose dashes are optional. Returns
+/// for each flag whether it is there.
+pub(crate) fn flags<const N: usize>(argument: &str, known: [&str; N]) -> Result<[bool; N], PromptError> {
+    let mut given = [false; N];
+    for word in argument.split(is_separator).filter(|word| !word.is_empty()) {
+        let is_word =
+            |flag: &&str| flag.trim_start_matches('-').eq_ignore_ascii_case(word.trim_start_matches('-'));
+        let wrong = || unexpected(format!("only {} may follow it", known.join(" or ")), argument);
+        given[known.iter().position(is_word).ok_or_else(wrong)?] = true;
+    }
+    Ok(given)
+}
+
 pub(crate) fn transfer(argument: &str) -> Result<Transfer, PromptError> {
     match cell::command(&words(argument))? {
         Some(SetCommand::Transfer(transfer)) => Ok(transfer),

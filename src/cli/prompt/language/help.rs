@@ -8,7 +8,7 @@ use crate::cli::request::{self, MANUAL, ManualPage};
 
 const NOTES: &str = "\
 A, B: accounts. S: a server (S3), a cluster (C1) or all. (1, 2, 5): a transfer.
-PrintBalance, PrintDatastore and PrintDB work, too. See also `help ledger`.";
+CF1, PrintBalance, PrintDatastore and PrintDB work, too. See `help ledger`.";
 
 /// The width of the right column.
 const RIGHT_WIDTH: usize = 38;

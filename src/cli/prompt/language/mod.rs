@@ -14,7 +14,7 @@ mod vocabulary;
 use std::path::PathBuf;
 
 use arguments::{MAX_ACCOUNTS, is_separator, quoted, read_account, unexpected, words};
-use vocabulary::{ALL, Availability, DATASTORE, LEDGER, NAMED, PAST, REJOIN, Spec, Takes, find};
+use vocabulary::{ALL, Availability, DATASTORE, LEDGER, NAMED, PAST, REJOIN, Spec, Takes, WHOLE_RUN, find};
 
 use crate::base::config::{Roster, Topology};
 use crate::base::print::layout::cluster;
@@ -23,7 +23,7 @@ use crate::cli::output::tables::RowLimit;
 use crate::cli::request::{self, ManualPage, TypedRequest};
 use crate::ledger::Invalid;
 use crate::runner::report::ServerChange;
-use crate::runner::set_file::{Letters, RowKey, RowMistake, coordinator, keyed, transaction};
+use crate::runner::set_file::{CrashPoint, Letters, RowKey, RowMistake, coordinator, keyed, transaction};
 
 /// A parsed command. Each list has at least one item, and lists of accounts and of servers have no
 /// duplicates.
@@ -52,21 +52,24 @@ pub enum PromptCommand {
     Db,
     /// Show the health of each cluster.
     Status,
-    /// Show the overview of throughput and latency.
-    Performance,
-    AllPerformance,
+    /// Show throughput and latency, as an overview or in detail.
+    Performance {
+        has_details: bool,
+        wants_whole_run: bool,
+    },
     /// Show the address of the console.
     Console,
     /// List the elections so far.
-    Views,
+    Views {
+        wants_whole_run: bool,
+    },
     /// Show which accounts to move to other shards.
     Reshard,
     Change(ServerChange, Vec<NodeId>),
     /// Fail the leader of the cluster in which the last transaction began.
     FailLeader,
-    /// Run these transfers as one transaction across shards, and kill its coordinator between the
-    /// phases.
-    FailCoordinator(Vec<Transfer>),
+    /// Run these transfers as one transaction across shards, and kill its coordinator.
+    FailCoordinator(CrashPoint, Vec<Transfer>),
     /// Wait until the shards have finished the transfers of a dead coordinator.
     Wait,
     /// A single transfer, which has not been validated; see [`Transfer`].
@@ -91,7 +94,7 @@ impl PromptCommand {
     pub(crate) fn letters(&self, line: &str) -> Letters {
         use PromptCommand::{Balance, FailCoordinator, History, Keyed, Transaction, Transfer};
         match self {
-            Balance(_) | FailCoordinator(_) | History(_) | Keyed(..) | Transaction(_) | Transfer(_) => {
+            Balance(_) | FailCoordinator(..) | History(_) | Keyed(..) | Transaction(_) | Transfer(_) => {
                 Letters::in_text(line)
             }
             _ => Letters::default(),
@@ -223,26 +226,28 @@ impl Language {
                 }
                 _ => Err(unexpected("N is the number of the set to go to", argument)),
             },
-            Takes::Performance => match words(argument)[..] {
-                [] => Ok(PromptCommand::Performance),
-                [all] if all.trim_start_matches('-').eq_ignore_ascii_case("all") => {
-                    Ok(PromptCommand::AllPerformance)
-                }
-                _ => Err(unexpected(format!("only {ALL} may follow it"), argument)),
-            },
+            Takes::Performance => {
+                let [has_details, wants_whole_run] = arguments::flags(argument, [ALL, WHOLE_RUN])?;
+                Ok(PromptCommand::Performance { has_details, wants_whole_run })
+            }
+            Takes::Views => {
+                let [wants_whole_run] = arguments::flags(argument, [WHOLE_RUN])?;
+                Ok(PromptCommand::Views { wants_whole_run })
+            }
             Takes::Transfer => match (keyed::parse(argument), transaction::parse(argument)) {
                 (Some(parsed), _) => Ok(with_key(parsed?)),
                 (None, Some(transfers)) => Ok(PromptCommand::Transaction(transfers?)),
                 (None, None) => arguments::transfer(argument).map(PromptCommand::Transfer),
             },
             Takes::CoordinatorFailure => {
+                let (point, _) = coordinator::split_word(line).ok_or_else(|| coordinator::misplaced(line))?;
                 let transfers = match transaction::parse(argument) {
                     _ if keyed::parse(argument).is_some() => return Err(coordinator::misplaced(line).into()),
                     Some(transfers) => transfers?,
                     None => vec![arguments::transfer(argument)?],
                 };
                 coordinator::check_crosses_shards(&transfers, topology)?;
-                Ok(PromptCommand::FailCoordinator(transfers))
+                Ok(PromptCommand::FailCoordinator(point, transfers))
             }
             Takes::Pending(_) => match keyed::parse(line) {
                 Some(parsed) => Ok(with_key(parsed?)),
@@ -330,7 +335,8 @@ impl Language {
             Some(Takes::Servers(change)) => servers((*change == ServerChange::Restart).then_some(REJOIN)),
             Some(Takes::Log) => servers(Some(ALL)),
             Some(Takes::Wal) => servers(None),
-            Some(Takes::Performance) => vec![ALL.into()],
+            Some(Takes::Performance) => vec![ALL.into(), WHOLE_RUN.into()],
+            Some(Takes::Views) => vec![WHOLE_RUN.into()],
             _ if before.trim().is_empty() || matches!(takes, Some(Takes::Topic)) => {
                 let names = self.commands().flat_map(|spec| spec.names().take(max_extras.saturating_add(1)));
                 let topics: &[&str] = if takes.is_some() { &[LEDGER, NAMED, PAST] } else { &[] };

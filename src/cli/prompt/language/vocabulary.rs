@@ -6,11 +6,14 @@ use std::sync::LazyLock;
 use super::{PromptCommand, ServerChange};
 use crate::base::types::AccountId;
 use crate::cli::request::{MANUAL, ManualPage};
+use crate::runner::set_file::CrashPoint;
 
 /// The option of `restart`.
 pub(crate) const REJOIN: &str = "--rejoin";
 /// The option of `log` and `performance`.
 pub(crate) const ALL: &str = "--all";
+/// The option of `performance` and `views` that includes the banks of earlier sets.
+pub(crate) const WHOLE_RUN: &str = "--whole-run";
 /// An alias of `log --all`.
 pub(crate) const DATASTORE: &str = "PrintDatastore";
 
@@ -34,8 +37,10 @@ pub(crate) enum Takes {
     Slot,
     /// Nothing, or the number of a set.
     Set,
-    /// Nothing, or [`ALL`].
+    /// Optionally [`ALL`] and [`WHOLE_RUN`].
     Performance,
+    /// Optionally [`WHOLE_RUN`].
+    Views,
     Transfer,
     /// Transfers whose coordinator dies.
     CoordinatorFailure,
@@ -104,7 +109,7 @@ impl Spec {
     /// The placeholders that hints show.
     pub(crate) fn arguments(&self) -> Vec<&'static str> {
         let words: &[&str] = match self.takes {
-            Takes::Nothing(_) => &[],
+            Takes::Nothing(_) | Takes::Views => &[],
             Takes::Accounts(_) => &["A…"],
             Takes::Servers(ServerChange::Restart) => &["S…", "[--rejoin]"],
             Takes::Servers(_) | Takes::Wal => &["S…"],
@@ -179,7 +184,7 @@ static MONEY: &[Spec] = &[
     spec(
         "skip",
         Takes::Set,
-        "skip a set, or go to N",
+        "skip, or go to set N",
         "Leaves out the next set of the file. With a number, it makes set N the next one, even if that has run before.",
     )
     .only(Availability::Sets),
@@ -233,21 +238,25 @@ static FAULTS: &[Spec] = &[
          new one.",
     ),
     spec(
-        "CF",
+        CrashPoint::AfterAllVotes.word(),
         Takes::CoordinatorFailure,
         "kill a coordinator",
         "Makes a transfer across shards, and kills its coordinator between the two phases. The shards keep their \
-         locks while you look at them with `locks`, `wal` or `balance`, and while you try single transfers. `wait` \
-         lets the shards finish the transfer by themselves, and so does any other command that changes something. \
-         Servers that run as processes do not wait, so CF shows their locks at once.",
+         locks while you look at them with `locks`, `wal` or `balance`, try single transfers, and fail, crash or \
+         recover servers. `wait` lets the shards finish the transfer by themselves, and so does any other command \
+         that moves money. Servers that run as processes do not wait, so CF shows their locks at once. CF1 kills \
+         the coordinator earlier, when it has asked only the shard of account A. The client gets no answer, and \
+         after `wait`, a fence writes NO into the log of the other shard.",
     )
-    .with_examples(&["CF (700, 2700, 8)"]),
+    .with_aliases(&[CrashPoint::AfterOneVote.word()])
+    .with_examples(&["CF (700, 2700, 8)", "CF1 (700, 2700, 8)"]),
     spec(
         "wait",
         Takes::Nothing(PromptCommand::Wait),
         "let shards finish a CF",
         "Waits until the shards have finished the transfer whose coordinator `CF` has killed. After a timeout, \
-         they read each other's votes, write the outcome to their logs, and release the locks.",
+         they read each other's votes, write the outcome to their logs, and release the locks. While a shard \
+         has no majority, its vote is unknown, and the other shard keeps its locks until that majority is back.",
     ),
     spec(
         "recover",
@@ -309,7 +318,8 @@ static LOOK: &[Spec] = &[
          work: then the rates are those of the whole bank. A transfer across shards commits on \
          the servers of both clusters. With --all, it shows the reasons of aborts, more percentiles, and the \
          logs and network traffic of the servers. There, the latency of `all rows` includes reads and the pauses \
-         between retries, and `dropped` counts messages lost to a full buffer or a disconnection.",
+         between retries, and `dropped` counts messages lost to a full buffer or a disconnection. If each set \
+         begins on a new bank, the figures cover the present set, and --whole-run adds the earlier ones.",
     )
     .with_aliases(&["PrintPerformance"]),
     spec(
@@ -370,10 +380,11 @@ static LOOK: &[Spec] = &[
     .with_examples(&["slot 4", "PrintStatus(4)"]),
     spec(
         "views",
-        Takes::Nothing(PromptCommand::Views),
+        Takes::Views,
         "the elections so far",
         "Lists the elections, each with the new leader, its ballot, and the undecided slots that it found in \
-         phase 1 of Paxos.",
+         phase 1 of Paxos. If each set begins on a new bank, the list covers the present set, and --whole-run adds \
+         the earlier ones.",
     )
     .with_aliases(&["PrintView", "PrintViews"]),
     spec(

@@ -1,0 +1,121 @@
+//! Begins a set on a new bank, and keeps the figures of the earlier banks apart from its own.
+
+use std::collections::BTreeMap;
+
+use super::{RunServers, Runner, start_coordinator};
+use crate::base::exit::CommandError;
+use crate::base::metrics::ServerMetrics;
+use crate::base::types::NodeId;
+use crate::runner::report::{ElectionReport, Performance, ServerRow};
+use crate::runner::set_file::Set;
+
+/// The part of a run that a report covers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Period {
+    /// The whole run, which has only one bank.
+    OnlyBank,
+    /// The bank that was started for the set with this number.
+    Set(u64),
+    /// The banks of all sets.
+    AllBanks,
+}
+
+/// The figures of the banks that were replaced.
+#[derive(Default)]
+pub(super) struct EarlierBanks {
+    performance: Performance,
+    /// The sum of each server's metrics.
+    metrics: BTreeMap<NodeId, ServerMetrics>,
+    /// The elections of each bank, with the number of its set.
+    elections: Vec<(u64, Vec<ElectionReport>)>,
+}
+
+impl Runner {
+    /// Whether each set begins on a new bank.
+    pub(crate) fn resets_each_set(&self) -> bool {
+        self.options.reset_each_set
+    }
+
+    /// Gives `set` a new bank, if each set begins on one. A bank that nobody has changed is kept.
+    pub(super) fn reset_for(&mut self, set: &Set) -> Result<(), CommandError> {
+        if !self.options.reset_each_set {
+            return Ok(());
+        }
+        if self.is_bank_used {
+            self.replace_bank(set)?;
+        }
+        self.needs_catch_up |= self.servers.begin_with(&set.live)?;
+        self.set_of_bank = Some(set.number);
+        Ok(())
+    }
+
+    fn replace_bank(&mut self, set: &Set) -> Result<(), CommandError> {
+        let mut servers = RunServers::new((self.factory)()?);
+        // The coordinator makes servers campaign, so those that are down leave first.
+        servers.set_live_servers(&set.live)?;
+        self.coordinator = start_coordinator(servers.fleet.as_ref(), self.coordinator_number)?;
+        let mut old = std::mem::replace(&mut self.servers, servers);
+        self.earlier.performance.merge(&std::mem::take(&mut self.figures));
+        // What was typed before the first set is a set 0.
+        self.earlier.elections.push((self.set_of_bank.unwrap_or(0), old.views()));
+        for row in old.server_rows() {
+            self.earlier.metrics.entry(row.server).or_default().add_work(&row.metrics);
+        }
+        // Unknown outcomes stay unknown, because the servers that knew them are gone. Dropping the
+        // keys stops later rows from resolving them.
+        for unknown in self.unknown_transfers.values_mut() {
+            unknown.keyed = None;
+        }
+        self.orphans.clear();
+        self.needs_catch_up = true;
+        self.is_bank_used = false;
+        // A browser that shows the console stays with the run.
+        let port = old.fleet.console_port();
+        drop(old);
+        if let Some(Err(e)) = port.map(|port| self.servers.fleet.console(port)) {
+            log::warn!("the console has ended with its bank: {e}");
+        }
+        Ok(())
+    }
+
+    /// Returns the period that reports cover. It is the whole run if the user has asked for that,
+    /// here or at the start.
+    pub(crate) fn period(&self, wants_whole_run: bool) -> Period {
+        match self.set_of_bank {
+            None => Period::OnlyBank,
+            Some(_) if wants_whole_run || self.options.whole_run => Period::AllBanks,
+            Some(number) => Period::Set(number),
+        }
+    }
+
+    /// The figures of the transactions and failovers since the present bank started.
+    pub fn figures(&self) -> &Performance {
+        &self.figures
+    }
+
+    pub(crate) fn figures_of(&self, period: Period) -> Performance {
+        let mut figures = if period == Period::AllBanks {
+            self.earlier.performance.clone()
+        } else {
+            Performance::default()
+        };
+        figures.merge(&self.figures);
+        figures
+    }
+
+    /// Adds the work of the earlier banks' servers to `rows`, if `period` includes it.
+    pub(crate) fn add_earlier_work(&self, period: Period, rows: &mut [ServerRow]) {
+        for row in rows.iter_mut().filter(|_| period == Period::AllBanks) {
+            if let Some(earlier) = self.earlier.metrics.get(&row.server) {
+                row.metrics.add_work(earlier);
+            }
+        }
+    }
+
+    /// Returns the elections of each bank so far, with the number of its set.
+    pub(crate) fn views_of_all_banks(&mut self) -> Vec<(u64, Vec<ElectionReport>)> {
+        let mut all = self.earlier.elections.clone();
+        all.push((self.set_of_bank.unwrap_or(0), self.servers.views()));
+        all
+    }
+}
